@@ -8,7 +8,7 @@
 
 mod support;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::Ordering;
@@ -56,6 +56,7 @@ impl Bench {
     }
     fn export(&self, chat: &str, name: &str, more: &[&str]) -> Vec<u8> {
         let file = self.path(name);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         let out = self
             .run(&[&["export", "telegram", chat, "--out", file.to_str().unwrap()], more].concat());
         assert!(
@@ -75,16 +76,16 @@ impl Bench {
             "{first}"
         );
         assert_eq!(first["unread_total"], 0);
-        let out = self.export(first["archive"].as_str().unwrap(), "one.json", &[]);
+        let out = self.export(first["archive"].as_str().unwrap(), "one/result.json", &[]);
         // A second round would repeat the first.
         if out.trim_ascii() == std::fs::read(file).unwrap().trim_ascii() {
             return out;
         }
-        let copy = self.path("one.json");
-        let (second, code) = self.import(&copy, &[]);
+        let copy = self.path("one/result.json");
+        let (second, code) = self.import(&copy, &["--copy", "1"]);
         assert_eq!(code, expected, "{second}");
         assert_ne!(first["archive"], second["archive"]);
-        let again = self.export(second["archive"].as_str().unwrap(), "two.json", &[]);
+        let again = self.export(second["archive"].as_str().unwrap(), "two/result.json", &[]);
         assert!(again == out, "the second export differs from the first");
         out
     }
@@ -159,7 +160,6 @@ fn media_files_beside_the_export_come_back_beside_it() {
 
     let mut archive = summary["archive"].as_str().unwrap().to_owned();
     for (copy, name) in ["0", "1"].into_iter().zip(["to", "again"]) {
-        std::fs::create_dir(b.path(name)).unwrap();
         let out = b.export(&archive, &format!("{name}/result.json"), &[]);
         assert_eq!(value(&out), value(text.as_bytes()));
         for (path, bytes) in &files {
@@ -169,18 +169,141 @@ fn media_files_beside_the_export_come_back_beside_it() {
         assert_eq!((code, &summary["files_stored"]), (6, &3.into()), "{summary}");
         archive = summary["archive"].as_str().unwrap().to_owned();
     }
-    // An existing file with different content is never replaced.
-    let target = export("to").with_file_name("photos/photo_1.jpg");
-    std::fs::write(&target, "mine").unwrap();
+    // A directory with other files gets none, also if they are of a finished export.
     let out = export("to").with_file_name("other.json");
-    let args = ["export", "telegram", &archive, "--out", out.to_str().unwrap()];
-    assert_eq!(b.run(&args).status.code(), Some(6));
-    assert_eq!(b.run(&args).status.code(), Some(5));
-    assert_eq!(b.run(&[&args[..], &["--force"]].concat()).status.code(), Some(6));
-    assert_eq!(std::fs::read(&target).unwrap(), b"mine");
-    let messages = &value(&std::fs::read(&out).unwrap())["messages"];
-    let renamed = out.with_file_name(messages[0]["photo"].as_str().unwrap());
-    assert!(std::fs::read(renamed).unwrap() == files[0].1);
+    let args = ["export", "telegram", &archive, "--out", out.to_str().unwrap(), "--force"];
+    let entries = || std::fs::read_dir(b.path("to")).unwrap().count();
+    let (before, refused) = (entries(), b.run(&args));
+    assert_eq!((refused.status.code(), entries()), (Some(5), before), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("empty directory"));
+    assert_eq!(b.run(&[&args[..], &["--no-files"]].concat()).status.code(), Some(0));
+}
+
+#[test]
+fn an_interrupted_export_continues_beside_its_own_files_only() {
+    let b = Bench::new();
+    ["a", "b"].iter().for_each(|name| drop(b.file(name, name)));
+    let (summary, _) =
+        b.import(&b.file("s.json", r#"{"messages":[{"file":"a"},{"file":"b"}]}"#), &[]);
+    std::fs::create_dir(b.path("to")).unwrap();
+    let (archive, out) = (summary["archive"].as_str().unwrap(), b.path("to/result.json"));
+    let export = || b.run(&["export", "telegram", archive, "--out", out.to_str().unwrap()]).status;
+    // The second file cannot be written, because a directory has the name of its partial file.
+    let obstacle = {
+        let objects = b.home.shared.objects.lock().unwrap();
+        let is_second = |name: &Option<String>| name.as_deref() == Some("b");
+        let (chat, id) = objects.items.iter().find(|(_, i)| is_second(&i.request.name)).unwrap().0;
+        let hash = blake3::hash(format!("object {chat} {id}").as_bytes()).to_hex();
+        b.path(&format!("to/.quorate-{}.partial", &hash[..24]))
+    };
+    std::fs::create_dir(&obstacle).unwrap();
+    assert!(!export().success() && b.path("to/a").exists());
+    std::fs::remove_dir(obstacle).unwrap();
+    let foreign = b.file("to/main.c", "");
+    assert_eq!(export().code(), Some(5));
+    std::fs::remove_file(foreign).unwrap();
+    assert!(export().success());
+    assert_eq!(std::fs::read_dir(b.path("to")).unwrap().count(), 3);
+}
+
+#[test]
+fn utf16_is_imported_like_utf8() {
+    let text = data::synthetic(2, 200).replace("fox", "лиса 🦊");
+    for (mark, bytes) in [("\u{feff}", u16::to_le_bytes as fn(u16) -> _), ("", u16::to_be_bytes)] {
+        let b = Bench::new();
+        let encoded = Vec::from_iter(format!("{mark}{text}").encode_utf16().flat_map(bytes));
+        let (summary, code) = b.import(&b.file("s.json", encoded), &[]);
+        assert_eq!(code, 0, "{summary}");
+        assert!(b.export(summary["archive"].as_str().unwrap(), "out.json", &[]) == text.as_bytes());
+    }
+}
+
+#[test]
+fn a_file_is_found_in_either_unicode_form() {
+    let b = Bench::new();
+    std::fs::create_dir_all(b.path("in/cafe\u{301}")).unwrap();
+    b.file("in/cafe\u{301}/\u{438}\u{306}.txt", "decomposed");
+    b.file("in/\u{fc}.txt", "composed");
+    let text = r#"{"messages":[{"file":"caf\u00e9/\u0439.txt"},{"file":"u\u0308.txt"}]}"#;
+    let (summary, code) = b.import(&b.file("in/result.json", text), &[]);
+    assert_eq!((code, &summary["files_stored"]), (0, &2.into()), "{summary}");
+    assert_eq!(summary["files_ignored"], json!([]));
+}
+
+/// The export of Telegram chat 2 with these messages, sent on the days of `month`.
+fn dialogue(b: &Bench, month: u8, ids: &[u64]) -> PathBuf {
+    let message = |id| json!({"id": id, "date": format!("2024-{month}-{id}"), "text": "same"});
+    let text = json!({"id": 2, "messages": Vec::from_iter(ids.iter().map(message))});
+    b.file(&format!("{month}-{ids:?}.json"), text.to_string())
+}
+
+/// Imports a file. Returns the exit code, the messages that were new, and the chats at the home.
+fn added(b: &Bench, file: &Path, more: &[&str]) -> (i32, u64, usize) {
+    let (summary, code) = b.import(file, more);
+    let count = |name: &str| summary[name].as_u64().unwrap_or(0);
+    let store = b.home.shared.store.lock().unwrap();
+    let chats = store.rooms.values().filter(|room| room.messages[0].content.contains_key("id"));
+    (code, count("messages") - count("already"), chats.count())
+}
+
+#[test]
+fn a_second_export_of_a_chat_adds_only_its_new_messages() {
+    let b = Bench::new();
+    let [january, february] = [&[1, 2, 3][..], &[2, 3, 4, 5]].map(|ids| dialogue(&b, 1, ids));
+    assert_eq!(added(&b, &january, &[]), (0, 3, 1));
+    // The run is interrupted after it has written the archive.
+    let appends = b.home.shared.appends.load(Ordering::SeqCst);
+    b.home.shared.faults.refuse_after.store(appends + 1, Ordering::SeqCst);
+    assert_eq!(added(&b, &february, &[]).0, 3);
+    b.home.shared.faults.refuse_after.store(0, Ordering::SeqCst);
+    assert_eq!(added(&b, &february, &[]), (0, 2, 1));
+    assert_eq!(added(&b, &dialogue(&b, 1, &[1, 5, 6]), &[]), (0, 1, 1));
+    for file in [&january, &february] {
+        assert_eq!(added(&b, file, &[]), (0, 0, 1));
+    }
+    let edited = r#"{"id":2,"messages":[{"id":1,"date":"2024-1-1","edited":"later"}]}"#;
+    let (summary, _) = b.import(&b.file("edited.json", edited), &[]);
+    assert_eq!((&summary["edits_ignored"], &summary["warnings"]), (&1.into(), &json!([])));
+    let all = value(&b.export(summary["archive"].as_str().unwrap(), "out.json", &[]));
+    let ids = all["messages"].as_array().unwrap().iter().map(|m| m["id"].as_u64().unwrap());
+    assert_eq!(Vec::from_iter(ids), [1, 2, 3, 4, 5, 6]);
+
+    // Another account's dialogue with the same person has the same ids, but other dates.
+    assert_eq!(added(&b, &dialogue(&b, 7, &[1, 2, 3]), &[]), (0, 3, 2));
+    assert_eq!(added(&b, &february, &["--copy", "1"]), (0, 4, 3));
+}
+
+#[test]
+fn an_import_claims_no_message_that_the_home_has_lost() {
+    type Loss = fn(&mut support::Store, &str);
+    fn room<'a>(store: &'a mut support::Store, chat: &str) -> &'a mut support::Room {
+        store.rooms.get_mut(chat).unwrap()
+    }
+    let losses: [(&str, i32, Loss); 5] = [
+        ("restore before the import", 5, |store, _| store.rooms.clear()),
+        ("chat delete", 6, |store, chat| drop(store.rooms.remove(chat))),
+        ("restore during the import", 6, |store, chat| room(store, chat).messages.truncate(2)),
+        ("ids used again", 6, |store, chat| room(store, chat).messages[3].sent_ms += 1),
+        ("chat clear", 6, |store, chat| room(store, chat).deleted = 3),
+    ];
+    for (name, expected, lose) in losses {
+        let b = Bench::new();
+        let file = dialogue(&b, 1, &[1, 2, 3]);
+        assert_eq!(added(&b, &file, &[]), (0, 3, 1));
+        {
+            let mut store = b.home.shared.store.lock().unwrap();
+            let chat =
+                store.rooms.iter().find(|(_, room)| room.messages.len() == 4).unwrap().0.clone();
+            lose(&mut store, &chat);
+        }
+        let out = b.run(&["import", "telegram", file.to_str().unwrap()]);
+        let said = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+        assert_eq!(out.status.code(), Some(expected), "{name}: {said}");
+        assert!(said.contains("--copy 1") && !said.contains("Imported 3"), "{name}: {said}");
+        // A newer export gets a new chat. It brings back no single message that was deleted.
+        let (code, new, _) = added(&b, &dialogue(&b, 1, &[1, 2, 3, 4]), &[]);
+        assert_eq!((code, new), if name == "chat clear" { (6, 1) } else { (0, 4) }, "{name}");
+    }
 }
 
 #[test]

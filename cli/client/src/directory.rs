@@ -104,6 +104,11 @@ impl Directory {
     }
 }
 
+/// Whether [`Directory::partial`] may have made a file with this name.
+pub fn is_partial(name: &str) -> bool {
+    name.starts_with(".quorate-") && name.ends_with(".partial")
+}
+
 #[allow(unsafe_code)]
 fn user_id() -> u32 {
     // SAFETY: takes no arguments and cannot fail.

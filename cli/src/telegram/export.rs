@@ -109,7 +109,7 @@ impl Exporter<'_> {
         Ok(ExportSummary {
             files: self.files.as_ref().map_or(0, MediaWriter::files_written),
             objects: self.files.iter().flat_map(MediaWriter::objects).collect(),
-            renamed: self.files.map_or_else(Vec::new, |files| files.renamed),
+            renamed: self.files.map_or_else(Vec::new, MediaWriter::finish),
             ..self.summary
         })
     }

@@ -3,12 +3,15 @@
 //! The import creates all chats first. Then it sends several chats at once, each one batch after
 //! another. Idempotency keys depend only on the import, the chat and the record's number, so repeating
 //! an interrupted import stores nothing twice. Records of earlier runs are edited if their files changed.
+//!
+//! The journal lets a run skip records only after the home has shown that it still has them.
 
 use super::batch::{Batch, Batcher};
+use super::earlier::{EarlierImports, Novelty};
 use super::files::upload::{MediaMode, MediaSummary, MediaUploader};
-use super::files::{self, FILES};
+use super::files::{self, FILES, Skipped};
 use super::identify::survey_file;
-use super::journal::{self, ImportJournal};
+use super::journal::{self, ChatProgress, ImportJournal, Receipt};
 use super::records::{self, Messages, records};
 use super::survey::{Ending, Item, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
@@ -21,7 +24,7 @@ use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::Secret;
 use quorate_net::platform::spawn_blocking;
-use quorate_protocol::api::{Append, Content, Written};
+use quorate_protocol::api::{Append, Chat, Content, Written};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -77,6 +80,14 @@ pub struct ImportSummary {
     pub messages: u64,
     /// Messages that an earlier run had stored.
     pub already: u64,
+    /// Messages that the import of another export had stored. `already` includes them.
+    pub from_other_exports: u64,
+    /// Those of them that were edited in Telegram since. They keep their former text.
+    pub edits_ignored: u64,
+    /// Stored messages that may have been deleted since. No other number includes them.
+    pub deleted: u64,
+    /// Chats that the home no longer has as this import left them.
+    pub chats_lost: Vec<Skipped>,
     pub complete: bool,
     pub notes: Notes,
     #[serde(flatten)]
@@ -100,8 +111,18 @@ pub async fn import(
     importer.progress.end();
     result.and(importer.journal.lock().save(true))?;
     let mut summary = importer.summary.lock().clone();
+    summary.deleted = summary.deleted.min(summary.already);
+    summary.already -= summary.deleted;
+    summary.messages -= summary.deleted;
+    summary.from_other_exports = summary.from_other_exports.min(summary.already);
+    summary.chats -= summary.chats_lost.len() as u64;
     if importer.plan.part != Phase::Chats {
-        summary.media = importer.blocking(|this| Ok(this.media.summary())).await?;
+        let only_new = summary.from_other_exports + summary.deleted > 0;
+        summary.media = importer.blocking(move |this| Ok(this.media.summary(only_new))).await?;
+    }
+    if importer.plan.part == Phase::Messages && summary.already > 0 {
+        let warning = "a service cannot check that the home still has the messages of earlier runs; to check, run the import without --service";
+        summary.warnings.push(warning.to_owned());
     }
     Ok(summary)
 }
@@ -164,9 +185,11 @@ fn profile_records(profile: &Content) -> Option<&Value> {
     [ARCHIVE, CHAT].iter().find_map(|mark| profile.get(*mark)?.get("profile_records"))
 }
 
-fn not_resumable(code: &str, what: &str) -> Failure {
-    Failure::new(Exit::Conflict, code, what, "import the file again with --copy 1")
-}
+/// Why the home may lack a chat, or its newest messages.
+const LOST: &str = "was deleted, or the home was restored from an older backup";
+
+/// A chat that receives records, and those that hold its profile. `None` if the home has lost it.
+type Destination = Option<(ChatProgress, Vec<String>)>;
 
 /// A running import. In its methods, `index` is a chat's position in the file; `None` is the archive.
 struct Importer {
@@ -176,6 +199,7 @@ struct Importer {
     progress: Arc<Progress>,
     id: String,
     survey: Survey,
+    earlier: EarlierImports,
     journal: Mutex<ImportJournal>,
     summary: Mutex<ImportSummary>,
 }
@@ -188,9 +212,10 @@ impl Importer {
         plan: ImportPlan,
         progress: Arc<Progress>,
     ) -> Result<Self, Failure> {
-        let cut = journal::cut_imports(&plan.journals)?;
+        let others = journal::read_all(&plan.journals)?;
+        let cut = journal::cut_imports(&others);
         let (survey, id, bytes) = survey_file(&plan.file, plan.copy, &secret, &cut, &progress)?;
-        let journal = ImportJournal::open(&plan.journals, &id, bytes)?;
+        let mut journal = ImportJournal::open(&plan.journals, &id, bytes)?;
         let state = &journal.state;
         let prepared = state.archive.is_some() && state.chats.len() == survey.chats.len();
         if plan.part == Phase::Messages && !prepared {
@@ -198,6 +223,8 @@ impl Importer {
             let next = "run the same import with --prepare first, from this client directory";
             return Err(Failure::new(Exit::Conflict, "import_not_prepared", what, next));
         }
+        let others = if plan.copy == 0 { &others[..] } else { &[] };
+        let earlier = EarlierImports::load(&plan.journals, &secret, &survey, others, &mut journal)?;
         let (journal, summary) = (Mutex::new(journal), Mutex::new(summarise(&survey, &id)));
         let mode = match (plan.files, plan.part) {
             (false, _) => MediaMode::Ignore,
@@ -205,7 +232,7 @@ impl Importer {
             (true, _) => MediaMode::Upload,
         };
         let media = MediaUploader::new(client.clone(), secret, &plan.file, mode)?;
-        Ok(Self { client, media, plan, progress, id, survey, journal, summary })
+        Ok(Self { client, media, plan, progress, id, survey, earlier, journal, summary })
     }
 
     /// Starts `work` at once, on a thread that may block.
@@ -233,27 +260,47 @@ impl Importer {
         Failure { what, next: format!("run the same command again to continue; {}", e.next), ..e }
     }
 
+    fn not_resumable(&self, code: &str, what: &str) -> Failure {
+        let next =
+            format!("import the file again with --copy {}", self.plan.copy.saturating_add(1));
+        Failure::new(Exit::Conflict, code, what, next)
+    }
+
+    fn is_continued(&self, index: Option<usize>) -> bool {
+        self.journal.lock().chat(index).is_some_and(|chat| chat.is_continued)
+    }
+
     async fn run(self: &Arc<Self>) -> Result<(), Failure> {
         let Self { plan, survey, journal, .. } = &**self;
         self.progress.begin(survey.messages(), plan.file.metadata().map_or(0, |m| m.len()));
-        let (archive, mut records) = self.create(None, archive_profile(survey, &plan.file)).await?;
-        journal.lock().created(None, &archive)?;
+        let Some((created, mut records)) =
+            self.create(None, archive_profile(survey, &plan.file)).await?
+        else {
+            let what = format!("this file was imported before, but its archive {LOST}");
+            return Err(self.not_resumable("import_lost", &what));
+        };
+        let archive = created.chat.clone();
+        journal.lock().created(None, created)?;
         self.summary.lock().archive.clone_from(&archive);
 
-        let (mut transfers, mut at_once) = (Vec::new(), CHATS_AT_ONCE_MIN);
-        while transfers.len() < survey.chats.len() {
-            let round = transfers.len()..survey.chats.len().min(transfers.len() + at_once);
+        let (mut transfers, mut position, mut at_once) = (Vec::new(), 0, CHATS_AT_ONCE_MIN);
+        while position < survey.chats.len() {
+            let round = position..survey.chats.len().min(position + at_once);
             let began = Instant::now();
             self.keep_geneses(round.clone())?;
             let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
             let mut creating = stream::iter(round).map(create).buffered(at_once);
-            while let Some((chat, pieces)) = creating.try_next().await? {
-                let position = transfers.len();
-                journal.lock().created(Some(position), &chat)?;
+            while let Some(destination) = creating.try_next().await? {
+                if let Some((mut created, pieces)) = destination {
+                    created.source = self.earlier.source(&survey.chats[position]);
+                    transfers.push((position, created.chat.clone(), pieces));
+                    journal.lock().created(Some(position), created)?;
+                }
+                let chat = journal.lock().state.chats[position].chat.clone();
                 let SourceChat { list, index, .. } = survey.chats[position];
                 records
                     .push(json!({CHAT: {"list": list, "index": index, "chat": chat}}).to_string());
-                transfers.push((position, chat, pieces));
+                position += 1;
             }
             let next = if began.elapsed() < ROUND_TARGET { at_once * 2 } else { at_once / 2 };
             at_once = next.clamp(CHATS_AT_ONCE_MIN, CHATS_AT_ONCE_MAX);
@@ -276,6 +323,10 @@ impl Importer {
             journal.lock().state.cut = true;
             return Ok(());
         }
+        if !self.summary.lock().chats_lost.is_empty() {
+            return Ok(());
+        }
+        self.blocking(|this| this.earlier.save()).await?;
         let totals = json!({"chats": survey.chats.len(), "messages": survey.messages()});
         records.push(json!({COMPLETE: totals}).to_string());
         self.send_archive(&archive, &records).await?;
@@ -303,21 +354,86 @@ impl Importer {
         signer.keep_geneses(&keys, ChatKind::Group, false)
     }
 
-    /// Creates a chat unless the journal has it. Returns its id and the records of its profile.
+    /// Returns a chat, unless the home has lost it or its records up to `last`.
+    async fn find(&self, chat: &str, last: Option<Receipt>) -> Result<Option<Chat>, Failure> {
+        let is_gone = |e: &Failure| matches!(&*e.code, "not_found" | "not_member" | "chat_unknown");
+        let found = match self.client.chat(chat, false).await.map_err(|e| self.stopped(e)) {
+            Err(e) if is_gone(&e) => return Ok(None),
+            found => found?,
+        };
+        let Some(last) = last else { return Ok(Some(found)) };
+        let is_intact = match self.client.message(chat, last.id).await.map_err(|e| self.stopped(e))
+        {
+            // `count_deleted` reports messages that were deleted.
+            Err(e) if is_gone(&e) => last.id <= found.messages,
+            message => message?.sent_ms == last.sent_ms,
+        };
+        Ok(is_intact.then_some(found))
+    }
+
+    /// Looks for the chat at `index` among those of other imports.
+    async fn find_earlier(self: &Arc<Self>, index: usize) -> Result<Option<ChatProgress>, Failure> {
+        let mut warning = None;
+        for candidate in self.earlier.take_candidates(&self.survey.chats[index]) {
+            let chat = candidate.chat.clone();
+            let overlaps = self.blocking(move |this| {
+                let (mut comparison, mut overlaps) = (this.earlier.compare(&chat), false);
+                this.each_message(index, |item| {
+                    overlaps = comparison.classify(&item.message) != Novelty::New;
+                    Ok(!overlaps)
+                })?;
+                Ok(overlaps)
+            });
+            let (overlaps, chat) = (overlaps.await?, candidate.chat);
+            let why = match (candidate.is_finished, overlaps) {
+                (false, _) => "has an unfinished import",
+                (true, false) if candidate.last.is_none() => continue,
+                (true, false) => "has none of these messages",
+                (true, true) => match self.find(&chat, candidate.last).await? {
+                    Some(found) => {
+                        let last = candidate.last;
+                        return Ok(Some(ChatProgress::continuing(chat, found.messages, last)));
+                    }
+                    None => LOST,
+                },
+            };
+            warning =
+                Some(format!("made a new chat: chat {chat} has the same Telegram id, but {why}"));
+        }
+        self.summary.lock().warnings.extend(warning);
+        Ok(None)
+    }
+
+    /// Creates a chat, unless this import or an earlier one has done that.
     async fn create(
-        &self,
+        self: &Arc<Self>,
         index: Option<usize>,
         (profile, pieces): Profile,
-    ) -> Result<(String, Vec<String>), Failure> {
+    ) -> Result<Destination, Failure> {
         let (prefix, stopped) = (self.prefix(index), |e: ClientError| self.stopped(e));
-        let existing = self.journal.lock().chat(index).map(|c| c.chat.clone());
-        let Some(chat) = existing else {
+        let existing = self.journal.lock().chat(index).map(|c| (c.chat.clone(), c.last));
+        let Some((chat, last)) = existing else {
+            if let Some(index) = index
+                && let Some(continued) = self.find_earlier(index).await?
+            {
+                return Ok(Some((continued, Vec::new())));
+            }
             let new = NewChat { keep: true, ..NewChat::new(self.genesis_key(index), profile) };
-            return Ok((self.client.create_chat(&new).await.map_err(stopped)?.id, pieces));
+            let created = self.client.create_chat(&new).await.map_err(stopped)?;
+            return Ok(Some((ChatProgress::new(created.id), pieces)));
         };
+        // A service can read nothing.
+        if self.plan.part != Phase::Messages && self.find(&chat, last).await?.is_none() {
+            let lost = Skipped::new(format!("chat {chat}"), format!("it {LOST}"));
+            self.summary.lock().chats_lost.push(lost);
+            return Ok(None);
+        }
+        if self.is_continued(index) {
+            return Ok(Some((ChatProgress::new(chat), Vec::new())));
+        }
         let complete = self.journal.lock().state.complete;
         if complete || !self.journal.lock().state.cut {
-            return Ok((chat, pieces));
+            return Ok(Some((ChatProgress::new(chat), pieces)));
         }
         // The chat was created from a truncated file, so its profile may lack later fields.
         let count = self.client.chat(&chat, false).await.map_err(stopped)?.messages;
@@ -332,12 +448,12 @@ impl Importer {
             let fits = id == 0 && profile_records(&old.content) == profile_records(&content);
             if !fits && ![&old.content, &content].iter().all(|c| c.contains_key(records::PART)) {
                 let what = format!("the longer file's fields do not fit into chat {chat}");
-                return Err(not_resumable("import_not_resumable", &what));
+                return Err(self.not_resumable("import_not_resumable", &what));
             }
             let key = format!("{prefix}-fix-{id}-{}", old.revision);
             self.client.edit(&chat, id, old.revision, key, content).await.map_err(stopped)?;
         }
-        Ok((chat, pieces))
+        Ok(Some((ChatProgress::new(chat), pieces)))
     }
 
     /// Appends those of `records` that the archive does not have yet.
@@ -360,11 +476,12 @@ impl Importer {
         let complete = self.journal.lock().state.complete;
         if !complete && !self.journal.lock().repeatable() {
             let there = self.client.chat(&chat, false).await.map_err(|e| self.stopped(e))?.messages;
-            if there != self.batcher(Some(index)).skip {
+            let next = self.journal.lock().chat(Some(index)).map(|c| c.message_id(c.records));
+            if Some(there + 1) != next {
                 let what = format!(
                     "this import stopped more than six days ago; continuing could duplicate messages of chat {chat}"
                 );
-                return Err(not_resumable("import_too_old", &what));
+                return Err(self.not_resumable("import_too_old", &what));
             }
         }
         let (sender, mut batches) = mpsc::channel(BATCHES_AHEAD);
@@ -374,15 +491,26 @@ impl Importer {
         while let Some(batch) = batches.recv().await {
             earlier += self.send(&chat, Some(index), batch).await?;
         }
-        let earlier = if reading.await? { first..earlier } else { 0..0 };
+        let (has_files, known) = reading.await?;
+        self.count_deleted(&chat, earlier + known).await?;
+        let earlier = if has_files { first..earlier } else { 0..0 };
         self.blocking(move |this| this.update_files(index, &chat, earlier)).await
     }
 
-    /// Passes a chat's messages to `visit`. Blocks the thread.
+    /// Notes how many of the `stored` records of earlier runs may have been deleted since.
+    async fn count_deleted(&self, chat: &str, stored: u64) -> Result<(), Failure> {
+        if stored > 0 && self.plan.part != Phase::Messages {
+            let found = self.client.chat(chat, false).await.map_err(|e| self.stopped(e))?;
+            self.summary.lock().deleted += found.deleted.min(stored);
+        }
+        Ok(())
+    }
+
+    /// Passes a chat's messages to `visit`, until that returns false. Blocks the thread.
     fn each_message(
         &self,
         index: usize,
-        mut visit: impl FnMut(Item) -> Result<(), Failure>,
+        mut visit: impl FnMut(Item) -> Result<bool, Failure>,
     ) -> Result<Notes, Failure> {
         let (file, source) = (&self.plan.file, &self.survey.chats[index]);
         let path = match source.list {
@@ -395,22 +523,23 @@ impl Importer {
             let what = format!("{} changed during the import: {e}", file.display());
             Failure::new(Exit::Failed, "file_changed", what, "stop writing to it, and try again")
         };
-        while let Some(item) = messages.next_item().map_err(changed)? {
-            visit(item)?;
-        }
+        while let Some(item) = messages.next_item().map_err(changed)?
+            && visit(item)?
+        {}
         Ok(messages.notes)
     }
 
     /// Reads one chat into batches and uploads its files. Blocks until the end, or until the channel closes.
     ///
-    /// Returns whether any message names a file.
+    /// Returns whether any message names a file, and how many the imports of other exports stored.
     fn read_chat(
         &self,
         index: usize,
         chat: &str,
         pieces: &[String],
         to: &mpsc::Sender<Batch>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<(bool, u64), Failure> {
+        let (mut comparison, mut known) = (self.earlier.compare(chat), 0);
         let send = |batch| to.blocking_send(batch).map_err(Failure::internal);
         let (mut batcher, mut has_files) = (self.batcher(Some(index)), false);
         pieces.iter().filter_map(|piece| batcher.push(piece)).try_for_each(send)?;
@@ -420,13 +549,19 @@ impl Importer {
                 summary.unread_total += 1;
                 summary.unread.extend((summary.unread_total <= NAMED_MAX as u64).then_some(unread));
             }
+            let novelty = comparison.classify(&item.message);
+            if novelty != Novelty::New {
+                known += 1;
+                self.summary.lock().edits_ignored += u64::from(novelty == Novelty::Edited);
+                return Ok(true);
+            }
             let (files, mut records) = (files::named(&item.message), records(item.message));
             has_files |= !files.is_empty();
             if let Some(left) = batcher.skip.checked_sub(records.len() as u64) {
                 batcher.skip = left;
                 self.summary.lock().already += 1;
                 self.summary.lock().messages += 1;
-                return Ok(());
+                return Ok(true);
             }
             // Ids are added after splitting, so that files never change the number of records.
             let last = records.last_mut().expect("a message has at least one record");
@@ -434,10 +569,16 @@ impl Importer {
             records.iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
             batcher.open.messages += 1;
             batcher.open.bytes += item.bytes;
-            Ok(())
+            Ok(true)
         })?;
-        self.summary.lock().notes.add(notes);
-        batcher.flush().map_or(Ok(()), send).map(|()| has_files)
+        comparison.keep();
+        batcher.flush().map_or(Ok(()), send)?;
+        let mut summary = self.summary.lock();
+        summary.notes.add(notes);
+        summary.messages += known;
+        summary.already += known;
+        summary.from_other_exports += known;
+        Ok((has_files, known))
     }
 
     /// Stores the files that are named outside of messages, such as stories. Blocks the thread.
@@ -448,19 +589,24 @@ impl Importer {
 
     /// Updates the files of a chat's profile, and of the records of `earlier` runs. Blocks the thread.
     fn update_files(&self, index: usize, chat: &str, earlier: Range<u64>) -> Result<(), Failure> {
-        self.update_profile(chat, &self.survey.chats[index].fields)?;
+        if !self.is_continued(Some(index)) {
+            self.update_profile(chat, &self.survey.chats[index].fields)?;
+        }
         if earlier.is_empty() {
             return Ok(());
         }
-        let mut next = earlier.start;
+        let (mut next, mut comparison) = (earlier.start, self.earlier.compare(chat));
         let update = |item: Item| {
+            if comparison.classify(&item.message) != Novelty::New {
+                return Ok(true);
+            }
             let files = files::named(&item.message);
             next += records(item.message).len() as u64;
             let id = self.journal.lock().state.chats[index].message_id(next - 1);
             if next <= earlier.end {
                 self.media.update(chat, id, &files).map_err(|e| self.stopped(e))?;
             }
-            Ok(())
+            Ok(next < earlier.end)
         };
         self.each_message(index, update).map(drop)
     }
@@ -490,8 +636,9 @@ impl Importer {
             let count = format!("{} of {} records", written.len(), batch.records);
             return Err(Failure::bad_answer(format!("chat {chat}: the home acknowledged {count}")));
         }
-        let ids = written.iter().map(|record| record.as_ref().map(|w| w.id));
-        let interleaved = self.journal.lock().acknowledged(index, ids)?;
+        let receipt = |w: &Written| Receipt { id: w.id, sent_ms: w.at_ms };
+        let receipts = written.iter().map(|record| record.as_ref().map(receipt));
+        let interleaved = self.journal.lock().acknowledged(index, receipts)?;
         self.progress.advance(batch.messages, batch.bytes);
         let mut summary = self.summary.lock();
         if interleaved {

@@ -1,13 +1,14 @@
 //! Records an import's progress, so that it can continue after an interruption.
 //!
 //! Idempotency keys make repeating an import safe for seven days. The journal makes it fast, and safe
-//! after that. Its file is `client/imports/ACCOUNT/ID.json`.
+//! after that. Its file is `client/imports/ACCOUNT/ID.json`. It says what the home acknowledged,
+//! not what the home has now: a restore or a deletion may have come since.
 
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
 use quorate_net::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,14 @@ const WRITE_EVERY_MS: u64 = 500;
 const REPEATABLE_MS: u64 = 6 * 24 * 3600 * 1000;
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
-#[derive(Serialize, Deserialize)]
+/// Identifies a stored record. The id alone does not, because a restored home uses ids again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Receipt {
+    pub sent_ms: u64,
+    pub id: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChatProgress {
     pub chat: String,
@@ -26,9 +34,26 @@ pub struct ChatProgress {
     /// Number and message id of each record that follows messages from outside the import.
     #[serde(default)]
     jumps: BTreeMap<u64, u64>,
+    /// The newest record that this import, or one that it continues, stored.
+    pub last: Option<Receipt>,
+    /// A keyed hash of the chat's id in Telegram.
+    pub source: Option<u64>,
+    /// The import of another export created the chat.
+    #[serde(default)]
+    pub is_continued: bool,
 }
 
 impl ChatProgress {
+    pub fn new(chat: String) -> Self {
+        Self { chat, ..Self::default() }
+    }
+
+    /// Continues a chat of another import, which has `messages` so far.
+    pub fn continuing(chat: String, messages: u64, last: Option<Receipt>) -> Self {
+        let jumps = BTreeMap::from([(0, messages.saturating_add(1))]);
+        Self { jumps, last, is_continued: true, ..Self::new(chat) }
+    }
+
     /// The message id of a record. Records are numbered from 0.
     pub fn message_id(&self, record: u64) -> u64 {
         let (first, id) = self.jumps.range(..=record).next_back().unwrap_or((&0, &1));
@@ -39,7 +64,7 @@ impl ChatProgress {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JournalState {
-    import: String,
+    pub import: String,
     /// How many bytes of the file the id covers.
     bytes: u64,
     pub archive: Option<ChatProgress>,
@@ -48,6 +73,9 @@ pub struct JournalState {
     pub complete: bool,
     /// The file was truncated or damaged. A longer file with the same beginning continues this import.
     pub cut: bool,
+    /// The imports of other exports whose messages this one leaves out.
+    #[serde(default)]
+    pub earlier: BTreeSet<String>,
     updated_ms: u64,
 }
 
@@ -89,8 +117,7 @@ impl ImportJournal {
     }
 
     /// Records that a chat exists. Call it in the file's order.
-    pub fn created(&mut self, index: Option<usize>, chat: &str) -> Result<(), Failure> {
-        let new = ChatProgress { chat: chat.to_owned(), records: 0, jumps: BTreeMap::new() };
+    pub fn created(&mut self, index: Option<usize>, new: ChatProgress) -> Result<(), Failure> {
         match (self.chat(index), index) {
             (Some(_), _) => {}
             (None, Some(_)) => self.state.chats.push(new),
@@ -99,17 +126,19 @@ impl ImportJournal {
         self.save(index.is_none())
     }
 
-    /// Adds acknowledged records, with their message ids if the home told them.
+    /// Adds acknowledged records, with their receipts if the home told them.
     ///
     /// Returns whether other messages came in between.
     pub fn acknowledged(
         &mut self,
         index: Option<usize>,
-        ids: impl Iterator<Item = Option<u64>>,
+        receipts: impl Iterator<Item = Option<Receipt>>,
     ) -> Result<bool, Failure> {
         let chat = self.chat(index).expect("a chat is created before its records are sent");
         let mut jumped = false;
-        for id in ids {
+        for receipt in receipts {
+            chat.last = receipt.or(chat.last);
+            let id = receipt.map(|receipt| receipt.id);
             if let Some(id) = id.filter(|id| *id != chat.message_id(chat.records)) {
                 chat.jumps.insert(chat.records, id);
                 jumped = true;
@@ -134,15 +163,21 @@ impl ImportJournal {
     }
 }
 
-/// Lists the ids and lengths of imports whose file was truncated, shortest first.
-pub fn cut_imports(dir: &Path) -> Result<Vec<(String, u64)>, Failure> {
+/// Reads all journals, and skips damaged ones.
+pub fn read_all(dir: &Path) -> Result<Vec<JournalState>, Failure> {
     files::make_dir(dir)?;
     let entries = std::fs::read_dir(dir).map_err(|e| Failure::file("read", dir, &e))?;
     let paths = entries.flatten().map(|entry| entry.path());
     let states = paths.filter(|p| p.extension() == Some("json".as_ref())).flat_map(|p| read(&p));
-    let mut out: Vec<_> = states.filter(|s| s.cut).map(|s| (s.import, s.bytes)).collect();
+    Ok(states.collect())
+}
+
+/// Lists the ids and lengths of imports whose file was truncated, shortest first.
+pub fn cut_imports(all: &[JournalState]) -> Vec<(String, u64)> {
+    let mut out: Vec<_> =
+        all.iter().filter(|s| s.cut).map(|s| (s.import.clone(), s.bytes)).collect();
     out.sort_by_key(|(_, bytes)| *bytes);
-    Ok(out)
+    out
 }
 
 fn read(path: &Path) -> Result<JournalState, Failure> {
@@ -163,7 +198,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = ImportJournal::open(dir.path(), "ab", 9).unwrap();
         journal.state.updated_ms = now_ms() - REPEATABLE_MS;
-        journal.created(None, "archive").unwrap();
+        journal.created(None, ChatProgress::default()).unwrap();
         drop(journal);
         assert!(!ImportJournal::open(dir.path(), "ab", 9).unwrap().repeatable());
     }
@@ -172,9 +207,10 @@ mod tests {
     fn records_are_found_behind_other_messages() {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = ImportJournal::open(dir.path(), "ab", 9).unwrap();
-        journal.created(None, "archive").unwrap();
-        assert!(!journal.acknowledged(None, [Some(1), None].into_iter()).unwrap());
-        assert!(journal.acknowledged(None, [Some(7), Some(8)].into_iter()).unwrap());
+        journal.created(None, ChatProgress::default()).unwrap();
+        let receipt = |id| Some(Receipt { id, sent_ms: 0 });
+        assert!(!journal.acknowledged(None, [receipt(1), None].into_iter()).unwrap());
+        assert!(journal.acknowledged(None, [receipt(7), receipt(8)].into_iter()).unwrap());
         assert_eq!([0, 1, 2, 3].map(|n| journal.chat(None).unwrap().message_id(n)), [1, 2, 7, 8]);
     }
 
@@ -188,9 +224,9 @@ mod tests {
         drop(j);
         let j = ImportJournal::open(dir.path(), "ab", 9).unwrap();
         assert!(j.state.cut && j.repeatable());
-        assert_eq!(cut_imports(dir.path()).unwrap(), [("ab".to_owned(), 9)]);
+        assert_eq!(cut_imports(&read_all(dir.path()).unwrap()), [("ab".to_owned(), 9)]);
         std::fs::write(dir.path().join("cd.json"), "{").unwrap();
         assert!(ImportJournal::open(dir.path(), "cd", 1).is_err());
-        assert_eq!(cut_imports(dir.path()).unwrap().len(), 1);
+        assert_eq!(cut_imports(&read_all(dir.path()).unwrap()).len(), 1);
     }
 }

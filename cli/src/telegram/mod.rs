@@ -11,6 +11,8 @@
 //! `docs/import.md` describes the mapping and its reserved keys.
 
 mod batch;
+mod earlier;
+pub mod encoding;
 pub mod export;
 pub mod files;
 mod identify;

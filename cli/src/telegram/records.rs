@@ -121,7 +121,7 @@ impl Messages {
     pub fn open(file: &Path, span: Span, path: String) -> std::io::Result<Self> {
         let mut file = File::open(file)?;
         file.seek(SeekFrom::Start(span.offset))?;
-        let scan = Scanner::new(file, span.offset);
+        let scan = Scanner::new(file, span.offset, span.encoding);
         Ok(Self { scan, path, indices: 0..span.count, notes: Notes::default() })
     }
 
@@ -186,7 +186,7 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let text = br#"[ {"id":1}, {"id":2,"text":"\q"}, "bare", {"id":3} ] tail"#;
         file.write_all(text).unwrap();
-        let span = Span { offset: 1, count: 4, position: 0 };
+        let span = Span { offset: 1, count: 4, ..Span::default() };
         let mut m = Messages::open(file.path(), span, "messages".into()).unwrap();
         let mut all = Vec::new();
         while let Some(item) = m.next_item().unwrap() {

@@ -4,6 +4,7 @@
 //! continue after an error, so one bad byte would lose the rest of the file. This scanner knows only
 //! strings, brackets and commas (RFC 8259 section 2); `serde_json` then parses each value separately.
 
+use super::encoding::{Decoder, Encoding};
 use std::io::{self, BufRead, BufReader, Read};
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -20,7 +21,7 @@ pub enum ScanError {
 }
 
 pub struct Scanner<R> {
-    inner: BufReader<R>,
+    inner: BufReader<Decoder<R>>,
     /// Position of the next byte in the file.
     pub offset: u64,
     /// An array or object was just opened, so its next item needs no comma.
@@ -29,8 +30,13 @@ pub struct Scanner<R> {
 
 impl<R: Read> Scanner<R> {
     /// Scans `inner`, which starts at `offset`: at the file's beginning or after an opening bracket.
-    pub fn new(inner: R, offset: u64) -> Self {
-        Self { inner: BufReader::with_capacity(BUFFER_BYTES, inner), offset, opened: true }
+    pub fn new(inner: R, offset: u64, encoding: Encoding) -> Self {
+        let inner = BufReader::with_capacity(BUFFER_BYTES, Decoder::new(inner, encoding));
+        Self { inner, offset, opened: true }
+    }
+
+    pub fn encoding(&self) -> Encoding {
+        self.inner.get_ref().encoding
     }
 
     /// Returns the buffered bytes; none at the end of the file.
@@ -44,8 +50,8 @@ impl<R: Read> Scanner<R> {
     }
 
     pub fn consume(&mut self, bytes: usize) {
+        self.offset += self.encoding().file_bytes(&self.inner.buffer()[..bytes]);
         self.inner.consume(bytes);
-        self.offset += bytes as u64;
     }
 
     /// Skips white space and returns the next byte without consuming it.
@@ -94,7 +100,7 @@ impl<R: Read> Scanner<R> {
         self.expect(b':', "':' after a key").map(|()| raw)
     }
 
-    /// Consumes one value. Returns at most `bytes_max` of its text, and its full length.
+    /// Consumes one value. Returns at most `bytes_max` of its text, and its full length in UTF-8.
     pub fn element(&mut self, bytes_max: usize) -> Result<(Vec<u8>, u64), ScanError> {
         let scalar = match self.peek()? {
             None | Some(b',' | b':' | b']' | b'}') => return self.unexpected("a value"),
@@ -112,7 +118,7 @@ impl<R: Read> Scanner<R> {
             }
             depth == 0 && !string
         };
-        let (start, mut text) = (self.offset, Vec::new());
+        let (mut text, mut length) = (Vec::new(), 0);
         while let chunk @ [_, ..] = self.fill()? {
             let end = match scalar {
                 true => chunk.iter().position(|byte| b",:[]{}\" \t\n\r".contains(byte)),
@@ -121,8 +127,9 @@ impl<R: Read> Scanner<R> {
             let used = end.unwrap_or(chunk.len());
             text.extend_from_slice(&chunk[..used.min(bytes_max - text.len())]);
             self.consume(used);
+            length += used as u64;
             if end.is_some() {
-                return Ok((text, self.offset - start));
+                return Ok((text, length));
             }
         }
         Err(ScanError::End { offset: self.offset })
@@ -153,9 +160,9 @@ mod tests {
             let whole = format!("  {text} ,");
             for drip in [false, true] {
                 let (out, length) = if drip {
-                    Scanner::new(Drip(whole.as_bytes()), 0).element(1000).unwrap()
+                    Scanner::new(Drip(whole.as_bytes()), 0, Encoding::Utf8).element(1000).unwrap()
                 } else {
-                    Scanner::new(whole.as_bytes(), 0).element(1000).unwrap()
+                    Scanner::new(whole.as_bytes(), 0, Encoding::Utf8).element(1000).unwrap()
                 };
                 assert_eq!(length, text.len() as u64);
                 assert_eq!(String::from_utf8(out).unwrap(), text);
@@ -166,7 +173,7 @@ mod tests {
     #[test]
     fn long_elements_are_passed_over_and_counted() {
         let text = format!("[\"{}\"] ", "x".repeat(200_000));
-        let mut s = Scanner::new(text.as_bytes(), 7);
+        let mut s = Scanner::new(text.as_bytes(), 7, Encoding::Utf8);
         let (out, length) = s.element(100).unwrap();
         assert_eq!((out.len(), length), (100, 200_004));
         assert_eq!(s.offset, 7 + 200_004);
@@ -174,10 +181,10 @@ mod tests {
 
     #[test]
     fn what_is_not_json_is_named_with_its_place() {
-        let mut s = Scanner::new(&b"   <html>"[..], 0);
+        let mut s = Scanner::new(&b"   <html>"[..], 0, Encoding::Utf8);
         let e = s.expect(b'{', "'{'").unwrap_err();
         assert_eq!(e.to_string(), "at byte 3: expected '{', found '<'");
-        let mut s = Scanner::new(&b"[1, 2"[..], 0);
+        let mut s = Scanner::new(&b"[1, 2"[..], 0, Encoding::Utf8);
         let e = s.element(10).unwrap_err();
         assert!(matches!(e, ScanError::End { offset: 5 }), "{e}");
     }
@@ -185,7 +192,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_input_makes_it_panic_or_go_on_for_ever(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-            let mut s = Scanner::new(&bytes[..], 0);
+            let mut s = Scanner::new(&bytes[..], 0, Encoding::Utf8);
             for _ in 0..1000 {
                 let before = s.offset;
                 if s.element(64).is_err() && s.expect(b',', "','").is_err() {

@@ -3,6 +3,7 @@
 //! It finds each chat's fields and where its messages begin. So the second pass can read several chats
 //! at once, and profiles are complete before the first message is sent, whatever the order of the keys.
 
+use super::encoding::Encoding;
 use super::scan::{ScanError, Scanner};
 use super::value::{self, Notes};
 use quorate_protocol::api::Content;
@@ -52,6 +53,7 @@ pub struct Span {
     pub count: u64,
     /// How many of the chat's keys come before `messages`.
     pub position: usize,
+    pub encoding: Encoding,
 }
 
 #[derive(Debug, Default)]
@@ -109,10 +111,14 @@ const ROOT_KEYS: [&str; 11] = [
 ];
 
 /// Reads all of `input`. If it is truncated or damaged, returns the part before the damage.
-pub fn survey(input: impl Read) -> Result<Survey, SurveyError> {
+pub fn survey(mut input: impl Read) -> Result<Survey, SurveyError> {
     use SurveyError::{NotAnExport, NotJson, Unreadable};
     let (mut root, mut single) = (Content::new(), None);
-    let (scan, out) = (Scanner::new(input, 0), Survey::default());
+    let mut first = Vec::new();
+    let sniffed = input.by_ref().take(2).read_to_end(&mut first);
+    sniffed.map_err(|source| Unreadable(ScanError::Io { offset: 0, source }))?;
+    let scan = Scanner::new(first.as_slice().chain(input), 0, Encoding::of(&first));
+    let out = Survey::default();
     let mut surveyor = Surveyor { scan, out, outside_bytes: 0, path: String::new() };
     let result = surveyor.root(&mut root, &mut single);
     let Surveyor { mut out, path, .. } = surveyor;
@@ -151,8 +157,10 @@ pub(super) fn read_item(
     notes: &mut Notes,
     path: impl FnOnce() -> String,
 ) -> Result<Item, ScanError> {
-    let (raw, bytes) = scan.element(ELEMENT_BYTES_MAX)?;
-    let (offset, kept) = (scan.offset - bytes, raw.len() as u64 == bytes);
+    scan.peek()?;
+    let offset = scan.offset;
+    let (raw, length) = scan.element(ELEMENT_BYTES_MAX)?;
+    let (bytes, kept) = (scan.offset - offset, raw.len() as u64 == length);
     let reason = match kept.then(|| value::parse(&raw, notes)) {
         Some(Ok(message)) => return Ok(Item { message, unread: None, bytes }),
         Some(Err(e)) => e.to_string(),
@@ -172,8 +180,11 @@ struct Surveyor<R> {
 
 impl<R: Read> Surveyor<R> {
     fn root(&mut self, root: &mut Content, span: &mut Option<Span>) -> Result<Ending, SurveyError> {
-        if self.scan.fill()?.starts_with("\u{feff}".as_bytes()) {
-            self.scan.consume(3);
+        // One byte at a time, because a read can end inside the byte order mark.
+        if self.scan.fill()?.first() == Some(&0xef) {
+            for byte in "\u{feff}".bytes() {
+                self.scan.expect(byte, "a byte order mark")?;
+            }
         }
         self.scan.expect(b'{', "'{' at the beginning")?;
         while let Some(key) = self.next_key("")? {
@@ -286,7 +297,8 @@ impl<R: Read> Surveyor<R> {
             return Err(self.twice("messages"));
         }
         self.scan.expect(b'[', "'['")?;
-        let span = span.insert(Span { offset: self.scan.offset, count: 0, position });
+        let (offset, encoding) = (self.scan.offset, self.scan.encoding());
+        let span = span.insert(Span { offset, count: 0, position, encoding });
         let mut count = || {
             while self.scan.more(b']')? {
                 self.scan.element(0)?;

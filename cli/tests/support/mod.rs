@@ -36,6 +36,8 @@ use tokio_rustls::TlsAcceptor;
 pub struct Room {
     pub messages: Vec<Message>,
     pub keys: BTreeMap<(String, String), Written>,
+    /// The number of deleted messages that the chat reports.
+    pub deleted: u64,
 }
 
 /// Faults to inject.
@@ -381,7 +383,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         id: id.to_owned(),
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
-        deleted: 0,
+        deleted: room.deleted,
         kind: "group".into(),
         public: false,
         epochs: 1,
@@ -425,7 +427,7 @@ fn create(shared: &Shared, device: &str, request: CreateChat) -> Answer {
     let id = chat_id(&genesis).to_string();
     let room = store.rooms.entry(id.clone()).or_insert_with(|| Room {
         messages: vec![message(0, founding.creator, device, request.profile)],
-        keys: BTreeMap::new(),
+        ..Room::default()
     });
     Ok(json!(chat_of(&id, room, false)))
 }

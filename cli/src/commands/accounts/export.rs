@@ -1,7 +1,7 @@
 //! Exports everything about an account into a directory, and verifies such a directory.
 //!
 //! A file gets its name only when it is complete. A chat's `chat.json` is written last, so another
-//! run continues with the first chat that lacks it.
+//! run keeps a chat that has it, unless the chat or its files have changed since.
 
 use super::session::Session;
 use crate::commands::Context;
@@ -54,6 +54,8 @@ struct ExportedChat {
     contact: Option<String>,
     deletions: Value,
     skipped: Vec<String>,
+    /// The chat's numbers of messages and of deleted ones, and the hash of the files beside this one.
+    state: (u64, u64, String),
 }
 
 fn save(dir: &Directory, name: &str, bytes: &[u8]) -> Result<(), Failure> {
@@ -70,9 +72,16 @@ fn load<T: DeserializeOwned>(dir: &Directory, name: &str) -> Option<T> {
     serde_json::from_reader(io::BufReader::new(dir.open(name.as_ref()).ok()?)).ok()
 }
 
-/// Returns the lines of [`HASHES`] for the files that are in `dir` now.
-fn hash_files(dir: &Directory) -> io::Result<String> {
-    let (mut lines, mut folders) = (BTreeMap::new(), vec![PathBuf::new()]);
+/// Returns [`ExportedChat::state`] as it is now.
+fn state_of(dir: &Directory, id: ChatId, chat: &Chat) -> (u64, u64, String) {
+    let lines = |name| hash_files(dir, format!("chats/{id}/{name}").into()).unwrap_or_default();
+    let hash = blake3::hash((lines("telegram") + &lines("objects")).as_bytes());
+    (chat.messages, chat.deleted, hash.to_string())
+}
+
+/// Returns the lines of [`HASHES`] for the files that are below `root` now.
+fn hash_files(dir: &Directory, root: PathBuf) -> io::Result<String> {
+    let (mut lines, mut folders) = (BTreeMap::new(), vec![root]);
     while let Some(folder) = folders.pop() {
         for (path, is_dir) in dir.list(&folder)? {
             if is_dir {
@@ -119,13 +128,20 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
         for chat in page.chats {
             let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
             let name = format!("chats/{id}/chat.json");
-            let done = match load::<ExportedChat>(&dir, &name).inspect(|_| resumed += 1) {
+            let is_current = |done: &ExportedChat| done.state == state_of(&dir, id, &chat);
+            let done = match load(&dir, &name).filter(is_current).inspect(|_| resumed += 1) {
                 Some(done) => done,
                 None => {
                     let mut done = ExportedChat::default();
                     let folder = path.join(format!("chats/{id}"));
+                    // An outdated copy may hold files that were damaged, or deleted in the chat.
+                    if dir.open(name.as_ref()).is_ok() {
+                        let removed = std::fs::remove_dir_all(&folder);
+                        removed.map_err(|e| Failure::file("remove", &folder, &e))?;
+                    }
                     let result = write_chat(&client, (id, &chat), &folder, &progress, &mut done);
                     note_failure(result.await, &format!("chat {id}"), &mut done.skipped)?;
+                    done.state = state_of(&dir, id, &chat);
                     save_json(&dir, &name, &json!(done))?;
                     done
                 }
@@ -147,7 +163,7 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     save_json(&dir, "deletions.json", &json!(deletions))?;
     save_json(&dir, "skipped.json", &json!(skipped))?;
 
-    let lines = hash_files(&dir).map_err(|e| Failure::file("read", path, &e))?;
+    let lines = hash_files(&dir, PathBuf::new()).map_err(|e| Failure::file("read", path, &e))?;
     save(&dir, HASHES, lines.as_bytes())?;
     let (deployment, key) = (session.keystore.deployment, session.keystore.key()?);
     let hashes = blake3::hash(lines.as_bytes()).to_string();
@@ -231,7 +247,8 @@ async fn write_objects(
             let id = object.id.parse().map_err(Failure::bad_answer)?;
             let path =
                 Path::new("objects").join(safe_name(&id, object.name.as_deref().unwrap_or("")));
-            if !written.contains(&id) && dir.open(&path).is_err() {
+            let length = dir.open(&path).and_then(|file| file.metadata()).map(|about| about.len());
+            if !written.contains(&id) && length.ok() != Some(object.length) {
                 let file = objects::download(client, &chat.to_string(), object, dir, &|_| {}).await;
                 let result = file.and_then(|f| f.finish(&path, true).map_err(|e| f.unwritable(&e)));
                 note_failure(result, &format!("object {id} of chat {chat}"), skipped)?;
@@ -290,7 +307,7 @@ pub fn verify(path: &Path, context: &Context) -> CommandResult {
     let checked = load(&dir, SIGNATURE).and_then(check);
     let (SignedExport { account, made_ms, .. }, key, expected) =
         checked.ok_or_else(|| invalid(format!("{SIGNATURE} does not sign {HASHES}")))?;
-    let found = hash_files(&dir).map_err(|e| invalid(e.to_string()))?;
+    let found = hash_files(&dir, PathBuf::new()).map_err(|e| invalid(e.to_string()))?;
     let [expected, found] =
         [&expected, &found].map(|text| BTreeSet::from_iter(text.split_terminator('\n')));
     if let Some(line) = expected.symmetric_difference(&found).next() {

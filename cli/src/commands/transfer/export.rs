@@ -34,7 +34,7 @@ pub struct TelegramExport {
     /// Export an unfinished import, too
     #[arg(long)]
     partial: bool,
-    /// Leave out media files, which are written next to the file otherwise
+    /// Leave out media files; otherwise they are written next to the file, in a directory without other files
     #[arg(long)]
     no_files: bool,
     /// Show no progress
@@ -71,7 +71,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let (dir, name) = Directory::containing(&args.out)?;
     let partial = dir.partial(name.as_os_str().as_encoded_bytes())?;
     partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
-    let files = (!args.no_files).then(|| MediaWriter::new(&dir, name));
+    let files = (!args.no_files).then(|| MediaWriter::if_empty(&dir, name));
     let written = export(&client, &chat, args.partial, &mut &partial.file, files, &report).await;
     progress.end();
     let finish = |summary| {

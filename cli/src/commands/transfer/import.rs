@@ -2,7 +2,7 @@
 
 use crate::commands::Context;
 use crate::output::list;
-use crate::progress::Progress;
+use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::client::ClientOptions;
@@ -18,7 +18,7 @@ const SHOWN_MAX: usize = 20;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ImportCommand {
-    /// Import Telegram Desktop's JSON export; run it again to continue, or to store changed files
+    /// Import Telegram Desktop's JSON export; run it again to continue, or with a newer export to add its new messages
     Telegram(TelegramImport),
 }
 
@@ -26,7 +26,7 @@ pub enum ImportCommand {
 pub struct TelegramImport {
     /// result.json of a full export or of one chat
     file: PathBuf,
-    /// Import the file again, as copy N
+    /// Import the whole file into new chats, as copy N
     #[arg(long, value_name = "N", default_value_t = 0)]
     copy: u32,
     /// Only create the chats; a service credential can send the messages later
@@ -70,28 +70,30 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
     let plan =
         ImportPlan { file: args.file, journals, copy: args.copy, part, files: !args.no_files };
     let progress = Arc::new(Progress::new("import", context.output, args.quiet));
-    let client = client.with_options(options);
+    let client = client.with_options(options).with_budget_wait(announce_budget_wait);
     let summary = import(&client, &deployment.secret()?, &plan, progress).await?;
     let mut value = serde_json::to_value(&summary).map_err(Failure::internal)?;
     value["event"] = "summary".into();
     let (chats, archive) = (summary.chats, &summary.archive);
-    if part == Phase::Chats {
+    if part == Phase::Chats && summary.chats_lost.is_empty() {
         return context.done(&value, || {
             format!(
                 "Created {chats} chats as archive {archive}. No message was sent yet.\nSend them with: quorate import telegram FILE --service CREDENTIAL"
             )
         });
     }
-    context.show(&value, || text(&summary))?;
+    context.show(&value, || text(&summary, plan.copy.saturating_add(1)))?;
     let all_read = summary.unread_total == 0 && summary.media.files_failed.is_empty();
-    Ok(if summary.complete && all_read { Exit::Ok } else { Exit::Partial })
+    Ok(if summary.complete && all_read && summary.deleted == 0 { Exit::Ok } else { Exit::Partial })
 }
 
-fn text(s: &ImportSummary) -> String {
+fn text(s: &ImportSummary, next_copy: u32) -> String {
     let (messages, chats, archive) = (s.messages, s.chats, &s.archive);
     let mut out = format!("Imported {messages} messages of {chats} chats as archive {archive}");
     for (count, what) in [
-        (s.already, "of them were stored by an earlier run"),
+        (s.already - s.from_other_exports, "of them were stored by an earlier run"),
+        (s.from_other_exports, "of them were imported from another export"),
+        (s.edits_ignored, "messages were edited in Telegram since, and keep their former text"),
         (s.notes.control_bytes, "control bytes, written as \\xNN or bare, were read as characters"),
         (s.notes.long_numbers, "numbers are too long for 64 bits and were kept digit for digit"),
         (s.notes.duplicate_keys, "keys were twice in one object; both values were kept"),
@@ -103,6 +105,13 @@ fn text(s: &ImportSummary) -> String {
         if count > 0 {
             out += &format!("\n{count} {what}");
         }
+    }
+    if s.deleted > 0 {
+        out += &format!("\nUp to {} more were imported earlier and deleted since", s.deleted);
+    }
+    out += &list("Chats that the home no longer has as they were imported", s.chats_lost.iter());
+    if s.deleted > 0 || !s.chats_lost.is_empty() {
+        out += &format!("\nTo get them back, import the file again with --copy {next_copy}.");
     }
     out += &list("Files that could not be stored", s.media.files_failed.iter());
     if !s.media.files_failed.is_empty() {

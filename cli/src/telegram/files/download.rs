@@ -1,13 +1,14 @@
 //! Writes the media files of an export. Any member of a chat may have chosen their paths.
 
 use super::{Skipped, named};
-use quorate_client::directory::{Directory, is_plain, safe_name};
+use quorate_client::directory::{Directory, PartialFile, is_partial, is_plain, safe_name};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{Client, objects};
 use quorate_core::types::BlobId;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::path::Path;
 
 /// The directory for files that cannot keep their paths.
@@ -28,12 +29,70 @@ pub struct MediaWriter<'a> {
     json: &'a Path,
     /// Where each object was written, by the path that messages give it.
     written: BTreeMap<(String, BlobId), String>,
-    pub renamed: Vec<Renamed>,
+    renamed: Vec<Renamed>,
+    /// Whether the user chose the directory, so that it may have other files.
+    is_shared: bool,
+    claim: Option<Claim<'a>>,
+}
+
+/// Lists the names that an unfinished export has put into its directory, for the next attempt.
+struct Claim<'a> {
+    file: PartialFile<'a>,
+    names: BTreeSet<String>,
+}
+
+impl<'a> Claim<'a> {
+    /// Fails if `dir` has anything but `json` and the files of an interrupted export to `json`.
+    fn open(dir: &'a Directory, json: &Path) -> Result<Self, Failure> {
+        let file = dir.partial(&[b"media of ", json.as_os_str().as_encoded_bytes()].concat())?;
+        let names = io::read_to_string(&file.file).map_err(|e| file.unwritable(&e))?;
+        let names: BTreeSet<String> = names.lines().map(str::to_owned).collect();
+        let is_own = |name: &str| names.contains(name) || is_partial(name);
+        let entries = dir.list("".as_ref()).map_err(|e| Failure::file("list beside", json, &e))?;
+        let mut others = entries.iter().map(|(path, _)| path).filter(|path| *path != json);
+        let Some(other) = others.find(|path| !path.to_str().is_some_and(is_own)) else {
+            return Ok(Self { file, names });
+        };
+        if names.is_empty() {
+            file.discard();
+        }
+        let what = format!(
+            "the directory of {} has other files, such as {}, and members of the chat chose the names of its media files",
+            json.display(),
+            other.display()
+        );
+        let next = "export into an empty directory, or leave the files out with --no-files";
+        Err(Failure::new(Exit::Conflict, "directory_not_empty", what, next))
+    }
+
+    /// Call it before `path` is created.
+    fn add(&mut self, path: &str) -> Result<(), Failure> {
+        let first = path.split('/').next().unwrap_or_default();
+        if self.names.insert(first.to_owned()) {
+            writeln!(&self.file.file, "{first}").map_err(|e| self.file.unwritable(&e))?;
+        }
+        Ok(())
+    }
 }
 
 impl<'a> MediaWriter<'a> {
+    /// Writes into a directory that was made for these files alone.
     pub fn new(dir: &'a Directory, json: &'a Path) -> Self {
-        Self { dir, json, written: BTreeMap::new(), renamed: Vec::new() }
+        let (written, renamed) = Default::default();
+        Self { dir, json, written, renamed, is_shared: false, claim: None }
+    }
+
+    /// Writes into a directory that the user chose. The first file fails if it has other files.
+    ///
+    /// Beside them, a name such as `Makefile` or `conftest.py` would make other programs run it.
+    pub fn if_empty(dir: &'a Directory, json: &'a Path) -> Self {
+        Self { is_shared: true, ..Self::new(dir, json) }
+    }
+
+    /// Ends a successful export. Returns the files that got another path.
+    pub fn finish(self) -> Vec<Renamed> {
+        self.claim.iter().for_each(|claim| claim.file.discard());
+        self.renamed
     }
 
     pub fn objects(&self) -> impl Iterator<Item = BlobId> {
@@ -59,6 +118,9 @@ impl<'a> MediaWriter<'a> {
                 skipped.push(Skipped::new(path, "the message has an invalid object id"));
                 continue;
             };
+            if self.is_shared && self.claim.is_none() {
+                self.claim = Some(Claim::open(self.dir, self.json)?);
+            }
             match self.download(client, chat, &path, id).await {
                 Ok(written) => {
                     if let Some(value) = message.pointer_mut(&format!("/{field}")) {
@@ -89,7 +151,13 @@ impl<'a> MediaWriter<'a> {
         let partial = objects::download(client, chat, &object, self.dir, &|_| {}).await?;
         let finish = |path: &str| partial.finish(path.as_ref(), false).map_err(|e| e.to_string());
         let mut to = path.to_owned();
-        if let Err(reason) = self.check(path).and_then(|()| finish(path)) {
+        let checked = self.check(path);
+        let mut claim = |path: &str| self.claim.as_mut().map_or(Ok(()), |claim| claim.add(path));
+        if checked.is_ok() {
+            claim(path)?;
+        }
+        if let Err(reason) = checked.and_then(|()| finish(path)) {
+            claim(RENAMED_DIR)?;
             to = format!("{RENAMED_DIR}/{}", safe_name(&id, path));
             finish(&to).map_err(|e| {
                 partial.discard();

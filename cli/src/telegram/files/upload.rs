@@ -16,6 +16,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use unicode_normalization::UnicodeNormalization;
 
 /// Files that are uploaded at once, however many chats are being sent.
 const UPLOADS_MAX: usize = 4;
@@ -49,6 +50,8 @@ struct Outcomes {
     /// Why a message could not refer to its file, by path.
     unattached: BTreeMap<String, String>,
     repaired: BTreeSet<String>,
+    /// The name on disk of each path that was found in another Unicode form.
+    spellings: BTreeMap<String, String>,
 }
 
 /// Its methods block the thread.
@@ -137,6 +140,10 @@ impl MediaUploader {
                 // A stored file stays when the user deletes the original.
                 (None, Some(old)) => {
                     ids.insert(field.clone(), old.into());
+                    match self.client.object(chat, old).await.map_err(Failure::from) {
+                        Err(e) if e.code == "not_found" => continue,
+                        object => object?,
+                    };
                     let mut outcomes = self.outcomes.lock();
                     let outcome = outcomes.uploads.get_mut(&(path.clone(), chat.to_owned()));
                     if let Some(outcome) = outcome.filter(|o| **o == Err(MISSING.to_owned())) {
@@ -203,33 +210,46 @@ impl MediaUploader {
         if is_hidden(path) {
             return Err(io::Error::other("hidden files are not imported"));
         }
-        OpenFile::new(match self.dir.open(&unescape(path)) {
-            Err(e) if e.kind() == ErrorKind::NotFound => self.dir.open(path.as_ref())?,
-            opened => opened?,
-        })
+        // macOS and its archives decompose names: "é" becomes "e" and an accent.
+        for spelling in [path.to_owned(), path.nfd().collect(), path.nfc().collect()] {
+            for name in [unescape(&spelling), PathBuf::from(&spelling)] {
+                let file = match self.dir.open(&name) {
+                    Err(e) if e.kind() == ErrorKind::NotFound => continue,
+                    opened => opened?,
+                };
+                if spelling != path {
+                    self.outcomes.lock().spellings.insert(path.to_owned(), spelling);
+                }
+                return OpenFile::new(file);
+            }
+        }
+        Err(ErrorKind::NotFound.into())
     }
 
-    pub fn summary(&self) -> MediaSummary {
+    /// `only_new` says that messages which another export had were left out.
+    pub fn summary(&self, only_new: bool) -> MediaSummary {
         let outcomes = self.outcomes.lock();
         let mut failed = outcomes.unattached.clone();
         let uploads = outcomes.uploads.iter();
         failed
             .extend(uploads.filter_map(|((path, _), id)| Some((path.clone(), id.clone().err()?))));
         let paths: BTreeSet<_> = outcomes.uploads.keys().map(|(path, _)| path.as_str()).collect();
+        let on_disk = outcomes.spellings.values().map(String::as_str).chain(paths.iter().copied());
         MediaSummary {
             files_stored: (paths.len() - failed.len()) as u64,
             files_repaired: outcomes.repaired.len() as u64,
             files_failed: failed.into_iter().map(|(path, why)| Skipped::new(path, why)).collect(),
-            files_ignored: self.entries_except(&paths),
+            files_ignored: self.entries_except(&on_disk.collect(), only_new),
         }
     }
 
     /// Lists a directory without any of `paths` as one entry: the JSON may be in a large home directory.
-    fn entries_except(&self, paths: &BTreeSet<&str>) -> Vec<Skipped> {
+    fn entries_except(&self, paths: &BTreeSet<&str>, only_new: bool) -> Vec<Skipped> {
         let paths: BTreeSet<_> =
             paths.iter().map(|p| Path::new(p.trim_start_matches("./"))).collect();
         let reason = match self.mode {
             MediaMode::Ignore => "left out with --no-files",
+            _ if only_new => "no new message refers to it",
             _ => "the export does not refer to it",
         };
         let text = |path: &Path| escape(path.as_os_str().as_encoded_bytes());

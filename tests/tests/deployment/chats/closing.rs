@@ -83,8 +83,11 @@ fn check_export(world: &mut World, chats: [&String; 4], own: &str, bo: &Person) 
     assert!(world.quorate(&verify).err.contains("does not sign"));
     assert!(world.quorate_as("bo", &export).err.contains("other files"));
     fs::remove_file(obstacle).unwrap();
+    // A chat whose files are gone is not complete, whatever its `chat.json` says.
+    let lost = dir.join("chats").join(chats.iter().min().unwrap()).join("telegram/result.json");
+    fs::remove_file(&lost).unwrap();
     let done = act(world, "anna", &export);
-    assert!(done["chats"] == 4 && done["resumed"] == 3, "{done}");
+    assert!(done["chats"] == 4 && done["resumed"] == 2 && lost.exists(), "{done}");
 
     let folder = dir.join("chats").join(own);
     let messages = read_json(&folder.join("telegram/result.json"))["messages"].take();

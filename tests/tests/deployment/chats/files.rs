@@ -57,9 +57,10 @@ fn hostile_file_names_change_nothing_outside_an_export() {
     let (chat, root) = (world.chat("group"), world.scratch().join("machine"));
     let home = root.join("home");
     write(root.join("payload"), "payload");
-    write(home.join("Documents/thesis.txt"), "mine");
-    symlink(&root, home.join("link")).unwrap();
-    symlink(root.join("absent"), home.join("dangling")).unwrap();
+    let used = root.join("used");
+    write(used.join("Documents/thesis.txt"), "mine");
+    symlink(&root, used.join("link")).unwrap();
+    fs::create_dir(&home).unwrap();
     let put = |name: &str| {
         let key = quorate_client::idempotency_key();
         let args = ["object", "put", &chat, "payload", "--name", name, "--key", &key];
@@ -80,6 +81,9 @@ fn hostile_file_names_change_nothing_outside_an_export() {
     send(plain.map(|path| naming(path, &id)).into());
     assert_eq!(quorate(&world, &home, 0, &export)["files"], 2);
     fs::remove_file(home.join("result.json")).unwrap();
+    ["photos", "files"].iter().for_each(|name| fs::remove_dir_all(home.join(name)).unwrap());
+    // Not even plain paths go into a directory with other files.
+    quorate(&world, &used, 5, &export);
 
     let absolute = root.join("absolute");
     let hostile = [
@@ -89,9 +93,6 @@ fn hostile_file_names_change_nothing_outside_an_export() {
         absolute.to_str().unwrap(),
         "result.json",
         "result.json/x",
-        "Documents/thesis.txt",
-        "link/through",
-        "dangling",
         "photos",
         "quorate-renamed",
         "-rf",

@@ -1,0 +1,160 @@
+//! Recognises the messages that the import of another export has stored.
+//!
+//! A finished import leaves a fingerprint of each message that it stored, in `ID.messages` beside its
+//! journal. A fingerprint is a keyed hash that includes the chat at the home. A later export continues
+//! that chat if it has the same Telegram id and at least one of these messages. The id alone is not
+//! enough: in every account's export, a dialogue has the id of the other person.
+
+use super::journal::{ImportJournal, JournalState, Receipt};
+use super::survey::{SourceChat, Survey};
+use parking_lot::Mutex;
+use quorate_client::exit::Failure;
+use quorate_core::types::Secret;
+use quorate_net::pki::files::{self, Access};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// A chat at the home that another import made from a chat with the same Telegram id.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub chat: String,
+    /// The newest record that any import stored in it.
+    pub last: Option<Receipt>,
+    /// Whether the fingerprints of all its imports are known.
+    pub is_finished: bool,
+}
+
+/// How a message relates to those of earlier exports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Novelty {
+    New,
+    Known,
+    /// Known, but edited in Telegram since.
+    Edited,
+}
+
+pub struct EarlierImports {
+    key: [u8; 32],
+    /// Sorted.
+    known: Vec<u64>,
+    /// By [`Self::source`].
+    candidates: Mutex<BTreeMap<u64, Vec<Candidate>>>,
+    /// The fingerprints of this import's new messages, as in the file.
+    stored: Mutex<Vec<u8>>,
+    path: PathBuf,
+}
+
+fn path_of(dir: &Path, import: &str) -> PathBuf {
+    dir.join(format!("{import}.messages"))
+}
+
+impl EarlierImports {
+    /// Loads what the imports in `others` know about the chats of `survey`. Blocks the thread.
+    pub fn load(
+        dir: &Path,
+        secret: &Secret<32>,
+        survey: &Survey,
+        others: &[JournalState],
+        journal: &mut ImportJournal,
+    ) -> Result<Self, Failure> {
+        let own = &mut journal.state;
+        let key = blake3::derive_key("quorate 2026 import fingerprint", secret.expose());
+        let (known, candidates, stored) = Default::default();
+        let mut this = Self { key, known, candidates, stored, path: path_of(dir, &own.import) };
+        let sources: BTreeSet<u64> = survey.chats.iter().filter_map(|c| this.source(c)).collect();
+        let taken: BTreeSet<&String> = own.chats.iter().map(|chat| &chat.chat).collect();
+        for other in others.iter().filter(|other| other.import != own.import) {
+            let same = other.chats.iter().filter(|chat| !taken.contains(&chat.chat));
+            let same = same.filter_map(|c| Some((c.source.filter(|s| sources.contains(s))?, c)));
+            for (source, chat) in same {
+                // The first run fixes the list, because records must keep their numbers.
+                if own.archive.is_none() && other.complete && path_of(dir, &other.import).exists() {
+                    own.earlier.insert(other.import.clone());
+                }
+                let is_finished = own.earlier.contains(&other.import);
+                let list = this.candidates.get_mut().entry(source).or_default();
+                match list.iter_mut().find(|found| found.chat == chat.chat) {
+                    Some(found) => {
+                        found.last = found.last.max(chat.last);
+                        found.is_finished &= is_finished;
+                    }
+                    None => list.push(Candidate {
+                        chat: chat.chat.clone(),
+                        last: chat.last,
+                        is_finished,
+                    }),
+                }
+            }
+        }
+        for path in own.earlier.iter().map(|import| path_of(dir, import)) {
+            let bytes = std::fs::read(&path).map_err(|e| Failure {
+                next: "restore that file, or import into new chats with --copy 1".into(),
+                ..Failure::file("read the fingerprints of an earlier import", &path, &e)
+            })?;
+            this.known.extend(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes));
+        }
+        this.known.sort_unstable();
+        Ok(this)
+    }
+
+    fn hash(&self, text: &str) -> u64 {
+        let hash = blake3::keyed_hash(&self.key, text.as_bytes());
+        u64::from_le_bytes(hash.as_bytes().as_chunks().0[0])
+    }
+
+    /// Returns a keyed hash of the chat's id in Telegram.
+    pub fn source(&self, chat: &SourceChat) -> Option<u64> {
+        chat.fields.get("id").map(|id| self.hash(&format!("chat {id}")))
+    }
+
+    /// Returns the chats that `source` may continue, the newest first. Only one caller gets them.
+    pub fn take_candidates(&self, source: &SourceChat) -> Vec<Candidate> {
+        let found = self.source(source).and_then(|source| self.candidates.lock().remove(&source));
+        let mut found = found.unwrap_or_default();
+        found.sort_by_key(|candidate| std::cmp::Reverse(candidate.last));
+        found
+    }
+
+    /// Starts to compare messages, in the file's order, with those in `chat`.
+    pub fn compare<'a>(&'a self, chat: &'a str) -> Comparison<'a> {
+        Comparison { earlier: self, chat, previous: 0, new: Vec::new() }
+    }
+
+    /// Writes the fingerprints that [`Comparison::keep`] has collected.
+    pub fn save(&self) -> Result<(), Failure> {
+        Ok(files::replace(&self.path, &self.stored.lock(), Access::Secret)?)
+    }
+}
+
+/// One pass over the messages of a chat.
+pub struct Comparison<'a> {
+    earlier: &'a EarlierImports,
+    chat: &'a str,
+    previous: u64,
+    new: Vec<u64>,
+}
+
+impl Comparison<'_> {
+    pub fn classify(&mut self, message: &Value) -> Novelty {
+        // `date` depends on the time zone of the machine that exported it.
+        let time = |name: &str| message.get(format!("{name}_unixtime")).or(message.get(name));
+        let Self { earlier, chat, previous, new } = self;
+        *previous = earlier.hash(&match message.get("id").zip(time("date")) {
+            Some((id, date)) => format!("message {chat} {id} {date}"),
+            None => format!("after {chat} {previous} {message}"),
+        });
+        let edit = time("edited").map(|at| earlier.hash(&format!("edit {previous} {at}")));
+        let is_known = |print: u64| earlier.known.binary_search(&print).is_ok();
+        if !is_known(*previous) {
+            new.extend(edit.into_iter().chain([*previous]));
+            return Novelty::New;
+        }
+        if edit.is_none_or(is_known) { Novelty::Known } else { Novelty::Edited }
+    }
+
+    /// Remembers the new messages for later imports.
+    pub fn keep(self) {
+        self.earlier.stored.lock().extend(self.new.into_iter().flat_map(u64::to_le_bytes));
+    }
+}
