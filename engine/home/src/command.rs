@@ -249,6 +249,11 @@ pub enum TimerStep {
         split: EpochIntent,
         keys: Vec<SealedRecordKey>,
     },
+    /// Like `Sweep`, for the messages and objects of one chat. `now_ms` must be undisputed.
+    EndDue {
+        chat: ChatId,
+        now_ms: WallMs,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

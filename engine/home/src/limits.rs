@@ -20,6 +20,12 @@ pub const ADMIN_LIST_MS: u64 = 48 * 3600 * 1000;
 pub const WRITE_RECORDS_MAX: usize = 1024;
 /// An encrypted record: 1 MiB of content, plus nonce, tag and envelope.
 pub const SEALED_BYTES_MAX: usize = (1 << 20) + 4096;
+/// A record with more ciphertext has a second row, which describes it without that.
+pub const SMALL_RECORD_BYTES_MAX: usize = 2 << 10;
+/// Large records in one page. A longer page ends early, with a cursor.
+pub const PAGE_BYTES_MAX: usize = SEALED_BYTES_MAX;
+/// Ciphertext that one command copies to the admin list, or drops after a timer or `clear`.
+pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// 64 characters and an internal prefix.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64 * 4 + 16;
 pub const OPERATOR_NAME_BYTES_MAX: usize = 64;

@@ -3,11 +3,11 @@
 //! For a linearizable read, the caller must run ReadIndex first. Errors mean that the store failed
 //! or is damaged.
 
-use crate::limits::{SERVICES_MAX, STATEMENTS_BYTES_MAX};
+use crate::limits::{PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
     self, ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
-    OutboxRow, PolicyRow, RecordRow, ServiceRow, missing, table, tail,
+    OutboxRow, PolicyRow, RecordHead, RecordRow, ServiceRow, missing, table, tail,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{INVITES_MAX, IssuedInvite, Member};
@@ -181,31 +181,105 @@ pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Op
     rows::get(kv, &rows::record_key(chat, message))
 }
 
-/// Up to `limit` records from `from` on, in order of id.
+/// Like [`record`], but loads no large ciphertext.
+pub fn head(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Option<RecordHead>> {
+    if message > 0 && cleared(kv, chat)?.is_some_and(|row| message < row.next) {
+        return Ok(None);
+    }
+    rows::record_head(kv, chat, message)
+}
+
+/// Up to `limit` records from `from` on, in order of id. Fewer if they are large, but at least one.
 pub fn page(
     kv: &dyn KvRead,
     chat: &ChatId,
     from: MessageId,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    records(kv, chat, from..MessageId::MAX, limit)
+    records(kv, chat, from..page_end(kv, chat, from, limit, PAGE_BYTES_MAX)?, limit)
 }
 
-/// Up to `limit` records with ids in `ids`, in order.
+/// Returns the id at which a page must end, so that its large records have at most `bytes_max`.
+pub fn page_end(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    from: MessageId,
+    limit: usize,
+    bytes_max: usize,
+) -> KvResult<MessageId> {
+    let mut bytes = 0;
+    for ids in uncleared(kv, chat, from..MessageId::MAX)? {
+        let large = scan_ids::<RecordHead>(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
+        for (seen, (id, head)) in large.into_iter().enumerate() {
+            bytes += head.bytes;
+            // A reader may have hidden these, so that its page would reach unmeasured ones.
+            if bytes > bytes_max || seen == limit {
+                return Ok(id);
+            }
+        }
+    }
+    Ok(MessageId::MAX)
+}
+
+/// Up to `limit` records with ids in `ids`, in order. Each can have a mebibyte; see [`page_end`].
 pub fn records(
     kv: &dyn KvRead,
     chat: &ChatId,
     ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    let first_kept = cleared(kv, chat)?.map_or(1, |row| row.next);
     let mut found = Vec::new();
-    for part in [ids.start..ids.end.min(1), ids.start.max(first_kept)..ids.end] {
-        if !part.is_empty() && found.len() < limit {
-            let [from, to] = [part.start, part.end].map(|id| rows::record_key(chat, id));
-            found.extend(kv.scan(&from, &to, limit - found.len(), false)?);
+    for ids in uncleared(kv, chat, ids)? {
+        found.extend(scan_ids(kv, table::RECORD, chat, ids, limit - found.len())?);
+    }
+    Ok(found)
+}
+
+/// Like [`records`], but loads no large ciphertext.
+pub fn heads(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<Vec<(MessageId, RecordHead)>> {
+    let mut found = Vec::new();
+    for mut ids in uncleared(kv, chat, ids)? {
+        while !ids.is_empty() && found.len() < limit {
+            let large = scan_ids(kv, table::LARGE_RECORD, chat, ids.clone(), 1)?.pop();
+            let before = ids.start..large.map_or(ids.end, |(id, _)| id);
+            ids.start = before.end.saturating_add(1);
+            let small =
+                scan_ids::<RecordRow>(kv, table::RECORD, chat, before, limit - found.len())?;
+            found.extend(small.iter().map(|(id, row)| (*id, RecordHead::from(row))));
+            found.extend(large.filter(|_| found.len() < limit));
         }
     }
+    Ok(found)
+}
+
+/// Splits `ids` into the profile and the messages that were not cleared.
+fn uncleared(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    ids: Range<MessageId>,
+) -> KvResult<[Range<MessageId>; 2]> {
+    let first_kept = cleared(kv, chat)?.map_or(1, |row| row.next);
+    Ok([ids.start..ids.end.min(1), ids.start.max(first_kept)..ids.end])
+}
+
+/// Reads a table whose keys are a chat and a message id.
+fn scan_ids<T: serde::de::DeserializeOwned>(
+    kv: &dyn KvRead,
+    table: u8,
+    chat: &ChatId,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<Vec<(MessageId, T)>> {
+    if ids.is_empty() || limit == 0 {
+        return Ok(Vec::new());
+    }
+    let [from, to] = [ids.start, ids.end].map(|id| rows::key(table, &[&chat.0, &id.to_be_bytes()]));
+    let found = kv.scan(&from, &to, limit, false)?;
     found.iter().map(|(k, v)| Ok((u64::from_be_bytes(tail(k, 33)?), rows::decode(k, v)?))).collect()
 }
 

@@ -4,6 +4,7 @@
 //! zero byte, which no name contains. Values are encoded with [`codec`]. Timestamps are in entry
 //! time (see [`crate::apply`]).
 
+use crate::limits::SMALL_RECORD_BYTES_MAX;
 use crate::objects::ObjectRef;
 use quorate_authz::membership::{ChatHead, ClosureTables};
 use quorate_authz::service::ServiceKey;
@@ -36,6 +37,8 @@ pub mod table {
     pub const CHAT: u8 = 0x03;
     /// chat, message id (8) → [`RecordRow`](super::RecordRow).
     pub const RECORD: u8 = 0x04;
+    /// chat, message id (8) of a large record → [`RecordHead`](super::RecordHead).
+    pub const LARGE_RECORD: u8 = 0x2d;
     /// chat, epoch (4) → [`EpochRow`](super::EpochRow).
     pub const EPOCH: u8 = 0x05;
     /// chat of a pending intent → nothing.
@@ -150,6 +153,8 @@ pub mod table {
     pub const UNSEALED: u8 = 0x85;
     /// `RetiredKeyId` of a live admin key → [`EpochRow`](super::EpochRow).
     pub const ADMIN_KEY: u8 = 0x86;
+    /// chat, time (8), `Timer` of a message or object → nothing.
+    pub const CHAT_TIMER: u8 = 0x8d;
     /// One row: `MoveRow`.
     pub const MOVE: u8 = 0x90;
     /// `KeyClass` → number of live keys.
@@ -324,6 +329,54 @@ impl RecordRow {
     }
 }
 
+/// What deletions and pages must know about a record before, or without, loading its ciphertext.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordHead {
+    pub revision: Revision,
+    pub account: AccountId,
+    pub epoch: EpochNo,
+    pub key_id: KeyId,
+    /// The length of the ciphertext.
+    pub bytes: usize,
+    /// The part of the nonce from which the record key is derived.
+    pub nonce: [u8; 16],
+}
+
+impl From<&RecordRow> for RecordHead {
+    fn from(row: &RecordRow) -> Self {
+        let RecordRow { revision, account, epoch, key_id, .. } = *row;
+        let nonce = row.sealed.first_chunk().copied().unwrap_or_default();
+        Self { revision, account, epoch, key_id, bytes: row.sealed.len(), nonce }
+    }
+}
+
+/// Writes a record, and keeps [`table::LARGE_RECORD`] in step with it.
+pub(crate) fn put_record(
+    kv: &mut dyn Kv,
+    (chat, id): (&ChatId, MessageId),
+    row: &RecordRow,
+    is_new: bool,
+) -> KvResult<()> {
+    if row.sealed.len() > SMALL_RECORD_BYTES_MAX {
+        put(kv, &large_record_key(chat, id), &RecordHead::from(row))?;
+    } else if !is_new {
+        kv.delete(&large_record_key(chat, id))?;
+    }
+    put(kv, &record_key(chat, id), row)
+}
+
+/// Reads a record's head, even if its chat was cleared.
+pub(crate) fn record_head(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<Option<RecordHead>> {
+    match get(kv, &large_record_key(chat, id))? {
+        None => Ok(get::<RecordRow>(kv, &record_key(chat, id))?.as_ref().map(RecordHead::from)),
+        large => Ok(large),
+    }
+}
+
 /// Record 0 is the chat's profile.
 pub fn record_kind(id: MessageId) -> RecordKind {
     if id == 0 { RecordKind::Profile } else { RecordKind::Message }
@@ -491,6 +544,9 @@ pub fn key(table: u8, parts: &[&[u8]]) -> Vec<u8> {
 
 pub fn record_key(chat: &ChatId, message: MessageId) -> Vec<u8> {
     key(table::RECORD, &[&chat.0, &message.to_be_bytes()])
+}
+pub(crate) fn large_record_key(chat: &ChatId, message: MessageId) -> Vec<u8> {
+    key(table::LARGE_RECORD, &[&chat.0, &message.to_be_bytes()])
 }
 pub fn epoch_key(chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
     key(table::EPOCH, &[&chat.0, &epoch.to_be_bytes()])

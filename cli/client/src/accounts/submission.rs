@@ -60,7 +60,14 @@ impl Submitter {
         let AccountStatement { account, number, change, .. } = payload_of(statement)?;
         let through_home = async {
             let body = PostStatement { statement: statement.into() };
-            let acks = self.home.clone()?.call(&SubmitAccountStatement { account, body }).await?;
+            let answer = self.home.clone()?.call(&SubmitAccountStatement { account, body }).await;
+            // A refusal has the same exit code through the home as straight from the custodians.
+            let acks = answer.map_err(|e| match Failure::from(e) {
+                e if e.exit == Exit::Usage && e.code.starts_with("statement_") => {
+                    Failure { exit: Exit::Denied, ..e }
+                }
+                e => e,
+            })?;
             Ok(Submitted { acks, bypassed_home: false })
         };
         if !change.restricts() {

@@ -78,7 +78,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             key_id: c.key.key_id,
             sealed: record.sealed,
         };
-        rows::put(cx.kv, &rows::record_key(&c.key.chat, id), &row)?;
+        rows::put_record(cx.kv, (&c.key.chat, id), &row, true)?;
         if let Some(deadline) = deadline {
             rows::put(cx.kv, &deadline_key(&c.key.chat, id), &deadline)?;
             Timer::Message(c.key.chat, id).start(cx.kv, deadline.at_ms)?;
@@ -110,7 +110,6 @@ pub(super) fn edit_after(
         note_duplicate(cx, &c.key, &result)?;
         return Ok(Reply::Written(vec![result]));
     }
-    let record_key = rows::record_key(&c.key.chat, c.message);
     let Some(old) = read::record(cx.kv, &c.key.chat, c.message)? else {
         // The message's deletion came first, so it does not cover this version.
         if let Some((epoch, _)) = read::epoch_of(cx.kv, &c.key)? {
@@ -158,7 +157,7 @@ pub(super) fn edit_after(
         sealed: c.record.sealed,
         ..old
     };
-    rows::put(cx.kv, &record_key, &row)?;
+    rows::put_record(cx.kv, (&c.key.chat, c.message), &row, false)?;
     events::record_edit(cx.kv, &c.key.chat, EditRow { message: c.message, revision })?;
     count_records(&mut chat, 1);
     cx.put_chat(&c.key.chat, &chat)?;
@@ -186,7 +185,8 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
         Err(why) => return Ok(conflict(&chat, why)),
     };
     cx.note_copy(&id, 0, old.epoch)?;
-    rows::put(cx.kv, &record_key, &RecordRow { epoch, key_id, sealed: c.sealed, ..old })?;
+    let row = RecordRow { epoch, key_id, sealed: c.sealed, ..old };
+    rows::put_record(cx.kv, (&id, 0), &row, false)?;
     count_records(&mut chat, 1);
     cx.put_chat(&id, &chat)?;
     Ok(Reply::Done)

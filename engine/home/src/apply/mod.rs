@@ -16,6 +16,7 @@ mod members;
 mod messages;
 mod moves;
 mod objects;
+pub mod preview;
 mod receipts;
 mod register;
 pub mod rights;

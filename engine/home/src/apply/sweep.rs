@@ -4,17 +4,20 @@
 //! same log index, and an entry time that ran ahead deletes nothing.
 
 use crate::apply::context::Context;
-use crate::apply::{epochs, objects, receipts, timers};
-use crate::limits::IDEMPOTENCY_MS_MAX;
+use crate::apply::{SWEEP_EVERY, epochs, objects, receipts, timers};
+use crate::limits::{IDEMPOTENCY_MS_MAX, WRITE_RECORDS_MAX};
 use crate::rows::{self, IdempotencyRow, KeyList, KvResult, OutboxRow, table, tail};
 use quorate_core::types::{KeyId, SessionId};
 use quorate_protocol::peer::{KeyRef, SealSession};
+
+/// Idempotency keys that one command deletes: as many as the commands since the last can write.
+const IDEMPOTENCY_KEYS_MAX: usize = SWEEP_EVERY as usize * WRITE_RECORDS_MAX;
 
 pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     idempotency(cx, limit)?;
     sessions(cx, limit)?;
     receipts::sweep(cx, limit)?;
-    timers::sweep(cx, limit)?;
+    timers::end_due(cx, None, cx.meta.sweep_ms, limit)?;
     objects::sweep(cx, limit)
 }
 
@@ -22,8 +25,13 @@ fn idempotency(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let Some(before) = cx.meta.sweep_ms.saturating_add(1).checked_sub(IDEMPOTENCY_MS_MAX) else {
         return Ok(());
     };
+    let mut keys = 0;
     for (time_key, value) in cx.older_than(table::IDEMPOTENCY_TIME, before, limit)? {
+        if keys >= IDEMPOTENCY_KEYS_MAX {
+            break;
+        }
         let list: KeyList = rows::decode(&time_key, &value)?;
+        keys += list.0.len();
         for key in list.0 {
             // The key may have been used again after it expired: keep the younger row.
             let row: Option<IdempotencyRow> = rows::get(cx.kv, &key)?;

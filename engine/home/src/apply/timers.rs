@@ -1,14 +1,15 @@
 //! Sets timers, and ends those that are due.
 //!
-//! Only the time of a `Sweep` ends a timer, so no single clock can.
+//! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{self, Checked, admin_list, erasure, rekey, remove};
-use crate::apply::{objects, rights};
+use crate::apply::{SWEEP_PER_SWEEP, objects, rights};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
-use crate::deletion::timers::{Timer, deadline_key};
+use crate::deletion::timers::{Timer, deadline_key, due};
 use crate::events::{self, Removal};
+use crate::limits::COMMAND_BYTES_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::{self, ChatRow, KvResult, table};
@@ -35,6 +36,9 @@ pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
         }
         TimerStep::Seen { deletion, ttl_s } => seen(cx, &deletion, ttl_s),
         TimerStep::AdminKey { split, keys } => admin_list::store_key(cx, &split, keys),
+        TimerStep::EndDue { chat, now_ms } => {
+            end_due(cx, Some(&chat), now_ms, SWEEP_PER_SWEEP).map(|()| Reply::Done)
+        }
     }
 }
 
@@ -78,14 +82,23 @@ fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     cx.kv.delete(&key)
 }
 
-pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
-    let mut removals = BTreeMap::<ChatId, Removal>::new();
-    for (key, _) in cx.older_than(table::TIMER, cx.meta.sweep_ms.saturating_add(1), limit)? {
-        cx.kv.delete(&key)?;
-        match rows::decode(&key, key.get(9..).unwrap_or_default())? {
+pub(super) fn end_due(
+    cx: &mut Context<'_>,
+    chat: Option<&ChatId>,
+    now_ms: WallMs,
+    limit: usize,
+) -> KvResult<()> {
+    let (mut removals, mut bytes) = (BTreeMap::<ChatId, Removal>::new(), 0);
+    for (at_ms, timer) in due(cx.kv, chat, now_ms, limit)? {
+        if bytes >= COMMAND_BYTES_MAX {
+            break;
+        }
+        timer.keys(at_ms).try_for_each(|key| cx.kv.delete(&key))?;
+        match timer {
             Timer::Message(chat, id) => {
                 cx.kv.delete(&deadline_key(&chat, id))?;
-                if read::record(cx.kv, &chat, id)?.is_some() {
+                if let Some(head) = read::head(cx.kv, &chat, id)? {
+                    bytes += head.bytes;
                     remove::remove_message(cx, &chat, id)?;
                     removals.entry(chat).or_default().messages.push((id, id));
                 }

@@ -30,6 +30,11 @@ impl<'a> Ciphertext<'a> {
         Self { item: ListItem::Record(id, row.revision), key_id: row.key_id, bytes: &row.sealed }
     }
 
+    /// Has only as many bytes as the record key is derived from.
+    fn head(id: MessageId, head: &'a rows::RecordHead) -> Self {
+        Self { item: ListItem::Record(id, head.revision), key_id: head.key_id, bytes: &head.nonce }
+    }
+
     pub fn object(blob: BlobId, head: &'a ObjectHead) -> Self {
         Self { item: ListItem::Object(blob), key_id: head.key_id, bytes: &head.wrapped_key }
     }
@@ -161,9 +166,9 @@ impl Survivors {
             }
         }
         for ids in ranges {
-            let found = read::records(kv, &chat, ids, BLOCK_IDS as usize)?;
+            let found = read::heads(kv, &chat, ids, BLOCK_IDS as usize)?;
             let mut own = found.iter().filter(|(_, row)| row.epoch == epoch);
-            own.try_for_each(|(id, row)| add(Ciphertext::record(*id, row)))?;
+            own.try_for_each(|(id, head)| add(Ciphertext::head(*id, head)))?;
         }
         let mut keys = std::mem::take(&mut opener.part);
         if !planted("list-keeps-deleted") {

@@ -2,10 +2,10 @@
 
 use super::read::{hidden_range, hides, rekey};
 use super::rows::{RekeyRow, epoch_prefix, former_key};
-use crate::limits::{DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
+use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, CLOSURES, ChatRow, KvResult, RecordRow, table};
+use crate::rows::{self, CLOSURES, ChatRow, KvResult, RecordHead, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId};
@@ -38,6 +38,8 @@ impl From<&Deletion> for Selection {
 pub struct Plan {
     /// The messages that go for everyone.
     pub messages: Vec<MessageId>,
+    /// The ciphertext of `messages`, in bytes.
+    pub bytes: usize,
     /// For `me`: the ranges that leave the account's view.
     pub hidden: Vec<(MessageId, MessageId)>,
     /// For `me`: other members still see some of the messages.
@@ -55,7 +57,8 @@ pub enum PlanError {
     #[error("nothing to delete")]
     NotFound,
     #[error(
-        "one statement can delete {DELETED_AT_ONCE_MAX} messages in {DELETION_EPOCHS_MAX} key epochs at most; delete fewer at a time"
+        "one statement can delete {DELETED_AT_ONCE_MAX} messages in {DELETION_EPOCHS_MAX} key epochs at most, and {} MiB of your own texts in a group or channel; delete fewer at a time",
+        COMMAND_BYTES_MAX >> 20
     )]
     TooLarge,
 }
@@ -79,19 +82,23 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
     if !found {
         return Ok(Err(PlanError::NotFound));
     }
+    // These texts are copied to the admin list.
+    let are_listed = s.what == DeletionScope::Own && !chat.head.kind.has_fixed_members();
+    if plan.messages.len() > DELETED_AT_ONCE_MAX || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
+        return Ok(Err(PlanError::TooLarge));
+    }
     plan.add_copies(kv, s)?;
     if s.what == DeletionScope::Former && plan.epochs.is_empty() {
         // An admin may replace a profile from before its time, and a statement names an epoch.
         plan.epochs.extend(last);
     }
-    let fits =
-        plan.messages.len() <= DELETED_AT_ONCE_MAX && plan.epochs.len() <= DELETION_EPOCHS_MAX;
-    Ok(if fits { Ok(plan) } else { Err(PlanError::TooLarge) })
+    Ok(if plan.epochs.len() <= DELETION_EPOCHS_MAX { Ok(plan) } else { Err(PlanError::TooLarge) })
 }
 
 impl Plan {
-    fn add(&mut self, s: &Selection, id: MessageId, row: &RecordRow) {
+    fn add(&mut self, s: &Selection, id: MessageId, row: &RecordHead) {
         self.messages.push(id);
+        self.bytes += row.bytes;
         self.epochs.insert(row.epoch);
         self.has_foreign |= row.account != s.account;
     }
@@ -99,7 +106,7 @@ impl Plan {
     /// Returns whether all named messages and objects exist.
     fn add_named(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
         for (id, _) in &s.ranges {
-            let Some(row) = read::record(kv, &s.chat, *id)? else { return Ok(false) };
+            let Some(row) = read::head(kv, &s.chat, *id)? else { return Ok(false) };
             self.add(s, *id, &row);
         }
         for blob in &s.objects {
@@ -121,7 +128,7 @@ impl Plan {
         for &(first, last) in &s.ranges {
             // Messages that arrive later stay visible.
             let end = last.saturating_add(1).min(chat.next);
-            if read::records(kv, &s.chat, first..end, 1)?.is_empty() {
+            if read::heads(kv, &s.chat, first..end, 1)?.is_empty() {
                 return Ok(false);
             }
             if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
@@ -136,8 +143,8 @@ impl Plan {
                 };
                 let (from, to) =
                     unseen.map_or((end, end), |(a, b)| (a.clamp(at, end), end.min(b + 1)));
-                self.kept_by_others |= !read::records(kv, &s.chat, at..from, 1)?.is_empty();
-                let step = read::records(kv, &s.chat, from..to, STEP)?;
+                self.kept_by_others |= !read::heads(kv, &s.chat, at..from, 1)?.is_empty();
+                let step = read::heads(kv, &s.chat, from..to, STEP)?;
                 at = step.get(STEP - 1).map_or(to, |(id, _)| id + 1);
                 step.iter().for_each(|(id, row)| self.add(s, *id, row));
             }

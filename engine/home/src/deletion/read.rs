@@ -15,6 +15,7 @@ use quorate_core::types::{
 };
 use quorate_protocol::erasure::{EraseKey, EraseOutcome};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 pub fn deletion(kv: &dyn KvRead, chat: &ChatId, id: &DeletionId) -> KvResult<Option<DeletionRow>> {
     rows::get(kv, &deletion_key(chat, id))
@@ -68,21 +69,24 @@ pub fn record_for(
     if hides(kv, chat, account, (id, id))? { Ok(None) } else { read::record(kv, chat, id) }
 }
 
-/// Like [`read::page`], without the records that `account` has hidden.
-pub fn page_for(
+/// Reads up to `limit` records with `read`, and leaves out those that `account` has hidden.
+///
+/// `read` is [`read::records`] or [`read::heads`].
+pub fn page_for<T>(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: &AccountId,
-    mut from: MessageId,
+    mut ids: Range<MessageId>,
     limit: usize,
-) -> KvResult<Vec<(MessageId, rows::RecordRow)>> {
+    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
+) -> KvResult<Vec<T>> {
     let mut page = Vec::new();
-    while page.len() < limit {
-        let hidden = hidden_range(kv, chat, account, from)?;
-        let end = hidden.map_or(MessageId::MAX, |(first, _)| first);
-        page.extend(read::records(kv, chat, from..end, limit - page.len())?);
+    while page.len() < limit && !ids.is_empty() {
+        let hidden = hidden_range(kv, chat, account, ids.start)?;
+        let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
+        page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
         let Some((_, last)) = hidden else { break };
-        from = last + 1;
+        ids.start = last + 1;
     }
     Ok(page)
 }

@@ -83,8 +83,19 @@ pub(crate) enum Timer {
 
 impl Timer {
     pub fn start(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {
-        let timer = codec::encode(ROW_VERSION, self);
-        kv.put(&rows::key(table::TIMER, &[&at_ms.to_be_bytes(), &timer]), &[])
+        self.keys(at_ms).try_for_each(|key| kv.put(&key, &[]))
+    }
+
+    /// Returns the timer's rows. One that hides content has a second row under its chat.
+    pub fn keys(&self, at_ms: WallMs) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let (time, timer) = (at_ms.to_be_bytes(), codec::encode(ROW_VERSION, self));
+        let chat = match self {
+            Self::Message(chat, _) => Some(chat),
+            Self::Object(of) | Self::Seen(of) => Some(&of.chat),
+            _ => None,
+        };
+        let by_chat = chat.map(|chat| rows::key(table::CHAT_TIMER, &[&chat.0, &time, &timer]));
+        by_chat.into_iter().chain([rows::key(table::TIMER, &[&time, &timer])])
     }
 }
 
@@ -92,8 +103,25 @@ pub(crate) fn deadline_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
     rows::key(table::DEADLINE, &[&chat.0, &id.to_be_bytes()])
 }
 
-/// Whether a timer ends at or before `time_ms`.
-pub fn any_due(kv: &dyn KvRead, time_ms: WallMs) -> KvResult<bool> {
-    let end = rows::key(table::TIMER, &[&time_ms.saturating_add(1).to_be_bytes()]);
-    Ok(!kv.scan(&[table::TIMER], &end, 1, false)?.is_empty())
+/// Returns up to `limit` timers that end at or before `time_ms`, each with its time.
+///
+/// With `chat`, they are those of its messages and objects.
+pub(crate) fn due(
+    kv: &dyn KvRead,
+    chat: Option<&ChatId>,
+    time_ms: WallMs,
+    limit: usize,
+) -> KvResult<Vec<(WallMs, Timer)>> {
+    let prefix = chat.map_or(vec![table::TIMER], |chat| rows::key(table::CHAT_TIMER, &[&chat.0]));
+    let end = [&prefix[..], &time_ms.saturating_add(1).to_be_bytes()].concat();
+    let parse = |key: &[u8]| {
+        let at_ms = u64::from_be_bytes(rows::field(key, prefix.len())?);
+        Ok((at_ms, rows::decode(key, &key[prefix.len() + 8..])?))
+    };
+    kv.scan(&prefix, &end, limit, false)?.iter().map(|(key, _)| parse(key)).collect()
+}
+
+/// Whether a timer of the shard, or of the content of `chat`, ends at or before `time_ms`.
+pub fn any_due(kv: &dyn KvRead, chat: Option<&ChatId>, time_ms: WallMs) -> KvResult<bool> {
+    Ok(!due(kv, chat, time_ms, 1)?.is_empty())
 }

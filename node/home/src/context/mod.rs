@@ -10,6 +10,7 @@
 
 pub mod availability;
 pub mod custodians;
+pub mod large_reads;
 pub mod leases;
 pub mod locks;
 pub mod moves;

@@ -11,6 +11,7 @@ pub mod seal_sessions;
 mod splits;
 
 use crate::access::{Access, Author, AuthorizedCaller};
+use crate::context::large_reads::LargeReads;
 use crate::context::leases::LeasedKey;
 use crate::error::{Result, not_done};
 use crate::shard::Shard;
@@ -39,6 +40,7 @@ pub struct DataKeys {
     pub stores: ShareQueues,
     pub openings: Arc<Openings>,
     pub deleters: Deleters,
+    pub large_reads: LargeReads,
 }
 
 impl Deref for DataKeys {
@@ -63,6 +65,7 @@ impl DataKeys {
             stores,
             openings: Arc::default(),
             deleters: Deleters::default(),
+            large_reads: LargeReads::default(),
         }
     }
 

@@ -12,12 +12,15 @@ use crate::queue::Recipient;
 use crate::shard::Shard;
 use quorate_home::command::{BackupStep, DeletionStep};
 use quorate_home::deletion::read::{backed_up, has_garbage, has_waited, unreplicated};
+use quorate_home::deletion::timers::any_due;
 use quorate_home::rows::table;
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
 use quorate_net::workers::{Next, WorkResult, Workers};
 
 /// Shortest pause between two commands that end timers.
 const TIMERS_MS: u64 = 500;
+/// Longest pause between two steps of bulk work.
+const PAUSE_MS_MAX: u64 = 500;
 /// Shortest and longest pause before the voters' progress is checked again.
 const VOTERS_MS: (u64, u64) = (10, 1_000);
 
@@ -44,18 +47,30 @@ pub fn start_queues(to: &Recipient, workers: &Workers) {
 }
 
 async fn end_timers((cx, shard): LedShard) -> WorkResult {
-    shard.end_timers(0).await?;
+    if let Some(now) = cx.clock.undisputed()
+        && shard.view(|kv| any_due(kv, None, now))?
+    {
+        let began_ms = cx.clock.mono();
+        shard.propose_at(now, Command::Sweep).await?;
+        return Ok(pause_after(&cx, began_ms));
+    }
     let next = shard.view(|kv| read::earliest_ms(kv, table::TIMER))?;
     let wait = |at: u64| Next::within_ms(TIMERS_MS.max(at.saturating_sub(cx.clock.wall())));
     Ok(next.map_or(Next::Idle, wait))
 }
 
-async fn drop_garbage((_, shard): LedShard) -> WorkResult {
+async fn drop_garbage((cx, shard): LedShard) -> WorkResult {
     if !shard.view(has_garbage)? {
         return Ok(Next::Idle);
     }
+    let began_ms = cx.clock.mono();
     shard.propose(Command::Deletion(DeletionStep::DropGarbage)).await?;
-    Ok(Next::Again)
+    Ok(pause_after(&cx, began_ms))
+}
+
+/// Pauses for as long as a step of bulk work took, so that clients get half of the shard's time.
+fn pause_after(cx: &DataKeys, began_ms: u64) -> Next {
+    Next::after_ms(cx.clock.mono().saturating_sub(began_ms).min(PAUSE_MS_MAX))
 }
 
 /// Lets retired keys be destroyed once a recovery from any single voter would not need them.

@@ -3,7 +3,7 @@
 //! Authorities and expired devices have no grant, so a statement's signatures authenticate it. The
 //! custodians check them, without a log entry, before the shard stores anything.
 
-use crate::error::{Result, invalid, no_quorum, rejected};
+use crate::error::{OperationError, Result, invalid, no_quorum, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::statements::{StatementReplies, broadcast, check_account_statement};
 use quorate_authz::chain::most_reported;
@@ -76,7 +76,7 @@ impl NumberAccountStatement {
         let checked = self.check(leader).await;
         if !self.is_repetition(leader, &checked)? {
             if !policy.satisfied_by(&checked.accepted()) {
-                return refusals(leader, checked);
+                return Err(refused(leader, checked));
             }
             let tips = checked.acks.values().map(|tip| (tip.number, tip.hash));
             if most_reported(tips).map(|(_, hash)| hash) != Some(previous.0) {
@@ -87,7 +87,7 @@ impl NumberAccountStatement {
                 other => return Err(rejected("statement", other)),
             }
         }
-        Ok(broadcast(leader, chain, &self.signed).await.to_api())
+        broadcast(leader, chain, &self.signed).await.into_reply()
     }
 }
 
@@ -102,7 +102,7 @@ impl LeaderOperation for NumberAccountStatement {
         let checked = self.check(leader).await;
         if !self.is_repetition(leader, &checked)? {
             if checked.acks.is_empty() {
-                return Ok((0, refusals(leader, checked)?));
+                return Err(refused(leader, checked));
             }
             if !self.payload.change.restricts() {
                 return Ok((0, self.append(leader).await?));
@@ -112,16 +112,18 @@ impl LeaderOperation for NumberAccountStatement {
             self.commit(leader, None).await?;
         }
         let chain = ChainId::Account(self.payload.account);
-        Ok((0, broadcast(leader, chain, &self.signed).await.to_api()))
+        Ok((0, broadcast(leader, chain, &self.signed).await.into_reply()?))
     }
 }
 
-/// Reports a check that too few custodians passed. Their tips acknowledge nothing.
-fn refusals(leader: &Leader, checked: StatementReplies) -> Result<StatementAcks> {
-    if checked.refused.is_empty() {
-        return Err(no_quorum(&leader.current_policy(), checked.accepted(), checked.silent).into());
+/// Reports a check that too few custodians passed. Nobody has got the statement.
+fn refused(leader: &Leader, checked: StatementReplies) -> OperationError {
+    let (policy, accepted) = (leader.current_policy(), checked.accepted());
+    // A refusal is not the reason if the silent custodians could still outvote it.
+    match checked.refusal().filter(|_| !policy.satisfied_by(&(&accepted | &checked.silent))) {
+        Some(why) => why.into(),
+        None => no_quorum(&policy, accepted, checked.silent).into(),
     }
-    Ok(StatementAcks { acks: Vec::new(), ..checked.to_api() })
 }
 
 /// Invalidates the cached standings of an account or chat at a shard's confirmed leader.

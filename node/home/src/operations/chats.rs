@@ -92,7 +92,7 @@ impl LeaderOperation for ResealProfile {
 
 /// Returns `None` if a restore has lost the profile.
 fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
-    let profile = shard.view(|kv| read::record(kv, chat, 0))?;
+    let profile = shard.view(|kv| read::head(kv, chat, 0))?;
     Ok(profile.map(|row| row.epoch))
 }
 
@@ -254,7 +254,7 @@ async fn with_profiles(
     let device = *who.grant.device();
     leader.directory.warm(leader, who.account(), device, &granted).await;
     let opened = chats.into_iter().map(|(id, mut chat)| async move {
-        let bytes = leader.shard.view(|kv| Ok(read::record(kv, &id, 0)?.map(|r| r.sealed.len())));
+        let bytes = leader.shard.view(|kv| Ok(read::head(kv, &id, 0)?.map(|head| head.bytes)));
         if matches!(bytes, Ok(Some(..=LISTED_PROFILE_BYTES_MAX)))
             && let Ok(who) = leader.reader(id).await
             && let Ok(message) = open_records::message(leader, &who, id, 0).await

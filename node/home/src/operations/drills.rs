@@ -150,9 +150,10 @@ async fn open(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let cx = cx.clone();
+    let (turn, cx) = (cx.large_reads.turn(reader).await, cx.clone());
     let work = move || {
-        let (records, _) = open_records::load(&cx, &chat, &reader, 1, MESSAGES_MAX)?;
+        let loaded = open_records::load(&cx, &chat, &reader, 1, MESSAGES_MAX, Some(&turn))?;
+        let (records, _) = loaded.unwrap_or_default();
         let mut out = Vec::with_capacity(records.len());
         for (id, row) in records {
             if let Some(key) = keys.get_mut(&row.epoch) {

@@ -58,9 +58,6 @@ impl ShardRef {
 /// Chats whose entry in [`Parts::chains`] is kept while not in use.
 const CHAINS_MAX: usize = 4_096;
 
-/// After an outage, reads wait for the timers that are later than this.
-const TIMER_LATE_MS_MAX: u64 = 1_000;
-
 /// The parts of a node that operations work with.
 pub struct Parts {
     pub keys: Arc<DataKeys>,
@@ -69,6 +66,8 @@ pub struct Parts {
     /// Serialises each chat's statements. Holds the number of the newest one that a custodian
     /// accepted and none refused.
     pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
+    /// Taken before [`Self::chains`], so that each account has one place in a chat's queue.
+    pub signers: LockMap<(ChatId, AccountId), (), CHAINS_MAX>,
     /// Serialises each account's statements.
     pub accounts: LockMap<AccountId, (), CHAINS_MAX>,
 }
@@ -126,8 +125,8 @@ pub async fn perform<O: LeaderOperation>(
         parts.require_empty_or_not_replaced()?;
     }
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
-    if !O::WRITES {
-        shard.end_timers(TIMER_LATE_MS_MAX).await?;
+    if let (false, ShardRef::Chat(chat)) = (O::WRITES, operation.shard()) {
+        shard.end_late_timers(chat).await?;
     }
     let leader = Leader { parts: parts.clone(), shard, caller, index };
     let mut is_current = !O::WRITES;

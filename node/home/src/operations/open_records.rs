@@ -1,9 +1,11 @@
 //! Loads and decrypts records, and fetches the keys that are not leased.
 //!
 //! Decryption runs outside the async runtime. A page whose keys are all leased needs one thread hop.
+//! Large records are loaded only in a [`Turn`], and after their keys have arrived.
 
 use crate::access::AuthorizedCaller;
 use crate::context::blocking;
+use crate::context::large_reads::{SMALL_READ_BYTES_MAX, Turn};
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
@@ -12,20 +14,14 @@ use quorate_core::planted::planted;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{page_for, record_for};
-use quorate_home::read;
 use quorate_home::rows::RecordRow;
+use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
 use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{Content, Message, Page};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
-
-/// Ciphertext in one page. A longer page ends early, with a cursor.
-const PAGE_BYTES_MAX: usize = 4 << 20;
-/// Records read from the store at a time.
-const STEP: usize = 64;
 
 type Records = Vec<(MessageId, RecordRow)>;
 type LeasedKeys = BTreeMap<KeyId, LeasedKey>;
@@ -39,27 +35,42 @@ pub async fn page(
     from: MessageId,
     limit: usize,
 ) -> Result<Page> {
-    let (work, allowed) = (cx.clone(), who.clone());
-    let first = blocking(move || -> Result<_> {
-        let (mut records, next) = load(&work, &chat, &allowed.account(), from, limit)?;
-        let skipped = records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
-        let page = Page { messages: Vec::new(), skipped: skipped as u64, next };
-        let (keys, missing) = leased(&work, &allowed, &chat, &records)?;
-        if !missing.is_empty() {
-            return Ok(ControlFlow::Continue((records, keys, missing, page)));
+    let (mut keys, mut is_large) = (LeasedKeys::new(), false);
+    // An attempt is repeated only with more keys, or with a turn.
+    loop {
+        let turn = if is_large { Some(cx.large_reads.turn(who.account()).await) } else { None };
+        let (work, allowed) = (cx.clone(), who.clone());
+        let attempt = blocking(move || {
+            let loaded = load(&work, &chat, &allowed.account(), from, limit, turn.as_ref())?;
+            let Some((mut records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
+            let skipped =
+                records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
+            let missing = add_leased(&work, &allowed, &chat, &records, &mut keys)?;
+            if !missing.is_empty() {
+                return Ok((Attempt::Missing(missing), keys));
+            }
+            let messages = open_all(&work, &chat, records, &keys)?;
+            Result::<_>::Ok((Attempt::Done(Page { messages, skipped: skipped as u64, next }), keys))
+        });
+        let (attempt, known) = attempt.await??;
+        keys = known;
+        match attempt {
+            Attempt::Done(page) => return Ok(page),
+            Attempt::Large => is_large = true,
+            Attempt::Missing(missing) => {
+                for (key_id, lease) in cx.keys(chat, missing, who).await {
+                    keys.insert(key_id, lease?);
+                }
+            }
         }
-        Ok(ControlFlow::Break(Page { messages: open_all(&work, &chat, records, &keys)?, ..page }))
-    });
-    let (records, mut keys, missing, page) = match first.await?? {
-        ControlFlow::Break(page) => return Ok(page),
-        ControlFlow::Continue(loaded) => loaded,
-    };
-    for (key_id, lease) in cx.keys(chat, missing, who).await {
-        keys.insert(key_id, lease?);
     }
-    let work = cx.clone();
-    let messages = blocking(move || open_all(&work, &chat, records, &keys)).await??;
-    Ok(Page { messages, ..page })
+}
+
+/// How an attempt to read a page ended. It keeps no records, so a waiting reader needs no memory.
+enum Attempt {
+    Done(Page),
+    Large,
+    Missing(MissingKeys),
 }
 
 pub async fn message(
@@ -68,15 +79,32 @@ pub async fn message(
     chat: ChatId,
     id: MessageId,
 ) -> Result<Message> {
-    let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &who.account(), id))?;
-    let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
-    let lease = cx.key(KeyRef { chat, key_id: row.key_id }, row.epoch, Reason::Read, who).await?;
-    // Decrypting a small record is cheaper than a thread hop.
-    let (small, cx) = (row.sealed.len() < 16 << 10, cx.clone());
-    let work = move || open(&cx, &mut cx.opener(&lease), &chat, id, row);
-    let message = if small { work()? } else { blocking(work).await?? };
-    metrics::counter!("quorate_home_records_read_total").increment(1);
-    Ok(message)
+    let (account, missing) = (who.account(), || not_found(format!("message {id} of chat {chat}")));
+    // The loop repeats only if the message is edited while its key is fetched.
+    loop {
+        let ids = id..id.saturating_add(1);
+        let head =
+            cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::heads));
+        let (_, head) = head?.pop().ok_or_else(missing)?;
+        let key = KeyRef { chat, key_id: head.key_id };
+        let lease = cx.key(key, head.epoch, Reason::Read, who).await?;
+        let is_large = head.bytes > SMALL_READ_BYTES_MAX;
+        let turn = if is_large { Some(cx.large_reads.turn(account).await) } else { None };
+        let cx = cx.clone();
+        let work = move || {
+            let _turn = turn;
+            let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
+            let row = row.filter(|row| (row.epoch, row.key_id) == (head.epoch, head.key_id));
+            row.map(|row| open(&cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
+        };
+        // Decrypting a small record is cheaper than a thread hop.
+        if let Some(message) =
+            if head.bytes < 16 << 10 { work()? } else { blocking(work).await?? }
+        {
+            metrics::counter!("quorate_home_records_read_total").increment(1);
+            return Ok(message);
+        }
+    }
 }
 
 /// Starts fetching a page's keys while its reader is still being admitted.
@@ -90,10 +118,11 @@ pub fn prefetch(
     let (cx, grant) = (cx.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
     quorate_net::platform::spawn_blocking(move || {
-        let Ok((records, _)) = load(&cx, &chat, &grant.claims().account, from, limit) else {
-            return;
-        };
-        let epochs: BTreeSet<_> = records.iter().map(|(_, row)| row.epoch).collect();
+        let heads = cx.shard(&chat).view(|kv| {
+            let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
+            page_for(kv, &chat, &grant.claims().account, ids, limit, read::heads)
+        });
+        let epochs: BTreeSet<_> = heads.iter().flatten().map(|(_, head)| head.epoch).collect();
         // Custodians would refuse and log each epoch from before the membership.
         let member = cx.shard(&chat).view(|kv| read::member(kv, &chat, &grant.claims().account));
         let first = member.ok().flatten().map_or(0, |member| member.from_epoch);
@@ -105,53 +134,44 @@ pub fn prefetch(
     });
 }
 
+/// Returns a page's records and the next id. Without a turn, returns `None` for a large page.
 pub fn load(
     cx: &DataKeys,
     chat: &ChatId,
     reader: &AccountId,
     from: MessageId,
     limit: usize,
-) -> Result<(Records, Option<MessageId>)> {
+    turn: Option<&Turn>,
+) -> Result<Option<(Records, Option<MessageId>)>> {
+    let bytes_max = if turn.is_some() { PAGE_BYTES_MAX } else { SMALL_READ_BYTES_MAX };
     let loaded = cx.shard(chat).view(|kv| {
         let Some(row) = read::chat(kv, chat)?.filter(|r| r.next > 0) else {
             return Ok(None);
         };
-        let mut records = Records::new();
-        let (mut at, mut bytes) = (from, 0);
-        while records.len() < limit && bytes < PAGE_BYTES_MAX {
-            let step = STEP.min(limit - records.len());
-            let more = page_for(kv, chat, reader, at, step)?;
-            let ended = more.len() < step;
-            for (id, record) in more {
-                bytes += record.sealed.len();
-                at = id.saturating_add(1);
-                records.push((id, record));
-                if bytes >= PAGE_BYTES_MAX {
-                    break;
-                }
-            }
-            if ended && bytes < PAGE_BYTES_MAX {
-                // The newest messages may be deleted.
-                at = row.next;
-                break;
-            }
-        }
-        if planted("page-cuts-last") && records.len() > 3 {
-            records.pop();
-        }
-        Ok(Some((records, (at < row.next).then_some(at))))
+        let end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
+        Ok(Some((page_for(kv, chat, reader, from..end, limit, read::records)?, end, row.next)))
     })?;
-    loaded.ok_or_else(|| no_chat(chat))
+    let (mut records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
+    let at = match records.last().filter(|_| records.len() == limit) {
+        Some((last, _)) => last + 1,
+        None if end < chat_end && turn.is_none() => return Ok(None),
+        None => end,
+    };
+    if planted("page-cuts-last") && records.len() > 3 {
+        records.pop();
+    }
+    Ok(Some((records, (at < chat_end).then_some(at))))
 }
 
-/// Checks that the grant covers the records, and splits their keys into leased and missing ones.
-fn leased(
+/// Checks that the grant covers the records, and adds their leased keys. Returns the other keys.
+fn add_leased(
     cx: &DataKeys,
     who: &AuthorizedCaller,
     chat: &ChatId,
     records: &[(MessageId, RecordRow)],
-) -> Result<(LeasedKeys, MissingKeys)> {
-    let (mut keys, mut missing) = (LeasedKeys::new(), BTreeMap::new());
+    keys: &mut LeasedKeys,
+) -> Result<MissingKeys> {
+    let mut missing = MissingKeys::new();
     for (_, row) in records {
         if keys.contains_key(&row.key_id) || missing.contains_key(&row.key_id) {
             continue;
@@ -163,7 +183,7 @@ fn leased(
             None => drop(missing.insert(row.key_id, row.epoch)),
         }
     }
-    Ok((keys, missing))
+    Ok(missing)
 }
 
 fn open_all(

@@ -20,8 +20,11 @@ use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey, StatementHa
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
 use quorate_home::rows::CLOSURES;
 use quorate_home::{Command, read};
+use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::{Account, Statement};
-use quorate_protocol::api::{AccountChain, StatementAck, StatementAcks, SubmitChatStatement};
+use quorate_protocol::api::{
+    AccountChain, QuorumProblem, StatementAck, StatementAcks, SubmitChatStatement,
+};
 use quorate_protocol::peer::{
     ALREADY_APPLIED, ChainId, ChainRequest, CustodianReply, CustodianRequest, SignedTip,
     StatementRefused, StatementRequest, UNCONFIRMED,
@@ -70,13 +73,33 @@ impl LeaderOperation for SubmitChatStatement {
             let reason = "the statement and the grant are signed by different devices".into();
             return Err(StatementRefused { code: "other_signer".into(), reason, have: None }.into());
         }
-        let mut settled = leader.chains.get(chat).lock_owned().await;
-        let head = leader.shard.chat(&chat)?.head.head;
         let hash = StatementHash(statement.hash());
-        // An account that has just left must be able to repeat that statement.
-        if hash != head.hash {
-            require_visible_tip(leader, &s)?;
+        let visible_head = || {
+            let head = leader.shard.chat(&chat)?.head.head;
+            // An account that has just left must be able to repeat that statement.
+            if hash == head.hash {
+                Ok(head)
+            } else {
+                require_visible_tip(leader, &s).map(|()| head)
+            }
+        };
+        let command = |device| {
+            let (deployment, statement) = (leader.config.deployment, statement.clone());
+            Command::ChatStatement(ChatStatement {
+                deployment,
+                statement,
+                account: s.account,
+                device,
+            })
+        };
+        // A later number is checked after the tip is settled, because that can undo the tip.
+        if s.number <= visible_head()?.number {
+            check_locally(leader, &chat, &command(who.public)).await?;
         }
+        // Otherwise a member could fill the queue, and so delay its own removal.
+        let _place = leader.signers.get((chat, s.account)).lock_owned().await;
+        let mut settled = leader.chains.get(chat).lock_owned().await;
+        let head = visible_head()?;
         let mut behind = BTreeSet::new();
         // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
@@ -87,16 +110,11 @@ impl LeaderOperation for SubmitChatStatement {
                 return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
             }
         }
+        check_locally(leader, &chat, &command(who.public)).await?;
         let signer = reserve_signer(leader, s.account, s.device, hash, &behind);
         let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
-        let command = Command::ChatStatement(ChatStatement {
-            deployment: leader.config.deployment,
-            statement: statement.clone(),
-            account: s.account,
-            device: PublicKey(signer.public),
-        });
-        let (index, reply) = leader.shard.propose(command).await?;
+        let (index, reply) = leader.shard.propose(command(PublicKey(signer.public))).await?;
         let (hash, repeated) = match reply {
             Reply::Chained { hash, repeated, .. } => (hash, repeated),
             Reply::NotFound => return Err(no_chat(&chat)),
@@ -117,10 +135,16 @@ impl LeaderOperation for SubmitChatStatement {
         {
             leader.shard.propose(Command::EndIfOrphaned(chat)).await?;
         }
-        match replies.refused_by_all() {
-            Some(why) => Err(why.clone().into()),
-            None => Ok((index, replies.to_api())),
-        }
+        Ok((index, replies.into_reply()?))
+    }
+}
+
+/// Fails if the shard would refuse a statement. It asks no custodian, and commits nothing.
+async fn check_locally(leader: &Leader, chat: &ChatId, command: &Command) -> Result<()> {
+    match leader.shard.refusal(command).await? {
+        None => Ok(()),
+        Some(Reply::NotFound) => Err(no_chat(chat)),
+        Some(refusal) => Err(rejected("statement", refusal)),
     }
 }
 
@@ -233,6 +257,32 @@ impl StatementReplies {
         let later = [BEHIND, FORKED, UNCONFIRMED];
         let for_good = self.refused.values().all(|why| !later.contains(&&*why.code));
         self.refused.values().next().filter(|_| refused && for_good)
+    }
+
+    /// Returns the refusal with the most common code. Its reason lists those of all custodians.
+    pub fn refusal(&self) -> Option<StatementRefused> {
+        let count = |code: &str| self.refused.values().filter(|why| why.code == code).count();
+        let common = self.refused.values().max_by_key(|why| count(&why.code))?;
+        let mut reason = "the custodians refused the statement".to_owned();
+        for (custodian, why) in &self.refused {
+            reason += &format!("\n  {custodian} refused ({}): {}", why.code, why.reason);
+        }
+        Some(StatementRefused { reason, ..common.clone() })
+    }
+
+    /// Answers a client whose statement was relayed. Fails if every custodian refused it.
+    pub fn into_reply(self) -> Result<StatementAcks> {
+        match self.refusal().filter(|_| !self.is_stored_anywhere() && self.silent.is_empty()) {
+            None => Ok(self.to_api()),
+            Some(why) if self.refused_by_all().is_some() => Err(why.into()),
+            // The home keeps the statement, and delivers it again before the next one.
+            Some(why) => Err(HomeError::Quorum {
+                detail: format!("it may still take effect, but for now {}", why.reason),
+                problem: QuorumProblem::default(),
+                outcome: quorate_core::types::Outcome::Unknown,
+            }
+            .into()),
+        }
     }
 
     pub fn to_api(&self) -> StatementAcks {

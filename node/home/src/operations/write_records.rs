@@ -510,7 +510,7 @@ pub async fn edit(
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
             return Ok((0, compare(cx, who, &chat, &row, &digested).await?));
         }
-        let author = shard.view(|kv| read::record(kv, &chat, id))?.map(|row| row.account);
+        let author = shard.view(|kv| read::head(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
@@ -522,7 +522,7 @@ pub async fn edit(
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         // A deletion does not cover a version that follows it in the raft log.
         let _deletions = cx.deleters.chats.get(chat).lock_owned().await;
-        if shard.view(|kv| read::record(kv, &chat, id))?.is_none() {
+        if shard.view(|kv| read::head(kv, &chat, id))?.is_none() {
             continue;
         }
         let (index, reply) = shard.propose(command).await?;

@@ -7,13 +7,16 @@ mod raft;
 pub use clock::{CLOCK_OFF_MS_MAX, Clock};
 pub use proposals::Proposed;
 
+use crate::context::blocking;
+use crate::context::locks::LockMap;
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
 use proposals::ProposalQueue;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
-use quorate_home::command::{BackupStep, DeletionStep, Reply};
+use quorate_home::apply::preview;
+use quorate_home::command::{BackupStep, DeletionStep, Reply, TimerStep};
 use quorate_home::deletion::timers::any_due;
 use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
@@ -25,6 +28,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// After an outage, reads of a chat wait for those of its timers that are later than this.
+const TIMER_LATE_MS_MAX: u64 = 1_000;
+/// Locks that are kept while not in use.
+const LOCKS_MAX: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leading {
@@ -95,6 +103,8 @@ pub struct Shard {
     proposals: ProposalQueue,
     /// The monotonic time until which new commands wait.
     held_until: Arc<AtomicU64>,
+    /// Lets one reader of each chat end its overdue timers, while the others wait.
+    ending_timers: Arc<LockMap<ChatId, (), LOCKS_MAX>>,
     clock: Clock,
 }
 
@@ -113,6 +123,7 @@ impl Shard {
             group,
             clock,
             held_until: Arc::default(),
+            ending_timers: Arc::default(),
         }
     }
 
@@ -121,6 +132,33 @@ impl Shard {
         // Operators' commands must work without custodians, so go on if the wait is in vain.
         self.clock.wait_checked().await;
         self.propose_at(self.clock.wall(), command).await
+    }
+
+    /// Returns the shard's refusal of `command`, if that needs no log entry.
+    pub async fn refusal(&self, command: &Command) -> Result<Option<Reply>> {
+        self.clock.wait_checked().await;
+        let preview = || {
+            let (shard, command, now_ms) = (self.clone(), command.clone(), self.clock.wall());
+            blocking(move || shard.view(|kv| Ok(preview::refusal(kv, now_ms, command.clone()))))
+        };
+        if preview().await??.is_none() {
+            return Ok(None);
+        }
+        // A new or deposed leader may have looked at old state.
+        self.read_index().await?;
+        let refusal = preview().await??;
+        metrics::counter!("quorate_home_refused_early_total").increment(refusal.is_some().into());
+        Ok(refusal)
+    }
+
+    /// Like [`Self::propose`], for a command that a client can have refused at will.
+    ///
+    /// A refusal has the index 0.
+    pub async fn propose_checked(&self, command: Command) -> Result<(u64, Reply)> {
+        match self.refusal(&command).await? {
+            Some(refusal) => Ok((0, refusal)),
+            None => self.propose(command).await,
+        }
     }
 
     pub async fn propose_at(&self, now_ms: u64, command: Command) -> Result<(u64, Reply)> {
@@ -144,11 +182,17 @@ impl Shard {
         self.view(read::meta).is_ok_and(|meta| meta.backup.restoring)
     }
 
-    /// Ends the timers that are at least `overdue_ms` late. Does nothing while the time is disputed.
-    pub async fn end_timers(&self, overdue_ms: u64) -> Result<()> {
-        let Some(now) = self.clock.undisputed() else { return Ok(()) };
-        while self.view(|kv| any_due(kv, now.saturating_sub(overdue_ms)))? {
-            Box::pin(self.propose_at(now, Command::Sweep)).await?;
+    /// Ends a chat's overdue timers, before a read. Does nothing while the time is disputed.
+    pub async fn end_late_timers(&self, chat: ChatId) -> Result<()> {
+        let Some(now_ms) = self.clock.undisputed() else { return Ok(()) };
+        let late_ms = now_ms.saturating_sub(TIMER_LATE_MS_MAX);
+        let is_late = || self.view(|kv| any_due(kv, Some(&chat), late_ms));
+        if is_late()? {
+            let _turn = self.ending_timers.get(chat).lock_owned().await;
+            while is_late()? {
+                let command = Command::Timer(TimerStep::EndDue { chat, now_ms });
+                Box::pin(self.propose_at(now_ms, command)).await?;
+            }
         }
         Ok(())
     }

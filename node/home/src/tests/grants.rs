@@ -284,8 +284,12 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     assert_eq!(number().await, 1);
     // One new statement waits for the officers, and later ones are refused.
     let waiting = next(&w, ANNA, chat, add(Person(3), 0));
-    let acks = say(&w, ANNA, chat, waiting).await.unwrap();
-    assert_eq!((acks.acks.len(), acks.refused.len()), (0, 6));
+    let refused = say(&w, ANNA, chat, waiting).await.unwrap_err();
+    let is_open = |outcome| outcome == quorate_core::types::Outcome::Unknown;
+    assert!(
+        matches!(refused, HomeError::Quorum { outcome, .. } if is_open(outcome)),
+        "{refused:?}"
+    );
     let later = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, later.clone()).await.unwrap_err();
     assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "forked"));

@@ -9,6 +9,7 @@ mod deletions;
 mod events;
 mod grants;
 mod leaders;
+mod limits;
 mod orders;
 mod services;
 pub mod world;

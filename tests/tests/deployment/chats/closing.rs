@@ -136,11 +136,8 @@ fn attack_with_stolen_phone(world: &World, victim: &Person) {
     let signed =
         sign_statement((layout.deployment, account), card.tip(), AccountChange::Close, &[&key]);
     let body = PostStatement { statement: (&signed).into() };
-    let answer = world.wait(victim.client.call(&SubmitAccountStatement { account, body })).unwrap();
-    assert!(
-        answer.acks.is_empty() && answer.refused.iter().any(|r| r.1 == "unsigned"),
-        "{answer:?}"
-    );
+    let answer = world.wait(victim.client.call(&SubmitAccountStatement { account, body }));
+    assert_eq!(outcome(answer), "statement_unsigned");
 
     // The thief tells an authority that the request is a renewal.
     let changes = [

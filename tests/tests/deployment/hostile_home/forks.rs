@@ -162,7 +162,7 @@ fn two_devices_that_sign_at_once_do_not_fork_their_account() {
     };
     let foreign =
         laptop.next(&h, now_ms(), AccountChange::Revoke { device: laptop.id }, &[&signing_key()]);
-    assert_eq!(submit(&foreign).unwrap().refused[0].1, "stranger");
+    assert!(submit(&foreign).unwrap_err().to_string().contains("refused (stranger)"));
     let (first, second) = (laptop.renews(&h, now_ms()), phone.renews(&h, now_ms()));
     assert!(!submit(&first).unwrap().acks.is_empty());
     assert!(submit(&second).unwrap_err().to_string().contains("sign the change again"));

@@ -102,7 +102,7 @@ fn refused_change(world: &World) -> Envelope {
     let statement = sign_statement(place, no_tip, change, &[&keystore.key().unwrap()]);
     let body = PostStatement { statement: (&statement).into() };
     let reply = world.wait(world.client().call(&SubmitAccountStatement { account, body }));
-    assert!(reply.is_ok_and(|reply| reply.acks.is_empty() && !reply.refused.is_empty()));
+    assert!(reply.is_err_and(|e| e.to_string().contains("the custodians refused")));
     statement
 }
 

@@ -219,9 +219,12 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
         }
         return Ok(());
     }
+    let has_list = cx.chat(&d.chat)?.is_some_and(|chat| !chat.head.kind.has_fixed_members());
     for id in &plan.messages {
-        let removed = remove::remove_message(cx, &d.chat, *id)?;
-        if let Some(row) = removed.filter(|_| d.what == DeletionScope::Own) {
+        let is_listed = has_list && d.what == DeletionScope::Own;
+        let text = if is_listed { read::record(cx.kv, &d.chat, *id)? } else { None };
+        remove::remove_message(cx, &d.chat, *id)?;
+        if let Some(row) = text {
             admin_list::keep(cx, &d.chat, *id, &row)?;
         }
     }

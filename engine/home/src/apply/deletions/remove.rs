@@ -12,10 +12,10 @@ use crate::deletion::rows::{
     DeletionId, EndingEpochs, epoch_prefix, former_key, hidden_key, item_key,
 };
 use crate::events::{self, Removal};
-use crate::limits::IDEMPOTENCY_MS_MAX;
+use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
-use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordRow, table};
+use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordHead, table};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
 use quorate_protocol::peer::KeyRef;
@@ -24,8 +24,8 @@ use quorate_protocol::peer::KeyRef;
 const GARBAGE_ROWS_MAX: usize = 1024;
 /// Epochs of a chat that one command ends.
 const ENDED_EPOCHS_MAX: EpochNo = 64;
-/// Rows held in memory at a time.
-const STEP: usize = 64;
+/// Rows held in memory at a time. Each can have a mebibyte.
+const STEP: usize = 4;
 /// Tables whose keys begin with a chat, and whose rows go with it.
 const CHAT_TABLES: [u8; 10] = [
     table::EDIT,
@@ -40,15 +40,17 @@ const CHAT_TABLES: [u8; 10] = [
     table::UPLOAD_KEY,
 ];
 
-/// Removes a record without an event, and returns it.
+/// Removes a record without an event, and returns its head.
 pub fn remove_message(
     cx: &mut Context<'_>,
     chat: &ChatId,
     id: MessageId,
-) -> KvResult<Option<RecordRow>> {
-    let key = rows::record_key(chat, id);
-    let Some(row) = rows::get::<RecordRow>(cx.kv, &key)? else { return Ok(None) };
-    cx.kv.delete(&key)?;
+) -> KvResult<Option<RecordHead>> {
+    let Some(row) = rows::record_head(cx.kv, chat, id)? else { return Ok(None) };
+    cx.kv.delete(&rows::record_key(chat, id))?;
+    if row.bytes > SMALL_RECORD_BYTES_MAX {
+        cx.kv.delete(&rows::large_record_key(chat, id))?;
+    }
     cx.kv.delete(&former_key(chat, id))?;
     cx.kv.delete(&item_key(chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
@@ -96,7 +98,7 @@ pub fn clear(
     chat: &ChatId,
     cause: DeletionId,
 ) -> KvResult<Option<(EpochNo, u64)>> {
-    let profile = rows::get::<RecordRow>(cx.kv, &rows::record_key(chat, 0))?.map(|row| row.epoch);
+    let profile = rows::record_head(cx.kv, chat, 0)?.map(|row| row.epoch);
     let Some(cleared) = hide_all(cx, chat)? else { return Ok(None) };
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
@@ -178,26 +180,47 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
         cx.kv.delete(&key)?;
         end_epochs(cx, rows::decode(&key, &value)?)?;
     }
-    for _ in 0..GARBAGE_ROWS_MAX / STEP {
-        let first = cx.kv.scan(&[table::GARBAGE], &[table::GARBAGE + 1], 1, false)?.pop();
-        let Some((range, to)) = first else { break };
-        let found = cx.kv.scan(&range[1..], &to, STEP, false)?;
-        if found.len() < STEP {
-            cx.kv.delete(&range)?;
+    let (mut dropped, mut bytes) = (0, 0);
+    let is_spent = |dropped, bytes| dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX;
+    while !is_spent(dropped, bytes)
+        && let Some((range, to)) =
+            cx.kv.scan(&[table::GARBAGE], &[table::GARBAGE + 1], 1, false)?.pop()
+    {
+        let mut from = range[1..].to_vec();
+        while !is_spent(dropped, bytes) {
+            let found = cx.kv.scan(&from, &to, STEP, false)?;
+            dropped += STEP;
+            for (key, value) in &found {
+                bytes += value.len();
+                drop_row(cx, key, value)?;
+            }
+            // Starting at `range` again would pass over all rows that this command deleted.
+            let Some((last, _)) = found.get(STEP - 1) else {
+                cx.kv.delete(&range)?;
+                break;
+            };
+            from = [last, &[0][..]].concat();
         }
-        for (key, _) in found {
-            cx.kv.delete(&key)?;
-            match (key[0], key.get(37..).and_then(ListItem::parse)) {
-                (table::RECORD, _) => cx.meta.records = cx.meta.records.saturating_sub(1),
-                (table::EPOCH_ITEM, Some((ListItem::Object(blob), _))) => {
-                    remove_object(cx, &ObjectRef { chat: ChatId(rows::field(&key, 1)?), blob })?;
-                }
-                (table::MEMBER, _) => {
-                    cx.kv.delete(&rows::key(table::ACCOUNT, &[&key[33..], &key[1..33]]))?
-                }
-                _ => {}
+    }
+    Ok(())
+}
+
+fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
+    cx.kv.delete(key)?;
+    match (key[0], key.get(37..).and_then(ListItem::parse)) {
+        (table::RECORD, _) => {
+            cx.meta.records = cx.meta.records.saturating_sub(1);
+            if value.len() > SMALL_RECORD_BYTES_MAX {
+                cx.kv.delete(&rows::key(table::LARGE_RECORD, &[&key[1..]]))?;
             }
         }
+        (table::EPOCH_ITEM, Some((ListItem::Object(blob), _))) => {
+            remove_object(cx, &ObjectRef { chat: ChatId(rows::field(key, 1)?), blob })?;
+        }
+        (table::MEMBER, _) => {
+            cx.kv.delete(&rows::key(table::ACCOUNT, &[&key[33..], &key[1..33]]))?
+        }
+        _ => {}
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Deletions in a shard's state.
 
 mod backups;
+mod bounds;
 mod keys;
 mod moves;
 mod scene;

@@ -279,7 +279,7 @@ impl Scene {
             let text = key.open(&row.binding(DEPLOYMENT, self.chat, id), &row.sealed).unwrap();
             String::from_utf8(text.to_vec()).unwrap()
         };
-        deleted::page_for(kv, &self.chat, &account(reader), 0, 9_999)
+        deleted::page_for(kv, &self.chat, &account(reader), 0..u64::MAX, 9_999, read::records)
             .unwrap()
             .into_iter()
             .map(open)

@@ -66,9 +66,13 @@ impl LeaderOperation for SubmitDeletion {
         let who = leader.writer(chat).await?;
         let (mandate, command) = command(leader, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
-        let edits = leader.deleters.chats.get(chat).lock_owned().await;
-        let outcome = leader.shard.propose(step).await?;
-        drop(edits);
+        let outcome = match leader.shard.refusal(&step).await? {
+            Some(refusal) => (0, refusal),
+            None => {
+                let _edits = leader.deleters.chats.get(chat).lock_owned().await;
+                leader.shard.propose(step).await?
+            }
+        };
         let (index, repeated) = match outcome {
             (index, Reply::DeletionRecorded { repeated, .. }) => (index, repeated),
             (_, Reply::NotFound) => return Err(nothing_to_delete(&chat)),
@@ -140,9 +144,7 @@ pub fn follow_up(
     cx.deleters.insert(chat, who);
     let to_replace = cx.shard(&chat).view(|kv| {
         let epochs = match d.what {
-            DeletionScope::Clear => {
-                Vec::from_iter(read::record(kv, &chat, 0)?.map(|row| row.epoch))
-            }
+            DeletionScope::Clear => Vec::from_iter(read::head(kv, &chat, 0)?.map(|row| row.epoch)),
             _ => d.epochs.clone(),
         };
         let mut keys = Vec::new();

@@ -70,7 +70,8 @@ impl LeaderOperation for MarkSeen {
         let ttl_s = download::describe(&leader.objects, &who, &of, row).await?.seen_ttl_s;
         let ttl_s =
             ttl_s.ok_or_else(|| super::refused("no_timer", "the object has no seen_ttl_s"))?;
-        match leader.shard.propose(Command::Timer(TimerStep::Seen { deletion, ttl_s })).await? {
+        let seen = Command::Timer(TimerStep::Seen { deletion, ttl_s });
+        match leader.shard.propose_checked(seen).await? {
             (index, Reply::DeletionRecorded { at_ms, .. }) => {
                 Ok((index, SeenTimer { expires_ms: at_ms }))
             }
@@ -91,6 +92,7 @@ impl LeaderOperation for ListRemovedTexts {
         let after = self.query.after.as_deref().map_or(Some((0, 0)), parse_position);
         let after =
             after.ok_or_else(|| invalid("`after` must be the `next` of an earlier page"))?;
+        let turn = leader.large_reads.turn(who.account()).await;
         let (found, next) = load(leader, &who, chat, after, self.query.limit.0)?;
         let admin_keys = fetch_admin_keys(leader, &who, chat, &found).await?;
         let mut opened = Vec::with_capacity(found.len());
@@ -112,7 +114,11 @@ impl LeaderOperation for ListRemovedTexts {
             let message = open_records::open(&cx, &mut opener, &chat, id, record)?;
             Ok(RemovedText { message, until_ms: removed.until_ms })
         };
-        let texts = blocking(move || opened.into_iter().map(open).collect::<Result<_>>()).await??;
+        let texts = blocking(move || {
+            let _turn = turn;
+            opened.into_iter().map(open).collect::<Result<_>>()
+        });
+        let texts = texts.await??;
         let next = next.map(|(id, revision)| format!("{id}.{revision}"));
         Ok((leader.index, RemovedTexts { texts, next }))
     }

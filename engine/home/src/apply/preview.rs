@@ -1,0 +1,38 @@
+//! Finds out whether a command would be refused, without proposing it.
+//!
+//! A committed refusal costs every node a log entry, and delays all other writes of the shard.
+
+use crate::command::{Command, Proposal, Reply};
+use crate::rows::{KvResult, table};
+use quorate_core::types::WallMs;
+use quorate_core::types::kv::{Kv, KvError, KvRead, Position, Row};
+
+/// Fails at the first write, which a command makes only after all its checks.
+struct ReadOnlyKv<'a>(&'a dyn KvRead);
+
+impl KvRead for ReadOnlyKv<'_> {
+    fn get(&self, key: &[u8]) -> KvResult<Option<Vec<u8>>> {
+        self.0.get(key)
+    }
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize, reverse: bool) -> KvResult<Vec<Row>> {
+        self.0.scan(from, to, limit, reverse)
+    }
+}
+
+impl Kv for ReadOnlyKv<'_> {
+    fn put(&mut self, key: &[u8], _: &[u8]) -> KvResult<()> {
+        // Even a refused command advances the entry time.
+        if key == [table::META] { Ok(()) } else { self.delete(key) }
+    }
+    fn delete(&mut self, _: &[u8]) -> KvResult<()> {
+        Err(KvError("the command would write".into()))
+    }
+}
+
+/// Returns the reply with which [`apply`](super::apply) would refuse `command` and change nothing.
+pub fn refusal(kv: &dyn KvRead, now_ms: WallMs, command: Command) -> Option<Reply> {
+    // At this index, a command does not sweep.
+    let at = Position { term: 0, index: 1 };
+    let reply = super::apply(&mut ReadOnlyKv(kv), at, Proposal { now_ms, command }).ok()?;
+    matches!(reply, Reply::Refused(_) | Reply::NotFound).then_some(reply)
+}

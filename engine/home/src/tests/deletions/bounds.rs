@@ -1,0 +1,170 @@
+//! How much of the store one command or page loads, whatever a chat contains.
+
+use super::scene::{Scene, signed};
+use crate::apply::{self, preview};
+use crate::command::{Command, DeletionStep, Proposal, Reply, TimerStep};
+use crate::deletion::read::has_garbage;
+use crate::deletion::timers::any_due;
+use crate::limits::{COMMAND_BYTES_MAX, PAGE_BYTES_MAX, SMALL_RECORD_BYTES_MAX};
+use crate::read;
+use crate::rows::{self, KvResult, RecordHead, table};
+use crate::tests::fixtures::{account, record, write};
+use proptest::prelude::*;
+use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::membership::ChatKind;
+use quorate_core::types::kv::{Kv, KvRead, MemKv, Position, Row};
+use std::cell::Cell;
+
+const MIB: usize = 1 << 20;
+
+/// Counts the bytes of the values that are read.
+struct MeteredKv<'a>(&'a mut MemKv, Cell<usize>);
+
+impl KvRead for MeteredKv<'_> {
+    fn get(&self, key: &[u8]) -> KvResult<Option<Vec<u8>>> {
+        let value = self.0.get(key)?;
+        self.1.update(|bytes| bytes + value.as_ref().map_or(0, Vec::len));
+        Ok(value)
+    }
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize, reverse: bool) -> KvResult<Vec<Row>> {
+        let rows = self.0.scan(from, to, limit, reverse)?;
+        self.1.update(|bytes| bytes + rows.iter().map(|(_, value)| value.len()).sum::<usize>());
+        Ok(rows)
+    }
+}
+
+impl Kv for MeteredKv<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> KvResult<()> {
+        self.0.put(key, value)
+    }
+    fn delete(&mut self, key: &[u8]) -> KvResult<()> {
+        self.0.delete(key)
+    }
+}
+
+/// Applies a command, and returns its reply and the bytes that it loaded.
+fn metered(s: &mut Scene, command: Command) -> (Reply, usize) {
+    s.shard.index += 1;
+    let at = Position { term: s.term, index: s.shard.index };
+    let mut kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
+    (apply::apply(&mut kv, at, Proposal { now_ms: s.now, command }).unwrap(), kv.1.get())
+}
+
+/// Appends messages of account 1 with so many bytes of ciphertext.
+fn fill(s: &mut Scene, sizes: &[usize]) {
+    for size in sizes {
+        let (key, id) = (s.open_key(), s.row().next);
+        let mut new = record(id, &id.to_string(), 1);
+        (new.account, new.sealed) = (account(1), vec![id as u8; *size]);
+        assert!(matches!(s.apply(write(key, id, vec![new])), Reply::Written(_)));
+    }
+}
+
+fn submit(d: &Deletion) -> Command {
+    Command::Deletion(DeletionStep::Record(signed(d, d.account.0[0], false)))
+}
+
+fn count(s: &Scene, table: u8) -> usize {
+    s.shard.kv.0.keys().filter(|key| key[0] == table).count()
+}
+
+#[test]
+fn a_deletion_loads_no_large_message_whether_it_is_refused_or_not() {
+    let mut s = Scene::dialogue();
+    fill(&mut s, &[MIB; 12]);
+    let all = Vec::from_iter(1..=12);
+    let wrong = Deletion { epochs: vec![7], ..s.statement(1, DeletionScope::Anyone, &all) };
+    let (refusal, bytes) = metered(&mut s, submit(&wrong));
+    assert!(matches!(refusal, Reply::Refused(_)) && bytes < MIB / 16, "{refusal:?} {bytes}");
+    assert_eq!(preview::refusal(&s.shard.kv, s.now + 1, submit(&wrong)), Some(refusal));
+    for (by, what, ids) in [
+        (1, DeletionScope::Me, &all[..4]),
+        (2, DeletionScope::Me, &all[..4]),
+        (1, DeletionScope::Own, &all[4..8]),
+        (2, DeletionScope::Anyone, &all[8..]),
+    ] {
+        let command = submit(&s.statement(by, what, ids));
+        assert_eq!(preview::refusal(&s.shard.kv, s.now, command.clone()), None);
+        let (reply, bytes) = metered(&mut s, command);
+        assert!(matches!(reply, Reply::DeletionRecorded { .. }) && bytes < MIB / 16, "{bytes}");
+    }
+    assert_eq!((count(&s, table::RECORD), count(&s, table::LARGE_RECORD)), (1, 0));
+}
+
+#[test]
+fn one_statement_copies_a_limited_amount_to_the_admin_list() {
+    let mut s = Scene::new(ChatKind::Group);
+    fill(&mut s, &[MIB; 9]);
+    let mut delete = |last| {
+        s.submit(&s.statement(1, DeletionScope::Own, &Vec::from_iter(1..=last)), false).map(drop)
+    };
+    assert_eq!((delete(9), delete(8)), (Err("too_large".into()), Ok(())));
+}
+
+#[test]
+fn a_large_chat_is_read_and_dropped_in_small_steps() {
+    let mut s = Scene::dialogue();
+    fill(&mut s, &[MIB; 30]);
+    let kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
+    assert_eq!(read::page(&kv, &s.chat, 1, 256).unwrap().len(), 1);
+    assert!(kv.1.get() < PAGE_BYTES_MAX + MIB / 16, "{:?}", kv.1);
+    s.delete(1, DeletionScope::Chat, &[]);
+    while has_garbage(&s.shard.kv).unwrap() {
+        let (_, bytes) = metered(&mut s, Command::Deletion(DeletionStep::DropGarbage));
+        assert!(bytes < COMMAND_BYTES_MAX + 5 * MIB, "{bytes}");
+    }
+    assert_eq!((count(&s, table::RECORD), count(&s, table::LARGE_RECORD)), (0, 0));
+}
+
+#[test]
+fn large_messages_survive_a_new_key_and_an_edit() {
+    let mut s = Scene::dialogue();
+    let [kept, edited] = ["k", "e"].map(|text| text.repeat(SMALL_RECORD_BYTES_MAX + 1));
+    for text in [&kept, &edited] {
+        let (key, id) = (s.open_key(), s.row().next);
+        let mut new = s.seal(1, (id, 0), text);
+        new.idempotency.truncate(1);
+        assert!(matches!(s.apply(write(key, id, vec![new])), Reply::Written(_)));
+    }
+    s.edit(&s.statement(1, DeletionScope::Former, &[2]), (2, 0), "short").unwrap();
+    s.finish();
+    assert_eq!(s.texts(1), ["profile", &kept, "short"]);
+    assert!(!s.exposed().contains(&edited) && count(&s, table::LARGE_RECORD) == 1);
+}
+
+#[test]
+fn timers_end_in_small_steps_and_for_one_chat_alone() {
+    let mut s = Scene::dialogue();
+    s.apply(Command::Timer(TimerStep::SetTtl { chat: s.chat, by: account(1), ttl_s: Some(1) }));
+    s.expires_ms = Some(s.now + 60_000);
+    s.next_epoch();
+    fill(&mut s, &[MIB; 12]);
+    let (chat, other, now_ms) = (s.chat, s.shard.chat("other"), s.now + 1_000);
+    let is_due = |s: &Scene| {
+        [None, Some(&chat), Some(&other)].map(|of| any_due(&s.shard.kv, of, now_ms).unwrap())
+    };
+    assert_eq!(is_due(&s), [true, true, false]);
+    for (chat, now_ms, deleted) in [(other, now_ms, 0), (chat, now_ms - 1, 0), (chat, now_ms, 8)] {
+        let (_, bytes) = metered(&mut s, Command::Timer(TimerStep::EndDue { chat, now_ms }));
+        assert!(s.row().deleted == deleted && bytes < MIB / 16, "{bytes}");
+    }
+    s.now = now_ms;
+    s.apply(Command::Sweep);
+    assert_eq!((s.row().deleted, is_due(&s), count(&s, table::CHAT_TIMER)), (12, [false; 3], 0));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+    #[test]
+    fn heads_describe_the_same_records_as_rows(
+        sizes in prop::collection::vec(prop::sample::select(vec![40, SMALL_RECORD_BYTES_MAX + 1]), 0..12),
+        (from, to, limit) in (0..14u64, 0..14u64, 1..14usize),
+    ) {
+        let mut s = Scene::dialogue();
+        fill(&mut s, &sizes);
+        let head = |(id, row): (u64, rows::RecordRow)| (id, RecordHead::from(&row));
+        let rows = read::records(&s.shard.kv, &s.chat, from..to, limit).unwrap();
+        let expected = Vec::from_iter(rows.into_iter().map(head));
+        prop_assert_eq!(read::heads(&s.shard.kv, &s.chat, from..to, limit).unwrap(), expected);
+    }
+}

@@ -1,0 +1,125 @@
+//! One account cannot make others wait: each test holds a lock, or counts work.
+
+use super::accounts::{ANNA, BORIS};
+use super::grants::{add, next, ready, say};
+use super::world::{World, append, caller, content, until, wall};
+use futures::FutureExt;
+use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::membership::ChatChange;
+use quorate_core::types::StatementHash;
+use quorate_home::deletion::timers::any_due;
+use quorate_http::home_api::{HomeError, Perform};
+use quorate_protocol::api::timers::{ChatTimer, SetChatTimer};
+use quorate_protocol::api::{PostDeletion, SubmitDeletion};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn code<T: std::fmt::Debug>(result: Result<T, HomeError>) -> String {
+    match result {
+        Err(HomeError::Statement { code, .. }) => code,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_reads_of_an_account_take_turns_and_delay_no_other_read() {
+    let (w, chat) = ready().await;
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    let mut large = append(&["a", "b", "c"]);
+    large.messages.iter_mut().for_each(|m| m.content = content(&"x".repeat(400_000)));
+    w.home().append(caller(), chat, large).await.unwrap();
+    let turn = w.home().parts.large_reads.turn(ANNA.account()).await;
+    let mut page = Box::pin(w.home().page(caller(), chat, 1, 50));
+    let mut message = Box::pin(w.home().message(caller(), chat, 2));
+    let others = async {
+        w.home().page(caller(), chat, 1, 1).await.unwrap();
+        w.home().page(BORIS.calls(&[chat]), chat, 1, 50).await.unwrap();
+        w.home().page(BORIS.calls(&[chat]), chat, 1, 50).await.unwrap();
+    };
+    tokio::select! {
+        _ = &mut page => panic!("a large page did not wait for its turn"),
+        _ = &mut message => panic!("a large message did not wait for its turn"),
+        done = timeout(PATIENCE, others) => done.unwrap(),
+    }
+    drop(turn);
+    let (page, message) = tokio::join!(page, message);
+    let page = page.unwrap().value;
+    assert_eq!((page.messages.len(), page.next, message.unwrap().value.id), (3, Some(4), 2));
+    assert_eq!(w.all(chat).await.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() {
+    let (w, chat) = ready().await;
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    let join = ChatChange::Join { invite: None, from_epoch: 0 };
+    let outdated = BORIS.says(chat, 1, StatementHash([0; 32]), join);
+    let wrong = Deletion { epochs: vec![7], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
+    let refuse = async || {
+        assert_eq!(code(say(&w, BORIS, chat, outdated.clone()).await), "fork");
+        let body = PostDeletion { statement: BORIS.sign_deletion(&wrong), now: false };
+        code(w.home().perform(BORIS.calls(&[chat]), SubmitDeletion { chat, body }).await);
+    };
+    refuse().await;
+    let parts = &w.home().parts;
+    let _chain = parts.chains.get(chat).lock_owned().await;
+    let _edits = parts.deleters.chats.get(chat).lock_owned().await;
+    let work = || w.proposals() + w.net.get("ch").lookups();
+    let before = work();
+    for _ in 0..40 {
+        timeout(PATIENCE, refuse()).await.unwrap();
+    }
+    // Background work goes on meanwhile.
+    assert!(work() - before < 20, "{}", work() - before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_waits_for_one_statement_of_each_account() {
+    let (w, chat) = ready().await;
+    let (w, added) = (Arc::new(w), add(BORIS, 0));
+    say(&w, ANNA, chat, next(&w, ANNA, chat, added)).await.unwrap();
+    let parts = &w.home().parts;
+    let (chain, place) = (parts.chains.get(chat), parts.signers.get((chat, BORIS.account())));
+    let held = chain.lock().await;
+    // These can be checked only under the chat's lock.
+    let ahead = BORIS.says(chat, 9, StatementHash([0; 32]), ChatChange::Leave);
+    let flood = Vec::from_iter((0..20).map(|_| {
+        let (w, ahead) = (w.clone(), ahead.clone());
+        tokio::spawn(async move { say(&w, BORIS, chat, ahead).await })
+    }));
+    // The map and this test have one reference each.
+    let queued = || [Arc::strong_count(&place) - 2, Arc::strong_count(&chain) - 2];
+    until("one of them waits for the chat", 60_000, || queued() == [20, 1]).await;
+    drop(held);
+    for refused in flood {
+        assert_eq!(code(refused.await.unwrap()), "behind");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
+    let w = World::new().await;
+    let mut chats = Vec::new();
+    for name in ["a", "b", "c", "d", "e"] {
+        chats.push(w.chat(name).await);
+    }
+    let number = |chat| w.home().parts.shard(chat).number;
+    let pairs = chats.iter().flat_map(|a| chats.iter().map(move |b| (a, b)));
+    let (&timed, &other) =
+        pairs.into_iter().find(|(a, b)| a != b && number(a) == number(b)).unwrap();
+    let set = SetChatTimer { chat: timed, body: ChatTimer { ttl_s: Some(1) } };
+    w.home().perform(caller(), set).await.unwrap();
+    let written = w.home().append(caller(), timed, append(&["x"])).await.unwrap().value;
+    // Like after an outage, no worker has ended the timer.
+    let shard = w.home().parts.shard(&timed);
+    shard.hold_writes(600_000);
+    until("the timer is overdue", 60_000, || wall() > written.messages[0].at_ms + 2_100).await;
+    assert!(shard.view(|kv| any_due(kv, Some(&timed), wall())).unwrap());
+    timeout(PATIENCE, w.home().page(caller(), other, 1, 9)).await.unwrap().unwrap();
+    assert!(shard.end_late_timers(timed).now_or_never().is_none());
+    shard.hold_writes(0);
+    assert!(w.all(timed).await.is_empty());
+}
