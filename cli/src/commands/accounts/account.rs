@@ -59,7 +59,7 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
             return Err(Failure::usage("closing an account cannot be undone", next));
         }
         AccountCommand::Close { secret_fd, .. } => {
-            let text = "Closed the account. Your own chats are being destroyed; other people keep their copies.";
+            let text = "Closed the account. Chats that nobody else can read are being destroyed; other people keep their copies.";
             (AccountChange::Close, secret_fd, text.to_owned())
         }
         AccountCommand::Inactivity { months, .. } if !INACTIVITY_MONTHS.contains(&months) => {

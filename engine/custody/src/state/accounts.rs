@@ -165,10 +165,10 @@ pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvE
     found.iter().map(|(_, row)| rows::decode(row)).collect()
 }
 
-/// Whether closed accounts have left an own chat or a dialogue without anybody who can read it.
+/// Whether closed accounts have left a chat without anybody who can read or join it.
 pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
-    let fixed = chains::chat(kv, chat)?.is_some_and(|head| head.kind.has_fixed_members());
-    Ok(fixed && CLOSURES.is_deserted(kv, chat)?)
+    let is_private = chains::chat(kv, chat)?.is_some_and(|head| head.public_from.is_none());
+    Ok(is_private && CLOSURES.is_deserted(kv, chat)?)
 }
 
 /// Searches a part of the log for the requests of keys that `home` made for `account`.

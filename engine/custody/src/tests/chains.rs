@@ -537,8 +537,19 @@ fn an_account_closes_only_when_it_is_due_and_all_its_groups_get_an_admin() {
     w.b.clock += absence_ms(18) - DAY;
     assert!(due(&w).is_empty() && refused(&w.b.effect(close(second)), "the account's owner"));
     w.b.clock += DAY;
+    assert!(!chat_is_orphaned(&w.b.kv, &group).unwrap());
     assert_eq!(w.b.effect(close(second)), Effect::Done);
     assert_eq!(closed_accounts(&w.b.kv, 0).unwrap(), w.accounts);
+    assert!(chat_is_orphaned(&w.b.kv, &group).unwrap());
+}
+
+#[test]
+fn a_public_chat_outlives_its_last_member() {
+    let mut w = World::new();
+    let group = w.chat();
+    w.b.effect(of_chat(w.next(group, ChatChange::SetPublic { public: true }), Source::Client));
+    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100]), Source::Client));
+    assert_eq!(w.b.effect(close(w.accounts[0])), Effect::Done);
     assert!(!chat_is_orphaned(&w.b.kv, &group).unwrap());
 }
 

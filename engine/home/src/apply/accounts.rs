@@ -48,10 +48,10 @@ pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply
     Ok(Reply::Done)
 }
 
-/// Ends an own chat or a dialogue that no open account can read any more.
+/// Ends a chat that no open account can read any more, and that nobody can join.
 pub(super) fn end_if_orphaned(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Reply> {
     if CLOSURES.is_deserted(cx.kv, chat)?
-        && cx.chat(chat)?.is_some_and(|row| row.head.kind.has_fixed_members())
+        && cx.chat(chat)?.is_some_and(|row| row.head.public_from.is_none())
     {
         deletions::end_chat(cx, chat, None)?;
     }

@@ -216,6 +216,9 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     wait_for_shares(world, &CUSTODIANS, 1);
     act(world, "cem", &["message", "get", &group, "1"]);
     check_export_of_archive(world, "cem");
+    // Imported chats are groups. They go with their last member, like the group of all three.
+    act(world, "cem", &["account", "close", "--yes"]);
+    wait_for_shares(world, &CUSTODIANS, 0);
     let (key, kept) = (auditor(world), world.scratch().join("kept"));
     let ran =
         world.quorate(&["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)]);

@@ -2,6 +2,7 @@
 
 mod backups;
 mod bounds;
+mod closing;
 mod keys;
 mod moves;
 mod scene;
