@@ -12,7 +12,8 @@ pub const TOKEN: &str = "AWS_SESSION_TOKEN";
 pub const REGION: &str = "AWS_REGION";
 pub const ENDPOINT: &str = "AWS_ENDPOINT_URL";
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
-const NAMES: [&str; 6] = [KEY_ID, SECRET, TOKEN, REGION, ENDPOINT, CA_BUNDLE];
+pub const ADDRESSING: &str = "AWS_S3_ADDRESSING_STYLE";
+const NAMES: [&str; 7] = [KEY_ID, SECRET, TOKEN, REGION, ENDPOINT, CA_BUNDLE, ADDRESSING];
 
 /// Where Debian and Red Hat keep the system's CA certificates.
 const SYSTEM_CAS: [&str; 2] =

@@ -33,6 +33,8 @@ pub enum BucketError {
     /// A write or deletion may have taken effect.
     #[error("cannot {verb} {url}: {why}")]
     Failed { verb: &'static str, url: String, why: String },
+    #[error("cannot write {url}: {why}")]
+    Full { url: String, why: String },
     #[error("{url} is larger than allowed")]
     TooLarge { url: String },
 }
@@ -73,12 +75,31 @@ impl std::fmt::Display for Bucket {
 impl Bucket {
     /// Prepares access to `s3://BUCKET/PREFIX` or a directory, which the first write creates.
     pub fn open(url: &str, access: &Access) -> Result<Self, BucketError> {
+        Self::open_with(url, access, None)
+    }
+
+    /// Like [`Self::open`], but each request waits out four minutes of throttling or outage.
+    ///
+    /// It calls `announce` with the cause, at most every few seconds.
+    pub fn open_patient(
+        url: &str,
+        access: &Access,
+        announce: fn(&str),
+    ) -> Result<Self, BucketError> {
+        Self::open_with(url, access, Some(announce))
+    }
+
+    fn open_with(
+        url: &str,
+        access: &Access,
+        announce: Option<fn(&str)>,
+    ) -> Result<Self, BucketError> {
         let trimmed = url.trim_end_matches('/');
         let backend: Arc<dyn Backend> = match trimmed.strip_prefix("s3://") {
-            Some(location) if is_name(location) => Arc::new(s3::S3::open(location, access)?),
-            None if !url.contains("://") && !url.starts_with("s3:") && !url.is_empty() => {
-                Arc::new(directory::Directory::new(url))
+            Some(location) if is_name(location) => {
+                Arc::new(s3::S3::open(location, access, announce)?)
             }
+            None if is_directory(url) => Arc::new(directory::Directory::new(url)),
             // The URL is not repeated, because it may contain a password.
             _ => return Err(BucketError::Settings(URL_ADVICE.into())),
         };
@@ -131,6 +152,9 @@ impl Bucket {
         let url = format!("{self}/{}", name.escape_default());
         match e.kind() {
             ErrorKind::FileTooLarge => BucketError::TooLarge { url },
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                BucketError::Full { url, why: e.to_string() }
+            }
             _ => BucketError::Failed { verb, url, why: e.to_string() },
         }
     }
@@ -138,6 +162,15 @@ impl Bucket {
 
 const URL_ADVICE: &str =
     "invalid URL: write s3://BUCKET/PREFIX, with only letters, digits and -_./ in it";
+
+/// Whether `url` is a path, and not a mistyped URL such as `s3//bucket` or `host:/path`.
+fn is_directory(url: &str) -> bool {
+    let (first, rest) = url.split_once('/').unwrap_or((url, ""));
+    let is_scheme = first.eq_ignore_ascii_case("s3")
+        || first.contains(':')
+        || (first.starts_with(char::is_alphabetic) && rest.starts_with('/'));
+    !url.is_empty() && !is_scheme && !url.contains("://")
+}
 
 /// Whether a name needs no escaping and cannot leave its folder.
 fn is_name(name: &str) -> bool {

@@ -53,12 +53,17 @@ async fn only_a_missing_key_counts_as_absent_and_errors_do_not_quote_the_server(
     assert_eq!(get(404, "<Code>NoSuchKey</Code>").await.unwrap(), None);
     for (status, body, expected) in [
         (404, "<Code>NoSuchBucket</Code>", "NoSuchBucket; create the bucket"),
-        (403, "<Code>ExpiredToken</Code><Token>hunter2</Token>", "ExpiredToken; check"),
+        (404, "", "AWS_ENDPOINT_URL"),
+        (400, "<Code>ExpiredToken</Code><Token>hunter2</Token>", "ExpiredToken; renew"),
+        (403, "<Code>RequestTimeTooSkewed</Code>", "clock"),
+        (503, "<Code>SlowDown</Code>", "limits the rate"),
         (307, "hunter2", "AWS_REGION"),
     ] {
         let error = get(status, body).await.unwrap_err().to_string();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
     }
+    assert_eq!(answering(404, 0, "").size("a").await.unwrap(), None);
+    assert!(matches!(get(507, "").await, Err(BucketError::Full { .. })));
     let huge = answering(200, 1 << 60, "").list("").try_next().await;
     assert!(huge.unwrap_err().to_string().contains("more than"));
 }
@@ -73,6 +78,11 @@ fn wrong_settings_are_refused_without_showing_secrets() {
         ("s3://b", "AWS_ENDPOINT_URL=https://host:99999", 0o600, "HOST:PORT"),
         ("s3://a:hunter2@b", "", 0o600, "invalid URL"),
         ("gs://b", "", 0o600, "invalid URL"),
+        ("s3//b", "", 0o600, "invalid URL"),
+        ("S3/b", "", 0o600, "invalid URL"),
+        ("https//b", "", 0o600, "invalid URL"),
+        ("host:/b", "", 0o600, "invalid URL"),
+        ("s3://b", "AWS_S3_ADDRESSING_STYLE=hunter2", 0o600, "path or virtual"),
     ] {
         let opened = access(text, mode).and_then(|access| Bucket::open(url, &access));
         let error = opened.err().unwrap().to_string();
