@@ -181,7 +181,7 @@ pub async fn put_open(
         let (file, id, length) = (&file, &upload.id, &length);
         let send = |index: u32| async move {
             let bytes = read_at(file.clone(), u64::from(index) * chunk, length(index)).await;
-            client.put_chunk(chat, id, index, bytes.map_err(unreadable)?).await?;
+            client.put_chunk(chat, id, index, bytes.map_err(unreadable)?).await.map_err(ended)?;
             progress(length(index));
             Ok::<_, Failure>(())
         };
@@ -196,7 +196,18 @@ pub async fn put_open(
         }
         sent?;
     }
-    Ok(client.complete_upload(chat, &upload.id).await?)
+    client.complete_upload(chat, &upload.id).await.map_err(ended)
+}
+
+/// Explains the failure of an upload that has begun. Its id came from the home, so it was right.
+fn ended(e: ClientError) -> Failure {
+    let failure = Failure::from(e);
+    if failure.code != "not_found" {
+        return failure;
+    }
+    let what = "the upload ended before it was complete: the chat's timer ran out, the chat was cleared or deleted, or a day has passed";
+    let next = "check the chat and its timer with `quorate chat show`, and send the file again";
+    Failure::new(failure.exit, &failure.code, what, next)
 }
 
 async fn read_at(file: Arc<OpenFile>, at: u64, length: u64) -> io::Result<Bytes> {
