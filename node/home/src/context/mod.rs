@@ -71,6 +71,8 @@ pub struct HomeConfig {
     pub objects_dir: PathBuf,
     /// The file with S3 credentials, for chunks in a bucket.
     pub bucket_credentials: PathBuf,
+    /// The time in which each chunk in a bucket is read once.
+    pub bucket_check_period_ms: u64,
 }
 
 /// What a node knows about a custodian that may change its answers.

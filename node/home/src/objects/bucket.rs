@@ -7,6 +7,7 @@
 
 use crate::context::blocking;
 use crate::error::{OperationError, unavailable};
+use crate::forward::OPERATION_MS_MAX;
 use crate::objects::store::{self, FILE_BYTES_MAX, SealedChunk};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -20,8 +21,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const MARKER: &str = "marker";
-/// Timeout of one request. Two must fit into an operation's deadline.
+/// Timeout of a request without a chunk.
 const REQUEST_S_MAX: u64 = 8;
+/// Timeout for a chunk, which shares the link with others. It fills an operation's deadline.
+const TRANSFER_S_MAX: u64 = OPERATION_MS_MAX / 1_000 - 1;
 /// Requests of a move or a cleanup that run at once.
 pub const REQUESTS_MAX: usize = 8;
 
@@ -59,7 +62,13 @@ impl Buckets {
 
     /// Checks that this node reaches the folder now.
     pub async fn probe(&self, folder: &BucketFolder) -> BucketResult<()> {
-        self.open_unverified(folder).await?.verify().await
+        self.open_checked(folder).await.map(drop)
+    }
+
+    /// Opens a folder, and looks for its marker now.
+    pub async fn open_checked(&self, folder: &BucketFolder) -> BucketResult<ChunkBucket> {
+        let bucket = self.open_unverified(folder).await?;
+        bucket.verify().await.map(|()| bucket)
     }
 
     /// Opens a shard's folder. Looks for its marker whenever the credentials have changed.
@@ -90,10 +99,22 @@ impl ChunkBucket {
         kind: &'static str,
         request: impl Future<Output = Result<T, BucketError>>,
     ) -> BucketResult<T> {
+        self.within(REQUEST_S_MAX, kind, request).await
+    }
+
+    async fn within<T>(
+        &self,
+        seconds: u64,
+        kind: &'static str,
+        request: impl Future<Output = Result<T, BucketError>>,
+    ) -> BucketResult<T> {
         let began = Instant::now();
-        let result = match tokio::time::timeout(Duration::from_secs(REQUEST_S_MAX), request).await {
+        let result = match tokio::time::timeout(Duration::from_secs(seconds), request).await {
             Ok(result) => result.map_err(text),
-            Err(_) => Err(format!("{} did not answer within {REQUEST_S_MAX} s", self.0)),
+            Err(_) => Err(format!(
+                "{} did not answer within {seconds} s; check the server, and the link to it",
+                self.0
+            )),
         };
         record(kind, began, result.is_err());
         result
@@ -118,7 +139,7 @@ impl ChunkBucket {
 
     pub async fn put(&self, chunk: ChunkRef, sealed: Arc<SealedChunk>) -> BucketResult<()> {
         let file = blocking(move || sealed.to_file(&chunk)).await.map_err(text)?;
-        self.request("put", self.0.put(&name(&chunk), file.into())).await
+        self.within(TRANSFER_S_MAX, "put", self.0.put(&name(&chunk), file.into())).await
     }
 
     pub async fn has(&self, chunk: &ChunkRef) -> BucketResult<bool> {
@@ -133,7 +154,7 @@ impl ChunkBucket {
                 other => other,
             }
         };
-        let file = self.request("get", read).await?;
+        let file = self.within(TRANSFER_S_MAX, "get", read).await?;
         blocking(move || SealedChunk::from_file(&chunk, &file?).map(Arc::new)).await.map_err(text)
     }
 

@@ -10,6 +10,7 @@
 //! or expired grant also stops a running download. Chunks bypass raft to keep snapshots small.
 
 pub mod bucket;
+pub mod bucket_check;
 pub mod description;
 pub mod download;
 pub mod relocate;

@@ -68,8 +68,8 @@ pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Re
     } else if to.phase.is_moving() {
         // The marker is deleted before the last phase ends, and is lost with a lost bucket.
         let bucket = match to.phase {
-            Phase::Emptying => cx.buckets.open_unverified(&to.folder).await,
-            Phase::ToDisks if request.skip_lost => cx.buckets.open_unverified(&to.folder).await,
+            Phase::Emptying => open_without_marker(cx, shard, &to.folder).await,
+            Phase::ToDisks if request.skip_lost => open_without_marker(cx, shard, &to.folder).await,
             _ => cx.buckets.open(shard.number, &to.folder).await,
         };
         let (bucket, permits) = (bucket.map_err(refuse)?, Arc::new(Semaphore::new(REQUESTS_MAX)));
@@ -90,6 +90,24 @@ pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Re
         (_, Reply::Done) => Ok(()),
         (_, reply) => Err(rejected("move", reply)),
     }
+}
+
+/// Opens a folder whose marker may be gone. Fails if only other nodes see the marker.
+///
+/// This node then asks a wrong server, and would take all chunks for lost, or for deleted.
+async fn open_without_marker(
+    cx: &Objects,
+    shard: &Shard,
+    folder: &BucketFolder,
+) -> Result<ChunkBucket, String> {
+    if let Ok(bucket) = cx.buckets.open_checked(folder).await {
+        return Ok(bucket);
+    }
+    let (members, problems) = (shard.members(), probe(cx, shard, folder).await);
+    if !problems.is_empty() && problems.len() < (&members.voters | &members.learners).len() {
+        return Err(problems.join("; "));
+    }
+    cx.buckets.open_unverified(folder).await
 }
 
 /// Checks that the leader can write, list and delete, and that every node sees the same server.

@@ -1,6 +1,4 @@
 //! Scrubs this node's chunk files: detects damage, fetches missing chunks, deletes orphans.
-//!
-//! A shard's leader also checks and cleans the shard's folder in the bucket.
 
 use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done};
@@ -9,7 +7,7 @@ use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
 use crate::shard::{Shard, sleep_ms};
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use quorate_home::objects::placement::{ChunkPlace, Phase, Placement};
 use quorate_home::objects::{CHUNK_RECORD_MS_MAX, ChunkRef};
 use quorate_home::read;
@@ -74,14 +72,11 @@ impl Worker for Scrubber {
 
 /// Runs one round. `checked` is the cursor of the hash verification.
 pub async fn round(cx: &Arc<Objects>, shard: &Shard, checked: &mut Option<ChunkRef>) -> Result<()> {
-    let sample = check(cx, shard, checked).await?;
+    check(cx, shard, checked).await?;
     let lacking = fetch_missing(cx, shard).await?;
     let labels = [("shard", shard.number.to_string())];
     metrics::gauge!("quorate_home_chunks_lacking", &labels).set(lacking as f64);
-    delete_unneeded(cx, shard).await?;
-    let scrubbed = scrub_bucket(cx, shard, sample).await;
-    metrics::gauge!("quorate_home_bucket_failing", &labels).set(u8::from(scrubbed.is_err()));
-    scrubbed
+    delete_unneeded(cx, shard).await
 }
 
 /// Returns the chunks that need a local file and have none.
@@ -161,57 +156,12 @@ async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
     false
 }
 
-/// Verifies the next few files, and returns their chunks. Reading a damaged file deletes it.
-async fn check(
-    cx: &Arc<Objects>,
-    shard: &Shard,
-    after: &mut Option<ChunkRef>,
-) -> Result<Vec<ChunkRef>> {
+/// Verifies the next few files. Reading a damaged file deletes it.
+async fn check(cx: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -> Result<()> {
     let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), CHECKED_MAX))?;
     *after = step.last().copied().filter(|_| step.len() == CHECKED_MAX);
     for chunk in &step {
         replicas::load_local(cx, *chunk).await;
-    }
-    Ok(step)
-}
-
-/// On the leader, verifies `sample` in the bucket, and deletes the bucket's orphans.
-async fn scrub_bucket(cx: &Objects, shard: &Shard, sample: Vec<ChunkRef>) -> Result<()> {
-    let placement = shard.view(Placement::read)?;
-    if !placement.needs_bucket() || !shard.leading().here {
-        return Ok(());
-    }
-    let bucket = cx.buckets.open(shard.number, &placement.folder).await.map_err(not_done)?;
-    for chunk in sample {
-        if placement.place_of(&chunk) == ChunkPlace::Bucket
-            && bucket.get(chunk).await.map_err(not_done)?.is_none()
-            && replicas::is_named(shard, &chunk)?
-            && shard.view(Placement::read)?.generation == placement.generation
-        {
-            metrics::counter!("quorate_home_bucket_damaged_total").increment(1);
-            let url = bucket.url_of(&chunk);
-            tracing::error!(url, "a chunk in the bucket is missing or damaged; restore this file");
-        }
-    }
-    let mut pages = bucket.list().try_chunks(STEP);
-    while let Some(page) = pages.try_next().await.map_err(|e| not_done(e.1))? {
-        // An upload begins before its files exist, and records none after its end. So the state
-        // from after the listing decides, without any clock.
-        shard.read_index().await?;
-        if shard.view(read::meta)?.backup.restoring {
-            break;
-        }
-        let mut orphans = Vec::new();
-        for chunk in page {
-            let has_ended = shard.view(|kv| read::upload(kv, &chunk.of))?.is_none();
-            if has_ended && !replicas::is_named(shard, &chunk)? {
-                orphans.push(chunk);
-            }
-        }
-        if !orphans.is_empty() && cx.require_served().await.is_err() {
-            break;
-        }
-        bucket.delete_all(orphans).await.map_err(not_done)?;
     }
     Ok(())
 }

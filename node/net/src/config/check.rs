@@ -178,6 +178,7 @@ fn check_ranges(c: &Config, out: &mut Problems) {
         out.range("home.lease_age_s_max", h.lease_age_s_max, 1, 3_600);
         out.range("home.lease_count_max", h.lease_count_max as u64, 16, 1 << 20);
         out.range("home.margin_wait_ms", h.margin_wait_ms, 50, 60_000);
+        out.range("home.bucket_check_period_s", h.bucket_check_period_s, 10, 366 * 24 * 3_600);
     }
     if let Some(p) = &c.possession {
         out.range("possession.checks_s_max", p.checks_s_max as u64, 0, batch_max);

@@ -363,6 +363,8 @@ pub struct HomeOptions {
     pub margin_wait_ms: u64,
     /// The file with S3 credentials. It is needed only while large objects are in a bucket.
     pub bucket_credentials: PathBuf,
+    /// The time in which a shard's leader reads each chunk in a bucket once.
+    pub bucket_check_period_s: u64,
 }
 
 impl Default for HomeOptions {
@@ -373,6 +375,7 @@ impl Default for HomeOptions {
             lease_count_max: 16_384,
             margin_wait_ms: 3_000,
             bucket_credentials: "bucket.env".into(),
+            bucket_check_period_s: 30 * 24 * 3_600,
         }
     }
 }

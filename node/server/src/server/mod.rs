@@ -363,6 +363,7 @@ fn start_home(
             },
             margin_wait_ms: options.margin_wait_ms,
             bucket_credentials: options.bucket_credentials.clone(),
+            bucket_check_period_ms: options.bucket_check_period_s * 1_000,
             objects_dir: config.data_dir.join(OBJECTS_DIR),
         },
         cluster.groups().into_iter().map(|g| Arc::new(g) as _).collect(),

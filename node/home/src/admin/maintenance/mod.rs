@@ -51,6 +51,7 @@ pub fn start(parts: &Arc<Parts>, workers: &Workers) {
         let workers = workers.scope(&format!("shard-{}", shard.number));
         leader::start(parts, shard, &workers);
         repair::start(&parts.objects, shard, &workers);
+        crate::objects::bucket_check::start(&parts.objects, shard, &workers);
     }
 }
 
