@@ -26,6 +26,10 @@ fn known(call: &str) -> Result<(), String> {
         if !at.has_subcommands() || word.starts_with('-') {
             return Ok(());
         }
+        // Such a command takes either a subcommand or a placeholder like TARGET.
+        if at.is_args_conflicts_with_subcommands_set() && !word.starts_with(char::is_lowercase) {
+            return Ok(());
+        }
         if positionals > 0 {
             positionals -= 1;
             continue;
@@ -36,7 +40,8 @@ fn known(call: &str) -> Result<(), String> {
             next = Some(found.ok_or_else(|| format!("{call}: no command {name}"))?);
         }
         at = next.expect("split gives one part at least");
-        positionals = at.get_positionals().count();
+        let is_either = at.is_args_conflicts_with_subcommands_set();
+        positionals = if is_either { 0 } else { at.get_positionals().count() };
     }
     Ok(())
 }

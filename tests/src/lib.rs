@@ -1,6 +1,7 @@
 //! Support for whole-deployment tests: real processes, real disks, real data.
 
 pub mod deployment;
+pub mod faulty_s3;
 pub mod powercut;
 pub mod s3;
 pub mod shared;

@@ -13,13 +13,13 @@ use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::{Origin, origin};
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId,
-    MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, MessageId,
+    PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
 use quorate_protocol::api::register::SignedDisclosure;
-use quorate_protocol::backup::Binary;
+use quorate_protocol::backup::{Binary, ChunkName, DeletionCursor};
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
     DisclosureSeen, KeyRef, Receipt, SealSession, StatementRefused, StoreOutcome,
@@ -574,6 +574,8 @@ pub enum BackupStep {
         at_ms: WallMs,
     },
     Completed {
+        /// The run that wrote the backup.
+        begun_ms: WallMs,
         at_ms: WallMs,
         index: u64,
     },
@@ -594,10 +596,14 @@ pub enum RestoreStep {
         number: u64,
         rows: Result<Binary, Vec<(ChatId, u64)>>,
     },
-    /// Marks an object that lacks a chunk. `Settle` removes it.
-    Damaged(ChatId, BlobId),
+    /// Marks a chunk as lost. `Settle` removes its object, if that still needs it.
+    Damaged(ChunkName),
     /// Repeats deletions that the lost home carried out after the backup.
     Deletions(Vec<Envelope>),
+    /// Notes that a chat's deletions are repeated up to this one.
+    Repeated(ChatId, DeletionCursor),
+    /// Notes in the first shard that all chats up to this one are compared.
+    Compared(ChatId),
     /// Applies later statements about members that the custodians have.
     Statements(ChatId, DeploymentId, Vec<Envelope>),
     /// Removes the content of an epoch whose key is destroyed.

@@ -167,7 +167,7 @@ pub mod table {
     pub const RETIRE_QUEUE: u8 = 0x94;
     /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
     pub const AWAITS_BACKUP: u8 = 0xb0;
-    /// Nothing → `RestoreRow`; chat, blob of an object that the backup lacks → nothing.
+    /// Nothing → `RestoreRow`; chat, blob, index (4), tag of a skipped chunk → its `ChunkName`.
     pub const RESTORE: u8 = 0xb1;
     /// chat → `ChatLoss`.
     pub const LOSS: u8 = 0xb2;
@@ -177,6 +177,8 @@ pub mod table {
     pub const RECENT_DELETION: u8 = 0xb4;
     /// One row: `Incarnation`.
     pub const INCARNATION: u8 = 0xbc;
+    /// Nothing → the last chat that a restore compared; chat → its last repeated deletion.
+    pub const RESTORE_CURSOR: u8 = 0xbd;
 }
 
 pub const CLOSURES: ClosureTables = ClosureTables {

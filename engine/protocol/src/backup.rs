@@ -31,6 +31,9 @@ pub const DELETIONS_PER_PAGE: usize = 64;
 /// Limit for [`FormerDescriptors`].
 pub const FORMER_DESCRIPTORS_MAX: usize = 8;
 
+/// The first byte of no table, and above all of them. See [`PartRows`].
+pub const REMOVED_ROW: u8 = 0xfe;
+
 /// Earlier descriptors of the home, as JSON, whose CAs the operator accepts for one request.
 pub type FormerDescriptors = Vec<String>;
 
@@ -63,6 +66,8 @@ impl<'de> Deserialize<'de> for Binary {
 }
 
 /// The content of a part: keys and values, in order.
+///
+/// In a part with changes, a key that begins with [`REMOVED_ROW`] removes the row that follows it.
 pub type PartRows = Vec<(Binary, Binary)>;
 
 /// A manifest or chunk with the signature of a home node.
@@ -90,11 +95,23 @@ pub struct Manifest {
     pub at_ms: WallMs,
     /// When the home's first backup began. It tells a restored home from one that started empty.
     pub first_ms: WallMs,
-    /// The index pages of each shard.
+    /// The index pages of each shard: those of a full backup, then those of later changes.
     pub shards: Vec<Vec<PartHash>>,
     pub parts: u64,
     pub records: u64,
     pub chunks: u64,
+}
+
+impl Manifest {
+    /// Appends the changes up to a later instant.
+    pub fn extend(&mut self, changes: &Self) {
+        for (pages, more) in self.shards.iter_mut().zip(&changes.shards) {
+            pages.extend(more);
+        }
+        self.at_ms = changes.at_ms;
+        self.parts += changes.parts;
+        self.chunks += changes.chunks;
+    }
 }
 
 /// Describes consecutive parts of a shard.
@@ -106,6 +123,8 @@ pub struct PartInfo {
     pub bytes: u64,
     pub last_key: Binary,
     /// The number of records of each chat. A part has either only records, or none.
+    ///
+    /// It is empty for a part with changes, which a restore must not skip.
     pub records: Vec<(ChatId, u64)>,
     /// The chunks that its rows name.
     pub chunks: Vec<ChunkName>,
@@ -129,10 +148,13 @@ pub enum BackupRequest {
     /// Fails if the target's newest backup has another [`Manifest::first_ms`] than this home.
     Begin {
         first_ms: Option<WallMs>,
+        purpose: BackupPurpose,
     },
-    /// Uses the snapshot of this time.
+    /// Returns the time of the newest complete backup, or null.
+    Newest,
+    /// Continues the run that began at this time.
     Snapshot(WallMs, SnapshotRequest),
-    /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted.
+    /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted or replaced.
     Chunk(ChunkName),
     /// Returns the payload of an encoded [`SignedFile`], or null if this home did not sign it.
     Verify(Option<ChunkName>, Binary, FormerDescriptors),
@@ -143,17 +165,39 @@ pub enum BackupRequest {
     Takeover(crate::takeover::TakeoverRequest),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupPurpose {
+    /// One full backup.
+    Once,
+    /// The node also notes which rows change, for [`SnapshotRequest::Advance`].
+    Follow,
+    /// Only ends other runs, and takes no snapshot.
+    Prune,
+}
+
+/// Selects rows of one shard in the snapshot of `at_ms`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct SnapshotRows {
+    pub at_ms: WallMs,
+    pub shard: u32,
+    /// Only the rows that changed since the previous snapshot.
+    pub only_changes: bool,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotRequest {
+    /// Takes the snapshot after that of `since_ms`, and returns its time. Frees all but `keep_ms`.
+    Advance { since_ms: WallMs, keep_ms: Option<WallMs> },
     /// Returns the encoded [`IndexPage`] after a key. It is empty at the end.
-    Index { shard: u32, after: Binary },
+    Index { of: SnapshotRows, after: Binary },
     /// Returns the part after a key.
-    Part { shard: u32, after: Binary },
+    Part { of: SnapshotRows, after: Binary },
     /// Returns an encoded [`SignedFile`].
     Sign(Manifest),
-    /// Records that the backup is durable and verified, and frees the snapshot.
-    Complete,
+    /// Records that the backup of this time is durable and verified.
+    Complete(WallMs),
     /// Fails if another backup has begun.
     IsNewest,
 }
@@ -165,9 +209,16 @@ pub enum RestoreRequest {
     Begin { level: u32, shards: u32 },
     /// Loads the next part, or records that its records are lost.
     Part { shard: u32, number: u64, rows: Result<Binary, Vec<(ChatId, u64)>> },
-    /// Stores an encoded [`SignedFile`]. If it is invalid, its object counts as lost.
+    /// Stores an encoded [`SignedFile`]. Returns whether it is valid.
     Chunk(ChunkName, Binary, FormerDescriptors),
+    /// Gives up the object that needs this chunk.
+    SkipChunk(ChunkName),
+    /// Returns whether a restore of any backup has begun on these nodes.
+    HasBegun,
     /// Brings some chats up to date with the custodians. Returns the next cursor, or null.
+    ///
+    /// Without `after`, it continues where an earlier run stopped. A large chat returns the same
+    /// cursor several times.
     Compare { after: Option<ChatId>, drops_changed: bool },
     /// Opens the home.
     Finish,

@@ -26,7 +26,7 @@ pub enum HomeCommand {
     #[command(subcommand)]
     Disclosure(DisclosureCommand),
     /// Back up the running home. From then on, deletions wait up to a day for the next backup
-    Backup(backup::create::BackupArgs),
+    Backup(backup::BackupArgs),
     /// Load a backup into new, empty nodes, take over from the old home, and list the losses by chat
     Restore(backup::restore::RestoreArgs),
     /// Make custodians serve this cluster and no other, for example to reverse a mistaken restore
@@ -38,7 +38,7 @@ pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
         HomeCommand::Entity(command) => entity::run(ClusterRole::Home, command, context),
         HomeCommand::Objects(command) => objects::run(command, context).await,
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
-        HomeCommand::Backup(args) => backup::create::run(args, context).await,
+        HomeCommand::Backup(args) => backup::run(args, context).await,
         HomeCommand::Restore(args) => backup::restore::run(args, context).await,
         HomeCommand::TakeOver(args) => backup::takeover::run(args, context).await,
         HomeCommand::Disclosure(command) => disclosures::run(command, context).await,

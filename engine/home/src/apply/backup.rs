@@ -16,8 +16,11 @@ use crate::rows::{self, BackupState, KvResult, Meta, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::kv::Row;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
-use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChatLoss, PartRows};
+use quorate_protocol::backup::{
+    BACKUP_VERSION, Binary, ChatLoss, ChunkName, PartRows, REMOVED_ROW,
+};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
@@ -31,10 +34,10 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
         BackupStep::Begun { at_ms } => {
             (state.begun_ms, state.first_ms) = (Some(at_ms), state.first_ms.or(Some(at_ms)))
         }
-        BackupStep::Completed { at_ms, .. } if state.begun_ms != Some(at_ms) => {
+        BackupStep::Completed { begun_ms, .. } if state.begun_ms != Some(begun_ms) => {
             return Ok(Reply::invalid("another backup has begun meanwhile; run one at a time"));
         }
-        BackupStep::Completed { at_ms, index } => state.newest = Some((at_ms, index)),
+        BackupStep::Completed { at_ms, index, .. } => state.newest = Some((at_ms, index)),
         BackupStep::Incarnation(change) => {
             let before = Incarnation::read(cx.kv)?;
             // The other cluster's deletions name other messages, so no restore may repeat them.
@@ -83,9 +86,16 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             }
             rows::put(cx.kv, &[table::RESTORE], &RestoreRow { backup_ms, parts: parts + 1 })?;
         }
-        RestoreStep::Damaged(chat, blob) => {
-            cx.kv.put(&rows::object_key(table::RESTORE, &ObjectRef { chat, blob }), &[])?;
+        RestoreStep::Damaged(name @ ChunkName { chat, blob, index, tag }) => {
+            let key = rows::key(table::RESTORE, &[&chat.0, &blob.0, &index.to_be_bytes(), &tag]);
+            rows::put(cx.kv, &key, &name)?;
         }
+        RestoreStep::Repeated(chat, cursor) => {
+            let key = rows::key(table::RESTORE_CURSOR, &[&chat.0]);
+            rows::put(cx.kv, &key, &cursor)?;
+            cx.forget_at(cx.now.saturating_add(REPORT_MS), &key)?;
+        }
+        RestoreStep::Compared(chat) => rows::put(cx.kv, &[table::RESTORE_CURSOR], &chat)?,
         RestoreStep::Deletions(statements) => {
             for mandate in statements.iter().filter_map(|statement| Mandate::read(statement).ok()) {
                 repeat_deletion(cx, mandate)?;
@@ -144,13 +154,18 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
         };
     }
     for (Binary(mut key), Binary(value)) in part {
+        let is_removed = key.first() == Some(&REMOVED_ROW);
+        key.drain(..usize::from(is_removed));
         // Indexes of the old raft log precede all of this one.
         if let Some([table::UNREPLICATED | table::AWAITS_BACKUP, index @ ..]) =
             key.first_chunk_mut::<9>()
         {
             index.fill(0);
         }
-        cx.kv.put(&key, &value)?;
+        match is_removed {
+            true => cx.kv.delete(&key)?,
+            false => cx.kv.put(&key, &value)?,
+        }
     }
     Ok(true)
 }
@@ -198,17 +213,21 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             plan = plan::plan(cx.kv, &selection)?.unwrap_or_default();
         }
         // No text goes to the admin list, because the admins' 48 hours may be over.
-        DeletionScope::Own | DeletionScope::Anyone => d
-            .messages
-            .iter()
-            .try_for_each(|id| remove::remove_message(cx, &d.chat, *id).map(drop))?,
+        DeletionScope::Own | DeletionScope::Anyone => {
+            for id in &d.messages {
+                let removed = remove::remove_message(cx, &d.chat, *id)?;
+                plan.out_of_reach.extend(removed.map(|row| row.epoch));
+            }
+        }
         // Without a record of the deletion, no proof can claim that the old profile is gone.
         DeletionScope::Former if d.messages == [0] => {
             return report(cx, &d.chat, &|loss| loss.profile_outdated = true);
         }
         DeletionScope::Former => {
             for id in d.messages.iter().filter(|id| **id > 0) {
-                let count = u64::from(remove::remove_message(cx, &d.chat, *id)?.is_some());
+                let removed = remove::remove_message(cx, &d.chat, *id)?;
+                let count = u64::from(removed.is_some());
+                plan.out_of_reach.extend(removed.map(|row| row.epoch));
                 report(cx, &d.chat, &|loss| loss.edited_messages += count)?;
             }
         }
@@ -220,19 +239,31 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             plan.epochs.insert(*epoch);
         }
     }
+    plan.out_of_reach.retain(|epoch| !plan.epochs.contains(epoch));
+    // The backup lacks the content and its epoch. A record would wait for a key for ever.
+    let has_effect =
+        !(plan.epochs.is_empty() && plan.out_of_reach.is_empty() && plan.hidden.is_empty());
+    if !has_effect && !d.what.ends_epochs() {
+        return Ok(());
+    }
     carry_out(cx, Checked { mandate, plan }, false).map(drop)
 }
 
-/// Deletes the first row with this prefix, and returns its key.
-fn take_first(cx: &mut Context<'_>, prefix: &[u8]) -> KvResult<Option<Vec<u8>>> {
+/// Deletes the first row with this prefix, and returns it.
+fn take_first(cx: &mut Context<'_>, prefix: &[u8]) -> KvResult<Option<Row>> {
     let first = cx.kv.scan(prefix, &rows::prefix_end(prefix), 1, false)?.pop();
-    first.map(|(key, _)| cx.kv.delete(&key).map(|()| key)).transpose()
+    first.map(|row| cx.kv.delete(&row.0).map(|()| row)).transpose()
 }
 
 fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    while let Some(key) = take_first(cx, &rows::key(table::RESTORE, &[&chat.0]))? {
-        let count = drop_object(cx, read::object_ref(&key, 1)?)?;
-        report(cx, chat, &|loss| loss.damaged_objects += count)?;
+    while let Some((key, value)) = take_first(cx, &rows::key(table::RESTORE, &[&chat.0]))? {
+        let ChunkName { blob, index, tag, .. } = rows::decode(&key, &value)?;
+        let of = ObjectRef { chat: *chat, blob };
+        // Later changes in the backup may have replaced the chunk.
+        if read::tag(cx.kv, &of, index)? == Some(tag) {
+            let count = drop_object(cx, of)?;
+            report(cx, chat, &|loss| loss.damaged_objects += count)?;
+        }
     }
     Ok(())
 }
@@ -252,7 +283,7 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
         }
     }
     let unsealed = epoch_prefix(table::UNSEALED, &chat, epoch);
-    while let Some(key) = take_first(cx, &unsealed)? {
+    while let Some((key, _)) = take_first(cx, &unsealed)? {
         cx.kv.delete(&rows::key(table::REMOVED_TEXT, &[&chat.0, &key[unsealed.len()..]]))?;
     }
     rekey::end_epoch(cx, &chat, epoch, None)?;

@@ -18,7 +18,7 @@ use crate::rows::{self, KvResult, table};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, WallMs};
-use quorate_protocol::backup::{CHATS_PER_PAGE, ChatLoss, DELETIONS_PER_PAGE};
+use quorate_protocol::backup::{CHATS_PER_PAGE, ChatLoss, DELETIONS_PER_PAGE, DeletionCursor};
 use serde::{Deserialize, Serialize};
 
 /// The progress of the restore that made this shard.
@@ -31,6 +31,16 @@ pub struct RestoreRow {
 
 pub fn restore_row(kv: &dyn KvRead) -> KvResult<Option<RestoreRow>> {
     rows::get(kv, &[table::RESTORE])
+}
+
+/// Returns the chat up to which the restore has compared all with the custodians.
+pub fn compared_until(kv: &dyn KvRead) -> KvResult<Option<ChatId>> {
+    rows::get(kv, &[table::RESTORE_CURSOR])
+}
+
+/// Returns the deletion up to which the restore has repeated those of a chat.
+pub fn repeated_until(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<DeletionCursor>> {
+    rows::get(kv, &rows::key(table::RESTORE_CURSOR, &[&chat.0]))
 }
 
 /// Returns a page of the restore's report.

@@ -1,21 +1,30 @@
 //! Divides a shard's rows into parts.
 //!
 //! A row's own key and size decide whether a part ends after it. So a change affects only the part
-//! around it, and the next backup reuses all others.
+//! around it, and the next backup reuses all others. Index pages end in the same way.
 
 use crate::read;
 use crate::rows::{self, KvResult, table};
-use quorate_core::types::kv::KvRead;
+use quorate_core::types::kv::{KvRead, Row};
 use quorate_core::types::{ChatId, codec};
-use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows};
+use quorate_protocol::backup::{
+    BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
+};
 
 /// Tables that describe one cluster and not its data. A backup omits them.
-pub const LOCAL_TABLES: &[u8] =
-    &[table::RESTORE, table::LOSS, table::PLACEMENT, table::RECENT_DELETION, table::INCARNATION];
+pub const LOCAL_TABLES: &[u8] = &[
+    table::RESTORE,
+    table::LOSS,
+    table::PLACEMENT,
+    table::RECENT_DELETION,
+    table::INCARNATION,
+    table::RESTORE_CURSOR,
+];
 
 const PART_BYTES_MEAN: usize = 256 << 10;
 /// A part ends with the row that reaches this size.
 const PART_BYTES_MAX: usize = 1 << 20;
+const PAGE_PARTS_MEAN: u8 = 16;
 const PAGE_PARTS_MAX: usize = 64;
 /// A page ends with the part that reaches this number of chats and chunks.
 const PAGE_ITEMS_MAX: usize = 16_384;
@@ -73,6 +82,46 @@ pub fn index(kv: &dyn KvRead, after: &[u8]) -> KvResult<IndexPage> {
         let file = codec::encode(BACKUP_VERSION, &part);
         let (hash, bytes) = (blake3::hash(&file).into(), file.len() as u64);
         page.push(PartInfo { hash, bytes, last_key: last_key.clone(), records, chunks });
+        if blake3::hash(&last_key.0).as_bytes()[31].is_multiple_of(PAGE_PARTS_MEAN) {
+            break;
+        }
     }
     Ok(page)
+}
+
+/// The rows of some keys: first those that exist, then a [`REMOVED_ROW`] for each other one.
+pub struct RowChanges<'a> {
+    pub kv: &'a dyn KvRead,
+    /// In ascending order.
+    pub keys: &'a [Vec<u8>],
+}
+
+impl RowChanges<'_> {
+    /// Like [`index`]. It counts no records, because skipping a change could undo an edit.
+    pub fn index(&self, after: &[u8]) -> KvResult<IndexPage> {
+        let mut page = index(self, after)?;
+        page.iter_mut().for_each(|info| info.records.clear());
+        Ok(page)
+    }
+
+    fn keys_from(&self, from: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
+        let keys = &self.keys[self.keys.partition_point(|key| key.as_slice() < from)..];
+        keys.iter().filter(|key| key.first().is_some_and(|table| !LOCAL_TABLES.contains(table)))
+    }
+}
+
+/// Supports only the scans of this module, which ascend to the end.
+impl KvRead for RowChanges<'_> {
+    fn get(&self, key: &[u8]) -> KvResult<Option<Vec<u8>>> {
+        self.kv.get(key)
+    }
+
+    fn scan(&self, from: &[u8], _: &[u8], limit: usize, _: bool) -> KvResult<Vec<Row>> {
+        let stored = self.keys_from(from).map(|key| Ok(self.get(key)?.map(|v| (key.clone(), v))));
+        let removed = self.keys_from(from.strip_prefix(&[REMOVED_ROW]).unwrap_or_default());
+        let removed = removed.map(|key| {
+            Ok(self.get(key)?.is_none().then(|| (rows::key(REMOVED_ROW, &[key]), Vec::new())))
+        });
+        stored.chain(removed).filter_map(KvResult::transpose).take(limit).collect()
+    }
 }

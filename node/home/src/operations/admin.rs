@@ -102,7 +102,8 @@ pub enum ShardAction {
     /// Commits an encoded `BackupStep`.
     Commit(Binary),
     ReadIndex {
-        hold_ms: u64,
+        /// Replaces the time for which new writes wait.
+        hold_ms: Option<u64>,
     },
 }
 
@@ -117,7 +118,9 @@ impl LeaderOperation for ShardCommand {
         let step = match self.action {
             ShardAction::Commit(step) => codec::decode("backup step", COMMAND_VERSION, &step.0),
             ShardAction::ReadIndex { hold_ms } => {
-                leader.shard.hold_writes(hold_ms);
+                if let Some(hold_ms) = hold_ms {
+                    leader.shard.hold_writes(hold_ms);
+                }
                 return Ok((leader.shard.read_index().await?, ()));
             }
         };

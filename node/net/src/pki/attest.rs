@@ -7,6 +7,8 @@ use super::descriptor::Descriptor;
 use super::identity::{CertIdentity, CertRole};
 use super::rotate::CertSource;
 use super::trust::roots_of;
+use quorate_core::types::codec;
+use quorate_protocol::backup::{BACKUP_VERSION, Binary, ChunkName, SignedFile};
 use rustls::SignatureScheme;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use std::time::Duration;
@@ -100,6 +102,22 @@ pub fn attested_by(
         .and_then(|(_, all)| all.first())
         .is_some_and(|a| a.verify_signature(key, bytes, &attestation.signature).is_ok());
     if holds { Ok(who) } else { Err(wrong(&format_args!("the signature is not by {who}"))) }
+}
+
+/// Returns the payload of a backup's manifest or chunk, if a node of `home` signed it.
+///
+/// A replaced CA counts only if its descriptor is in `former`, because keys may have been stolen.
+pub fn open_backup_file(
+    (home, former): (&Descriptor, &[Descriptor]),
+    chunk: Option<ChunkName>,
+    file: &Binary,
+) -> Option<Binary> {
+    let file: SignedFile = codec::decode("signed file", BACKUP_VERSION, &file.0).ok()?;
+    let (bytes, made_ms) = (file.signed_bytes(&home.deployment, chunk), file.made_ms);
+    let attestation = Attestation { certificate: file.certificate.0, signature: file.signature.0 };
+    let former = former.iter().filter(|former| former.fingerprint() == home.fingerprint());
+    let mut signers = [home].into_iter().chain(former);
+    signers.any(|by| attested_by(by, made_ms, &bytes, &attestation).is_ok()).then_some(file.payload)
 }
 
 #[cfg(test)]

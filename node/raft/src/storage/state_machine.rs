@@ -359,6 +359,7 @@ impl MachineState {
     fn load(&self, state: &AppliedState, file: &SnapshotFile) -> Result<(), StateError> {
         Reader::open(&file.path)?.verify()?;
         let mut r = Reader::open(&file.path)?;
+        self.signals.keys.reset(false);
         self.store.replace(&mut || Ok(r.next_rows()?), state.encode())?;
         *self.state.lock() = state.clone();
         self.signals.report(ChangedRows::All);
@@ -373,6 +374,8 @@ impl MachineState {
             .map_err(self.fatal("applying an entry"))?;
         quorate_net::failpoint!("state::commit", |_| Err(io::Error::other("failpoint")));
         let changed = ChangedRows::of(changes.rows.keys());
+        let last = batch.last().map_or(0, |(entry, _)| entry.log_id.index);
+        self.signals.keys.note(last, changes.rows.keys());
         self.store.commit(changes, false).map_err(self.fatal("committing applied entries"))?;
         *self.state.lock() = state;
         self.slow.store(began.elapsed() > INLINE_TIME_MAX, Ordering::Relaxed);

@@ -82,6 +82,7 @@ pub static FEATURES: &[&[Action]] = &[
     // Backups
     &[
         action("back-up", 6, operators::back_up),
+        action("back-up-unmounted", 2, operators::back_up_unmounted),
         action("restore", 3, operators::restore),
         action("restore-beside-home", 6, operators::restore_beside_home),
         action("use-second-home", 14, operators::use_second_home),

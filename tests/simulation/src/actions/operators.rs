@@ -56,6 +56,20 @@ pub fn back_up(w: &mut World) -> Option<()> {
     Some(())
 }
 
+/// Runs a backup while the target's disk is not mounted.
+pub fn back_up_unmounted(w: &mut World) -> Option<()> {
+    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    fs::rename("backups", "unmounted").unwrap();
+    let reply = w.quorate("home backup backups");
+    fs::remove_dir_all("backups").ok();
+    fs::rename("unmounted", "backups").unwrap();
+    if w.tell_result("the home makes a backup while its target is not mounted", &reply).is_some() {
+        let what = "a backup that nobody keeps lets custodians destroy keys";
+        w.violate(Invariant::Durability, None, what);
+    }
+    Some(())
+}
+
 fn delete_data(w: &mut World, host: Host) {
     w.deployment.crash(host);
     empty_dir(&w.deployment.node(host).dir.join("data"));

@@ -30,6 +30,7 @@ struct Scene {
 impl Scene {
     fn start(nodes: usize) -> Option<Self> {
         let mut world = World::lay_out(&topology(nodes, [1; 3], ""));
+        super::backups::check_bucket_every(&world, 10);
         world.d.start_all().unwrap();
         let s3 = S3Server::start()?;
         world.wait_ready();

@@ -1,5 +1,6 @@
 //! Joining, upgrading, replacing, restoring and leaving, as `docs/operations` describes them.
 
+mod backups;
 mod bucket;
 pub mod guide;
 mod install;

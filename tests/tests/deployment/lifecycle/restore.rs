@@ -20,7 +20,7 @@ fn last_json(out: &str) -> Value {
     serde_json::from_str(out.lines().last().unwrap()).unwrap()
 }
 
-fn act(world: &World, args: &[&str]) -> Value {
+pub(super) fn act(world: &World, args: &[&str]) -> Value {
     last_json(&world.quorate_ok(&[&["--json"], args].concat()))
 }
 
@@ -28,13 +28,13 @@ fn id_of(world: &World, args: &[&str]) -> String {
     act(world, args)["id"].as_str().unwrap().to_owned()
 }
 
-fn texts(world: &World, chat: &str) -> Vec<String> {
+pub(super) fn texts(world: &World, chat: &str) -> Vec<String> {
     let page = world.wait(world.client().page(chat, 1, 200)).unwrap();
     page.messages.iter().map(|m| m.content["text"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Creates a chat without an admin list, with the messages `a` and `b`.
-fn own_chat(world: &World) -> String {
+pub(super) fn own_chat(world: &World) -> String {
     let chat = id_of(world, &["chat", "create", "notes", "--kind", "own"]);
     world.send(&chat, &["a".into(), "b".into()]);
     chat
@@ -75,7 +75,7 @@ pub(super) fn restore(world: &World, target: &str, more: &[&str]) -> Ran {
     world.quorate(&[&restore_args(world, target).each_ref().map(String::as_str)[..], more].concat())
 }
 
-fn start(world: &mut World) {
+pub(super) fn start(world: &mut World) {
     world.d.start_all().unwrap();
     world.wait_ready();
 }
@@ -111,7 +111,7 @@ pub(crate) fn parts_of(target: &Path, table: u8) -> Vec<(PathBuf, PartRows)> {
     files_in(target).into_iter().filter_map(read).collect()
 }
 
-fn flip(path: &Path) {
+pub(super) fn flip(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[20] ^= 1;
     std::fs::write(path, bytes).unwrap();
@@ -294,7 +294,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     victims.iter().for_each(|path| flip(path));
     std::fs::remove_file(missing).unwrap();
 
-    let restore = |world: &World| restore(world, target, &["--backup", &older]);
+    let restore = |world: &World| restore(world, target, &["--backup", &older, "--skip-lost"]);
     assert_eq!(restore(&world).code, Some(3));
     restart(&mut world);
     assert!(world.quorate(&["status"]).out.contains("is being restored"));

@@ -2,9 +2,72 @@
 //!
 //! Both move files between a target and the operator plane. Nodes never get the target's credentials.
 
-pub mod create;
+mod check;
+mod create;
+mod files;
+mod follow;
 pub mod restore;
 mod retention;
+mod run;
 mod sample;
 pub mod takeover;
 mod target;
+mod writer;
+
+use crate::commands::Context;
+use quorate_client::exit::CommandResult;
+use quorate_protocol::backup::BackupRequest;
+use target::{ROUTE, Target};
+
+#[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: Option<BackupCommand>,
+    /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables
+    #[arg(required_unless_present = "disable")]
+    target: Option<String>,
+    /// Remove backups older than this; 0 keeps only the new one
+    #[arg(long, value_name = "DAYS", default_value_t = 7, value_parser = clap::value_parser!(u64).range(..=365))]
+    keep_days: u64,
+    /// Also read the files that earlier backups wrote, and replace damaged ones
+    #[arg(long)]
+    verify_all: bool,
+    /// Keep running, and write the changes every 10 seconds
+    #[arg(long)]
+    follow: bool,
+    /// With --follow, make a full backup this often
+    #[arg(long, value_name = "SECONDS", requires = "follow", default_value_t = 3_600, value_parser = clap::value_parser!(u64).range(1..=21_600))]
+    full_every: u64,
+    /// Change to a target that lacks the newest backup. Backups elsewhere then become incomplete
+    #[arg(long, conflicts_with = "follow")]
+    new_target: bool,
+    /// Write no backup, and stop making deletions wait for one
+    #[arg(long, conflicts_with_all = ["target", "follow"])]
+    disable: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum BackupCommand {
+    /// Read and check every file of a backup. It needs no running home, and changes nothing
+    Verify(check::VerifyArgs),
+    /// Remove old backups and unused files, and write nothing. It ends a running backup
+    Prune(retention::PruneArgs),
+}
+
+pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
+    match (&args.command, &args.target) {
+        (Some(BackupCommand::Verify(args)), _) => check::verify(args, context).await,
+        (Some(BackupCommand::Prune(args)), _) => retention::run(args, context).await,
+        (None, Some(url)) if args.follow => Box::pin(follow::run(url, &args, context)).await,
+        (None, Some(url)) => {
+            Box::pin(create::run(&Target::open(url, context)?, &args, context)).await
+        }
+        (None, None) => {
+            let deployment = context.deployment()?;
+            let home = deployment.operator(&deployment.file.home)?;
+            let done: serde_json::Value = home.post(ROUTE, &BackupRequest::Disable).await?;
+            context.done(&done, || "Disabled backups: deletions no longer wait for one.".to_owned())
+        }
+    }
+}

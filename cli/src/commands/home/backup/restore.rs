@@ -1,8 +1,9 @@
 //! Loads a backup into an empty home, and reports what is lost. The home stores the progress.
 
-use super::sample;
+use super::files::ABSENT;
 use super::takeover::TakeoverArgs;
 use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
+use super::{check, sample};
 use crate::commands::Context;
 use crate::output::{remark, table, time};
 use crate::progress::Progress;
@@ -32,6 +33,9 @@ pub struct RestoreArgs {
     /// Also accept files signed under the CA in this earlier descriptor of the home; repeatable
     #[arg(long, value_name = "FILE")]
     former_descriptor: Vec<PathBuf>,
+    /// Give up records and objects whose files are missing or damaged, instead of stopping
+    #[arg(long)]
+    skip_lost: bool,
     /// List the backups, and restore nothing
     #[arg(long, conflicts_with_all = ["backup", "verify"])]
     list: bool,
@@ -61,12 +65,19 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     };
     let manifest = target.manifest(at_ms).await?;
     let signer = args.takeover.signer(context)?;
+    // Nothing begins with a copy that is still arriving.
+    if !args.skip_lost
+        && !target.restore::<bool>(at_ms, RestoreRequest::HasBegun).await?
+        && let Some(name) = check::first_missing(target, &manifest).await?
+    {
+        return Err(incomplete(&name));
+    }
     let begin =
         RestoreRequest::Begin { level: manifest.level, shards: manifest.shards.len() as u32 };
     let loaded: Vec<Option<u64>> = target.restore(at_ms, begin).await?;
     if loaded.iter().any(Option::is_some) {
         let claim = signer.prepare(true).await?;
-        load(target, &manifest, &loaded, context).await?;
+        load(target, &manifest, &loaded, args.skip_lost, context).await?;
         // Only now, so that a backup that cannot be loaded does not stop a running home.
         let takeover = signer.take_over(claim).await?;
         context.show(&json!({"takeover": takeover}), || takeover.text())?;
@@ -114,10 +125,19 @@ fn load_descriptors(paths: &[PathBuf]) -> Result<Vec<String>> {
     loaded.map(|json| json.map_err(|e| Failure::usage(e, next))).collect()
 }
 
+fn incomplete(name: &str) -> Failure {
+    let what = format!("{name} is missing, damaged, or not from this home; nothing was given up");
+    let next = "complete the copy, and run the command again; it resumes. \
+                `quorate home backup verify` lists all such files, and --skip-lost restores without them. \
+                If the home's CA was replaced since, give --former-descriptor";
+    Failure::new(Exit::Failed, "backup_incomplete", what, next)
+}
+
 async fn load(
     target: &Target,
     manifest: &Manifest,
     loaded: &[Option<u64>],
+    skips_lost: bool,
     context: &Context,
 ) -> Result<()> {
     let progress =
@@ -127,7 +147,8 @@ async fn load(
         for page in pages {
             for (info, number) in target.index(page).await?.into_iter().zip(&mut numbers) {
                 if loaded.is_some_and(|loaded| number >= loaded) {
-                    load_part(target, manifest.at_ms, (shard, number), info, &progress).await?;
+                    load_part(target, manifest.at_ms, (shard, number), info, skips_lost, &progress)
+                        .await?;
                 } else {
                     progress.advance(info.chunks.len() as u64, 0);
                 }
@@ -145,16 +166,25 @@ async fn load_part(
     at_ms: WallMs,
     (shard, number): (u32, u64),
     info: PartInfo,
+    skips_lost: bool,
     progress: &Progress,
 ) -> Result<()> {
     let rows = match target.part(&info.hash).await? {
         None if info.records.is_empty() => return Err(damaged(&target.data_name(&info.hash))),
+        None if !skips_lost => return Err(incomplete(&target.data_name(&info.hash))),
         file => file.ok_or(info.records),
     };
     let chunks = stream::iter(info.chunks).map(|chunk| async move {
-        let file = target.read(&target.data_name(&chunk_hash(&chunk))).await?;
+        let name = target.data_name(&chunk_hash(&chunk));
+        let store = RestoreRequest::Chunk(chunk, target.read(&name).await?, target.former.clone());
         progress.advance(1, 0);
-        target.restore::<()>(at_ms, RestoreRequest::Chunk(chunk, file, target.former.clone())).await
+        if target.restore::<bool>(at_ms, store).await? {
+            return Ok(());
+        }
+        if !skips_lost && target.size(&(name.clone() + ABSENT)).await?.is_none() {
+            return Err(incomplete(&name));
+        }
+        target.restore::<()>(at_ms, RestoreRequest::SkipChunk(chunk)).await
     });
     chunks.buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
     target.restore(at_ms, RestoreRequest::Part { shard, number, rows }).await

@@ -1,24 +1,95 @@
 //! Removes old backups, and the files that no remaining backup uses.
 
-use super::target::{COPIES, Result, Target, chunk_hash, stem, unavailable};
+use super::check;
+use super::files::{Result, chunk_hash, stem, unavailable};
+use super::run::Run;
+use super::target::Target;
+use crate::commands::Context;
 use crate::output::remark;
 use futures::TryStreamExt;
 use hex::FromHex;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::WallMs;
-use quorate_protocol::backup::{Manifest, PartHash, SnapshotRequest};
+use quorate_protocol::backup::{BackupPurpose, Manifest, PartHash, SnapshotRequest};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Larger backups are pruned in several passes, which limits the hashes in memory.
 const FILES_PER_PASS: u64 = 1 << 20;
+/// A removal is not repeated for longer without asking the home, because a new run may reuse the file.
+const REMOVAL_MAX: Duration = Duration::from_secs(5);
+const REMOVAL_ATTEMPTS_MAX: usize = 48;
 
-/// Returns the number of removed backups.
-pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result<usize> {
-    let mut expired = target.backups().await?;
+#[derive(Debug, clap::Args)]
+pub struct PruneArgs {
+    /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables
+    target: String,
+    /// Remove backups older than this. The newest one always stays
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(..=365))]
+    keep_days: u64,
+}
+
+pub async fn run(args: &PruneArgs, context: &Context) -> CommandResult {
+    let target = &Target::open(&args.target, context)?;
+    let run = &Run::begin(target, BackupPurpose::Prune, false).await?;
+    let backups = target.backups().await?;
+    let Some(newest) = newest_whole(run, &backups).await? else {
+        let what = format!("found no backup in {}/{}", target.bucket, target.folder);
+        return Err(Failure::new(Exit::Conflict, "not_found", what, "check the target's name"));
+    };
+    let removed = prune(run, backups, &newest, args.keep_days).await?;
+    context.done(&serde_json::json!({"backup": newest.at_ms, "backups_removed": removed}), || {
+        format!("Removed {removed} older backups and unused files. The newest is {}.", newest.at_ms)
+    })
+}
+
+/// Removes the expired backups from a full target. Fails with `full` if there are none.
+pub async fn make_room(run: &Run<'_>, keep_days: u64, full: Failure) -> Result<usize> {
+    let backups = run.target.backups().await?;
+    match newest_whole(run, &backups).await? {
+        // Otherwise only the files would go that let the next run resume.
+        Some(newest) if backups.first() < Some(&kept_from(run, &newest, keep_days)) => {
+            remark("The target is full; removing the expired backups first.");
+            prune(run, backups, &newest, keep_days).await
+        }
+        _ => Err(full),
+    }
+}
+
+/// Returns the backup that must stay. Fails if it lacks a file, because older ones may then be needed.
+async fn newest_whole(run: &Run<'_>, backups: &BTreeSet<WallMs>) -> Result<Option<Manifest>> {
+    let Some(at_ms) = run.newest_ms().or(backups.last().copied()) else { return Ok(None) };
+    let manifest = run.target.manifest(at_ms).await?;
+    let Some(name) = check::first_missing(run.target, &manifest).await? else {
+        return Ok(Some(manifest));
+    };
+    let what = format!("the newest backup {at_ms} lacks {name}, so no older one is removed");
+    Err(Failure::new(
+        Exit::Failed,
+        "backup_incomplete",
+        what,
+        "make room for a new backup, and make one",
+    ))
+}
+
+/// Returns the time of the oldest backup that stays.
+fn kept_from(run: &Run<'_>, newest: &Manifest, keep_days: u64) -> WallMs {
     // One clock that jumps ahead must not expire all older backups.
-    let now_ms = newest.at_ms.min(quorate_client::now_ms());
-    let kept = expired.split_off(&now_ms.saturating_sub(keep_days * DAY_MS));
-    for at_ms in kept.iter().filter(|at_ms| **at_ms > newest.at_ms) {
+    let now_ms = newest.at_ms.max(run.empty.at_ms).min(quorate_client::now_ms());
+    now_ms.saturating_sub(keep_days * DAY_MS).min(newest.at_ms)
+}
+
+/// Removes the expired ones of `backups`, and returns their number.
+pub async fn prune(
+    run: &Run<'_>,
+    mut backups: BTreeSet<WallMs>,
+    newest: &Manifest,
+    keep_days: u64,
+) -> Result<usize> {
+    let kept = backups.split_off(&kept_from(run, newest, keep_days));
+    let (target, expired) = (run.target, backups);
+    for at_ms in kept.iter().filter(|at_ms| **at_ms > newest.at_ms.max(run.empty.at_ms)) {
         remark(format!(
             "warning: backup {at_ms} has a later date, so a restore would prefer it to this one; \
              check the home's clocks, and delete {} and its copy",
@@ -26,13 +97,8 @@ pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result
         ));
     }
     for at_ms in &expired {
-        for copy in COPIES {
-            target
-                .bucket
-                .delete(&(target.manifest_name(*at_ms) + copy))
-                .await
-                .map_err(unavailable)?;
-        }
+        run.ask::<()>(SnapshotRequest::IsNewest).await?;
+        target.delete_manifest(*at_ms).await?;
     }
     let passes = 1 + (newest.parts + newest.chunks) / FILES_PER_PASS;
     for pass in 0..passes {
@@ -58,13 +124,27 @@ pub async fn prune(target: &Target, newest: &Manifest, keep_days: u64) -> Result
             if PartHash::from_hex(stem(&file.name))
                 .is_ok_and(|hash| is_in_pass(&hash) && !used.contains(&hash))
             {
-                // The files of a running backup are in no manifest yet.
-                target.snapshot::<()>(newest.at_ms, SnapshotRequest::IsNewest).await?;
-                target.bucket.delete(&file.name).await.map_err(unavailable)?;
+                remove(run, &file.name).await?;
             }
         }
     }
     Ok(expired.len())
+}
+
+/// Removes a file that no manifest names, unless a running backup may need it.
+async fn remove(run: &Run<'_>, name: &str) -> Result<()> {
+    for _ in 0..REMOVAL_ATTEMPTS_MAX {
+        let spared = run.spared.lock().await;
+        if spared.as_ref().is_some_and(|spared| spared.contains(name)) {
+            return Ok(());
+        }
+        run.ask::<()>(SnapshotRequest::IsNewest).await?;
+        if let Ok(done) = tokio::time::timeout(REMOVAL_MAX, run.target.bucket.delete(name)).await {
+            return done.map_err(unavailable);
+        }
+    }
+    let what = format!("cannot delete {name}: {} does not answer", run.target.bucket);
+    Err(Failure::new(Exit::Unavailable, "backup_target", what, "run the command again later"))
 }
 
 /// Adds the files of one backup to `used`.

@@ -3,15 +3,17 @@
 use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
 use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
-use crate::backup::{losses, parts, recent_deletions};
+use crate::backup::{losses, parts, recent_deletions, restore_row};
 use crate::command::{BackupStep, Command, Reply, RestoreStep};
+use crate::rows::table;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::kv::MemKv;
+use quorate_core::types::kv::{KvRead, MemKv};
 use quorate_core::types::{ChatId, KeyId};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
-use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, Inventory, ShareState};
+use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
+use std::collections::BTreeSet;
 
 fn backed_up() -> Scene {
     let mut s = Scene::dialogue();
@@ -25,16 +27,26 @@ fn restore(s: &mut Scene, step: RestoreStep) -> Reply {
     s.apply(Command::Backup(BackupStep::Restore(1, step)))
 }
 
-/// Replaces the shard by a new one that has loaded its rows, each part twice.
-fn reload(s: &mut Scene) {
-    let (old, mut after) = (std::mem::replace(&mut s.shard, Shard::new(MARGINS)).kv, Vec::new());
-    assert_eq!(restore(s, RestoreStep::Begin), Reply::Done);
-    for (number, info) in (0..).zip(parts::index(&old, &[]).unwrap()) {
-        let step =
-            RestoreStep::Part { number, rows: Ok(Binary(parts::part(&old, &after).unwrap())) };
+fn pages(kv: &dyn KvRead) -> Vec<IndexPage> {
+    let after = |key: &[u8]| Some(parts::index(kv, key).unwrap()).filter(|page| !page.is_empty());
+    std::iter::successors(after(&[]), |page| after(&page.last()?.last_key.0)).collect()
+}
+
+/// Loads the parts of `kv`, each twice.
+fn load(s: &mut Scene, kv: &dyn KvRead) {
+    let (first, mut after) = (restore_row(&s.shard.kv).unwrap().unwrap().parts, Vec::new());
+    for (number, info) in (first..).zip(pages(kv).concat()) {
+        let step = RestoreStep::Part { number, rows: Ok(Binary(parts::part(kv, &after).unwrap())) };
         assert_eq!([restore(s, step.clone()), restore(s, step)], [Reply::Done, Reply::Done]);
         after = info.last_key.0;
     }
+}
+
+/// Replaces the shard by a new one that has loaded its rows.
+fn reload(s: &mut Scene) {
+    let old = std::mem::replace(&mut s.shard, Shard::new(MARGINS)).kv;
+    assert_eq!(restore(s, RestoreStep::Begin), Reply::Done);
+    load(s, &old);
     assert!(matches!(s.apply(Command::Sweep), Reply::Invalid { .. }));
 }
 
@@ -53,7 +65,8 @@ fn an_old_key_waits_for_a_backup_with_the_switch_but_at_most_a_day() {
         s.apply(Command::Backup(BackupStep::EndWaits));
         s.erase_one()
     };
-    let completed = |at_ms, index| Command::Backup(BackupStep::Completed { at_ms, index });
+    let completed =
+        |at_ms, index| Command::Backup(BackupStep::Completed { begun_ms: at_ms, at_ms, index });
     assert!(is_erased_after(&s, 0, completed(1, index)));
     assert!(!is_erased_after(&s, 0, completed(1, index - 1)));
     assert!(!is_erased_after(&s, 0, completed(2, index)));
@@ -244,9 +257,64 @@ fn a_lying_custodian_cannot_add_skip_or_delay_chats() {
 fn a_removed_row_changes_only_one_part() {
     let key = |n| crate::rows::record_key(&ChatId([1; 32]), n);
     let mut kv = MemKv((0..200).map(|n| (key(n), vec![0; 20_000])).collect());
-    let before = parts::index(&kv, &[]).unwrap();
+    let before = pages(&kv).concat();
     assert_eq!(before.iter().map(|info| info.records[0].1).sum::<u64>(), 200);
     kv.0.remove(&key(3));
-    let new = parts::index(&kv, &[]).unwrap().into_iter().filter(|info| !before.contains(info));
+    let new = pages(&kv).concat().into_iter().filter(|info| !before.contains(info));
     assert!(before.len() > 8 && new.count() == 1);
+}
+
+#[test]
+fn a_removed_part_changes_only_one_index_page() {
+    let key = |n| crate::rows::record_key(&ChatId([1; 32]), n);
+    let mut kv = MemKv((0..80).map(|n| (key(n), vec![0; 270_000])).collect());
+    let before = pages(&kv);
+    kv.0.remove(&key(0));
+    let new = pages(&kv).into_iter().filter(|page| !before.contains(page));
+    assert!(before.len() > 1 && new.count() <= 1);
+}
+
+#[test]
+fn a_full_backup_with_its_changes_restores_the_rows_of_a_later_full_one() {
+    let mut s = backed_up();
+    s.delete(1, Anyone, &[1]);
+    while s.work_on_keys() {}
+    let mut restored = s.clone();
+    reload(&mut restored);
+    let mut follow = |s: &mut Scene, work: &dyn Fn(&mut Scene)| {
+        let old = s.shard.kv.0.clone();
+        work(s);
+        let new = &s.shard.kv.0;
+        let changed = old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key));
+        let keys = Vec::from_iter(BTreeSet::from_iter(changed.cloned()));
+        let changes = parts::RowChanges { kv: &s.shard.kv, keys: &keys };
+        assert!(changes.index(&[]).unwrap().iter().all(|info| info.records.is_empty()));
+        load(&mut restored, &changes);
+        let mut full = s.clone();
+        reload(&mut full);
+        // Only the clock and the number of loaded parts may differ.
+        let rows = |s: &Scene| {
+            let mut rows = s.shard.kv.0.clone();
+            rows.retain(|key, _| ![table::META, table::RESTORE].contains(&key[0]));
+            (rows, crate::read::meta(&s.shard.kv).unwrap().records)
+        };
+        assert!(rows(&restored) == rows(&full));
+    };
+    follow(&mut s, &|s| s.finish());
+    follow(&mut s, &|s| (0..70).for_each(|_| _ = s.write(2, "later")));
+    follow(&mut s, &|s| _ = s.delete(1, Clear, &[]));
+    follow(&mut s, &|s| s.finish());
+}
+
+#[test]
+fn a_deletion_in_an_epoch_that_the_backup_lacks_leaves_no_record_that_waits_for_ever() {
+    let (s, statements) = restored_after(|s| {
+        let key_id = s.row().open.unwrap().key_id;
+        s.apply(Command::CloseEpoch(quorate_protocol::peer::KeyRef { chat: s.chat, key_id }));
+        let id = s.write(1, "in a later epoch");
+        s.edit(&s.statement(1, Former, &[id]), (id, 0), "new").unwrap();
+        s.delete(1, Own, &[id]);
+    });
+    assert_eq!(statements.len(), 2);
+    assert!(!s.shard.kv.0.keys().any(|key| key[0] == table::DELETION));
 }

@@ -5,7 +5,7 @@ use crate::error::{Result, not_done};
 use quorate_core::types::codec;
 use quorate_home::objects::{ChunkRef, ObjectRef};
 use quorate_net::pki::Descriptor;
-use quorate_net::pki::attest::{Attestation, attested_by};
+use quorate_net::pki::attest::open_backup_file;
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChunkName, FORMER_DESCRIPTORS_MAX, SignedFile,
 };
@@ -25,23 +25,15 @@ pub fn sign(cx: &Context, chunk: Option<ChunkName>, payload: Vec<u8>) -> Result<
 }
 
 /// Returns the payload of a file that a node of this home signed.
-///
-/// A replaced CA counts only if its descriptor is in `former`, because keys may have been stolen.
 pub fn verify(
     cx: &Context,
     chunk: Option<ChunkName>,
     file: &Binary,
     former: &[String],
 ) -> Option<Binary> {
-    let file: SignedFile = codec::decode("signed file", BACKUP_VERSION, &file.0).ok()?;
-    let bytes = file.signed_bytes(&cx.config.deployment, chunk);
-    let attestation = Attestation { certificate: file.certificate.0, signature: file.signature.0 };
-    let (own, made_ms) = (cx.transport.own_descriptor()?, file.made_ms);
-    let is_signer = |home: &Descriptor| attested_by(home, made_ms, &bytes, &attestation).is_ok();
-    let mut former = former
-        .iter()
-        .take(FORMER_DESCRIPTORS_MAX)
-        .filter_map(|json| serde_json::from_str::<Descriptor>(json).ok())
-        .filter(|home| home.fingerprint() == own.fingerprint());
-    (is_signer(&own) || former.any(|home| is_signer(&home))).then_some(file.payload)
+    let former = former.iter().take(FORMER_DESCRIPTORS_MAX);
+    let former: Vec<Descriptor> =
+        former.filter_map(|json| serde_json::from_str(json).ok()).collect();
+    let own = cx.transport.own_descriptor()?;
+    open_backup_file((&own, &former), chunk, file)
 }

@@ -13,6 +13,7 @@ use files::{chunk_ref, sign, verify};
 use quorate_core::crypto::blob::chunk_tag;
 use quorate_core::types::codec;
 use quorate_home::command::BackupStep;
+use quorate_home::objects::ChunkRef;
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::backup::{
@@ -36,9 +37,10 @@ impl Backups {
             Ok::<_, HomeError>(home.parts.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0))
         };
         Ok(match request {
-            BackupRequest::Begin { first_ms: of_target } => {
+            BackupRequest::Begin { first_ms: of_target, purpose } => {
                 snapshot::require_same_home(home, of_target).await?;
-                let (at_ms, shards) = (snapshot.begin(home).await?, home.parts.shards.len());
+                let (at_ms, shards) =
+                    (snapshot.begin(home, purpose).await?, home.parts.shards.len());
                 json!(Manifest {
                     at_ms,
                     first_ms: first_ms()?,
@@ -46,20 +48,31 @@ impl Backups {
                     ..Manifest::default()
                 })
             }
-            BackupRequest::Snapshot(at_ms, request) => {
-                snapshot::require_newest(&home.parts, at_ms)?;
+            BackupRequest::Newest => {
+                shards::catch_up_with(home, 0).await?;
+                json!(home.parts.shards[0].view(read::meta)?.backup.newest.map(|(at_ms, _)| at_ms))
+            }
+            BackupRequest::Snapshot(begun_ms, request) => {
+                let is_pruning = matches!(request, SnapshotRequest::IsNewest);
+                snapshot::require_newest(home, begun_ms, is_pruning).await?;
                 match request {
-                    SnapshotRequest::Index { shard, after } => {
-                        json!(snapshot.read(at_ms, shard, after, true).await?)
+                    SnapshotRequest::Advance { since_ms, keep_ms } => {
+                        json!(snapshot.advance(home, begun_ms, since_ms, keep_ms).await?)
                     }
-                    SnapshotRequest::Part { shard, after } => {
-                        json!(snapshot.read(at_ms, shard, after, false).await?)
+                    SnapshotRequest::Index { of, after } => {
+                        json!(snapshot.read(begun_ms, of, after, true).await?)
+                    }
+                    SnapshotRequest::Part { of, after } => {
+                        json!(snapshot.read(begun_ms, of, after, false).await?)
                     }
                     SnapshotRequest::Sign(manifest) => {
-                        let manifest = Manifest { level, at_ms, first_ms: first_ms()?, ..manifest };
+                        snapshot.indexes(begun_ms, manifest.at_ms)?;
+                        let manifest = Manifest { level, first_ms: first_ms()?, ..manifest };
                         json!(sign(&home.parts, None, codec::encode(BACKUP_VERSION, &manifest))?)
                     }
-                    SnapshotRequest::Complete => json!(snapshot.complete(home, at_ms).await?),
+                    SnapshotRequest::Complete(at_ms) => {
+                        json!(snapshot.complete(home, begun_ms, at_ms).await?)
+                    }
                     SnapshotRequest::IsNewest => Value::Null,
                 }
             }
@@ -77,6 +90,16 @@ impl Backups {
         })
     }
 
+    /// A node that is behind does not know a new chunk either, so it catches up before it says yes.
+    async fn is_deleted(home: &Home, chunk: &ChunkRef) -> Result<bool> {
+        let shard = home.parts.shard(&chunk.of.chat);
+        if replicas::is_named(shard, chunk)? {
+            return Ok(false);
+        }
+        shards::catch_up_with(home, shard.number).await?;
+        Ok(!replicas::is_named(shard, chunk)?)
+    }
+
     async fn chunk(home: &Home, name: ChunkName) -> Result<Option<Binary>> {
         let (cx, chunk) = (&home.parts.objects, chunk_ref(name));
         let shard = cx.shard(&name.chat);
@@ -84,11 +107,10 @@ impl Backups {
             Arc::new(move |bytes| (chunk_tag(bytes) == Some(name.tag)).then(|| bytes.to_vec()));
         let bytes = match replicas::read_local(cx, chunk, &check).await {
             Some(bytes) => bytes,
-            None if shard.view(|kv| read::tag(kv, &chunk.of, name.index))? != Some(name.tag) => {
-                return Ok(None);
-            }
+            None if Self::is_deleted(home, &chunk).await? => return Ok(None),
             None => match replicas::fetch(cx, shard, chunk, &check).await? {
                 Some((bytes, _)) => bytes,
+                None if Self::is_deleted(home, &chunk).await? => return Ok(None),
                 None => return Err(crate::objects::no_object(&chunk.of)),
             },
         };

@@ -8,9 +8,9 @@ use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, WallMs};
+use quorate_core::types::{ChatId, Mono, WallMs};
 use quorate_home::backup::compare::{self, Answers, Comparison};
-use quorate_home::backup::{losses, restore_row};
+use quorate_home::backup::{compared_until, losses, repeated_until, restore_row};
 use quorate_home::command::{BackupStep, RestoreStep};
 use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
@@ -25,6 +25,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 const ANSWER_MS_MAX: u64 = 10_000;
+/// After this time, a request asks for no further deletions, so that it ends before its timeout.
+const COMPARE_MS: u64 = 5_000;
 /// Key splits of each shard that are searched for keys under the policy file.
 const SAMPLED_SPLITS_MAX: usize = 16_384;
 
@@ -52,6 +54,11 @@ impl Restore<'_> {
             RestoreRequest::Chunk(name, file, former) => {
                 json!(self.store_chunk(name, &file, &former).await?)
             }
+            RestoreRequest::SkipChunk(name) => {
+                let shard = home.parts.shard(&name.chat).number;
+                json!(self.commit(shard, RestoreStep::Damaged(name)).await?)
+            }
+            RestoreRequest::HasBegun => json!(home.parts.shards[0].view(restore_row)?.is_some()),
             RestoreRequest::Compare { after, drops_changed } => {
                 json!(self.compare_page(after, drops_changed).await?)
             }
@@ -86,6 +93,15 @@ impl Restore<'_> {
             return Err(invalid(format!("the backup needs new nodes with home.shards = {shards}")));
         }
         let states = || self.read_all(|kv| Ok((read::meta(kv)?, restore_row(kv)?)));
+        if let Some(row) = self.home.parts.shards[0].view(restore_row)?
+            && row.backup_ms != self.backup_ms
+            && self.home.parts.shards[0].is_restoring()
+        {
+            return Err(invalid(format!(
+                "this home has other data: continue its restore with --backup {}, or remove `data/` on all nodes and begin anew",
+                row.backup_ms
+            )));
+        }
         // Check all shards first, or a mistake would close the empty shards of a home in use.
         if !states()?
             .iter()
@@ -99,15 +115,13 @@ impl Restore<'_> {
         Ok(loaded.map(|row| Some(row?.parts)).collect())
     }
 
-    async fn store_chunk(&self, name: ChunkName, file: &Binary, former: &[String]) -> Result<()> {
+    async fn store_chunk(&self, name: ChunkName, file: &Binary, former: &[String]) -> Result<bool> {
         let cx = &self.home.parts.objects;
         let shard = cx.shard(&name.chat);
-        let Some(Binary(bytes)) = verify(cx, Some(name), file, former) else {
-            return self.commit(shard.number, RestoreStep::Damaged(name.chat, name.blob)).await;
-        };
+        let Some(Binary(bytes)) = verify(cx, Some(name), file, former) else { return Ok(false) };
         let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
         let sealed = SealedChunk { sealed_ms: cx.clock.wall(), bytes };
-        replicas::store(cx, shard, chunk_ref(name), sealed, permit).await
+        replicas::store(cx, shard, chunk_ref(name), sealed, permit).await.map(|()| true)
     }
 
     /// Asks all reachable custodians. Fails unless their answers allow a decision.
@@ -180,6 +194,8 @@ impl Restore<'_> {
             .await;
             self.check_policy_file().await?;
         }
+        let (after, until_mono) =
+            (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
         let read =
@@ -189,29 +205,50 @@ impl Restore<'_> {
         if Some(until) <= after {
             return Err(not_done("the custodians' lists of chats do not advance"));
         }
-        try_join_all(chats.into_iter().map(|chat| self.compare_chat(chat, drops_changed))).await?;
-        Ok((until != HeldChats::END).then_some(until))
+        let compare = |chat| async move {
+            let is_done = self.repeat_deletions(chat, until_mono).await?;
+            if is_done {
+                self.compare_chat(chat, drops_changed).await?;
+            }
+            Result::<bool>::Ok(is_done)
+        };
+        if try_join_all(chats.into_iter().map(compare)).await?.contains(&false) {
+            // No chat has the lowest id, because ids are hashes.
+            return Ok(after.or(Some(ChatId([0; 32]))));
+        }
+        if until == HeldChats::END {
+            return Ok(None);
+        }
+        self.commit(0, RestoreStep::Compared(until)).await?;
+        Ok(Some(until))
     }
 
-    async fn repeat_deletions(&self, chat: ChatId) -> Result<()> {
-        let (cx, mut next) = (&self.home.parts, Some(compare::first_deletion(self.backup_ms)));
+    /// Continues with a chat's deletions for at least one page. Returns whether none is left.
+    async fn repeat_deletions(&self, chat: ChatId, until: Mono) -> Result<bool> {
+        let (cx, shard) = (&self.home.parts, self.home.parts.shard(&chat));
+        let saved = shard.view(|kv| repeated_until(kv, &chat))?;
+        let mut after = saved.unwrap_or(compare::first_deletion(self.backup_ms));
         let read =
             |reply| if let CustodianReply::KeptDeletions(page) = reply { Some(page) } else { None };
-        while let Some(after) = next {
+        loop {
             let answers = self.ask(&CustodianRequest::KeptDeletions { chat, after }, read).await?;
-            let statements;
-            (statements, next) =
+            let (statements, next) =
                 compare::next_deletions(&cx.config.policy, (chat, after), &answers);
             if !statements.is_empty() {
-                self.commit(cx.shard(&chat).number, RestoreStep::Deletions(statements)).await?;
+                self.commit(shard.number, RestoreStep::Deletions(statements)).await?;
+            }
+            let Some(next) = next else { return Ok(true) };
+            after = next;
+            self.commit(shard.number, RestoreStep::Repeated(chat, after)).await?;
+            quorate_net::failpoint!("home::restore_out_of_time", |_| Ok(false));
+            if cx.clock.mono() >= until {
+                return Ok(false);
             }
         }
-        Ok(())
     }
 
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
     async fn compare_chat(&self, chat: ChatId, drops_changed: bool) -> Result<()> {
-        self.repeat_deletions(chat).await?;
         let (config, shard, mut reached) =
             (&self.home.parts.config, self.home.parts.shard(&chat), None);
         loop {

@@ -35,8 +35,12 @@ pub async fn commit_everywhere(home: &Home, step: &BackupStep) -> Result<()> {
         .map(drop)
 }
 
+pub async fn catch_up_with(home: &Home, shard: u32) -> Result<()> {
+    run(home, shard, ShardAction::ReadIndex { hold_ms: None }).await.map(drop)
+}
+
 /// Brings this node up to date, and returns each shard's index. New writes wait for `hold_ms`.
 pub async fn catch_up(home: &Home, hold_ms: u64) -> Result<Vec<u64>> {
-    let ask = |shard| run(home, shard, ShardAction::ReadIndex { hold_ms });
+    let ask = |shard| run(home, shard, ShardAction::ReadIndex { hold_ms: Some(hold_ms) });
     try_join_all((0..home.parts.shard_count()).map(ask)).await
 }

@@ -1,17 +1,18 @@
-//! Keeps a view of all shards at one instant while a backup reads it.
+//! Keeps views of all shards at one instant while a backup reads them.
 
-use super::shards::{catch_up, commit, commit_everywhere};
-use crate::context::{Context, blocking};
-use crate::error::{Result, invalid, not_done};
+use super::shards::{catch_up, catch_up_with, commit, commit_everywhere};
+use crate::context::blocking;
+use crate::error::{OperationError, Result, invalid, not_done, unavailable};
 use crate::forward::Home;
 use crate::shard::Shard;
 use parking_lot::Mutex;
 use quorate_core::types::{WallMs, codec};
-use quorate_home::backup::parts;
+use quorate_home::backup::parts::{self, RowChanges};
 use quorate_home::command::BackupStep;
 use quorate_home::read;
-use quorate_protocol::backup::{BACKUP_VERSION, Binary};
+use quorate_protocol::backup::{BACKUP_VERSION, BackupPurpose, Binary, SnapshotRows};
 use quorate_raft::store::View;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How long writes wait if this node fails while it takes a snapshot.
@@ -20,22 +21,44 @@ const ATTEMPTS_MAX: usize = 16;
 /// An unused snapshot ends after one or two of these, because the store cannot reuse its pages.
 const IDLE_MS: u64 = 300_000;
 
-#[derive(Default)]
 struct Snapshot {
-    at_ms: WallMs,
     /// Each view includes at least the log up to its index.
     indexes: Vec<u64>,
     views: Vec<Arc<dyn View>>,
+    /// For each shard, at least the keys that changed since the previous snapshot.
+    changed: Vec<Arc<[Vec<u8>]>>,
+}
+
+/// One run of `quorate home backup`.
+#[derive(Default)]
+struct Run {
+    begun_ms: WallMs,
+    /// By time: the latest one, and at most one more that a full backup still reads.
+    snapshots: BTreeMap<WallMs, Snapshot>,
+    is_following: bool,
     is_idle: bool,
 }
 
-/// The node's only snapshot.
+/// The node's only run.
 #[derive(Default)]
-pub struct Slot(Arc<Mutex<Snapshot>>);
+pub struct Slot(Arc<Mutex<Run>>);
 
-pub fn require_newest(cx: &Context, at_ms: WallMs) -> Result<()> {
-    let is_newest = cx.shards[0].view(read::meta)?.backup.begun_ms == Some(at_ms);
-    is_newest.then_some(()).ok_or_else(|| invalid("another backup has begun; run one at a time"))
+fn lost_snapshot() -> OperationError {
+    unavailable(
+        "the node has lost the backup's snapshot, for example in a restart; run the backup again",
+    )
+}
+
+/// Fails if another run has begun. While backups are disabled, only pruning may go on.
+pub async fn require_newest(home: &Home, begun_ms: WallMs, is_pruning: bool) -> Result<()> {
+    let latest = || home.parts.shards[0].view(read::meta).map(|meta| meta.backup.begun_ms);
+    // A node that is behind must neither permit a removal, nor end a run that is the newest.
+    if is_pruning || latest()? != Some(begun_ms) {
+        catch_up_with(home, 0).await?;
+    }
+    let is_newest = latest()?.map_or(is_pruning, |latest| latest == begun_ms);
+    let why = "another backup has begun, or backups were disabled; run one at a time";
+    is_newest.then_some(()).ok_or_else(|| invalid(why))
 }
 
 /// Refuses a backup of new nodes that were not restored.
@@ -57,77 +80,147 @@ pub async fn require_same_home(home: &Home, first_ms: Option<WallMs>) -> Result<
     )))
 }
 
+/// Takes a snapshot, and lets the writes go on that it has held.
+async fn take_and_release(home: &Home) -> Result<Snapshot> {
+    let snapshot = take(home).await;
+    catch_up(home, 0).await?;
+    snapshot
+}
+
 /// Takes the views between two equal readings of all commit indexes, so they show one instant.
-async fn take(home: &Home, at_ms: WallMs) -> Result<Snapshot> {
+async fn take(home: &Home) -> Result<Snapshot> {
     let shards = &home.parts.shards;
     let hold_ms = if shards.len() > 1 { HOLD_MS } else { 0 };
     for _ in 0..ATTEMPTS_MAX {
         let indexes = catch_up(home, hold_ms).await?;
         let views = shards.iter().map(|shard| shard.snapshot()).collect::<Result<_>>()?;
         if shards.len() == 1 || catch_up(home, hold_ms).await? == indexes {
-            return Ok(Snapshot { at_ms, indexes, views, is_idle: false });
+            return Ok(Snapshot { indexes, views, changed: Vec::new() });
         }
     }
     Err(not_done("the shards kept changing while the snapshot was taken"))
 }
 
 impl Slot {
-    pub async fn begin(&self, home: &Home) -> Result<WallMs> {
-        let (cx, at_ms) = (home.parts.clone(), home.parts.clock.wall());
-        commit_everywhere(home, &BackupStep::Begun { at_ms }).await?;
-        let snapshot = take(home, at_ms).await;
-        catch_up(home, 0).await?;
-        *self.0.lock() = snapshot?;
+    pub async fn begin(&self, home: &Home, purpose: BackupPurpose) -> Result<WallMs> {
+        let (cx, begun_ms) = (home.parts.clone(), home.parts.clock.wall());
+        let is_following = purpose == BackupPurpose::Follow;
+        {
+            let mut run = self.0.lock();
+            *run = Run { begun_ms, is_following, ..Run::default() };
+            // The command below then separates the noted changes from those in the first snapshot.
+            cx.shards.iter().for_each(|shard| shard.signals().keys.reset(is_following));
+        }
         let slot = self.0.clone();
         tokio::spawn(async move {
-            while cx.pause(IDLE_MS).await {
-                let mut snapshot = slot.lock();
-                if snapshot.at_ms != at_ms {
+            loop {
+                let is_running = cx.pause(IDLE_MS).await;
+                let mut run = slot.lock();
+                if run.begun_ms != begun_ms {
                     return;
                 }
-                if std::mem::replace(&mut snapshot.is_idle, true) {
-                    break;
+                if !is_running || std::mem::replace(&mut run.is_idle, true) {
+                    *run = Run::default();
+                    return cx.shards.iter().for_each(|shard| shard.signals().keys.reset(false));
                 }
             }
-            slot.lock().views.clear();
         });
-        Ok(at_ms)
+        let is_pruning = purpose == BackupPurpose::Prune;
+        // Pruning must not make deletions wait again after `--disable`.
+        if !is_pruning || home.parts.shards[0].view(read::meta)?.backup.begun_ms.is_some() {
+            commit_everywhere(home, &BackupStep::Begun { at_ms: begun_ms }).await?;
+        }
+        if !is_pruning {
+            let snapshot = take_and_release(home).await?;
+            self.with(begun_ms, |run| Some(run.snapshots.insert(begun_ms, snapshot)))?;
+        }
+        Ok(begun_ms)
+    }
+
+    /// Takes the snapshot after that of `since_ms`, unless an earlier attempt did.
+    pub async fn advance(
+        &self,
+        home: &Home,
+        begun_ms: WallMs,
+        since_ms: WallMs,
+        keep_ms: Option<WallMs>,
+    ) -> Result<WallMs> {
+        let at_ms = home.parts.clock.wall().max(since_ms.saturating_add(1));
+        self.with(begun_ms, |_| Some(()))?;
+        let mut snapshot = take_and_release(home).await?;
+        self.with(begun_ms, |run| {
+            let latest_ms = *run.snapshots.last_key_value()?.0;
+            if latest_ms != since_ms {
+                return (latest_ms > since_ms).then_some(Ok(latest_ms));
+            }
+            let shards = home.parts.shards.iter().zip(&snapshot.indexes);
+            let changed = shards.map(|(shard, at)| shard.signals().keys.take(*at).map(Arc::from));
+            let Some(changed) = changed.collect() else {
+                let why = "the node could not note all changes, so the next backup is a full one";
+                return Some(Err(unavailable(why)));
+            };
+            snapshot.changed = changed;
+            run.snapshots.retain(|at_ms, _| Some(*at_ms) == keep_ms);
+            run.snapshots.insert(at_ms, snapshot);
+            Some(Ok(at_ms))
+        })?
     }
 
     pub fn keep_alive(&self) {
         self.0.lock().is_idle = false;
     }
 
-    fn with<T>(&self, at_ms: WallMs, get: impl FnOnce(&mut Snapshot) -> Option<T>) -> Result<T> {
-        let found =
-            Some(&mut *self.0.lock()).filter(|snapshot| snapshot.at_ms == at_ms).and_then(get);
-        found.ok_or_else(|| invalid("the node no longer has the snapshot; run the backup again"))
+    fn with<T>(&self, begun_ms: WallMs, get: impl FnOnce(&mut Run) -> Option<T>) -> Result<T> {
+        let mut run = self.0.lock();
+        let found = Some(&mut *run).filter(|run| run.begun_ms == begun_ms).and_then(get);
+        found.ok_or_else(lost_snapshot)
+    }
+
+    /// Returns the log index of each shard in a snapshot.
+    pub fn indexes(&self, begun_ms: WallMs, at_ms: WallMs) -> Result<Vec<u64>> {
+        self.with(begun_ms, |run| Some(run.snapshots.get(&at_ms)?.indexes.clone()))
     }
 
     /// Encodes the index page or the part after a key.
     pub async fn read(
         &self,
-        at_ms: WallMs,
-        shard: u32,
+        begun_ms: WallMs,
+        of: SnapshotRows,
         after: Binary,
         is_index: bool,
     ) -> Result<Binary> {
-        let view = self.with(at_ms, |snapshot| snapshot.views.get(shard as usize).cloned())?;
-        let file = blocking(move || match is_index {
-            true => parts::index(&*view, &after.0).map(|page| codec::encode(BACKUP_VERSION, &page)),
-            false => parts::part(&*view, &after.0),
+        let (view, keys) = self.with(begun_ms, |run| {
+            let (snapshot, shard) = (run.snapshots.get(&of.at_ms)?, of.shard as usize);
+            let keys = match of.only_changes {
+                true => snapshot.changed.get(shard)?.clone(),
+                false => Arc::default(),
+            };
+            Some((snapshot.views.get(shard)?.clone(), keys))
+        })?;
+        let file = blocking(move || {
+            let changes = RowChanges { kv: &*view, keys: &keys };
+            let encode = |page| codec::encode(BACKUP_VERSION, &page);
+            match (is_index, of.only_changes) {
+                (true, true) => changes.index(&after.0).map(encode),
+                (true, false) => parts::index(&*view, &after.0).map(encode),
+                (false, true) => parts::part(&changes, &after.0),
+                (false, false) => parts::part(&*view, &after.0),
+            }
         });
         file.await?.map(Binary).map_err(not_done)
     }
 
-    pub async fn complete(&self, home: &Home, at_ms: WallMs) -> Result<()> {
-        let indexes = self.with(at_ms, |snapshot| {
-            snapshot.views.clear();
+    pub async fn complete(&self, home: &Home, begun_ms: WallMs, at_ms: WallMs) -> Result<()> {
+        let indexes = self.with(begun_ms, |run| {
+            let snapshot = run.snapshots.get_mut(&at_ms)?;
+            if !run.is_following {
+                snapshot.views.clear();
+            }
             Some(snapshot.indexes.clone())
         })?;
         quorate_net::failpoint!("home::backup_before_complete");
         for (shard, index) in (0..).zip(indexes) {
-            commit(home, shard, &BackupStep::Completed { at_ms, index }).await?;
+            commit(home, shard, &BackupStep::Completed { begun_ms, at_ms, index }).await?;
         }
         Ok(())
     }

@@ -1,11 +1,17 @@
 //! Signals that wake workers, among them those of a raft group's applied commands.
 
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
 /// Reports that a reader of [`ChangeSignals::rows`] may leave unread.
 const REPORTS_MAX: usize = 256;
+/// Memory for the keys in [`ChangedKeys`].
+const KEYS_BYTES_MAX: usize = 64 << 20;
+/// Approximate overhead of one of these keys.
+const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// Tells workers that they may have work. It carries no data.
 #[derive(Default)]
@@ -72,8 +78,56 @@ impl ChangedRows {
     }
 }
 
+/// Collects the keys of changed rows while a backup follows them.
+#[derive(Default)]
+pub struct ChangedKeys(Mutex<Option<CollectedKeys>>);
+
+#[derive(Default)]
+struct CollectedKeys {
+    /// For each key, a log index at or after its last change.
+    indexes: BTreeMap<Vec<u8>, u64>,
+    bytes: usize,
+}
+
+impl ChangedKeys {
+    /// Begins anew, or stops. Stop it before rows change in a way that is not noted.
+    pub fn reset(&self, is_collecting: bool) {
+        *self.0.lock() = is_collecting.then(CollectedKeys::default);
+    }
+
+    /// Notes the changes of the entries up to `index`. Call it before reads can see them.
+    pub fn note<'a>(&self, index: u64, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
+        let mut collecting = self.0.lock();
+        let Some(CollectedKeys { indexes, bytes }) = &mut *collecting else { return };
+        for key in keys {
+            if indexes.insert(key.clone(), index).is_none() {
+                *bytes += key.len() + KEY_OVERHEAD_BYTES;
+            }
+        }
+        if *bytes > KEYS_BYTES_MAX {
+            *collecting = None;
+        }
+    }
+
+    /// Returns all keys in order, and forgets those whose changes a view at `index` has.
+    ///
+    /// Returns `None` if changes were missed.
+    pub fn take(&self, index: u64) -> Option<Vec<Vec<u8>>> {
+        let mut collecting = self.0.lock();
+        let all = std::mem::take(collecting.as_mut()?).indexes;
+        let CollectedKeys { indexes, bytes } = collecting.as_mut()?;
+        for (key, at) in all.iter().filter(|(_, at)| **at > index) {
+            *bytes += key.len() + KEY_OVERHEAD_BYTES;
+            indexes.insert(key.clone(), *at);
+        }
+        drop(collecting);
+        Some(all.into_keys().collect())
+    }
+}
+
 /// The signals of one raft group on one node.
 pub struct ChangeSignals {
+    pub keys: ChangedKeys,
     /// Raised after the leader or the term has changed.
     pub leadership: Signal,
     /// Raised after any command.
@@ -86,6 +140,7 @@ pub struct ChangeSignals {
 impl Default for ChangeSignals {
     fn default() -> Self {
         Self {
+            keys: ChangedKeys::default(),
             leadership: Signal::default(),
             applied: Signal::default(),
             tables: (0..=u8::MAX).map(|_| Signal::default()).collect(),

@@ -99,3 +99,17 @@ async fn stopping_a_scope_ends_the_workers_in_it_and_no_others() {
     assert!(inner.1.is_closed());
     assert!(workers.status().iter().map(|worker| &worker.name).eq(["outer"]));
 }
+
+#[test]
+fn a_changed_key_is_reported_until_a_view_has_it_and_a_gap_is_never_hidden() {
+    let (keys, a, b) = (super::ChangedKeys::default(), vec![1], vec![2]);
+    keys.note(1, [&a]);
+    assert_eq!(keys.take(1), None);
+    keys.reset(true);
+    keys.note(2, [&b, &a]);
+    keys.note(3, [&b]);
+    assert_eq!(keys.take(2), Some(vec![a, b.clone()]));
+    assert_eq!([keys.take(3), keys.take(3)], [Some(vec![b]), Some(vec![])]);
+    keys.note(4, [&vec![0; 64 << 20]]);
+    assert_eq!(keys.take(4), None);
+}

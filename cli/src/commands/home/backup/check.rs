@@ -1,0 +1,228 @@
+//! Checks the files of a backup without the home: `quorate home backup verify`.
+
+use super::files::{
+    ABSENT, BackupFiles, COPIES, IN_FLIGHT_MAX, Listing, Result, chunk_hash, copies_of, damaged,
+    decode_manifest,
+};
+use crate::commands::Context;
+use crate::output::{list, time};
+use crate::progress::Progress;
+use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::types::WallMs;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::attest::open_backup_file;
+use quorate_protocol::backup::{ChunkName, Manifest, PartHash};
+use std::path::{Path, PathBuf};
+
+/// Files of each kind that a report names.
+const NAMED_MAX: usize = 10_000;
+
+#[derive(Debug, clap::Args)]
+pub struct VerifyArgs {
+    /// A directory, or s3://BUCKET/PREFIX with credentials in the AWS_* variables
+    target: String,
+    /// Check this backup instead of the newest
+    #[arg(long, value_name = "ID")]
+    backup: Option<WallMs>,
+    /// The home's descriptor.json. With it, no deployment is needed
+    #[arg(long, value_name = "FILE")]
+    descriptor: Option<PathBuf>,
+    /// Also accept files signed under the CA in this earlier descriptor of the home; repeatable
+    #[arg(long, value_name = "FILE")]
+    former_descriptor: Vec<PathBuf>,
+}
+
+/// Returns a file that the backup needs, and that is missing or has a wrong size.
+///
+/// It reads only the index pages and a listing.
+pub async fn first_missing(files: &BackupFiles, manifest: &Manifest) -> Result<Option<String>> {
+    let listing = Listing::read(files).await?;
+    for page in manifest.shards.concat() {
+        for info in files.index(&page).await? {
+            let name = files.data_name(&info.hash);
+            let copies =
+                copies_of(&info).iter().map(|copy| (name.clone() + copy, Some(info.bytes)));
+            if !has_any(files, &listing, &Vec::from_iter(copies)).await? {
+                return Ok(Some(name));
+            }
+            for name in info.chunks.iter().map(|chunk| files.data_name(&chunk_hash(chunk))) {
+                let either = [(name.clone(), None), (name.clone() + ABSENT, Some(0))];
+                if !has_any(files, &listing, &either).await? {
+                    return Ok(Some(name));
+                }
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether one of the files exists with its size. Without a size, it must not be empty.
+async fn has_any(
+    files: &BackupFiles,
+    listing: &Listing,
+    any: &[(String, Option<u64>)],
+) -> Result<bool> {
+    let fits = |size, wanted: &Option<u64>| {
+        if wanted.is_some() { size == *wanted } else { size > Some(0) }
+    };
+    if any.iter().any(|(name, wanted)| fits(listing.get(name), wanted)) {
+        return Ok(true);
+    }
+    // A listing can be late.
+    for (name, wanted) in any {
+        if fits(files.size(name).await?, wanted) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[derive(Default, serde::Serialize)]
+struct Report {
+    backup: WallMs,
+    intact_files: u64,
+    /// Missing or damaged, without an intact copy.
+    lost_files: Vec<String>,
+    /// Missing or damaged, with an intact copy.
+    damaged_copies: Vec<String>,
+    /// Chunks that the home itself no longer had.
+    absent_chunks: Vec<String>,
+}
+
+fn note(names: &mut Vec<String>, name: String) {
+    if names.len() < NAMED_MAX {
+        names.push(name);
+    }
+}
+
+struct Verifier {
+    files: BackupFiles,
+    home: Descriptor,
+    former: Vec<Descriptor>,
+    report: Mutex<Report>,
+}
+
+fn load(path: &Path) -> Result<Descriptor> {
+    Descriptor::load(path).map_err(|e| Failure::usage(e, "name a descriptor of the home"))
+}
+
+fn home_descriptor(args: &VerifyArgs, context: &Context) -> Result<Descriptor> {
+    if let Some(path) = &args.descriptor {
+        return load(path);
+    }
+    let next = "name the home's descriptor.json with --descriptor";
+    let deployment = context.deployment().map_err(|e| Failure { next: next.into(), ..e })?;
+    let trust = deployment.trust(context.global.trust.as_deref())?;
+    let trust =
+        trust.ok_or_else(|| Failure::usage("the home's descriptor is not known here", next))?;
+    Ok(Descriptor::clone(trust.own()))
+}
+
+pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
+    let home = home_descriptor(args, context)?;
+    let former = args.former_descriptor.iter().map(|path| load(path)).collect::<Result<_>>()?;
+    let files = BackupFiles::open(&args.target, &home.id, home.deployment)?;
+    let backups = files.backups().await?;
+    let Some(&at_ms) = args.backup.map_or(backups.last(), |id| backups.get(&id)) else {
+        let what = format!("found no such backup in {}/{}", files.bucket, files.folder);
+        let next = "name the same target as for `quorate home backup`, or a copy of it";
+        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+    };
+    let report = Mutex::new(Report { backup: at_ms, ..Report::default() });
+    let verifier = Verifier { files, home, former, report };
+    let manifest = verifier.manifest(at_ms).await?;
+    let progress =
+        Progress::of("verify", "files", manifest.parts + manifest.chunks, context.output.json);
+    for page in manifest.shards.concat() {
+        verifier.page(&page, &progress).await?;
+    }
+    progress.end();
+    let report = verifier.report.into_inner();
+    let (exit, verdict) = match &report {
+        Report { lost_files, .. } if !lost_files.is_empty() => (Exit::Failed, "is INCOMPLETE"),
+        r if r.damaged_copies.is_empty() && r.absent_chunks.is_empty() => (Exit::Ok, "is intact"),
+        _ => (Exit::Partial, "can be restored"),
+    };
+    context.show(&report, || {
+        format!(
+            "Backup {at_ms} ({}) {verdict}: {} files are good.{}{}{}",
+            time(at_ms),
+            report.intact_files,
+            list("Missing or damaged", report.lost_files.iter()),
+            list("Missing or damaged, with an intact copy", report.damaged_copies.iter()),
+            list("Chunks that the home itself no longer had", report.absent_chunks.iter()),
+        )
+    })?;
+    Ok(exit)
+}
+
+impl Verifier {
+    /// Counts the copies of a file, of which `bad` failed. Returns whether one is intact.
+    fn count(&self, name: String, copies: &[&str], bad: Vec<String>) -> bool {
+        let (mut report, intact) = (self.report.lock(), copies.len() - bad.len());
+        report.intact_files += intact as u64;
+        match intact {
+            0 => note(&mut report.lost_files, name),
+            _ => bad.into_iter().for_each(|copy| note(&mut report.damaged_copies, copy)),
+        }
+        intact > 0
+    }
+
+    async fn manifest(&self, at_ms: WallMs) -> Result<Manifest> {
+        let (name, mut found, mut bad) = (self.files.manifest_name(at_ms), None, Vec::new());
+        for copy in COPIES.map(|copy| name.clone() + copy) {
+            let file = self.files.read(&copy).await?;
+            match decode_manifest(at_ms, open_backup_file((&self.home, &self.former), None, &file))?
+            {
+                Some(manifest) => found = Some(manifest),
+                None => bad.push(copy),
+            }
+        }
+        let manifest = found.ok_or_else(|| damaged(&name))?;
+        self.count(name, &COPIES, bad);
+        Ok(manifest)
+    }
+
+    /// Returns whether a part or index page has an intact copy.
+    async fn hashed(&self, hash: &PartHash, copies: &[&str]) -> Result<bool> {
+        let (name, mut bad) = (self.files.data_name(hash), Vec::new());
+        for copy in copies {
+            let copy = name.clone() + copy;
+            if blake3::hash(&self.files.read(&copy).await?.0) != *hash {
+                bad.push(copy);
+            }
+        }
+        Ok(self.count(name, copies, bad))
+    }
+
+    async fn page(&self, hash: &PartHash, progress: &Progress) -> Result<()> {
+        if !self.hashed(hash, &COPIES).await? {
+            return Ok(());
+        }
+        for info in self.files.index(hash).await? {
+            self.hashed(&info.hash, copies_of(&info)).await?;
+            progress.advance(1, 0);
+            let chunks = stream::iter(info.chunks).map(|chunk| self.chunk(chunk, progress));
+            chunks.buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    async fn chunk(&self, chunk: ChunkName, progress: &Progress) -> Result<()> {
+        let name = self.files.data_name(&chunk_hash(&chunk));
+        let file = self.files.read(&name).await?;
+        progress.advance(1, 0);
+        if open_backup_file((&self.home, &self.former), Some(chunk), &file).is_some() {
+            self.report.lock().intact_files += 1;
+        } else if self.files.size(&(name.clone() + ABSENT)).await?.is_some() {
+            let ChunkName { chat, blob, index, .. } = chunk;
+            let what = format!("chunk {index} of object {blob} in chat {chat}");
+            note(&mut self.report.lock().absent_chunks, what);
+        } else {
+            note(&mut self.report.lock().lost_files, name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! The files of one home in a directory or bucket.
+
+use crate::output::remark;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use quorate_bucket::{Access, Bucket, BucketError};
+use quorate_client::exit::{Exit, Failure};
+use quorate_core::types::{WallMs, codec};
+use quorate_core::version::refuse_preview;
+use quorate_protocol::backup::{
+    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartHash,
+    PartInfo,
+};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+/// Files in transfer at once.
+pub const IN_FLIGHT_MAX: usize = 4;
+/// The suffixes of a file's copies. Records and chunks have only the first.
+pub const COPIES: [&str; 2] = ["", ".copy"];
+/// The suffix of an empty file that stands for a chunk which the home itself no longer had.
+pub const ABSENT: &str = ".absent";
+const BACKUPS_MAX: usize = 1 << 20;
+/// Files in a [`Listing`], with 20 bytes each. Further ones are looked up one by one.
+const LISTED_MAX: usize = 8 << 20;
+/// The error code for a backup of the preview 0.1.0.
+pub const PREVIEW_CODE: &str = "backup_format";
+pub const FULL_CODE: &str = "backup_target_full";
+const PREVIEW_NEXT_STEP: &str = "follow \"Leave 0.1.0\" in docs/operations/upgrade.md";
+
+pub type Result<T, E = Failure> = std::result::Result<T, E>;
+
+pub fn unavailable(e: BucketError) -> Failure {
+    if let BucketError::Full { .. } = e {
+        let next = "add space, or remove older backups with `quorate home backup prune TARGET --keep-days DAYS`";
+        return Failure::new(Exit::Failed, FULL_CODE, e, next);
+    }
+    let next = "remove the cause, and run the command again; it resumes";
+    Failure::new(Exit::Unavailable, "backup_target", e, next)
+}
+
+pub fn damaged(name: &str) -> Failure {
+    let what = format!("{name} and its copy are missing, damaged, or not from this home");
+    let next = "bring the file back, or restore another backup with --backup (see --list); \
+                if the home's CA was replaced since, give --former-descriptor";
+    Failure::new(Exit::Failed, "backup_damaged", what, next)
+}
+
+pub fn decode<T: DeserializeOwned>(file: &[u8]) -> Result<T> {
+    codec::decode("file of a backup", BACKUP_VERSION, file).map_err(Failure::bad_answer)
+}
+
+pub fn chunk_hash(chunk: &ChunkName) -> PartHash {
+    blake3::hash(&codec::encode(BACKUP_VERSION, chunk)).into()
+}
+
+/// A shard can do without some records, but not without any other row.
+pub fn copies_of(part: &PartInfo) -> &'static [&'static str] {
+    if part.records.is_empty() { &COPIES } else { &COPIES[..1] }
+}
+
+/// Returns a file's name without folders and without a suffix.
+pub fn stem(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or(name).trim_end_matches(COPIES[1]).trim_end_matches(ABSENT)
+}
+
+/// Decodes the verified payload of the manifest `at_ms`. Returns `None` if it is another one.
+pub fn decode_manifest(at_ms: WallMs, payload: Option<Binary>) -> Result<Option<Manifest>> {
+    let manifest = payload.map(|payload| decode::<Manifest>(&payload.0)).transpose()?;
+    // Otherwise an old backup could be renamed into the newest.
+    let Some(manifest) = manifest.filter(|manifest| manifest.at_ms == at_ms) else {
+        return Ok(None);
+    };
+    refuse_preview(manifest.level).map_err(|why| {
+        let what = format!("cannot use backup {at_ms}: {why}");
+        Failure::new(Exit::Failed, PREVIEW_CODE, what, PREVIEW_NEXT_STEP)
+    })?;
+    Ok(Some(manifest))
+}
+
+pub struct BackupFiles {
+    pub bucket: Bucket,
+    /// Keeps homes that share a target apart.
+    pub folder: String,
+}
+
+impl BackupFiles {
+    pub fn open(url: &str, home: impl Display, deployment: impl Display) -> Result<Self> {
+        let announce = |why: &str| remark(format!("Waiting for the target: {why}"));
+        let next = "name s3://BUCKET/PREFIX, or a directory such as ./backups";
+        let bucket = Bucket::open_patient(url, &Access::from_env(), announce);
+        let bucket = bucket.map_err(|e| Failure::usage(e, next))?;
+        Ok(Self { bucket, folder: format!("{home}-{deployment}") })
+    }
+
+    pub fn manifest_name(&self, at_ms: WallMs) -> String {
+        format!("{}/manifests/{at_ms}", self.folder)
+    }
+
+    pub fn data_name(&self, hash: &PartHash) -> String {
+        format!("{}/data/{:02x}/{}", self.folder, hash[0], hex::encode(hash))
+    }
+
+    /// Lists the times of the backups.
+    pub async fn backups(&self) -> Result<BTreeSet<WallMs>> {
+        let (mut files, mut times) =
+            (self.bucket.list(&format!("{}/manifests", self.folder)), BTreeSet::new());
+        while let Some(file) = files.try_next().await.map_err(unavailable)? {
+            times.extend(stem(&file.name).parse::<WallMs>());
+            if times.len() > BACKUPS_MAX {
+                return Err(Failure::usage(
+                    "the target has over a million manifests",
+                    "remove old ones",
+                ));
+            }
+        }
+        Ok(times)
+    }
+
+    /// Looks a file's size up, without relying on a listing.
+    pub async fn size(&self, name: &str) -> Result<Option<u64>> {
+        self.bucket.size(name).await.map_err(unavailable)
+    }
+
+    pub async fn has_manifest(&self, at_ms: WallMs) -> Result<bool> {
+        for copy in COPIES {
+            if self.size(&(self.manifest_name(at_ms) + copy)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub async fn delete_manifest(&self, at_ms: WallMs) -> Result<()> {
+        for copy in COPIES {
+            self.bucket.delete(&(self.manifest_name(at_ms) + copy)).await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a file. A missing or oversized one reads as empty, which fails every check.
+    pub async fn read(&self, name: &str) -> Result<Binary> {
+        match self.bucket.get(name, BACKUP_FILE_BYTES_MAX as u64).await {
+            Err(BucketError::TooLarge { .. }) => Ok(Binary::default()),
+            found => Ok(Binary(found.map_err(unavailable)?.unwrap_or_default().into())),
+        }
+    }
+
+    /// Writes a file, and reads it back.
+    pub async fn write(&self, name: &str, file: &Binary) -> Result<()> {
+        self.bucket.put(name, Bytes::copy_from_slice(&file.0)).await.map_err(unavailable)?;
+        if self.read(name).await? == *file {
+            return Ok(());
+        }
+        // The next run must not take it for a good file.
+        self.bucket.delete(name).await.map_err(unavailable)?;
+        let what = format!("{name} in {} differs from what was just written", self.bucket);
+        Err(Failure::new(Exit::Failed, "backup_damaged", what, "check the target's disks"))
+    }
+
+    /// Reads an intact copy of a part or index page.
+    pub async fn part(&self, hash: &PartHash) -> Result<Option<Binary>> {
+        for copy in COPIES {
+            let file = self.read(&(self.data_name(hash) + copy)).await?;
+            if blake3::hash(&file.0) == *hash {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    pub async fn index(&self, hash: &PartHash) -> Result<IndexPage> {
+        decode(&self.part(hash).await?.ok_or_else(|| damaged(&self.data_name(hash)))?.0)
+    }
+}
+
+/// The sizes of a target's data files. It saves one request for each file.
+#[derive(Default)]
+pub struct Listing {
+    /// Ordered by the hash of the name.
+    sizes: Vec<([u8; 16], u32)>,
+    is_truncated: bool,
+}
+
+impl Listing {
+    fn key(name: &str) -> [u8; 16] {
+        let hash = blake3::hash(name.as_bytes());
+        std::array::from_fn(|at| hash.as_bytes()[at])
+    }
+
+    pub async fn read(files: &BackupFiles) -> Result<Self> {
+        let (mut listed, mut sizes) =
+            (files.bucket.list(&format!("{}/data", files.folder)), Vec::new());
+        while sizes.len() < LISTED_MAX
+            && let Some(file) = listed.try_next().await.map_err(unavailable)?
+        {
+            sizes.push((Self::key(&file.name), file.bytes.try_into().unwrap_or(u32::MAX)));
+        }
+        sizes.sort_unstable();
+        Ok(Self { is_truncated: sizes.len() == LISTED_MAX, sizes })
+    }
+
+    /// Returns a file's size, if it is listed.
+    pub fn get(&self, name: &str) -> Option<u64> {
+        let at = self.sizes.binary_search_by_key(&Self::key(name), |(key, _)| *key);
+        at.ok().map(|at| self.sizes[at].1.into())
+    }
+
+    /// Like [`Self::get`], but asks the target if the listing was too long.
+    pub async fn size(&self, files: &BackupFiles, name: &str) -> Result<Option<u64>> {
+        match self.get(name) {
+            None if self.is_truncated => files.size(name).await,
+            size => Ok(size),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! `quorate home backup --follow`: full backups, and the changes between them.
+//!
+//! ```text
+//!  slow work:  full backup ─────────▶ prune ──▶ pause ──▶ full backup ─────────▶ …
+//!  rounds:       Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ    Δ
+//! ```
+//!
+//! Each round writes the changed rows, and a manifest that names the last finished full backup and
+//! all changes since its snapshot. Rounds go on during the slow work.
+
+use super::files::{FULL_CODE, Result};
+use super::run::Run;
+use super::target::Target;
+use super::writer::{write_changes, write_full};
+use super::{BackupArgs, create, retention};
+use crate::commands::Context;
+use crate::output::remark;
+use futures::future::try_join;
+use quorate_client::exit::{CommandResult, Exit};
+use quorate_core::types::WallMs;
+use quorate_protocol::backup::{BackupPurpose, Manifest, SnapshotRequest};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+const ROUND: Duration = Duration::from_secs(10);
+/// The most that a restore should lose. It leaves a round 20 seconds.
+const LOSS_MAX: Duration = Duration::from_secs(30);
+/// Pause before a new run, after the home or the target was unavailable.
+const RETRY: Duration = Duration::from_secs(2);
+/// Manifests of rounds that are kept. The first one after each full backup stays until it expires.
+const RECENT_MAX: usize = 3;
+
+pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResult {
+    let (mut verify_all, mut has_begun) = (args.verify_all, false);
+    loop {
+        // Each run reads the operator's certificate again.
+        let target = &Target::open(url, context)?;
+        let failure = match Run::begin(target, BackupPurpose::Follow, false).await {
+            Ok(run) => {
+                has_begun = true;
+                let Err(failure) = Follower::new(&run).follow(args, &mut verify_all, context).await;
+                if failure.code == FULL_CODE {
+                    retention::make_room(&run, args.keep_days, failure).await?;
+                    continue;
+                }
+                failure
+            }
+            Err(failure) => failure,
+        };
+        // At the start, the cause is more likely a wrong setting.
+        if failure.exit != Exit::Unavailable || !has_begun {
+            return Err(failure);
+        }
+        remark(format!("warning: {}; beginning again with a full backup", failure.what));
+        sleep(RETRY).await;
+    }
+}
+
+struct Follower<'a> {
+    run: &'a Run<'a>,
+    /// The time of the latest snapshot, by the home's clock and by this machine's.
+    latest: (WallMs, Instant),
+    /// The last finished full backup, with all changes since.
+    current: Option<Manifest>,
+    /// The snapshot of the full backup that is being written, and the changes since.
+    next: Option<(WallMs, Manifest)>,
+    /// The backups of rounds, oldest first.
+    recent: VecDeque<WallMs>,
+}
+
+impl<'a> Follower<'a> {
+    fn new(run: &'a Run<'a>) -> Self {
+        let latest = (run.empty.at_ms, Instant::now());
+        Self { run, latest, current: None, next: None, recent: VecDeque::new() }
+    }
+
+    async fn follow(
+        mut self,
+        args: &BackupArgs,
+        verify_all: &mut bool,
+        context: &Context,
+    ) -> Result<Infallible> {
+        let run = self.run;
+        *verify_all |= run.is_target_unproven;
+        loop {
+            let (at_ms, began) = self.latest;
+            self.next = Some((at_ms, Manifest { at_ms, ..run.empty.clone() }));
+            let (mut full, files) = self.during(write_full(run, at_ms, *verify_all, true)).await?;
+            *verify_all = false;
+            if let Some((_, changes)) = self.next.take() {
+                full.extend(&changes);
+            }
+            // This replaces the manifest of the last round, which shows the same instant.
+            run.publish(&full).await?;
+            self.recent.retain(|at_ms| *at_ms != full.at_ms);
+            self.current = Some(full.clone());
+
+            let backups = run.target.backups().await?;
+            *run.spared.lock().await = Some(Default::default());
+            let prune = async { Ok(retention::prune(run, backups, &full, args.keep_days).await) };
+            let removed = self.during(prune).await?.unwrap_or_else(|e| {
+                remark(format!("warning: cannot remove old backups: {}", e.what));
+                0
+            });
+            *run.spared.lock().await = None;
+            create::show(&full, &files, removed, context)?;
+
+            let pause = async {
+                sleep_until(began + Duration::from_secs(args.full_every)).await;
+                Ok(())
+            };
+            self.during(pause).await?;
+            // The next full backup needs a later snapshot.
+            if self.latest.0 == at_ms {
+                self.round().await?;
+            }
+        }
+    }
+
+    /// Runs rounds until `work` ends. Only an error interrupts a round.
+    async fn during<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let ended = tokio::sync::Notify::new();
+        let work = async {
+            let result = work.await;
+            ended.notify_one();
+            result
+        };
+        let rounds = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = ended.notified() => return Ok(()),
+                    () = sleep_until(self.latest.1 + ROUND) => self.round().await?,
+                }
+            }
+        };
+        Box::pin(try_join(work, rounds)).await.map(|(result, ())| result)
+    }
+
+    async fn round(&mut self) -> Result<()> {
+        let (run, (since_ms, previous), began) = (self.run, self.latest, Instant::now());
+        let keep_ms = self.next.as_ref().map(|(at_ms, _)| *at_ms);
+        let at_ms = run.ask(SnapshotRequest::Advance { since_ms, keep_ms }).await?;
+        let (changes, files) = write_changes(run, at_ms).await?;
+        self.latest = (at_ms, began);
+        for object in files.incomplete_objects {
+            remark(format!("warning: no home node has all chunks of object {object}"));
+        }
+        if let Some((_, since_next)) = &mut self.next {
+            since_next.extend(&changes);
+        }
+        let Some(current) = &mut self.current else { return Ok(()) };
+        current.extend(&changes);
+        run.publish(current).await?;
+        if previous.elapsed() > LOSS_MAX {
+            let seconds = previous.elapsed().as_secs();
+            remark(format!(
+                "warning: the newest backup was {seconds} s old; the target or the home is slow"
+            ));
+        }
+        self.recent.push_back(at_ms);
+        // Pruning reads the manifests, and would take a removed one for damaged.
+        while self.recent.len() > RECENT_MAX
+            && run.spared.lock().await.is_none()
+            && let Some(at_ms) = self.recent.pop_front()
+        {
+            if let Err(e) = run.target.delete_manifest(at_ms).await {
+                remark(format!("warning: cannot remove backup {at_ms}: {}", e.what));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! One run of a command that changes the target. A home permits one at a time.
+
+use super::files::{COPIES, PREVIEW_CODE, Result};
+use super::target::Target;
+use crate::output::time;
+use parking_lot::Mutex;
+use quorate_client::exit::{Exit, Failure};
+use quorate_core::types::WallMs;
+use quorate_protocol::backup::{BackupPurpose, BackupRequest, Binary, Manifest, SnapshotRequest};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+
+pub struct Run<'a> {
+    pub target: &'a Target,
+    /// A manifest without parts. Its time names the run and its first snapshot.
+    pub empty: Manifest,
+    /// Whether the files in the target may be from elsewhere, or signed under a former CA.
+    pub is_target_unproven: bool,
+    /// The home's newest complete backup, if it is in this target.
+    newest_ms: Mutex<Option<WallMs>>,
+    /// While files are pruned: those that were written meanwhile. It is locked during a removal.
+    pub spared: tokio::sync::Mutex<Option<BTreeSet<String>>>,
+}
+
+/// A backup elsewhere would let custodians destroy keys that the real newest one needs.
+async fn require_backup(target: &Target, newest_ms: Option<WallMs>) -> Result<()> {
+    let Some(at_ms) = newest_ms else { return Ok(()) };
+    if target.has_manifest(at_ms).await? {
+        return Ok(());
+    }
+    let what = format!(
+        "{} lacks the home's newest backup {at_ms} ({}), so it is not the home's target",
+        target.bucket,
+        time(at_ms)
+    );
+    let next = "mount the target or correct its name; to change the target, make one backup with --new-target";
+    Err(Failure::new(Exit::Conflict, "backup_wrong_target", what, next))
+}
+
+impl<'a> Run<'a> {
+    /// Checks the target, and only then ends any other run.
+    pub async fn begin(target: &'a Target, purpose: BackupPurpose, is_new: bool) -> Result<Self> {
+        let previous = match target.backups().await?.last() {
+            Some(at_ms) => match target.manifest(*at_ms).await {
+                // A damaged backup must not prevent the next one.
+                Err(e) if e.code != PREVIEW_CODE && e.exit == Exit::Failed => None,
+                manifest => Some(manifest?),
+            },
+            None => None,
+        };
+        let mut newest_ms: Option<WallMs> = target.ask(BackupRequest::Newest).await?;
+        // In a timer, this option would switch the check off for ever.
+        if let Some(at_ms) = newest_ms.take_if(|_| is_new)
+            && target.has_manifest(at_ms).await?
+        {
+            let what = format!("{} is already the home's target", target.bucket);
+            return Err(Failure::usage(what, "run the command without --new-target"));
+        }
+        require_backup(target, newest_ms).await?;
+        let first_ms = previous.as_ref().map(|manifest| manifest.first_ms);
+        Ok(Self {
+            target,
+            empty: target.ask(BackupRequest::Begin { first_ms, purpose }).await?,
+            is_target_unproven: is_new || previous.is_none(),
+            newest_ms: Mutex::new(newest_ms),
+            spared: Default::default(),
+        })
+    }
+
+    pub fn newest_ms(&self) -> Option<WallMs> {
+        *self.newest_ms.lock()
+    }
+
+    pub async fn ask<T: DeserializeOwned>(&self, request: SnapshotRequest) -> Result<T> {
+        self.target.snapshot(self.empty.at_ms, request).await
+    }
+
+    pub async fn write(&self, name: &str, file: &Binary) -> Result<()> {
+        if let Some(spared) = &mut *self.spared.lock().await {
+            spared.insert(name.to_owned());
+        }
+        self.target.write(name, file).await
+    }
+
+    /// Writes the manifest, and tells the home that the backup is complete. Returns its size.
+    pub async fn publish(&self, manifest: &Manifest) -> Result<u64> {
+        let (target, at_ms) = (self.target, manifest.at_ms);
+        let file: Binary = self.ask(SnapshotRequest::Sign(manifest.clone())).await?;
+        for copy in COPIES {
+            target.write(&(target.manifest_name(at_ms) + copy), &file).await?;
+        }
+        target.manifest(at_ms).await?;
+        // The disk may have been unmounted since the run began.
+        require_backup(target, self.newest_ms()).await?;
+        self.ask::<()>(SnapshotRequest::Complete(at_ms)).await?;
+        *self.newest_ms.lock() = Some(at_ms);
+        Ok(file.0.len() as u64)
+    }
+}
