@@ -25,6 +25,7 @@ use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrder
 use quorate_protocol::api::registry::AccountTip;
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Full tiles kept in memory, 8 KiB each.
 const TILES_KEPT_MAX: usize = 1_024;
@@ -135,7 +136,15 @@ impl AuditApi for Custodian {
     }
 
     fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
-        Box::pin(async move { self.served_checkpoint().await.map_err(unavailable) })
+        Box::pin(async move {
+            // After a power cut, an only node applies its last entries again when it elects itself.
+            // A smaller tree would look like a rollback. A locked node does not stand for election.
+            if self.0.open.load(Ordering::Acquire) && self.0.consensus.voters().len() == 1 {
+                let applied = self.0.consensus.read_index().await;
+                applied.map_err(|e| AuditError::Unavailable(e.to_string()))?;
+            }
+            self.served_checkpoint().await.map_err(unavailable)
+        })
     }
 
     fn add_checkpoint(
