@@ -213,7 +213,8 @@ impl Importer {
         progress: Arc<Progress>,
     ) -> Result<Self, Failure> {
         let others = journal::read_all(&plan.journals)?;
-        let cut = journal::cut_imports(&others);
+        let file_bytes = std::fs::metadata(&plan.file).map_or(0, |file| file.len());
+        let cut = journal::cut_imports(&others, file_bytes);
         let (survey, id, bytes) = survey_file(&plan.file, plan.copy, &secret, &cut, &progress)?;
         let mut journal = ImportJournal::open(&plan.journals, &id, bytes)?;
         let state = &journal.state;

@@ -67,6 +67,9 @@ pub struct JournalState {
     pub import: String,
     /// How many bytes of the file the id covers.
     bytes: u64,
+    /// The length of the longest file that has continued this import.
+    #[serde(default)]
+    longest_bytes: u64,
     pub archive: Option<ChatProgress>,
     /// The chats created so far, in the file's order.
     pub chats: Vec<ChatProgress>,
@@ -98,12 +101,9 @@ impl ImportJournal {
             return Err(Failure::new(Exit::Conflict, "import_running", what, "wait, or stop it"));
         }
         let empty = JournalState { import: import.to_owned(), bytes, ..JournalState::default() };
-        Ok(Self {
-            state: if path.exists() { read(&path)? } else { empty },
-            path,
-            saved_ms: 0,
-            _lock: lock,
-        })
+        let mut state = if path.exists() { read(&path)? } else { empty };
+        state.longest_bytes = state.longest_bytes.max(bytes);
+        Ok(Self { state, path, saved_ms: 0, _lock: lock })
     }
 
     /// Whether the home still recognises unacknowledged records if they are sent again.
@@ -173,9 +173,13 @@ pub fn read_all(dir: &Path) -> Result<Vec<JournalState>, Failure> {
 }
 
 /// Lists the ids and lengths of imports whose file was truncated, shortest first.
-pub fn cut_imports(all: &[JournalState]) -> Vec<(String, u64)> {
+///
+/// A newer export often has the same beginning. So once the whole file was imported, a file of
+/// `file_bytes` continues that import only if it is as long as one of the two.
+pub fn cut_imports(all: &[JournalState], file_bytes: u64) -> Vec<(String, u64)> {
+    let fits = |s: &&JournalState| !s.complete || [s.bytes, s.longest_bytes].contains(&file_bytes);
     let mut out: Vec<_> =
-        all.iter().filter(|s| s.cut).map(|s| (s.import.clone(), s.bytes)).collect();
+        all.iter().filter(|s| s.cut).filter(fits).map(|s| (s.import.clone(), s.bytes)).collect();
     out.sort_by_key(|(_, bytes)| *bytes);
     out
 }
@@ -204,6 +208,16 @@ mod tests {
     }
 
     #[test]
+    fn a_newer_export_does_not_continue_a_truncated_import_that_was_completed() {
+        let mut state =
+            JournalState { bytes: 10, longest_bytes: 20, cut: true, ..Default::default() };
+        assert_eq!(cut_imports(std::slice::from_ref(&state), 30).len(), 1);
+        state.complete = true;
+        let all = [state];
+        assert_eq!([10, 20, 30].map(|bytes| cut_imports(&all, bytes).len()), [1, 1, 0]);
+    }
+
+    #[test]
     fn records_are_found_behind_other_messages() {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = ImportJournal::open(dir.path(), "ab", 9).unwrap();
@@ -224,9 +238,9 @@ mod tests {
         drop(j);
         let j = ImportJournal::open(dir.path(), "ab", 9).unwrap();
         assert!(j.state.cut && j.repeatable());
-        assert_eq!(cut_imports(&read_all(dir.path()).unwrap()), [("ab".to_owned(), 9)]);
+        assert_eq!(cut_imports(&read_all(dir.path()).unwrap(), 9), [("ab".to_owned(), 9)]);
         std::fs::write(dir.path().join("cd.json"), "{").unwrap();
         assert!(ImportJournal::open(dir.path(), "cd", 1).is_err());
-        assert_eq!(cut_imports(&read_all(dir.path()).unwrap()).len(), 1);
+        assert_eq!(cut_imports(&read_all(dir.path()).unwrap(), 9).len(), 1);
     }
 }
