@@ -201,8 +201,9 @@ impl Eraser<'_> {
                 self.present(chat, EraseCause::Statement(row.statement), &keys, &mut best).await?;
             }
         }
-        if best.is_empty() {
-            // After its statement is gone, a destroyed key is attested under any cause.
+        // After its statement is gone, a destroyed key is attested under any cause. And once a chat
+        // has ended with its accounts, nobody can replace a statement that the custodian refuses.
+        if best.is_empty() || self.shard.view(|kv| quorate_home::read::chat(kv, &chat))?.is_none() {
             self.present(chat, EraseCause::AccountsClosed, &keys, &mut best).await?;
         }
         let left = keys.iter().filter(|(_, key)| !is_settled(&best, key));
