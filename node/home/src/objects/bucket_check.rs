@@ -87,24 +87,46 @@ impl BucketCheck {
             self.delete_orphans(&bucket).await?;
             self.listed_ms = Some(now_ms);
         }
-        self.verify(&bucket, &placement, now_ms).await?;
+        let unreadable = self.verify(&bucket, &placement, now_ms).await?;
         self.checked_ms = now_ms;
-        Ok(())
+        unreadable.map_or(Ok(()), Err)
     }
 
     /// Reads the chunks that became due until `now_ms`.
-    async fn verify(&self, bucket: &ChunkBucket, placement: &Placement, now_ms: u64) -> Result<()> {
+    ///
+    /// Returns the error of a single chunk, which must not hold the others up. Several in a row fail.
+    async fn verify(
+        &self,
+        bucket: &ChunkBucket,
+        placement: &Placement,
+        now_ms: u64,
+    ) -> Result<Option<crate::error::OperationError>> {
+        const FAILURES_IN_A_ROW_MAX: u32 = 3;
+        let (mut error, mut failures) = (None, 0);
         let (period_ms, mut after) = (self.cx.config.bucket_check_period_ms, None::<ChunkRef>);
         loop {
             let shard = self.shard.clone();
             let read = move || shard.view(|kv| read::chunks_after(kv, after.as_ref(), STEP));
             let chunks = blocking(read).await??;
-            let Some(last) = chunks.last() else { return Ok(()) };
+            let Some(last) = chunks.last() else { return Ok(error) };
             after = Some(*last);
             for chunk in chunks {
-                if is_due(chunk.tag, period_ms, (self.checked_ms, now_ms))
-                    && placement.place_of(&chunk) == ChunkPlace::Bucket
-                    && bucket.get(chunk).await.map_err(not_done)?.is_none()
+                if !is_due(chunk.tag, period_ms, (self.checked_ms, now_ms))
+                    || placement.place_of(&chunk) != ChunkPlace::Bucket
+                {
+                    continue;
+                }
+                let read = bucket.get(chunk).await.map_err(not_done);
+                failures = if read.is_ok() { 0 } else { failures + 1 };
+                let is_missing = match read {
+                    Ok(found) => found.is_none(),
+                    Err(e) if failures >= FAILURES_IN_A_ROW_MAX => return Err(e),
+                    Err(e) => {
+                        error = Some(e);
+                        continue;
+                    }
+                };
+                if is_missing
                     && replicas::is_named(&self.shard, &chunk)?
                     && self.shard.view(Placement::read)?.generation == placement.generation
                 {
