@@ -190,6 +190,12 @@ fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
 }
 
 #[test]
+fn a_cancelled_deletion_ends_after_its_retry() {
+    let steps = "send 1, send 2, delete 3, delete 4, cancel-erasures 1";
+    simulate("--replay steps", &plan(1, steps), None).assert_passed();
+}
+
+#[test]
 fn a_deletion_ends_although_its_signer_rejoins_with_a_later_epoch() {
     let steps = "send 5, send 6, delete 1, rejoin-with-altered-link 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();

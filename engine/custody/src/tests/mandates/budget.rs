@@ -109,7 +109,7 @@ fn budget(b: &Bench) -> (u64, u64, bool) {
 /// The limit that remains: valid statements ruin the epochs that they name, but no more in a day.
 #[test]
 fn a_hostile_home_ruins_at_most_a_thousand_epochs_in_any_day() {
-    const EPOCHS: Range<EpochNo> = 0..2_600;
+    const EPOCHS: Range<EpochNo> = 0..3_100;
     for delays in [[false; 5], [true, true, false, false, false]] {
         let mut b = bench(None);
         fill(&mut b, EPOCHS, 0, None);

@@ -146,17 +146,25 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
 
     let has_fields = |b: &Bench, index| !quorate_log::openings(&b.kv, index).unwrap().is_empty();
     let names_account = |key: &&Vec<u8>| key.windows(32).any(|part| part == account.0);
+    let rows_of_account = |b: &Bench, table: u8| {
+        b.kv.0.keys().filter(names_account).filter(|key| key[0] == table).count()
+    };
     for (age_ms, expired) in [(364 * DAY - 1, false), (365 * DAY - HOUR, true)] {
         b.clock = T0 + age_ms;
         assert_eq!(fields_are_due(&b.kv, b.clock).unwrap(), expired);
         b.effect(Command::Audits(Audits::ExpireFields));
         assert!(!fields_are_due(&b.kv, b.clock).unwrap() && has_fields(b, first_day));
         assert_eq!((0..first_day).any(|index| has_fields(b, index)), !expired);
-        for table in [rows::MEMBERSHIP, rows::FORMER_ROLE, rows::BUDGET] {
-            assert_eq!(b.kv.0.keys().filter(names_account).any(|key| key[0] == table), !expired);
+        for table in [rows::MEMBERSHIP, rows::FORMER_ROLE] {
+            assert_eq!(rows_of_account(b, table) > 0, !expired);
         }
+        // The charge for the erasure is 60 days younger than that for the release.
+        assert_eq!(rows_of_account(b, rows::BUDGET), if expired { 1 } else { 2 });
         assert_eq!(rows::scan(&b.kv, rows::MANDATE, 1).unwrap().is_empty(), expired);
     }
+    b.clock += ERASURE_LIFE_MS;
+    b.effect(Command::Audits(Audits::ExpireFields));
+    assert_eq!(rows_of_account(b, rows::BUDGET), 0);
 }
 
 #[test]
