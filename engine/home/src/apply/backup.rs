@@ -44,6 +44,10 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
             if change.won > before.won && !state.restoring {
                 state.restored_ms = cx.now;
             }
+            // Another cluster came in between, so the chats that were compared may have changed.
+            if state.restoring && change.won > before.won.saturating_add(1) {
+                cx.kv.delete(&[table::RESTORE_CURSOR])?;
+            }
             rows::put(cx.kv, &[table::INCARNATION], &before.merge(change))?;
         }
         BackupStep::Disable => (state.begun_ms, state.newest) = (None, None),
@@ -117,6 +121,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         }
         RestoreStep::Settle { chat, orphans, unconfirmed_epochs } => {
             remove_damaged(cx, &chat)?;
+            remove_lost_heads(cx, &chat)?;
             settle(cx, chat, &orphans)?;
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
@@ -264,6 +269,23 @@ fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
             let count = drop_object(cx, of)?;
             report(cx, chat, &|loss| loss.damaged_objects += count)?;
         }
+    }
+    Ok(())
+}
+
+/// Removes the heads of large records whose part was skipped. Pages would count them.
+fn remove_lost_heads(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+    let loss = rows::get::<ChatLoss>(cx.kv, &rows::key(table::LOSS, &[&chat.0]))?;
+    if loss.is_none_or(|loss| loss.damaged_records == 0) {
+        return Ok(());
+    }
+    let mut from = rows::key(table::LARGE_RECORD, &[&chat.0]);
+    let end = rows::prefix_end(&from);
+    while let Some((key, _)) = cx.kv.scan(&from, &end, 1, false)?.pop() {
+        if cx.kv.get(&rows::key(table::RECORD, &[&key[1..]]))?.is_none() {
+            cx.kv.delete(&key)?;
+        }
+        from = [key, vec![0]].concat();
     }
     Ok(())
 }
