@@ -50,7 +50,7 @@ pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResu
             Err(failure) => failure,
         };
         // At the start, the cause is more likely a wrong setting.
-        if failure.exit != Exit::Unavailable || !has_begun {
+        if !matches!(failure.exit, Exit::Unavailable | Exit::NoQuorum) || !has_begun {
             return Err(failure);
         }
         remark(format!("warning: {}; beginning again with a full backup", failure.what));
@@ -92,10 +92,13 @@ impl<'a> Follower<'a> {
             if let Some((_, changes)) = self.next.take() {
                 full.extend(&changes);
             }
-            // This replaces the manifest of the last round, which shows the same instant.
-            run.publish(&full).await?;
+            // A restore resumes by the numbers of parts, so a round's id must keep its manifest.
+            match self.current.replace(full.clone()) {
+                Some(_) => self.round().await?,
+                None => _ = run.publish(&full).await?,
+            }
+            let full = self.current.clone().unwrap_or(full);
             self.recent.retain(|at_ms| *at_ms != full.at_ms);
-            self.current = Some(full.clone());
 
             let backups = run.target.backups().await?;
             *run.spared.lock().await = Some(Default::default());

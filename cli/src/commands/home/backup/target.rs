@@ -42,7 +42,14 @@ impl Target {
     }
 
     pub async fn ask<T: DeserializeOwned>(&self, request: BackupRequest) -> Result<T> {
-        serde_json::from_value(self.send(request).await?).map_err(Failure::bad_answer)
+        let reply = self.send(request).await.map_err(|e| match Failure::from(e) {
+            // The home's own advice is about idempotency keys, which operators do not have.
+            e if e.code == "unavailable" => {
+                Failure { next: "run the command again; it resumes".into(), ..e }
+            }
+            e => e,
+        })?;
+        serde_json::from_value(reply).map_err(Failure::bad_answer)
     }
 
     pub async fn snapshot<T: DeserializeOwned>(
