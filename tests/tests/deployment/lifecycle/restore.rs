@@ -35,6 +35,8 @@ pub(super) fn texts(world: &World, chat: &str) -> Vec<String> {
 
 /// Creates a chat without an admin list, with the messages `a` and `b`.
 pub(super) fn own_chat(world: &World) -> String {
+    // This logs the tester in.
+    world.person();
     let chat = id_of(world, &["chat", "create", "notes", "--kind", "own"]);
     world.send(&chat, &["a".into(), "b".into()]);
     chat
