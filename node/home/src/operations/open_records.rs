@@ -94,8 +94,9 @@ pub async fn message(
         let work = move || {
             let _turn = turn;
             let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
-            let row = row.filter(|row| (row.epoch, row.key_id) == (head.epoch, head.key_id));
-            row.map(|row| open(&cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
+            let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
+            let has_same_key = (row.epoch, row.key_id) == (head.epoch, head.key_id);
+            has_same_key.then(|| open(&cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
         };
         // Decrypting a small record is cheaper than a thread hop.
         if let Some(message) =

@@ -40,7 +40,8 @@ async fn require_backup(target: &Target, newest_ms: Option<WallMs>) -> Result<()
 impl<'a> Run<'a> {
     /// Checks the target, and only then ends any other run.
     pub async fn begin(target: &'a Target, purpose: BackupPurpose, is_new: bool) -> Result<Self> {
-        let previous = match target.backups().await?.last() {
+        let backups = target.backups().await?;
+        let previous = match backups.last() {
             Some(at_ms) => match target.manifest(*at_ms).await {
                 // A damaged backup must not prevent the next one.
                 Err(e) if e.code != PREVIEW_CODE && e.exit == Exit::Failed => None,
@@ -49,6 +50,14 @@ impl<'a> Run<'a> {
             None => None,
         };
         let mut newest_ms: Option<WallMs> = target.ask(BackupRequest::Newest).await?;
+        if previous.is_none() && newest_ms.is_none() && !is_new && !backups.is_empty() {
+            let what = format!(
+                "the newest backup in {} is damaged or from another CA, and this home has made none",
+                target.bucket
+            );
+            let next = "restore it first; to let this home replace those backups, add --new-target";
+            return Err(Failure::new(Exit::Conflict, "backup_wrong_target", what, next));
+        }
         // In a timer, this option would switch the check off for ever.
         if let Some(at_ms) = newest_ms.take_if(|_| is_new)
             && target.has_manifest(at_ms).await?

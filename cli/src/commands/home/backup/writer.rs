@@ -155,8 +155,9 @@ impl Writer<'_> {
         let is_good = size > Some(0)
             && (!self.verify_all || target.verified(&name, Some(chunk)).await?.is_some());
         self.count(size.is_some(), is_good);
+        let marker = name.clone() + ABSENT;
         if is_good {
-            return Ok(());
+            return self.remove_marker(&marker).await;
         }
         let file = match target.send(BackupRequest::Chunk(chunk)).await {
             Err(ClientError::Problem(problem)) if problem.code == "not_found" => {
@@ -167,9 +168,18 @@ impl Writer<'_> {
             reply => serde_json::from_value(reply?).map_err(Failure::bad_answer)?,
         };
         match file {
-            Some(file) => self.write(&name, &file).await,
+            Some(file) => self.write(&name, &file).await?,
             // Otherwise a restore would wait for this file to arrive.
-            None => self.write(&(name + ABSENT), &Binary::default()).await,
+            None => return self.write(&marker, &Binary::default()).await,
         }
+        self.remove_marker(&marker).await
+    }
+
+    /// An outdated marker would let a restore give the chunk up without asking.
+    async fn remove_marker(&self, name: &str) -> Result<()> {
+        if self.listing.get(name).is_some() {
+            self.run.target.bucket.delete(name).await.map_err(super::files::unavailable)?;
+        }
+        Ok(())
     }
 }
