@@ -1,6 +1,6 @@
 //! Requests from a home to a custodian on the peer plane, and their replies.
 //!
-//! [`codec`](quorate_core::types::codec) encodes these types and limits their size. The custodian
+//! [`codec`] encodes these types and limits their size. The custodian
 //! validates a request before it proposes anything. The `home` of a request must match the
 //! certificate of the connection.
 
