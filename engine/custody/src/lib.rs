@@ -33,9 +33,9 @@ pub use state::rows::{
     VersionState, authorities, home_entities as homes,
 };
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, erasure::*, erasure_budget::*,
-    inherited_freezes::*, inventory::*, kept_deletions::*, memberships::*, moves::*,
-    pending_erasures::*, standings::*, takeovers::*, view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::kept_deletions::*,
+    erasure::pending::*, erasure::*, inherited_freezes::*, inventory::*, memberships::*, moves::*,
+    standings::*, takeovers::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
 use crate::state::epochs;
-use crate::state::erasure_budget::HomeErasures;
+use crate::state::erasure::budget::HomeErasures;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};

@@ -5,13 +5,14 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes};
 use crate::state::budget::MOVE_BUDGET;
+use crate::state::epochs;
+use crate::state::erasure::{self, frozen_periods};
 use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
     self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
 };
 use crate::state::view::{self, FREEZES_MAX, Held};
-use crate::state::{epochs, erasure, frozen_periods};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;

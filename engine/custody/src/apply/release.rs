@@ -6,7 +6,7 @@
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
 use crate::state::budget::{ACCOUNT_BUDGET, Exhausted, HOME_NODE_BUDGET};
-use crate::state::pending_erasures::pending;
+use crate::state::erasure::pending::pending;
 use crate::state::rows::{self, REQUEST, REQUEST_AGE, RequestRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_authz::deletion::MandateRefusal;

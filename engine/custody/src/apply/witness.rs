@@ -3,7 +3,7 @@
 use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
 use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
-use crate::state::frozen_periods;
+use crate::state::erasure::frozen_periods;
 use crate::state::rows::{self, COSIGNED, LOST};
 use crate::state::witness::{
     COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, LostRow, WitnessedRow, cosigned, lost,

@@ -1,6 +1,6 @@
 //! Token buckets in replicated state, refilled by entry time.
 
-use crate::state::erasure_budget::forget_erasures;
+use crate::state::erasure::budget::forget_erasures;
 use crate::state::rows::{BUDGET, get, put};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};

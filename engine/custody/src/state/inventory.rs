@@ -1,7 +1,8 @@
 //! Tells a restored home what happened to its chats after the backup.
 
+use crate::state::erasure::pending::pending;
 use crate::state::view::{self, Held};
-use crate::state::{chains, epochs, pending_erasures, rows};
+use crate::state::{chains, epochs, rows};
 use quorate_authz::chain::ChainId;
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::orders::StoredEpoch;
@@ -16,7 +17,7 @@ fn state(kv: &dyn KvRead, home: &HomeId, key: &KeyId) -> Result<ShareState, KvEr
     Ok(match view::share(kv, key)? {
         Held::Share(row) if row.home != *home => ShareState::Unknown,
         Held::Tombstone(stone) if stone.cause == rows::TombstoneCause::Moved => ShareState::Unknown,
-        Held::Share(_) if pending_erasures::pending(kv, key)?.is_none() => ShareState::Held,
+        Held::Share(_) if pending(kv, key)?.is_none() => ShareState::Held,
         Held::Share(_) | Held::Tombstone(_) => ShareState::Destroyed,
         Held::Nothing => ShareState::Unknown,
     })

@@ -1,6 +1,6 @@
 //! Decides which shares may move. The leader asks before it computes, and `apply` asks again.
 
-use crate::state::pending_erasures::pending;
+use crate::state::erasure::pending::pending;
 use crate::state::rows::{self, CHANGED, MOVE, MoveApproval, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_core::policy::Policy;

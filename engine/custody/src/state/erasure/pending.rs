@@ -2,8 +2,8 @@
 //!
 //! A cancellation is one row, however many keys it concerns. Readers compare it with each key's row.
 
+use crate::state::erasure::budget::erasure_budgets;
 use crate::state::erasure::hold;
-use crate::state::erasure_budget::erasure_budgets;
 use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, TombstoneCause, get};
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};

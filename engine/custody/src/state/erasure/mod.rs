@@ -2,13 +2,18 @@
 //!
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
+pub(crate) mod budget;
+pub(crate) mod frozen_periods;
+pub(crate) mod kept_deletions;
+pub(crate) mod pending;
+
 use crate::command::{Erase, KeyKind};
-use crate::state::erasure_budget::{Affordable, CLOSED_ACCOUNTS, Charge};
-use crate::state::pending_erasures::{AcceptedErasure, is_accepted, pending};
+use crate::state::erasure::budget::{Affordable, CLOSED_ACCOUNTS, Charge};
+use crate::state::erasure::pending::{AcceptedErasure, is_accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, frozen_periods, memberships};
+use crate::state::{accounts, chains, epochs, memberships};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
