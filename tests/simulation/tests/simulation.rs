@@ -216,7 +216,7 @@ fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
     simulate("--replay steps", &shrunk, switch).assert_violates("permission");
 }
 
-/// If this fails because you have fixed the fault, remove its entry from the list.
+/// If this fails because you have fixed the fault, move its steps to `fixed-failures.toml`.
 #[test]
 fn each_known_failure_still_occurs() {
     let list: toml::Table = include_str!("../known-failures.toml").parse().unwrap();
@@ -228,6 +228,17 @@ fn each_known_failure_still_occurs() {
         (!occurred).then(|| format!("{name}: {run}"))
     }));
     assert!(gone.is_empty(), "{gone:#?}");
+}
+
+#[test]
+fn no_fixed_failure_returns() {
+    let scripts: toml::Table = include_str!("../fixed-failures.toml").parse().unwrap();
+    let failed = Vec::from_iter(scripts.iter().filter_map(|(name, steps)| {
+        let ran = simulate("--replay steps", &plan(1, steps.as_str().unwrap()), None);
+        let is_clean = ran.code == Some(0) && ran.lines[0]["known_failures"].get(0).is_none();
+        (!is_clean).then(|| format!("{name}: {:?}\n{}", ran.lines.first(), ran.stderr))
+    }));
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
 #[test]
