@@ -128,6 +128,8 @@ pub enum ReshareRequest {
     Ready {
         from: Vec<u8>,
         to: Vec<u8>,
+        /// The old custodians that the home would ask to deal.
+        dealers: std::collections::BTreeSet<CustodianId>,
     },
     /// Asks which generations it holds of up to [`KEYS_PER_REQUEST_MAX`] keys.
     Holdings(Vec<KeyRef>),

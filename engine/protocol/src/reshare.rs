@@ -298,6 +298,16 @@ pub enum MoveRefusal {
     Keys(BTreeMap<KeyId, KeyRefusal>),
     #[error("invalid batch: {0}")]
     Invalid(String),
+    /// `custodians` are those that did not deal, and those that are declared lost already.
+    #[error(
+        "no spare dealer; if the shares of the other custodians are lost, its officers run `quorate officer propose … declare-lost --policy {policy} {}`",
+        as_arguments(.custodians)
+    )]
+    NotDeclaredLost { policy: PolicyId, custodians: BTreeSet<CustodianId> },
+}
+
+fn as_arguments(set: &BTreeSet<CustodianId>) -> String {
+    set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join(" ")
 }
 
 impl MoveRefusal {

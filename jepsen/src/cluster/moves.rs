@@ -39,6 +39,10 @@ struct Schedule {
     pair: [String; 2],
     started: u64,
     loss: Loss,
+    /// The ids of the two policies that the keys move between.
+    policies: Vec<String>,
+    /// The custodians that are not lost.
+    custodians: Vec<String>,
 }
 
 fn progress(quorate: &Quorate) -> anyhow::Result<MoveProgress> {
@@ -46,6 +50,11 @@ fn progress(quorate: &Quorate) -> anyhow::Result<MoveProgress> {
 }
 
 impl Schedule {
+    /// Has the officers of all custodians make a decision.
+    fn decide(&self, quorate: &Quorate, action: &[&str]) -> anyhow::Result<()> {
+        self.custodians.iter().try_for_each(|name| quorate.decide(name, action))
+    }
+
     /// Starts the next move if one is due. After an error, the next call repeats the same command.
     fn advance(&mut self, quorate: &Quorate) -> anyhow::Result<()> {
         let [old, new] = &self.pair.clone();
@@ -55,11 +64,19 @@ impl Schedule {
             anyhow::Ok(())
         };
         if self.loss == Loss::Noticed {
+            for policy in &self.policies {
+                self.decide(quorate, &["declare-lost", "--policy", policy, old])?;
+            }
             start(&["replace", old, "--with", new, "--lost"])?;
             self.loss = Loss::Replacing;
             return Ok(());
         }
         let now = progress(quorate)?;
+        // Faults can cost a custodian some shares, so that these keys have no spare dealer.
+        let mut advice = now.waits_for.iter().flat_map(|what| what.split(['…', '`']));
+        if let Some(action) = advice.find(|text| text.starts_with(" declare-lost")) {
+            self.decide(quorate, &Vec::from_iter(action.split_whitespace()))?;
+        }
         let is_partial = now.waits_for.iter().any(|what| what.contains("repeat its command"));
         if now.state == MoveState::Moving && !is_partial {
             return Ok(());
@@ -100,7 +117,10 @@ impl Mover {
                 ["approve-move", "--from", &from, text(to)?, "--descriptors", text(&cluster.dir)?];
             custodians.iter().try_for_each(|c| retry(|| quorate.decide(&c.name, &approve)))?;
         }
-        let schedule = Arc::new(Mutex::new(Schedule { pair, ..Schedule::default() }));
+        let policies = vec![current.id.to_string(), plan.to.id.to_string()];
+        let custodians = custodians.iter().map(|custodian| custodian.name.clone()).collect();
+        let schedule = Schedule { pair, policies, custodians, ..Schedule::default() };
+        let schedule = Arc::new(Mutex::new(schedule));
         let (shared, operator) = (schedule.clone(), quorate.clone());
         let ticker = Ticker::start(CHECK_EVERY, move |_: &mut ()| {
             if let Err(e) = shared.lock().advance(&operator) {
@@ -121,6 +141,7 @@ impl Mover {
     pub fn replace_lost(&self, name: &str) -> anyhow::Result<()> {
         let mut schedule = self.schedule.lock();
         schedule.pair.sort_by_key(|custodian| custodian != name);
+        schedule.custodians.retain(|custodian| custodian != name);
         schedule.loss = Loss::Noticed;
         drop(schedule);
         let replaced = poll(MOVE_MAX, 200, || self.schedule.lock().loss == Loss::Replaced);

@@ -72,7 +72,11 @@ fn messages() -> (Vec<ReshareRequest>, Vec<ReshareReply>) {
         ReshareReply::Refused(Lie::Dealer(policy().custodians()).into()),
     ];
     let requests = vec![
-        ReshareRequest::Ready { from: canonical.clone(), to: canonical },
+        ReshareRequest::Ready {
+            from: canonical.clone(),
+            to: canonical,
+            dealers: policy().custodians(),
+        },
         ReshareRequest::Holdings(vec![KeyRef { chat: CHAT, key_id: KEY }]),
         ReshareRequest::Deal(DealRequest {
             batch: batch.clone(),

@@ -169,6 +169,17 @@ pub enum ProposalArgs {
         #[arg(long, value_name = "NAME", default_value = "default")]
         policy: String,
     },
+    /// Let keys move for 90 days although lost custodians leave no spare dealer
+    ///
+    /// The home and one lying custodian can then ruin these keys. First verify the loss with somebody other than the home.
+    DeclareLost {
+        /// Id of the old policy, as the plan of the move shows it
+        #[arg(long, value_name = "ID")]
+        policy: quorate_core::types::PolicyId,
+        /// All its custodians that are gone or have lost shares. Name none to withdraw the declaration
+        #[arg(value_name = "NAME")]
+        lost: Vec<CustodianId>,
+    },
     /// End a freeze
     Thaw {
         /// A chat's id [default: the freeze of everything]
@@ -357,6 +368,9 @@ impl ProposalArgs {
             Self::ApprovePolicy { input, policy } => approve_policy(&input, &policy)?,
             Self::ApproveMove { from, input, policy } => {
                 approve_policy(&input, &policy)?.moving_from(from)
+            }
+            Self::DeclareLost { policy, lost } => {
+                Action::DeclareLost { policy, custodians: lost.into_iter().collect() }
             }
             Self::Thaw { chat } => {
                 Action::Thaw { scope: chat.map_or(ThawScope::All, ThawScope::Chat) }

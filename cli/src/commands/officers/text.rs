@@ -165,6 +165,13 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             }
             out
         }
+        Action::DeclareLost { policy, custodians } if custodians.is_empty() => {
+            format!("withdraw the declaration of lost custodians of policy {policy}")
+        }
+        Action::DeclareLost { policy, custodians } => format!(
+            "declare {} lost: for 90 days, keys of policy {policy} can move without a spare dealer. Warning: the home and one lying custodian can then ruin these keys",
+            Vec::from_iter(custodians.iter().map(ToString::to_string)).join(", ")
+        ),
         Action::Thaw { scope: ThawScope::All } => "end the freeze of everything".into(),
         Action::Thaw { scope: ThawScope::Chat(chat) } => format!("end the freeze of chat {chat}"),
         Action::Hold { chat } => format!(

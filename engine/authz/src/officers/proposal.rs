@@ -96,6 +96,13 @@ pub enum Action {
         canonical: String,
         members: BTreeMap<CustodianId, Dependence>,
     },
+    /// Lets keys of `policy` move without a spare dealer for [`MOVE_MS`], if only these do not deal.
+    ///
+    /// It replaces the policy's earlier declaration, so an empty set withdraws that.
+    DeclareLost {
+        policy: PolicyId,
+        custodians: BTreeSet<CustodianId>,
+    },
     Thaw {
         scope: ThawScope,
     },

@@ -8,6 +8,7 @@ use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::frozen_periods;
 use crate::state::erasure::pending::{Cancellation, cancellation_key};
+use crate::state::moves::LossDeclaration;
 use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
@@ -178,6 +179,11 @@ impl Run<'_> {
                 if to.identities().contains_key(&self.custody.custodian) {
                     self.approve_policy(entry, &to)?;
                 }
+            }
+            Action::DeclareLost { policy, custodians } => {
+                let (custodians, end_ms) = (custodians.clone(), draft.time_ms() + MOVE_MS);
+                let row = LossDeclaration { custodians, end_ms };
+                rows::put(self.kv, &LossDeclaration::key(policy), &row)?;
             }
             Action::Thaw { scope } => self.thaw(&freeze_scope(scope), draft.time_ms())?,
             Action::Hold { chat } => {

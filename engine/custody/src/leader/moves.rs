@@ -21,7 +21,7 @@ use quorate_protocol::reshare::{
     Transcript, verify,
 };
 use rand_core::CryptoRng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that a node has loaded.
 pub trait MoveKeys: WrappingKeys {
@@ -86,9 +86,10 @@ impl Mover<'_> {
     }
 
     /// Checks the officers' approval, and that all new and enough old custodians are trusted.
-    pub fn ready(&self, kv: &dyn KvRead) -> Result<(), MoveError> {
+    pub fn ready(&self, kv: &dyn KvRead, dealers: &BTreeSet<CustodianId>) -> Result<(), MoveError> {
         let Route { from, to } = self.route;
         self.route.require_approval(kv, self.now_ms)?;
+        self.route.require_spare_dealer(kv, dealers, self.now_ms)?;
         to.identities().keys().try_for_each(|id| self.log_key_of(to, id).map(drop))?;
         let (trusted, mut others) =
             from.custodians().into_iter().partition(|id| self.log_key_of(from, id).is_ok());
@@ -226,6 +227,16 @@ impl Mover<'_> {
         Ok(out)
     }
 
+    /// Checks that this custodian would store these keys from these dealers.
+    ///
+    /// A refusal at the retirement would come too late: a refresh of the wrong shares has spare
+    /// dealers, who all agree, and it retires every older generation.
+    pub fn admit(&self, kv: &dyn KvRead, delivery: &Delivery) -> Result<(), MoveError> {
+        self.route.received(kv, &delivery.batch, self.now_ms)?;
+        let dealers = delivery.dealings.iter().map(|(d, _)| d.custodian.clone()).collect();
+        self.route.require_spare_dealer(kv, &dealers, self.now_ms)
+    }
+
     /// Verifies each dealer's proof, and signs this custodian's share of the dealers' errors.
     pub fn check(&self, delivery: &Delivery) -> Result<Signed<Check>, MoveRefusal> {
         let Route { from, to } = self.route;
@@ -290,15 +301,21 @@ impl Mover<'_> {
     }
 
     /// Verifies that every new custodian stored shares from the same dealings.
-    pub fn prepare_retire(&self, request: &RetireRequest) -> Result<MoveStep, MoveRefusal> {
+    pub fn prepare_retire(
+        &self,
+        kv: &dyn KvRead,
+        request: &RetireRequest,
+    ) -> Result<MoveStep, MoveError> {
         let all = self.of_all_receivers(&request.batch, &request.confirmations)?;
         let transcript: &Transcript = &all[0].body.transcript;
         if all.iter().any(|c| c.body.transcript != *transcript) {
-            return Err(invalid("the confirmations are about different dealings"));
+            return Err(invalid("the confirmations are about different dealings").into());
         }
+        // A first read may come long after the declaration has ended.
+        self.route.require_spare_dealer(kv, &transcript.dealers, 0)?;
         let redundant = transcript.is_redundant(&self.route.from);
         if !redundant && !request.opened {
-            return Err(MoveRefusal::NoRedundancy);
+            return Err(MoveRefusal::NoRedundancy.into());
         }
         let ids = request.batch.keys.iter().map(|key| key.key_id);
         Ok(MoveStep::Retire {

@@ -5,11 +5,12 @@ use crate::state::rows::{self, CHANGED, MOVE, MoveApproval, ShareRow, TombstoneC
 use crate::state::view::{self, Held};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{HomeId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
     Batch, GENERATIONS_MAX, Generation, Holding, KeyRefusal, MoveRefusal, MovedKey, ReshareReply,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Generations are times. Without this limit, a home could use up all larger numbers.
@@ -29,6 +30,19 @@ pub enum MoveError {
 pub struct Route {
     pub from: Policy,
     pub to: Policy,
+}
+
+/// The custodians of a policy that the officers declared lost.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct LossDeclaration {
+    pub custodians: BTreeSet<CustodianId>,
+    pub end_ms: WallMs,
+}
+
+impl LossDeclaration {
+    pub fn key(policy: &PolicyId) -> Vec<u8> {
+        rows::keyed(rows::DECLARED_LOST, &[&policy.0])
+    }
 }
 
 /// Returns the end of the officers' approval of a move. A refresh needs only the policy's.
@@ -79,6 +93,29 @@ impl Route {
             Some(end_ms) if at_ms < end_ms => Ok(()),
             _ => Err(MoveRefusal::NotApproved.into()),
         }
+    }
+
+    /// Refuses dealers who cannot check each other, unless all the others are declared lost.
+    ///
+    /// The home chooses the dealers. It could otherwise leave out those who would expose a liar.
+    /// Dealers who do not satisfy the old policy pass here: nobody can use their parts.
+    pub fn require_spare_dealer(
+        &self,
+        kv: &dyn KvRead,
+        dealers: &BTreeSet<CustodianId>,
+        at_ms: WallMs,
+    ) -> Result<(), MoveError> {
+        if self.from.margin_of(dealers) != Some(0) {
+            return Ok(());
+        }
+        let (policy, absent) = (self.from.id(), &self.from.custodians() - dealers);
+        let declared = rows::get::<LossDeclaration>(kv, &LossDeclaration::key(&policy))?;
+        let lost = declared.filter(|row| at_ms < row.end_ms).unwrap_or_default().custodians;
+        if absent.is_subset(&lost) {
+            return Ok(());
+        }
+        let declare = &(&absent | &lost) & &self.from.custodians();
+        Err(MoveRefusal::NotDeclaredLost { policy, custodians: declare }.into())
     }
 
     /// Whether this move may destroy a share under `policy`: that of an earlier or failed move.

@@ -120,6 +120,8 @@ tables! {
     MOVE = 0x80 "approved-move",
     // Old custodian of a move → its latest `FreezeReport`.
     PEER_FREEZES = 0x81 "peer-freezes",
+    // Policy → `LossDeclaration`.
+    DECLARED_LOST = 0xd0 "declared-lost",
     // Home → `Takeovers`.
     TAKEOVER = 0x98 "takeover",
     // Key id → `AcceptedErasure`.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -184,6 +184,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::SettleFork { .. }
         | Action::AddOfficer { .. }
         | Action::ReplaceKey { .. } => true,
+        Action::DeclareLost { custodians, .. } => !custodians.is_empty(),
         Action::SetQuorum { quorum } => usize::from(*quorum) < roster.quorum(),
         Action::SetWaits { waits } => {
             let now = roster.waits();
@@ -217,6 +218,7 @@ pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
             *id == auditor.id()
         }
         (Action::EndHold { chat: id }, Action::Hold { chat }) => id == chat,
+        (Action::DeclareLost { policy: a, .. }, Action::DeclareLost { policy: b, .. }) => a == b,
         (Action::SetQuorum { .. }, Action::SetQuorum { .. }) => true,
         (Action::SetWaits { waits: new }, Action::SetWaits { waits: old }) => {
             new.cool_off_ms.and(old.cool_off_ms).or(new.recovery_ms.and(old.recovery_ms)).is_some()

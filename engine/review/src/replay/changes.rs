@@ -121,6 +121,14 @@ impl Names {
                 let to = decode_policy(canonical).map(|p| format!("{}: {p}", short(&p.id())));
                 format!("approved moving shares from policy {} to policy {}", short(from), list(to))
             }
+            Action::DeclareLost { policy, custodians } if custodians.is_empty() => {
+                format!("withdrew the declaration of lost custodians of policy {}", short(policy))
+            }
+            Action::DeclareLost { policy, custodians } => format!(
+                "declared {} lost, so that keys of policy {} move without a spare dealer",
+                list(custodians),
+                short(policy)
+            ),
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Hold { .. } => HOLD_BEGUN.into(),
             Action::EndHold { .. } => HOLD_ENDED.into(),

@@ -341,6 +341,7 @@ impl Governance {
             Action::RaiseFloor { .. }
             | Action::SetWaits { .. }
             | Action::SetWitnesses { .. }
+            | Action::DeclareLost { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
             | Action::SettleChat(_)

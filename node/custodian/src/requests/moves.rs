@@ -58,9 +58,9 @@ impl Custodian {
                     None,
                 ));
             }
-            ReshareRequest::Ready { from, to } => {
+            ReshareRequest::Ready { from, to, dealers } => {
                 let route = Route::parse(from, to)?;
-                self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv)))?;
+                self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv, dealers)))?;
                 self.add_source(&route.from);
                 return Ok((ReshareReply::Ready, None));
             }
@@ -104,7 +104,7 @@ impl Custodian {
                 let key = key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?;
                 Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
             }
-            ReshareRequest::Retire(r) => Ok(mover.prepare_retire(r)?),
+            ReshareRequest::Retire(r) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
             _ => Err(invalid("this request changes nothing").into()),
         }
     }
@@ -148,7 +148,7 @@ impl Custodian {
         self.0.consensus.check_space()?;
         let own = delivery.clone();
         let check = self.compute(call, move |this, mover, _| {
-            this.decide_move(|kv| mover.route.received(kv, &own.batch, mover.now_ms))?;
+            this.decide_move(|kv| mover.admit(kv, &own))?;
             Ok(mover.check(&own)?)
         });
         let (check, route) = (check.await?, &call.1);

@@ -93,7 +93,7 @@ impl Home {
         let mut questions = Vec::new();
         for (from, _) in from.iter().filter(|(_, keys)| *keys > 0 || plan.to.keys == 0) {
             let asked = &(&from.custodians() | &to.custodians()) - &lost;
-            questions.extend(asked.into_iter().map(|id| obstacle(cx, id, from, to)));
+            questions.extend(asked.into_iter().map(|id| obstacle(cx, id, from, to, &lost)));
         }
         let obstacles = BTreeSet::from_iter(join_all(questions).await.into_iter().flatten());
         plan.obstacles.extend(obstacles);
@@ -154,8 +154,15 @@ fn target_policy(
     Ok((file, named))
 }
 
-async fn obstacle(cx: &Context, id: CustodianId, from: &Policy, to: &Policy) -> Option<String> {
-    let request = ReshareRequest::Ready { from: from.canonical(), to: to.canonical() };
+async fn obstacle(
+    cx: &Context,
+    id: CustodianId,
+    from: &Policy,
+    to: &Policy,
+    lost: &BTreeSet<CustodianId>,
+) -> Option<String> {
+    let dealers = &from.custodians() - lost;
+    let request = ReshareRequest::Ready { from: from.canonical(), to: to.canonical(), dealers };
     match cx.ask_reshare(&id, request, READY_MS_MAX).await {
         Ok(ReshareReply::Ready) => None,
         Ok(ReshareReply::Refused(why)) => Some(format!("{id} refuses: {why}")),

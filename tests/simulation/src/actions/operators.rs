@@ -233,6 +233,9 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
                 at,
                 format!("approve-move --from {policy} {NEW_POLICY} --descriptors {DIR}/{at}/trust"),
             );
+            if is_lost {
+                w.decide(at, format!("declare-lost --policy {policy} {old}"));
+            }
         }
     }
     let reply = w.insist(|w| w.quorate(format!("{command} --yes --no-wait")));
@@ -252,8 +255,22 @@ fn install_new_policy(w: &World) {
     }
 }
 
+/// Follows the status's advice if keys wait because a custodian has lost its shares of them.
+fn declare_lost_shares(w: &mut World) {
+    let status = w.quorate("move status").text;
+    let mut advice = status.split(['…', '`']);
+    let Some(action) = advice.find(|text| text.starts_with(" declare-lost")) else { return };
+    for at in w.custodians() {
+        w.decide(at, action.trim());
+    }
+    w.tell(format!("the officers decide{action}"));
+}
+
 /// Looks whether the move has finished. More than a day must pass between calls that `count`.
 pub fn follow_move(w: &mut World, counts: bool) {
+    if counts && ["a move", "a refresh"].iter().any(|what| w.model.incidents.contains(what)) {
+        declare_lost_shares(w);
+    }
     if w.move_stage() != Some(MoveStage::Started) || w.model.home_rolled_back_ms.is_some() {
         return;
     }

@@ -155,6 +155,8 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     assert!(shell.run("replace#make-a-plan").contains("no redundancy"));
     assert_refused(&shell, "ch refuses: its officers have not approved");
     at_each(&shell, &["ch", "is", "nz"], "replace#approve-it");
+    assert_refused(&shell, "ch refuses: no spare dealer");
+    at_each(shell.set("LOST", "sg"), &["ch", "is", "nz"], "replace#declare-custodians-lost");
     let plan_has = |filter: &str| {
         let script = format!("quorate --json $MOVE | jq -e '.obstacles | {filter}'");
         until(|| shell.execute(&script).code == Some(0));
@@ -350,6 +352,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     sh(&shell, "quorate home backup before");
     shell.set("MOVE", "custodian replace sg --with nz --lost").run("replace#make-a-plan");
     at_each(shell.set("CUSTODIANS", ALL.join(" ")), &ALL[..3], "replace#approve-it");
+    at_each(shell.set("LOST", "sg"), &ALL[..3], "replace#declare-custodians-lost");
     shell.run_until("replace#move-the-shares", "Finished");
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the new shares are wrong");
     restart(&mut world, "ch", &[]);

@@ -44,8 +44,58 @@ fn a_dealer_of_a_wrong_share_is_named_and_left_out() {
     s.stored("acde", NEW);
     assert!(s.opens(NEW, "abx", 1));
     s.batch.generation = 2;
+    s.declare_lost(NEW, "de");
     s.stored("abc", NEW);
     assert!(!s.opens(NEW, "abx", 2), "without redundancy, the lie does harm");
+}
+
+fn not_declared<T>(names: &str) -> Result<T, MoveRefusal> {
+    Err(MoveRefusal::NotDeclaredLost { policy: any(3, OLD).id(), custodians: ids(names) })
+}
+
+#[test]
+fn the_home_and_one_dealer_ruin_keys_only_if_all_spare_dealers_are_declared_lost() {
+    let mut s = Scene::unapproved(OLD, Some('b'));
+    s.batch.to = s.batch.from.clone();
+    // The home starts a refresh, and leaves out those who would expose the liar.
+    let dealt = s.deal("abc").unwrap();
+    for name in ["a", "c", "d", "e"] {
+        assert_eq!(s.check(name, &dealt), not_declared("de"));
+    }
+    s.declare_lost(OLD, "e");
+    assert_eq!(s.check("a", &dealt), not_declared("de"));
+    // The officers of one new custodian are enough to stop it.
+    s.declare_lost("abde", "de");
+    let checked = (dealt, s.checked("abc", "abde").1);
+    assert_eq!(s.store("a", &checked), Err(MoveRefusal::Unproven(id('c'))));
+    assert!(s.opens(OLD, "ade", 0) && s.at('a').generations(2) == [0]);
+
+    // Control.
+    s.declare_lost("c", "de");
+    let confirmations = s.stored("abc", OLD);
+    s.retire(OLD, &confirmations, true).unwrap();
+    assert!(!s.opens(OLD, "ade", 0) && !s.opens(OLD, "ade", 1));
+}
+
+#[test]
+fn a_declaration_of_lost_custodians_has_one_policy_one_custodian_and_an_end() {
+    let mut s = Scene::new();
+    let dealt = s.deal("abe").unwrap();
+    s.at('x').decide(Action::DeclareLost { policy: any(3, NEW).id(), custodians: ids("cd") });
+    assert_eq!(s.check("x", &dealt), not_declared("cd"));
+    s.declare_lost(NEW, "cd");
+    // A custodian that leaves does not rely on the officers of the new ones.
+    let confirmations = s.stored("abe", NEW);
+    assert_eq!(s.retire("e", &confirmations, true), not_declared("cd"));
+    s.declare_lost("e", "cd");
+    assert_eq!(s.retire("e", &confirmations, true), Ok(vec![]));
+
+    s.declare_lost("a", "");
+    assert_eq!(s.retire("a", &confirmations, true), not_declared("cd"));
+    s.check("x", &dealt).unwrap();
+    s.wait(quorate_authz::officers::MOVE_MS);
+    s.approve();
+    assert_eq!(s.check("x", &dealt), not_declared("cd"));
 }
 
 #[test]
@@ -103,6 +153,7 @@ fn a_home_cannot_mix_batches_or_attempts() {
     // No spare dealer could expose a refresh from the mixed generation.
     (s.batch.from, s.batch.generation) = (s.batch.to.clone(), 2);
     s.batch.keys.iter_mut().for_each(|key| key.generation = 1);
+    s.declare_lost("c", "abcd");
     let dealt = s.deal("abx").unwrap();
     assert_eq!(s.check("c", &dealt), Err(MoveRefusal::BadParts(id('x'))));
     s.checked("cdx", "c");

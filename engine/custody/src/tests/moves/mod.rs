@@ -172,6 +172,14 @@ impl Scene {
             .for_each(|m| m.decide(kit::approve_policy(&to).moving_from(from.id())));
     }
 
+    /// Has the officers of `at` declare that the old policy has lost these custodians.
+    fn declare_lost(&mut self, at: &str, lost: &str) {
+        let policy = check_batch(&self.batch).unwrap().from.id();
+        for name in at.chars() {
+            self.at(name).decide(Action::DeclareLost { policy, custodians: ids(lost) });
+        }
+    }
+
     fn wait(&mut self, ms: u64) {
         self.members.values_mut().for_each(|member| member.bench.clock += ms);
     }
@@ -189,13 +197,13 @@ impl Scene {
         let step = match request {
             ReshareRequest::Deal(r) => mover.prepare_deal(&bench.kv, r).map_err(refusal)?,
             ReshareRequest::Check(r) => {
-                route.received(&bench.kv, &batch, bench.clock).map_err(refusal)?;
+                mover.admit(&bench.kv, r).map_err(refusal)?;
                 return mover.check(r).map(ReshareReply::Checked);
             }
             ReshareRequest::Store(r, checks) => {
                 mover.prepare_store(r, checks, (1, &keys.0), &mut bench.rng)?
             }
-            ReshareRequest::Retire(r) => mover.prepare_retire(r)?,
+            ReshareRequest::Retire(r) => mover.prepare_retire(&bench.kv, r).map_err(refusal)?,
             _ => unreachable!(),
         };
         let committed = bench.propose(vec![Command::Move(Box::new(Move { ca: CA, batch, step }))]);

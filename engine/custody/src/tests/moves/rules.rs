@@ -39,6 +39,7 @@ fn without_redundancy_old_shares_stay_until_a_first_read() {
     let mut s = Scene::new();
     let too_few = s.deal("ab").unwrap();
     assert!(matches!(s.check("x", &too_few), Err(MoveRefusal::Invalid(_))));
+    s.declare_lost(NEW, "cd");
     let confirmations = s.stored("abe", NEW);
     assert_eq!(s.retire("a", &confirmations, false), Err(MoveRefusal::NoRedundancy));
     assert!(s.opens(OLD, "abe", 0) && s.opens(NEW, "cdx", 1));
