@@ -283,10 +283,14 @@ fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context
     warn_skipped(&skipped, "copy descriptor.json there");
     let (id, host, port) = node;
     let (dir, cluster) = (entity.node_dir(*id), &entity.descriptor.id);
+    let approval = match role {
+        ClusterRole::Custodian => " It gets keys when the officers have decided `approve-node`.",
+        _ => "",
+    };
     context.done(&dir, || {
         format!(
             "Created node {id} in {}\n\
-             Copy the directory to its machine and start it. Then run: quorate cluster add-node {cluster} --node {id} --address {host}:{port}\n\
+             Copy the directory to its machine and start it.{approval} Then run: quorate cluster add-node {cluster} --node {id} --address {host}:{port}\n\
              The other entities need the new descriptor.json (`quorate trust add`, same fingerprint).",
             dir.display()
         )

@@ -8,8 +8,8 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyId};
-use quorate_custody::unlock::{Gathering, Rekey};
+use quorate_core::types::{AccountId, ChatId, CustodianId, KeyId, NodeId, PolicyId, WallMs};
+use quorate_custody::unlock::{Gathering, Rekey, SlotPublic};
 use quorate_custody::{ChainTip, KeyEvent};
 use quorate_log::publish::{Checkpoint, Note, Tile};
 use quorate_net::workers::Signal;
@@ -157,13 +157,15 @@ pub(crate) struct Publisher {
 pub(crate) struct Ceremonies {
     pub gathering: Option<(Purpose, Gathering)>,
     pub rekey: Option<Rekey>,
+    /// New slots that need the officers' approval, oldest first, and since when.
+    pub waiting: Vec<(SlotPublic, WallMs)>,
     pub events: VecDeque<KeyEvent>,
 }
 
 #[derive(Default)]
 pub(crate) struct Restart {
-    /// When each peer last proved that it has a key.
-    pub proved: BTreeMap<NodeId, Instant>,
+    /// When each peer last proved that it has a key, and the hash of its transfer key then.
+    pub proved: BTreeMap<NodeId, (Instant, [u8; 32])>,
     pub challenged: Option<Instant>,
     pub asked: Option<Instant>,
     /// When this node stops asking for its keys.

@@ -13,7 +13,7 @@ use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, KeysReply, KeysView, LockRequest, NamedRequest, OpenRequest,
-    Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText,
+    Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText, SlotView,
 };
 use serde::Serialize;
 use std::io::Write as _;
@@ -63,6 +63,8 @@ pub enum KeysCommand {
     /// Check that a slot would unlock the nodes, without unlocking them
     Check(UnlockArgs),
     /// Add a key slot or replace it: a passphrase, new shares, or the node's own provider
+    ///
+    /// Once the custodian holds shares, the slot waits until officers decide `approve-slot` and you run `sync-slot`.
     ReplaceSlot(ReplaceSlot),
     /// Fetch your share of a ceremony
     FetchShare {
@@ -75,7 +77,7 @@ pub enum KeysCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Prove that you have your share; the last holder's proof puts the new slot into use
+    /// Prove that you have your share; the last holder's proof completes the new slot
     VerifyShare {
         /// The custodian
         custodian: String,
@@ -91,7 +93,7 @@ pub enum KeysCommand {
         #[arg(long, value_name = "HEX")]
         ceremony: String,
     },
-    /// Copy a slot to the nodes that lack it
+    /// Put a slot that officers approved into use, or copy a slot to the nodes that lack it
     SyncSlot(Slot),
     /// Put the next versions of the wrapping and sealing keys into use; shares follow in the background
     ///
@@ -103,7 +105,7 @@ pub enum KeysCommand {
         #[arg(long, value_parser = ["wrapping", "sealing"])]
         kind: Option<String>,
     },
-    /// Remove a key slot; the other slots get a new root key
+    /// Remove a key slot after the officers' `approve-slot-removal`; the other slots get a new root key
     Remove(Slot),
 }
 
@@ -322,6 +324,16 @@ fn node_text(v: &KeysView) -> String {
         (false, false) => "LOCKED",
     };
     let mut out = format!("node {}: {state} (configured: {})", v.node, v.provider);
+    if let Some(key) = &v.transfer_key {
+        out += &format!("\n  transfer key {key}");
+    }
+    for s in &v.waiting {
+        let holders = s.holders.as_ref().map_or(String::new(), |h| format!(", {h}"));
+        out += &format!(
+            "\n  WAITING for `approve-slot {} {}` and `sync-slot`: {}{holders}",
+            s.name, s.fingerprint, s.provider
+        );
+    }
     for s in &v.slots {
         let holders = s.holders.as_ref().map_or(String::new(), |h| format!(", {h}"));
         let development = if s.provider == "key-file" { ", for development only" } else { "" };
@@ -428,8 +440,10 @@ async fn verify_share(custodian: &str, share: &Path, context: &Context) -> Comma
     let (outcome, done) = node.ask("/v1/keys/confirm", &request).await;
     let id = node.view.node;
     let mut outcomes = vec![outcome];
-    // The last holder's proof ends the ceremony: the other nodes get the slot.
-    if let Some(done) = done.filter(|d| d.view.rekey.is_none()) {
+    // The last holder's proof ends the ceremony: the other nodes get the slot, unless it waits.
+    let is_in_use =
+        |v: &KeysView| v.rekey.is_none() && public_of(&v.waiting, held.slot.as_str()).is_none();
+    if let Some(done) = done.filter(|d| is_in_use(&d.view)) {
         if let Some(n) = nodes.iter_mut().find(|n| n.view.node == id) {
             n.view = done.view;
         }
@@ -440,24 +454,44 @@ async fn verify_share(custodian: &str, share: &Path, context: &Context) -> Comma
     show(&outcomes, context)
 }
 
-/// Copies a slot from node `from`, or from the unlocked nodes if they agree on it, to all nodes.
+fn public_of<'a>(slots: &'a [SlotView], name: &str) -> Option<&'a String> {
+    slots.iter().find(|s| s.name == name).map(|s| &s.public)
+}
+
+/// Installs a slot at all nodes: that of node `from`, or else the one that the nodes agree on.
+///
+/// Without `from`, a slot that waits goes before the one in use.
 async fn sync_slot(
     nodes: &[Node],
     from: Option<u64>,
     slot: &str,
     reason: &str,
 ) -> Result<Vec<Outcome>, Failure> {
-    let source = |n: &&Node| n.view.open && from.is_none_or(|id| n.view.node == id);
-    let of = |n: &Node| n.view.slots.iter().find(|s| s.name == slot).map(|s| s.public.clone());
-    let mut found: Vec<String> = nodes.iter().filter(source).filter_map(of).collect();
-    found.dedup();
-    if found.len() > 1 {
-        return Err(wrong(format!(
-            "the nodes have different slots {slot}; create another slot and remove this one"
-        )));
+    let waiting = |n: &Node| public_of(&n.view.waiting, slot).filter(|_| from.is_none()).cloned();
+    let mut found: Vec<String> = nodes.iter().filter_map(waiting).collect();
+    if found.is_empty() {
+        let source = |n: &&Node| n.view.open && from.is_none_or(|id| n.view.node == id);
+        let in_use = nodes.iter().filter(source).filter_map(|n| public_of(&n.view.slots, slot));
+        found.extend(in_use.cloned());
     }
-    let public = found.pop().ok_or_else(|| wrong(format!("no unlocked node has a slot {slot}")))?;
-    let (reason, public) = (reason.to_owned(), Some(public));
-    let request = RekeyRequest { slot: None, reason, holders: None, public, own: false };
-    Ok(ask_all(nodes, "/v1/keys/rekey", &request).await)
+    found.dedup();
+    let common = || match &found[..] {
+        [one] => Ok(one.clone()),
+        [] => Err(wrong(format!("no unlocked node has a slot {slot}"))),
+        _ => Err(wrong(format!(
+            "the nodes have different slots {slot}; create another slot and remove this one"
+        ))),
+    };
+    // A key file or a token gives each node a slot of its own.
+    let each = nodes.iter().map(|n| waiting(n).map_or_else(common, Ok));
+    let mut outcomes = Vec::new();
+    for (node, public) in nodes.iter().zip(each.collect::<Result<Vec<_>, _>>()?) {
+        let (reason, public) = (reason.to_owned(), Some(public));
+        let request = RekeyRequest { slot: None, reason, holders: None, public, own: false };
+        let (mut outcome, reply) = node.ask("/v1/keys/rekey", &request).await;
+        outcome.done =
+            reply.is_some_and(|r| public_of(&r.view.slots, slot) == request.public.as_ref());
+        outcomes.push(outcome);
+    }
+    Ok(outcomes)
 }

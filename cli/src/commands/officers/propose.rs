@@ -11,8 +11,8 @@ use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, ChatBranch, ErasureBudget, ErasureScope, Floor, Officer, OfficerKey,
-    Proposal, ShredKey, Statement, ThawScope, Waits,
+    Action, Bootstrap, ChatBranch, ErasureBudget, ErasureScope, Floor, KeyHash, Officer,
+    OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -280,6 +280,26 @@ pub enum ProposalArgs {
         /// Its name
         authority: AuthorityId,
     },
+    /// Let a new node get this custodian's keys. Compare the fingerprint on the node's own machine first
+    ApproveNode {
+        /// The node's id
+        node: u64,
+        /// Fingerprint of its transfer key, as `custodian keys show` prints it
+        fingerprint: KeyHash,
+    },
+    /// Let operators add or replace a key slot. Compare the fingerprint with those who hold its secret first
+    ApproveSlot {
+        /// The slot's name
+        slot: CustodianId,
+        /// As `custodian keys show` prints it; one for each node if they differ
+        #[arg(required = true)]
+        fingerprints: Vec<KeyHash>,
+    },
+    /// Let operators remove a key slot
+    ApproveSlotRemoval {
+        /// The slot's name
+        slot: CustodianId,
+    },
     /// Accept statements about accounts and chats only from these custodians
     ApproveCustodians {
         /// The descriptor.json of every custodian, this one's as well
@@ -418,6 +438,13 @@ impl ProposalArgs {
                 Action::ApproveAuthority { record: record.ok_or_else(none)? }
             }
             Self::WithdrawAuthority { authority } => Action::WithdrawAuthority { authority },
+            Self::ApproveNode { node, fingerprint } => {
+                Action::ApproveNode { node, key: fingerprint }
+            }
+            Self::ApproveSlot { slot, fingerprints } => {
+                Action::ApproveSlot { slot, keys: fingerprints.into_iter().collect() }
+            }
+            Self::ApproveSlotRemoval { slot } => Action::ApproveSlot { slot, keys: [].into() },
             Self::ApproveCustodians { descriptors } => {
                 let all = descriptors.iter().map(|path| descriptor(path, ClusterRole::Custodian));
                 approvals::approve_custodians(&all.collect::<Result<Vec<_>, _>>()?)

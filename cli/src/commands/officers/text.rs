@@ -209,6 +209,16 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
                 "store and release shares for home {home} of {entity}, with certificates of CA {ca}"
             )
         }
+        Action::ApproveNode { node, key } => {
+            format!("give all keys of this custodian to node {node}, whose transfer key is {key}")
+        }
+        Action::ApproveSlot { slot, keys } if keys.is_empty() => {
+            format!("let operators remove key slot {slot}")
+        }
+        Action::ApproveSlot { slot, keys } => {
+            let keys = String::from_iter(keys.iter().map(|key| format!("\n    {key}")));
+            format!("let key slot {slot} unlock all keys of this custodian; its fingerprint:{keys}")
+        }
         Action::EndorseOfficers { appointment } => {
             format!("endorse this statement\n  {}", bootstrap(appointment))
         }

@@ -19,8 +19,9 @@ pub use keyring::Keyring;
 pub(super) use proposal::within_life;
 pub use proposal::{
     Action, ApprovedCustodian, ChatBranch, Decision, ErasureBudget, ErasureScope, HOLD_MS,
-    KEPT_STATEMENTS_MAX, MOVE_MS, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX, Proposal,
-    ProposalOutcome, ProposalState, ShredKey, Subject, ThawScope, Verdict, decide, propose,
+    KEPT_STATEMENTS_MAX, MOVE_MS, NODE_APPROVAL_MS, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX,
+    Proposal, ProposalOutcome, ProposalState, ShredKey, Subject, ThawScope, Verdict, decide,
+    propose,
 };
 pub use roster::{
     Bootstrap, NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, Officer, RETIRED_MAX, Roster,
@@ -86,7 +87,7 @@ hex32!(
     DocumentHash
 );
 hex32!(
-    /// The hash of an identity key or a CA in a descriptor.
+    /// The hash of a public key, a key slot, or a CA in a descriptor.
     KeyHash
 );
 

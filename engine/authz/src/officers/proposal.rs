@@ -8,7 +8,7 @@ use crate::auditor::Auditor;
 use crate::envelope::Envelope;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
-    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId,
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, NodeId,
     OfficerId, OrderId, PolicyId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 pub const HOLD_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 /// How long shares may move after the officers approved it.
 pub const MOVE_MS: u64 = 90 * 24 * 60 * 60 * 1000;
+/// How long an approved node can fetch its first key.
+pub const NODE_APPROVAL_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 pub const PROPOSALS_OPEN_MAX: usize = 64;
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -136,6 +138,20 @@ pub enum Action {
     /// Sets the trusted custodians. The set includes this one, so that all can approve the same set.
     ApproveCustodians {
         custodians: BTreeMap<CustodianId, ApprovedCustodian>,
+    },
+    /// Lets a node get the custodian's keys, sealed to the transfer key with this fingerprint.
+    ///
+    /// It ends when the node attests a key, or after [`NODE_APPROVAL_MS`].
+    ApproveNode {
+        node: NodeId,
+        key: KeyHash,
+    },
+    /// Lets operators install a key slot with one of these fingerprints. None lets them remove it.
+    ///
+    /// It replaces the earlier decision about this name.
+    ApproveSlot {
+        slot: CustodianId,
+        keys: BTreeSet<KeyHash>,
     },
     /// Accepts a log after a rollback: reopens this custodian, or cosigns another's new history.
     #[serde(rename = "accept_head")]

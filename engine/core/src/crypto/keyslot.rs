@@ -17,7 +17,7 @@ use argon2::{Algorithm, Argon2, Block, Params, Version};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-use zeroize::Zeroize;
+use zeroize::{Zeroize, Zeroizing};
 
 /// Bytes of a sealed root beside its encapsulation: 24 nonce, 32 root, 16 tag.
 pub const SEALED_ROOT_LEN: usize = 72;
@@ -200,6 +200,15 @@ pub fn key_held(
     keyed(&derived, &bytes)
 }
 
+/// Builds the HPKE `info` for key versions that node `from` sends to node `to`.
+///
+/// With `shared`, only holders of that key version can seal or open them.
+pub fn transfer_info(from: NodeId, to: NodeId, shared: Option<&Secret<32>>) -> Zeroizing<Vec<u8>> {
+    let fields = Fields::new(labels::SEAL_TRANSFER).add(&from.to_le_bytes()).add(&to.to_le_bytes());
+    let derived = shared.map(|key| subkeys::derive(labels::SEAL_TRANSFER, key.expose()));
+    Zeroizing::new(fields.add(derived.as_ref().map_or(&[][..], |key| &key.expose()[..])).finish())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,6 +305,19 @@ mod tests {
         ] {
             assert_ne!(said, other);
         }
+    }
+
+    #[test]
+    fn a_transfer_key_alone_does_not_open_keys_that_were_sealed_under_a_shared_one() {
+        use crate::crypto::seal::{open_parts, seal_parts};
+        let (key, mut rng) = (RecipientKey::from_seed(&secret(4)), ChaCha20Rng::seed_from_u64(1));
+        let info = transfer_info(1, 2, Some(&secret(5)));
+        let (encapsulated, sealed) = seal_parts(&key.public(), &info, b"keys", &mut rng).unwrap();
+        let opens = |info: &[u8]| open_parts(&key, &encapsulated, info, &sealed).is_ok();
+        assert!(opens(&info));
+        assert!(!opens(&transfer_info(1, 2, None)));
+        assert!(!opens(&transfer_info(1, 2, Some(&secret(6)))));
+        assert!(!opens(&transfer_info(2, 1, Some(&secret(5)))));
     }
 
     #[test]

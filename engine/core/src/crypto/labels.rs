@@ -137,6 +137,8 @@ labels! {
     KEYSLOT_PROOF = "quorate/keyslot/proof/1";
     /// Key of a node's proof that it holds a key version, derived from that version.
     KEY_HELD = "quorate/key-held/1";
+    /// HPKE `info` of key versions that one node of a custodian sends to another.
+    SEAL_TRANSFER = "quorate/seal/transfer/1";
     /// Checksum of a share file.
     KEYSLOT_TEXT = "quorate/keyslot/text/1";
     /// HPKE `info` of records sealed to the recipient of a disclosure order.

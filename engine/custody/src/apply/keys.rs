@@ -7,6 +7,7 @@ use crate::command::{
     AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, NodeStarted, Operator, UseVersion,
     VOTERS_MAX, Voters,
 };
+use crate::state::key_access::approved_node_key;
 use crate::state::rows::{self, VOTERS, VersionRow, VersionState};
 use crate::state::view;
 use quorate_core::types::kv::KvError;
@@ -93,6 +94,8 @@ impl Run<'_> {
         if !row.attested.insert(c.node) {
             return Ok(Effect::Unchanged);
         }
+        // From now on the node proves that it has a key, so a copy of its disk is not enough.
+        self.kv.delete(&approved_node_key(c.node))?;
         rows::put(self.kv, &key, &row)?;
         Ok(Effect::Done)
     }

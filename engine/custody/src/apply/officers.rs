@@ -8,11 +8,14 @@ use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::frozen_periods;
 use crate::state::erasure::pending::{Cancellation, cancellation_key};
+use crate::state::key_access::{approved_node_key, approved_slot_key};
 use crate::state::moves::LossDeclaration;
 use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
-use quorate_authz::officers::{Action, HOLD_MS, MOVE_MS, Roster, ShredKey, ThawScope};
+use quorate_authz::officers::{
+    Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, Roster, ShredKey, ThawScope,
+};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_log::Subject;
@@ -230,6 +233,13 @@ impl Run<'_> {
                 let mut others = custodians.clone();
                 others.remove(&self.custody.custodian);
                 rows::put(self.kv, &[rows::CUSTODIANS], &rows::CustodiansRow { others, entry })?;
+            }
+            Action::ApproveNode { node, key } => {
+                let end_ms = draft.time_ms() + NODE_APPROVAL_MS;
+                rows::put(self.kv, &approved_node_key(*node), &(*key, end_ms))?
+            }
+            Action::ApproveSlot { slot, keys } => {
+                rows::put(self.kv, &approved_slot_key(slot), keys)?
             }
             Action::EndorseOfficers { appointment } => {
                 rows::put(

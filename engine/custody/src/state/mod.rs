@@ -8,6 +8,7 @@ pub(crate) mod epochs;
 pub(crate) mod erasure;
 pub(crate) mod inherited_freezes;
 pub(crate) mod inventory;
+pub(crate) mod key_access;
 pub(crate) mod memberships;
 pub(crate) mod moves;
 pub(crate) mod rows;

@@ -75,6 +75,10 @@ tables! {
     DISPUTED = 0x2d "disputed-account",
     UNLOGGED = 0x2e "unlogged-refusals",
     HANDOVER = 0x30 "key-handover",
+    // Node → the fingerprint of its transfer key, and the end of the approval.
+    APPROVED_NODE = 0xd1 "approved-node",
+    // Name of a key slot → the approved fingerprints.
+    APPROVED_SLOT = 0xd2 "approved-slot",
     GRANT = 0x31 "grant",
     GRANT_AGE = 0x32 "grant-age",
     ROSTER = 0x33 "roster",

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -97,13 +97,17 @@ impl WaitsFor {
     }
 }
 
+/// Returns whether a share was ever stored here, except for epochs that were abandoned.
+pub(crate) fn has_stored_shares(kv: &dyn KvRead) -> Result<bool, KvError> {
+    Ok(!kv.scan(&[CHAT_EPOCH], &[CHAT_EPOCH + 1], 1, false)?.is_empty())
+}
+
 pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
     let others = custodians(kv)?.map(|row| row.others).unwrap_or_default();
     if others.is_empty() {
         return Ok(WaitsFor::Nobody);
     }
-    // Every stored share leaves a row here, unless its epoch was abandoned.
-    if kv.scan(&[CHAT_EPOCH], &[CHAT_EPOCH + 1], 1, false)?.is_empty() {
+    if !has_stored_shares(kv)? {
         return Ok(WaitsFor::NothingYet);
     }
     let by = cosigned(kv)?.map(|row| row.by).unwrap_or_default();
@@ -178,6 +182,8 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::ApproveHome { .. }
         | Action::ApproveAuthority { .. }
         | Action::ApproveCustodians { .. }
+        | Action::ApproveNode { .. }
+        | Action::ApproveSlot { .. }
         | Action::SetWitnesses { .. }
         | Action::AdmitAuditor { .. }
         | Action::SettleChat(_)
@@ -239,6 +245,8 @@ pub(crate) fn outdates(later: &Action, permission: &Action) -> bool {
         (Action::AdmitAuditor { auditor: a }, Action::AdmitAuditor { auditor: b }) => {
             a.id() == b.id()
         }
+        (Action::ApproveNode { node: a, .. }, Action::ApproveNode { node: b, .. }) => a == b,
+        (Action::ApproveSlot { slot: a, .. }, Action::ApproveSlot { slot: b, .. }) => a == b,
         (Action::SettleChat(a), Action::SettleChat(b)) => a.chat == b.chat,
         _ => revokes(later, permission),
     };

@@ -2,6 +2,7 @@
 
 use super::tree::HolderTree;
 use crate::leader::Place;
+use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::keyslot::{self, KeyslotError, SealedRoot, SlotBinding};
 use quorate_core::crypto::seal::{PUBLIC_LEN, RecipientKey, RecipientPublic};
 use quorate_core::types::codec::{self, CodecError};
@@ -139,6 +140,11 @@ impl SlotPublic {
 
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(TABLE_VERSION, self)
+    }
+
+    /// Returns the hash that officers approve.
+    pub fn fingerprint(&self) -> KeyHash {
+        KeyHash(*blake3::hash(&self.encode()).as_bytes())
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, SlotError> {

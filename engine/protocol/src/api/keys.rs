@@ -33,6 +33,10 @@ pub struct KeysView {
     /// Whether the root key is in locked memory that core dumps exclude.
     pub memory_locked: bool,
     pub slots: Vec<SlotView>,
+    /// New slots that are not in use, because they need the officers' approval.
+    pub waiting: Vec<SlotView>,
+    /// The fingerprint of the key to which other nodes seal keys. `None` if it cannot be stored.
+    pub transfer_key: Option<String>,
     pub gathering: Option<GatheringView>,
     pub rekey: Option<RekeyView>,
 }
@@ -48,6 +52,8 @@ pub struct SlotView {
     pub ceremony: Option<String>,
     /// The slot's public data, hex. It can be copied to the custodian's other nodes.
     pub public: String,
+    /// The hash of `public`, which officers approve.
+    pub fingerprint: String,
 }
 
 /// A ceremony in which holders submit their shares to open a slot.

@@ -165,6 +165,15 @@ impl Names {
                     custodians.iter().map(|(id, c)| format!("{id} ({})", short(&c.identity)));
                 format!("approved the custodians {}", list(each))
             }
+            Action::ApproveNode { node, key } => {
+                format!("let node {node} get the keys (transfer key {})", short(key))
+            }
+            Action::ApproveSlot { slot, keys } if keys.is_empty() => {
+                format!("approved removing key slot {slot}")
+            }
+            Action::ApproveSlot { slot, keys } => {
+                format!("approved key slot {slot} ({})", list(keys.iter().map(short)))
+            }
             Action::AcceptCheckpoint { head } => {
                 format!(
                     "accepted the log of {} with {} entries after a rollback",

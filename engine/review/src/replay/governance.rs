@@ -351,6 +351,8 @@ impl Governance {
             | Action::SetErasureBudget { .. }
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
+            | Action::ApproveNode { .. }
+            | Action::ApproveSlot { .. }
             | Action::ApproveHome { .. }
             | Action::WithdrawHome { .. }
             | Action::ApproveAuthority { .. }

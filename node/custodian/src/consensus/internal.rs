@@ -1,14 +1,17 @@
 //! Requests between the nodes of one custodian: clocks, key transfers and forwarding.
 //!
-//! Keys travel over mutual TLS, and are stored nowhere but in the vaults.
+//! Keys travel [sealed](crate::unlock::transfer), and are stored nowhere but in the vaults.
 
 use crate::consensus::{PEER_WAIT_MAX, Peers, unexpected};
 use crate::custodian::{Custodian, TaskResult};
 use crate::key_versions::ring::fingerprint_of;
+use crate::unlock::transfer::{Proofs, SealedKeys};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::{NodeId, Secret, WallMs, codec};
-use quorate_custody::{AttestKey, Command, Effect, KeyEvent, KeyEventKind, KeyKind, NodeStarted};
+use quorate_custody::{
+    AttestKey, Command, Effect, KeyAccess, KeyEvent, KeyEventKind, KeyKind, NodeStarted,
+};
 use quorate_log::publish::WitnessRefusal;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use serde::{Deserialize, Serialize};
@@ -35,11 +38,7 @@ impl KeyBytes {
 pub enum NodeRequest {
     Clock,
     /// Store this key version durably.
-    Keep {
-        kind: KeyKind,
-        version: u32,
-        key: KeyBytes,
-    },
+    Keep(SealedKeys),
     /// Send this key version.
     Fetch {
         kind: KeyKind,
@@ -47,11 +46,10 @@ pub enum NodeRequest {
     },
     Report(Report),
     IsUnlocked,
-    /// Prove possession of this key version.
+    /// Prove possession of the newest key versions, or of one.
     Prove {
-        kind: KeyKind,
-        version: u32,
         challenge: [u8; 32],
+        only: Option<(KeyKind, u32)>,
     },
     /// Send all keys: the sender has restarted and is locked.
     HandOver,
@@ -61,6 +59,8 @@ pub enum NodeRequest {
     AuditSigned(String),
     /// List the key versions in the vault, even if it is locked.
     Versions,
+    /// Say, as the leader, whether this is allowed.
+    Allows(KeyAccess),
 }
 
 /// A fact about a node that it asks the leader to record.
@@ -77,14 +77,15 @@ pub enum Report {
 pub enum NodeReply {
     Clock { now_ms: WallMs },
     Kept { fingerprint: [u8; 32] },
-    Key { key: Option<KeyBytes> },
+    Key { key: Option<SealedKeys> },
     Recorded,
     IsUnlocked(bool),
-    Proof([u8; 32]),
-    HandedOver { keys: Vec<(KeyKind, u32, KeyBytes)>, slots: Vec<serde_bytes::ByteBuf> },
+    Proofs(Proofs),
+    HandedOver(SealedKeys),
     Cosigned(Result<String, WitnessRefusal>),
     AuditSigned(Result<(), String>),
     Versions(BTreeSet<(KeyKind, u32)>),
+    Allows(bool),
 }
 
 pub(crate) async fn ask(
@@ -129,11 +130,10 @@ impl Custodian {
         }
         Ok(match request {
             NodeRequest::Clock => NodeReply::Clock { now_ms: self.0.clock.system_ms() },
-            NodeRequest::Prove { kind, version, challenge } => {
-                let proof =
-                    self.key_proof(self.0.consensus.node(), from, kind, version, &challenge);
-                NodeReply::Proof(proof.ok_or("this key version is not loaded")?)
+            NodeRequest::Prove { challenge, only } => {
+                NodeReply::Proofs(self.prove_keys(from, &challenge, only)?)
             }
+            NodeRequest::Allows(access) => NodeReply::Allows(self.leader_allows(&access).await?),
             NodeRequest::Forget => {
                 self.forget_proof(from);
                 NodeReply::Recorded
@@ -151,17 +151,19 @@ impl Custodian {
             }
             NodeRequest::Versions => NodeReply::Versions(self.0.vault.lock().stored_versions()),
             NodeRequest::IsUnlocked => NodeReply::IsUnlocked(self.unlocked()),
-            NodeRequest::Keep { kind, version, key } => {
-                let key = key.take();
+            NodeRequest::Keep(sealed) => {
+                let ((kind, version), key) = self.accept_key(from, &sealed).await?;
                 let fingerprint = fingerprint_of(kind, &key);
                 self.with_vault(move |vault| vault.keep(kind, version, key)).await?;
                 NodeReply::Kept { fingerprint }
             }
-            NodeRequest::Fetch { .. } if !self.may_have_keys(from, true).await => {
-                return Err("the caller no longer has its keys; an operator must unlock it".into());
-            }
             NodeRequest::Fetch { kind, version } => {
-                NodeReply::Key { key: self.0.vault.lock().get(kind, version).map(KeyBytes::of) }
+                let is_loaded = self.ring().fingerprint(kind, version).is_some();
+                let key = match is_loaded {
+                    true => Some(self.seal_key_for(from, (kind, version), true).await?),
+                    false => None,
+                };
+                NodeReply::Key { key }
             }
         })
     }
@@ -179,7 +181,12 @@ impl Custodian {
 
     async fn commit_report(&self, from: NodeId, report: Report) -> TaskResult {
         let command = match report {
-            Report::Attested(c) if c.node == from => Command::AttestKey(c),
+            Report::Attested(c) if c.node == from => {
+                if from != self.0.consensus.node() {
+                    self.verify_attestation(&c).await?;
+                }
+                Command::AttestKey(c)
+            }
             Report::Event(c) if c.node == from => Command::KeyEvent(c),
             Report::Started(c) if c.node == from => Command::NodeStarted(c),
             Report::HandingOver(node) => {

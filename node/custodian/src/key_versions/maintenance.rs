@@ -7,7 +7,7 @@
 //! A new leader serves homes only once it has all live key versions. If it cannot get them from the
 //! other nodes, it transfers leadership.
 
-use crate::consensus::internal::{KeyBytes, NodeReply, NodeRequest, Report};
+use crate::consensus::internal::{NodeReply, NodeRequest, Report};
 use crate::consensus::{Lead, PEER_WAIT_MAX};
 use crate::custodian::{Custodian, TaskResult, ms};
 use crate::key_versions::ring::{Ring, fingerprint_of};
@@ -217,7 +217,13 @@ impl Custodian {
             let reply =
                 self.ask_node(*node, &NodeRequest::Fetch { kind, version }, PEER_WAIT_MAX).await;
             let Ok(NodeReply::Key { key: Some(key) }) = reply else { continue };
-            let key = key.take();
+            let key = match self.accept_key(*node, &key).await {
+                Ok((_, key)) => key,
+                Err(e) => {
+                    quorate_net::warn_throttled!("refused a key version: {e}");
+                    continue;
+                }
+            };
             if fingerprint_of(kind, &key) == row.fingerprint {
                 match self.with_vault(move |vault| vault.keep(kind, version, key)).await {
                     Ok(()) => return true,
@@ -360,12 +366,14 @@ impl Custodian {
         version: u32,
         fingerprint: [u8; 32],
     ) -> Option<NodeId> {
-        let key = KeyBytes::of(self.0.vault.lock().get(kind, version)?);
-        if !self.may_have_keys(node, false).await {
-            tracing::warn!(node, version, "{} key not sent: the node is locked", kind.as_str());
-            return None;
-        }
-        match self.ask_node(node, &NodeRequest::Keep { kind, version, key }, PEER_WAIT_MAX).await {
+        let sealed = match self.seal_key_for(node, (kind, version), false).await {
+            Ok(sealed) => sealed,
+            Err(e) => {
+                tracing::warn!(node, version, "{} key not sent: {e}", kind.as_str());
+                return None;
+            }
+        };
+        match self.ask_node(node, &NodeRequest::Keep(sealed), PEER_WAIT_MAX).await {
             Ok(NodeReply::Kept { fingerprint: f }) if f == fingerprint => Some(node),
             Err(e) => {
                 tracing::warn!(node, version, "{} key not stored: {e}", kind.as_str());

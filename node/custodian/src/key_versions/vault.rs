@@ -9,6 +9,7 @@
 //! new root key, so the secret of an old slot opens only old files.
 
 use crate::unlock::provider::{KEY_FILE_SLOT, OwnProvider};
+use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::vault as seal;
 use quorate_core::types::{CustodianId, DataKey, NodeId, RootKey, Secret, codec};
 use quorate_custody::unlock::{Provider, SlotError, SlotPublic, SlotTable};
@@ -22,9 +23,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
 
 /// Exists from an operator's lock until the next unlock.
 const LOCKED_FILE: &str = "keys.locked";
+/// The seed of the transfer key. It is not encrypted, because a locked node needs it.
+const TRANSFER_FILE: &str = "keys.transfer";
 pub const VERSIONS_MAX: usize = 1024;
 const FORMAT: u8 = 2;
 
@@ -82,6 +86,7 @@ pub struct Vault {
     table: SlotTable,
     entries: Vec<Entry>,
     open: Option<Open>,
+    transfer_key: Option<Arc<RecipientKey>>,
 }
 
 impl Vault {
@@ -97,6 +102,7 @@ impl Vault {
             table: SlotTable::default(),
             entries: Vec::new(),
             open: None,
+            transfer_key: None,
         };
         if !vault.path.exists() {
             return Ok(vault);
@@ -150,6 +156,23 @@ impl Vault {
         let root = self.table.open(&self.place, self.node, slot, unlock_key)?;
         self.open = Some(Open { keys: self.decrypted(&root)?, root: self.protect(root)? });
         self.mark_locked(false)
+    }
+
+    /// Returns the key to which other nodes seal key versions. The first call creates its file.
+    ///
+    /// An unreadable file is replaced: nothing is stored under this key.
+    pub fn transfer_key(&mut self) -> Result<Arc<RecipientKey>, VaultProblem> {
+        if let Some(key) = &self.transfer_key {
+            return Ok(key.clone());
+        }
+        let path = self.path.with_file_name(TRANSFER_FILE);
+        let seed = files::read_secret32(&path).or_else(|_| {
+            let seed = draw()?;
+            let text = Zeroizing::new(hex::encode(seed.expose()));
+            files::replace(&path, text.as_bytes(), Access::Secret)?;
+            Ok::<_, VaultProblem>(seed)
+        })?;
+        Ok(self.transfer_key.insert(Arc::new(RecipientKey::from_seed(&seed))).clone())
     }
 
     fn mark(&self) -> PathBuf {

@@ -5,6 +5,7 @@ mod departure;
 mod duties;
 mod exchange;
 mod grants;
+mod key_access;
 mod officers;
 mod people;
 mod possession;

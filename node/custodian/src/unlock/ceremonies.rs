@@ -6,6 +6,8 @@
 //!
 //! These events are queued and logged afterwards: unlocking must work before there is a leader, and
 //! locking must never wait for one.
+//!
+//! Once shares are stored, a change of the slots needs the officers' approval of its fingerprint.
 
 use crate::admin::operator::OperatorProblem;
 use crate::consensus::internal::{NodeReply, NodeRequest, Report};
@@ -13,9 +15,10 @@ use crate::custodian::Custodian;
 use crate::key_versions::vault::{VaultProblem, seeded};
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{
-    Gathered, Gathering, HeldShare, HolderTree, Provider, Rekey, SlotPublic,
+    Gathered, Gathering, HeldShare, HolderTree, Provider, REKEY_MS_MAX, Rekey, SLOTS_MAX,
+    SlotPublic,
 };
-use quorate_custody::{KeyEvent, KeyEventKind, KeyKind, Operator};
+use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, GatheringView, KeysReply, KeysStep, KeysView, NamedRequest,
     OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
@@ -92,8 +95,15 @@ impl Custodian {
     }
 
     pub(crate) fn key_warnings(&self) -> Vec<String> {
-        let vault = self.0.vault.lock();
+        let mut vault = self.0.vault.lock();
         let mut out = Vec::new();
+        let has_no_keys = vault.is_open() && vault.keys().next().is_none();
+        if has_no_keys && let Ok(key) = vault.transfer_key() {
+            let (node, key) = (self.0.consensus.node(), hex::encode(key.public().hash()));
+            out.push(format!(
+                "this node has no keys; if it is new, the officers decide `approve-node {node} {key}`"
+            ));
+        }
         if vault.is_new() {
             out.push("locked: no key slot is set up; `quorate custodian keys replace-slot`".into());
         } else if !vault.is_open() {
@@ -128,6 +138,8 @@ impl Custodian {
             holders: r.tree().to_string(),
             confirmed: names(r.confirmed()),
         });
+        c.waiting.retain(|(_, since_ms)| now < since_ms.saturating_add(REKEY_MS_MAX));
+        let waiting = Vec::from_iter(c.waiting.iter().map(|(slot, _)| slot.clone()));
         drop(c);
         let slot = |s: &SlotPublic| {
             let shares = match &s.provider {
@@ -140,9 +152,11 @@ impl Custodian {
                 holders: shares.map(|p| p.tree.to_string()),
                 ceremony: shares.map(|p| hex::encode(p.ceremony)),
                 public: hex::encode(s.encode()),
+                fingerprint: s.fingerprint().to_string(),
             }
         };
-        let vault = self.0.vault.lock();
+        let mut vault = self.0.vault.lock();
+        let transfer_key = vault.transfer_key().ok().map(|key| hex::encode(key.public().hash()));
         KeysView {
             node: self.0.consensus.node(),
             open: vault.is_open(),
@@ -150,6 +164,8 @@ impl Custodian {
             provider: self.0.provider.as_ref().map_or("people", |own| own.slot_name()).into(),
             memory_locked: vault.memory_locked(),
             slots: vault.slots().map(slot).collect(),
+            waiting: waiting.iter().map(slot).collect(),
+            transfer_key,
             gathering,
             rekey,
         }
@@ -185,6 +201,12 @@ impl Custodian {
             }
             KeysStep::Remove(r) => {
                 let slot = r.name.clone();
+                let name = self.0.vault.lock().slot(&slot).map_err(refused)?.name.clone();
+                if !self.allows(KeyAccess::Slot { name, key: None }).await.map_err(refused)? {
+                    return Err(refused(format!(
+                        "slot {slot} stays until the officers decide `approve-slot-removal {slot}`"
+                    )));
+                }
                 self.with_vault(move |v| v.remove_slot(&slot)).await.map_err(refused)?;
                 self.0.ceremonies.lock().gathering = None;
                 let message = format!("slot {} was removed: {}", r.name, r.reason);
@@ -385,7 +407,7 @@ impl Custodian {
         let ceremony = describe(c.rekey.insert(rekey));
         drop(c);
         self.queue_event(by, KeyEventKind::Slots, format!("began {ceremony}: {reason}"));
-        Ok(format!("began {ceremony}; it takes effect once every holder has verified a share"))
+        Ok(format!("began {ceremony}; it is complete once every holder has verified a share"))
     }
 
     fn collect(&self, r: &CollectRequest) -> Step<HeldShare> {
@@ -431,17 +453,40 @@ impl Custodian {
     }
 
     /// Installs a slot under a new root key. This also unlocks a new node.
+    ///
+    /// A slot that needs the officers' approval only waits. A node's first slot protects no key yet.
     async fn install(&self, by: Operator, slot: SlotPublic, reason: &str) -> Step<String> {
         let message = format!("slot {} ({})", slot.name, slot.provider.as_str());
         if self.0.vault.lock().slot(slot.name.as_str()).is_ok_and(|s| *s == slot) {
             return Ok(format!("{message} is in use already"));
         }
+        let (name, fingerprint) = (slot.name.clone(), slot.fingerprint());
+        let access = KeyAccess::Slot { name: name.clone(), key: Some(fingerprint) };
+        let is_first = self.0.vault.lock().is_new();
+        if !is_first && !self.allows(access).await.map_err(refused)? {
+            self.keep_waiting(slot);
+            let event = format!("{message} {fingerprint} waits for the officers: {reason}");
+            self.queue_event(by, KeyEventKind::Slots, event);
+            return Ok(format!(
+                "{message} is NOT in use yet: the officers decide `approve-slot {name} {fingerprint}`; then run `quorate custodian keys sync-slot`"
+            ));
+        }
         self.with_vault(move |vault| vault.put_slot(slot)).await.map_err(refused)?;
+        self.0.ceremonies.lock().waiting.retain(|(other, _)| other.name != name);
         self.0.consensus.may_lead(true);
         self.0.ceremonies.lock().gathering = None;
         let message = format!("{message} is in use, under a new root key");
         self.queue_event(by, KeyEventKind::Slots, format!("{message}: {reason}"));
         Ok(format!("{message}; its previous secret no longer works"))
+    }
+
+    fn keep_waiting(&self, slot: SlotPublic) {
+        let (now, mut c) = (self.now(), self.0.ceremonies.lock());
+        c.waiting.retain(|(other, _)| other.name != slot.name);
+        if c.waiting.len() == SLOTS_MAX {
+            c.waiting.remove(0);
+        }
+        c.waiting.push((slot, now));
     }
 }
 

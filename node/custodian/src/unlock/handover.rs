@@ -5,111 +5,62 @@
 //! then sends them. The proof counts once, and `apply` refuses a second handover within 15 minutes
 //! from any peer. A node that an operator locked does not ask.
 //!
-//! An attacker who steals a running node's disk and certificate and replaces it within that window
-//! gets the keys; the threat model lists this.
-//!
-//! The same proof protects transfers of single key versions.
+//! The keys are sealed to the transfer key that the proof covered. So an attacker who steals a
+//! running node's disk and replaces it within that window gets them; the threat model lists this.
 
-use crate::consensus::internal::{KeyBytes, NodeReply, NodeRequest, Report, ask};
+use crate::consensus::internal::{NodeReply, NodeRequest, Report};
 use crate::custodian::{Custodian, TaskResult};
-use crate::key_versions::vault::draw;
-use quorate_core::crypto::keyslot;
+use crate::key_versions::ring::fingerprint_of;
+use crate::unlock::transfer::{Recipient, SealedKeys, SentKeys};
 use quorate_core::types::NodeId;
-use quorate_custody::unlock::SlotPublic;
-use quorate_custody::{KeyKind, VersionState};
+use quorate_custody::is_key_in_use;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use subtle::ConstantTimeEq;
 
 const PROVE_EVERY: Duration = Duration::from_secs(20);
 const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Limit for the key versions that a node is challenged with.
-const TRIES_MAX: usize = 8;
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
 impl Custodian {
-    /// Computes the proof that `prover` owes `verifier`, if this node has the key.
-    pub(crate) fn key_proof(
-        &self,
-        prover: NodeId,
-        verifier: NodeId,
-        kind: KeyKind,
-        version: u32,
-        challenge: &[u8; 32],
-    ) -> Option<[u8; 32]> {
-        let vault = self.0.vault.lock();
-        let key = vault.get(kind, version)?;
-        Some(keyslot::key_held(key, prover, verifier, kind.as_str(), version, challenge))
-    }
-
-    /// Challenges `node` with keys that it attested. Returns `None` for a new node without any.
-    async fn proves(&self, node: NodeId) -> Option<bool> {
-        let own = self.0.consensus.node();
-        let mut attested = Vec::new();
-        for kind in [KeyKind::Wrapping, KeyKind::Sealing] {
-            let rows = self.view(|kv| quorate_custody::versions(kv, kind));
-            let Ok(rows) = rows else { return Some(false) };
-            let of = rows.into_iter().rev().filter(|(_, r)| r.attested.contains(&node));
-            attested.extend(of.map(|(v, r)| (kind, v, r.state)));
-        }
-        if attested.is_empty() {
-            return None;
-        }
-        attested.retain(|(_, _, state)| *state != VersionState::Dropped);
-        for (kind, version, _) in attested.into_iter().take(TRIES_MAX) {
-            let Ok(challenge) = draw().map(|random| *random.expose()) else { return Some(false) };
-            let Some(expected) = self.key_proof(node, own, kind, version, &challenge) else {
-                continue;
-            };
-            let request = NodeRequest::Prove { kind, version, challenge };
-            let call = ask(&*self.0.peers, node, &request);
-            // A node that does not answer is not asked about its other versions.
-            let Ok(reply) = tokio::time::timeout(PEER_WAIT_MAX, call).await else {
-                return Some(false);
-            };
-            if let Ok(NodeReply::Proof(proof)) = reply
-                && bool::from(proof.ct_eq(&expected))
-            {
-                self.0.restart.lock().proved.insert(node, Instant::now());
-                return Some(true);
-            }
-        }
-        Some(false)
-    }
-
-    /// Returns whether `node` may receive keys: it is new, or proves that it has one.
-    ///
-    /// With `window`, a recent proof also counts. That is logged as a handover.
-    pub(crate) async fn may_have_keys(&self, node: NodeId, window: bool) -> bool {
-        match self.proves(node).await {
-            None | Some(true) => true,
-            Some(false) if window => self.handover(node).await.is_ok(),
-            Some(false) => false,
-        }
-    }
-
-    /// Logs a handover to `node`, if this node saw its proof within the window.
-    async fn handover(&self, node: NodeId) -> TaskResult {
+    /// Logs a handover, if this node saw a proof for the same transfer key within the window.
+    pub(crate) async fn handover(&self, to: &Recipient) -> TaskResult {
         if !self.unlocked() {
             return Err("this node is also locked".into());
         }
-        let at = self.0.restart.lock().proved.remove(&node);
-        let at = at.filter(|at| at.elapsed() < self.0.options.handover_max);
-        let at = at.ok_or("it did not prove its keys here within the window")?;
-        self.report(Report::HandingOver(node)).await.inspect_err(|_| {
+        let proof = {
+            let mut r = self.0.restart.lock();
+            let is_valid = r.proved.get(&to.node).is_some_and(|(at, key)| {
+                at.elapsed() < self.0.options.handover_max && *key == to.transfer_key.hash()
+            });
+            if is_valid { r.proved.remove(&to.node) } else { None }
+        };
+        let proof = proof.ok_or("it did not prove its keys here within the window")?;
+        self.report(Report::HandingOver(to.node)).await.inspect_err(|_| {
             // No keys were sent, so the proof stays valid until its original deadline.
-            self.0.restart.lock().proved.entry(node).or_insert(at);
+            self.0.restart.lock().proved.entry(to.node).or_insert(proof);
         })
     }
 
     pub(crate) async fn hand_keys_to(&self, node: NodeId) -> TaskResult<NodeReply> {
-        self.handover(node).await?;
-        let vault = self.0.vault.lock();
-        if !vault.is_open() {
-            return Err("this node is also locked".into());
+        let to = self.challenge(node).await?;
+        if to.shared.is_some() {
+            return Err(format!("node {node} still has its keys").into());
         }
-        let keys = vault.keys().map(|(kind, version, key)| (kind, version, KeyBytes::of(key)));
-        let slots = vault.slots().map(|s| serde_bytes::ByteBuf::from(s.encode()));
-        Ok(NodeReply::HandedOver { keys: keys.collect(), slots: slots.collect() })
+        self.handover(&to).await?;
+        Ok(NodeReply::HandedOver(self.seal_keys(&to, None)?))
+    }
+
+    /// Unlocks this node with the keys and slots of `from`, if that knows a key that is in use.
+    pub(crate) async fn accept_handover(&self, from: NodeId, sealed: &SealedKeys) -> TaskResult {
+        let SentKeys { keys, slots } = self.unseal_keys(from, sealed)?;
+        let keys = BTreeMap::from_iter(keys.into_iter().map(|(id, key)| (id, key.take())));
+        let is_ours = keys.iter().any(|(id, key)| {
+            self.view(|kv| is_key_in_use(kv, *id, &fingerprint_of(id.0, key))).unwrap_or(false)
+        });
+        if !is_ours {
+            return Err("none of them is in use here".into());
+        }
+        self.with_vault(move |vault| vault.restore(&slots, keys)).await
     }
 
     /// Challenges all peers, at most once in [`PROVE_EVERY`].
@@ -124,9 +75,9 @@ impl Custodian {
             }
             r.challenged = Some(Instant::now());
             let max = self.0.options.handover_max;
-            r.proved.retain(|_, at| at.elapsed() < max);
+            r.proved.retain(|_, (at, _)| at.elapsed() < max);
         }
-        futures::future::join_all(self.other_nodes().into_iter().map(|n| self.proves(n))).await;
+        futures::future::join_all(self.other_nodes().into_iter().map(|n| self.challenge(n))).await;
     }
 
     /// Asks the peers for this node's keys. Returns whether the node is now unlocked.
@@ -147,16 +98,18 @@ impl Custodian {
                 return false;
             }
         }
+        // A handover works once, so first apply enough of the log to check the keys.
+        if !self.view(quorate_custody::overview).is_ok_and(|state| state.wrapping.is_some()) {
+            return false;
+        }
         for node in self.other_nodes() {
             let reply = self.ask_node(node, &NodeRequest::HandOver, PEER_WAIT_MAX * 2).await;
-            let Ok(NodeReply::HandedOver { keys, slots }) = reply else { continue };
+            let Ok(NodeReply::HandedOver(sealed)) = reply else { continue };
             // An operator may have locked the node in the meantime.
             if !self.0.restart.lock().may_ask {
                 return false;
             }
-            let slots: Result<Vec<_>, _> = slots.iter().map(|s| SlotPublic::decode(s)).collect();
-            let keys = keys.into_iter().map(|(kind, v, key)| ((kind, v), key.take())).collect();
-            match self.with_vault(move |vault| vault.restore(&slots?, keys)).await {
+            match self.accept_handover(node, &sealed).await {
                 Ok(()) => {
                     self.0.restart.lock().may_ask = false;
                     self.0.consensus.may_lead(true);

@@ -4,3 +4,4 @@ pub(crate) mod ceremonies;
 pub(crate) mod handover;
 pub(crate) mod provider;
 pub(crate) mod token;
+pub(crate) mod transfer;

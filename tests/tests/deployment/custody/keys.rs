@@ -1,6 +1,7 @@
 //! Locking and unlocking custodian nodes with each kind of key slot.
 
 use crate::world::{HOME, Ran, World, eventually, node, topology};
+use quorate_protocol::api::keys::KeysView;
 use quorate_tests::deployment::{NodeName, binary, http_get};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -35,6 +36,41 @@ pub fn with_passphrase(world: &World, args: &[&str], passphrase: &str) -> Ran {
         out: String::from_utf8_lossy(&out.stdout).into_owned(),
         err: String::from_utf8_lossy(&out.stderr).into_owned(),
     }
+}
+
+/// Has the officers approve the slot `main` that waits, and puts it into use.
+pub fn approve_slot(world: &World, custodian: &str) {
+    let shown = world.quorate_ok(&["--json", "custodian", "keys", "show", custodian]);
+    let views: Vec<KeysView> = serde_json::from_str(&shown).unwrap();
+    let slot = views.iter().find_map(|view| view.waiting.first()).expect("a slot waits");
+    let sync = ["custodian", "keys", "sync-slot", custodian, "--slot", "main", "--reason", "x"];
+    let early = world.quorate(&sync);
+    assert!(early.code == CONFLICT && early.out.contains("NOT in use"), "{early:?}");
+    world.decide(custodian, &["approve-slot", "main", &slot.fingerprint]);
+    succeeds_soon(world, &sync);
+}
+
+/// Has the officers approve removing the key file's slot, and removes it.
+pub fn remove_key_file(world: &World, custodian: &str) {
+    let remove = ["custodian", "keys", "remove", custodian, "--slot", "key-file", "--reason", "x"];
+    assert_eq!(world.quorate(&remove).code, CONFLICT);
+    world.decide(custodian, &["approve-slot-removal", "key-file"]);
+    let removed = eventually(WAIT, || {
+        let ran = world.quorate(&remove);
+        let shown = world.quorate_ok(&["custodian", "keys", "show", custodian]);
+        anyhow::ensure!(!shown.contains("slot key-file"), "{ran:?}");
+        Ok(())
+    });
+    removed.unwrap();
+}
+
+fn succeeds_soon(world: &World, args: &[&str]) {
+    let done = eventually(WAIT, || {
+        let ran = world.quorate(args);
+        anyhow::ensure!(ran.code == Some(0), "{ran:?}");
+        Ok(())
+    });
+    done.unwrap();
 }
 
 fn restart(world: &mut World, name: &NodeName) {
@@ -126,6 +162,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     }
     let last = confirm("cy");
     assert_eq!(last.code, Some(0), "{last:?}");
+    approve_slot(&world, "ch");
     let shown = world.quorate_ok(&["custodian", "keys", "show", "ch"]);
     assert_eq!(shown.matches("slot main: shares, 2 of (anna, bo, cy)").count(), 3, "{shown}");
     assert!(shown.contains("for development only"), "the key file is called what it is");
@@ -138,16 +175,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     assert_eq!(check("cy").out.matches("would open").count(), 3);
     let own = world.quorate_ok(&["custodian", "keys", "check", "ch", "--own"]);
     assert_eq!(own.matches("slot key-file would open").count(), 3, "{own}");
-    world.quorate_ok(&[
-        "custodian",
-        "keys",
-        "remove",
-        "ch",
-        "--slot",
-        "key-file",
-        "--reason",
-        "done",
-    ]);
+    remove_key_file(&world, "ch");
     for name in &ch {
         set_provider(&world, name, "shares");
     }
@@ -263,8 +291,8 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     assert!(short.code == Some(2) && short.err.contains("12"), "{short:?}");
     let old = "six random words are good here";
     assert_eq!(with_passphrase(&world, &rekey, old).code, Some(0));
-    let removed = ["custodian", "keys", "remove", "is", "--slot", "key-file", "--reason", "x"];
-    world.quorate_ok(&removed);
+    approve_slot(&world, "is");
+    remove_key_file(&world, "is");
     set_provider(&world, &is, "passphrase");
     restart(&mut world, &is);
     wait_locked(&world, &is);
@@ -280,6 +308,8 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     let new = "quite another six random words";
     assert_eq!(with_passphrase(&world, &rekey, new).code, Some(0));
     let check = ["custodian", "keys", "check", "is"];
+    assert_eq!(with_passphrase(&world, &check, new).code, CONFLICT, "a certificate is not enough");
+    approve_slot(&world, "is");
     assert_eq!(with_passphrase(&world, &check, old).code, CONFLICT);
     let good = with_passphrase(&world, &check, new);
     assert!(good.out.contains("slot main would open"), "{good:?}");

@@ -1,6 +1,6 @@
 //! Rotation of wrapping keys, under crashes and against old disk images.
 
-use crate::custody::keys::{set_provider, with_passphrase};
+use crate::custody::keys::{approve_slot, remove_key_file, set_provider, with_passphrase};
 use crate::failures::failpoints::died_there;
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, run_node, topology};
 use anyhow::Context;
@@ -263,8 +263,12 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     let words = "six random words are good here";
     let rekey = ["custodian", "keys", "replace-slot", "is", "--reason", "an image went astray"];
     assert_eq!(with_passphrase(&world, &rekey, words).code, Some(0));
-    let remove = ["custodian", "keys", "remove", "is", "--slot", "key-file"];
-    world.quorate_ok(&[&remove[..], &["--reason", "an image went astray"]].concat());
+    // The officers' decisions need the cosignatures of both other custodians.
+    world.d.start_node(&node("sg", 1)).unwrap();
+    world.wait_ready();
+    approve_slot(&world, "is");
+    remove_key_file(&world, "is");
+    world.d.stop(&node("sg", 1)).unwrap();
     set_provider(&world, &is, "passphrase");
     world.d.stop(&is).unwrap();
     let by_old_root = today.open(image.root());

@@ -107,6 +107,10 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64, trusting: &[&
     let mut found = clusters.filter(|c| c.name == cluster);
     found.next().unwrap().nodes.push(layout);
     world.d.start_node(&node(cluster, id)).unwrap();
+    if role == "custodian" {
+        let shell = Shell::at(world, cluster, id);
+        shell.set("NEW_NODE", id).run_until("nodes#approve-a-custodians-new-node", "");
+    }
     let id = id.to_string();
     let add = ["cluster", "add-node", cluster, "--node", &id, "--address", &address];
     let added = eventually(Duration::from_secs(20), || {

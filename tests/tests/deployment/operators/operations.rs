@@ -185,6 +185,17 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     };
     let done = add("4", &address);
     assert_eq!(done.code, Some(0), "{done:?}");
+    // It votes, but its certificate alone gets it no keys.
+    let health = world.d.node(&node("ch", 4)).health.to_string();
+    let ready = eventually(Duration::from_secs(3), || {
+        let (_, text) = quorate_tests::deployment::http_get(&health, "/readyz")?;
+        anyhow::ensure!(!text.contains("no key version is loaded"), "{text}");
+        Ok(())
+    });
+    assert!(ready.is_err(), "an unapproved node got keys");
+    crate::lifecycle::guide::Shell::at(&world, "ch", 4)
+        .set("NEW_NODE", 4)
+        .run("nodes#approve-a-custodians-new-node");
     world.wait_ready();
     world.wait_equal_states("ch", Duration::from_secs(30));
 

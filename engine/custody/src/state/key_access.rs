@@ -1,0 +1,71 @@
+//! Decides which nodes and key slots may get a custodian's keys, and which keys a node accepts.
+//!
+//! The reasons are in `docs/decisions/0022-officers-approve-key-access.md`.
+
+use crate::command::KeyKind;
+use crate::state::rows::{self, APPROVED_NODE, APPROVED_SLOT, VersionState};
+use crate::state::view::key_version;
+use crate::state::waiting::has_stored_shares;
+use quorate_authz::officers::KeyHash;
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{CustodianId, NodeId, WallMs};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A change of who can obtain the custodian's keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyAccess {
+    /// A node without keys gets them, sealed to the transfer key with this fingerprint.
+    Node { node: NodeId, key: KeyHash },
+    /// A node installs the key slot with this fingerprint. With `None`, it removes the slot.
+    Slot { name: CustodianId, key: Option<KeyHash> },
+}
+
+pub(crate) fn approved_node_key(node: NodeId) -> Vec<u8> {
+    rows::keyed(APPROVED_NODE, &[&node.to_be_bytes()])
+}
+
+pub(crate) fn approved_slot_key(name: &CustodianId) -> Vec<u8> {
+    rows::keyed(APPROVED_SLOT, &[name.as_str().as_bytes()])
+}
+
+impl KeyAccess {
+    /// Returns whether the officers approved it, or the keys protect no share yet.
+    pub fn is_allowed(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+        let is_approved = match self {
+            Self::Node { node, key } => {
+                rows::get::<(KeyHash, WallMs)>(kv, &approved_node_key(*node))?
+                    .is_some_and(|(approved, end_ms)| approved == *key && now_ms < end_ms)
+            }
+            Self::Slot { name, key } => {
+                rows::get::<BTreeSet<KeyHash>>(kv, &approved_slot_key(name))?
+                    .is_some_and(|all| key.map_or(all.is_empty(), |key| all.contains(&key)))
+            }
+        };
+        Ok(is_approved || !has_stored_shares(kv)?)
+    }
+}
+
+/// Returns whether this key was put into use, and is not dropped yet.
+pub fn is_key_in_use(
+    kv: &dyn KvRead,
+    (kind, version): (KeyKind, u32),
+    fingerprint: &[u8; 32],
+) -> Result<bool, KvError> {
+    Ok(key_version(kv, kind, version)?
+        .is_some_and(|row| row.state == VersionState::InUse && row.fingerprint == *fingerprint))
+}
+
+/// Returns whether a node may store this key although the sender has proved no other one.
+///
+/// A stranger's key must never become the next version. A node that is still copying the log sees
+/// no shares, so it takes only keys that the log names, or will contradict.
+pub fn accepts_unproven_key(
+    kv: &dyn KvRead,
+    (kind, version): (KeyKind, u32),
+    fingerprint: &[u8; 32],
+) -> Result<bool, KvError> {
+    let is_named =
+        key_version(kv, kind, version)?.map_or(version == 1, |row| row.fingerprint == *fingerprint);
+    Ok(is_key_in_use(kv, (kind, version), fingerprint)? || is_named && !has_stored_shares(kv)?)
+}

@@ -1,0 +1,182 @@
+//! Attacks with the certificate of a node or an operator, each with a control.
+
+use super::*;
+use crate::consensus::internal;
+use quorate_custody::unlock::{Provider, SlotPublic};
+use quorate_protocol::api::keys::{KeysStep, LockRequest, NamedRequest, RekeyRequest};
+
+const FETCH: NodeRequest = NodeRequest::Fetch { kind: KeyKind::Wrapping, version: 1 };
+
+/// Three nodes that have all keys and one share. Node 4 is a member, and does not run.
+async fn with_a_share() -> Bench {
+    let bench = Bench::new(3).await;
+    bench.until(|| (1..=3).all(|n| keys_of(&bench, n) == 2)).await;
+    let home = Home::meet(&bench.node(1)).await;
+    stored(&bench.node(1), home.store(&[1], None)).await;
+    bench.shared.members.write().unwrap().insert(4);
+    bench
+}
+
+fn keys_of(bench: &Bench, node: NodeId) -> usize {
+    bench.node(node).0.vault.lock().keys().count()
+}
+
+async fn call(
+    bench: &Bench,
+    from: NodeId,
+    to: NodeId,
+    request: &NodeRequest,
+) -> Result<NodeReply, String> {
+    internal::ask(&From(from, bench.wire.clone()), to, request).await
+}
+
+/// Checks that neither the leader nor a follower sends `node` a key.
+async fn assert_gets_no_key(bench: &Bench, node: NodeId) {
+    for giver in [1, 3] {
+        let fetched = call(bench, node, giver, &FETCH).await;
+        assert!(fetched.is_err_and(|e| e.contains("needs the officers' approval")));
+        assert!(call(bench, node, giver, &NodeRequest::HandOver).await.is_err());
+    }
+    assert_eq!(keys_of(bench, node), 0);
+}
+
+async fn approve_node(bench: &Bench, node: NodeId, key_of: NodeId) {
+    let key = bench.node(key_of).keys_view().transfer_key.unwrap().parse().unwrap();
+    decide(&bench.node(1), Action::ApproveNode { node, key }).await.unwrap();
+}
+
+async fn approve_slot(bench: &Bench, name: &str, slots: &[&SlotPublic]) {
+    let keys = slots.iter().map(|slot| slot.fingerprint()).collect();
+    let action = Action::ApproveSlot { slot: name.parse().unwrap(), keys };
+    decide(&bench.node(1), action).await.unwrap();
+}
+
+fn slot(secret: u8) -> SlotPublic {
+    SlotPublic::new("main".parse().unwrap(), Provider::KeyFile, &Secret::take(&mut [secret; 32]))
+}
+
+/// Asks a node to install a slot, and returns whether the slot then opens its vault.
+async fn installs(node: &Custodian, secret: u8) -> bool {
+    let public = Some(hex::encode(slot(secret).encode()));
+    let request =
+        RekeyRequest { slot: None, reason: "test".into(), holders: None, public, own: false };
+    node.keys_step(operator(), KeysStep::Rekey(request)).await.unwrap();
+    node.0.vault.lock().check("main", &Secret::take(&mut [secret; 32])).is_ok()
+}
+
+#[tokio::test]
+async fn a_new_node_gets_keys_only_after_officers_approved_its_transfer_key() {
+    let bench = with_a_share().await;
+    bench.start(4);
+    assert_eq!(bench.node(1).rotate_key(KeyKind::Sealing).await, Ok(2));
+    assert_gets_no_key(&bench, 4).await;
+    approve_node(&bench, 4, 2).await;
+    approve_node(&bench, 5, 4).await;
+    assert_gets_no_key(&bench, 4).await;
+
+    approve_node(&bench, 4, 4).await;
+    bench.until(|| keys_of(&bench, 4) == 3).await;
+    // The approval is used up, so that a later copy of the node's disk cannot use it.
+    let key = bench.node(4).keys_view().transfer_key.unwrap().parse().unwrap();
+    let access = quorate_custody::KeyAccess::Node { node: 4, key };
+    bench.until(|| !bench.node(1).view(|kv| access.is_allowed(kv, T0)).unwrap()).await;
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_node_that_has_keys_gets_none() {
+    let bench = with_a_share().await;
+    // The real node answers the challenge, and whoever has its certificate gets the reply.
+    let Ok(NodeReply::Key { key: Some(sealed) }) = call(&bench, 2, 1, &FETCH).await else {
+        panic!("the key was refused");
+    };
+    assert!(bench.node(2).unseal_keys(1, &sealed).is_ok());
+    let handed = call(&bench, 2, 1, &NodeRequest::HandOver).await;
+    assert!(handed.is_err_and(|e| e.contains("still has its keys")));
+
+    // The attacker takes the node's place with an empty disk, within the window of a handover.
+    bench.kill(2);
+    std::fs::rename(bench.vault_dir(2), bench.vault_dir(9)).unwrap();
+    bench.start(2);
+    assert!(bench.node(2).unseal_keys(1, &sealed).is_err());
+    assert_gets_no_key(&bench, 2).await;
+
+    approve_node(&bench, 2, 2).await;
+    bench.until(|| keys_of(&bench, 2) == 2).await;
+}
+
+#[tokio::test]
+async fn a_node_takes_no_key_and_no_slot_from_one_that_has_only_a_certificate() {
+    let bench = with_a_share().await;
+    bench.start(4);
+    bench
+        .node(3)
+        .keys_step(operator(), KeysStep::Lock(LockRequest { reason: "test".into() }))
+        .await
+        .unwrap();
+    for (sender, is_genuine) in [(4, false), (2, true)] {
+        // The leader would use this key at the next rotation.
+        let (node, key) = (bench.node(sender), Secret::take(&mut [7; 32]));
+        node.with_vault(move |vault| vault.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
+        let one = node.seal_keys(&node.challenge(1).await.unwrap(), Some((KeyKind::Wrapping, 2)));
+        let kept = call(&bench, sender, 1, &NodeRequest::Keep(one.unwrap())).await;
+        assert_eq!((kept.is_ok(), keys_of(&bench, 1) == 3), (is_genuine, is_genuine));
+
+        // A handover would install the sender's slots.
+        let all = node.seal_keys(&node.challenge(3).await.unwrap(), None).unwrap();
+        assert_eq!(bench.node(3).accept_handover(sender, &all).await.is_ok(), is_genuine);
+        assert_eq!(bench.node(3).unlocked(), is_genuine);
+    }
+}
+
+#[tokio::test]
+async fn an_operator_changes_only_the_slots_that_officers_approved() {
+    assert!(installs(&Bench::new(1).await.node(1), 1).await, "before the first share");
+    let bench = with_a_share().await;
+    for node in [1, 2].map(|n| bench.node(n)) {
+        assert!(!installs(&node, 1).await);
+        assert_eq!(node.keys_view().waiting[0].fingerprint, slot(1).fingerprint().to_string());
+    }
+    let node = bench.node(2);
+    approve_slot(&bench, "main", &[&slot(1)]).await;
+    assert!(!installs(&node, 6).await && installs(&node, 1).await);
+    // A replaced passphrase may be known to others, so it must not come back.
+    approve_slot(&bench, "main", &[&slot(2)]).await;
+    assert!(installs(&node, 2).await && !installs(&node, 1).await);
+
+    let remove = || KeysStep::Remove(NamedRequest { name: "main".into(), reason: "test".into() });
+    assert!(node.keys_step(operator(), remove()).await.is_err());
+    approve_slot(&bench, "main", &[]).await;
+    assert_eq!(node.keys_step(operator(), remove()).await.unwrap().view.slots.len(), 1);
+}
+
+#[tokio::test]
+async fn an_approved_node_stores_no_key_under_a_first_slot_that_nobody_approved() {
+    let bench = with_a_share().await;
+    std::fs::create_dir_all(bench.vault_dir(4)).unwrap();
+    bench.start_locked(4);
+    assert!(installs(&bench.node(4), 6).await);
+    approve_node(&bench, 4, 4).await;
+    let Ok(NodeReply::Key { key: Some(sealed) }) = call(&bench, 4, 1, &FETCH).await else {
+        panic!("the key was refused");
+    };
+    let accepted = bench.node(4).accept_key(1, &sealed).await;
+    assert!(accepted.is_err_and(|e| e.to_string().contains("approve-slot main")));
+    assert_eq!(keys_of(&bench, 4), 0);
+
+    approve_slot(&bench, "main", &[&slot(6)]).await;
+    bench.until(|| keys_of(&bench, 4) == 2).await;
+}
+
+#[tokio::test]
+async fn a_certificate_attests_only_keys_that_its_node_proves() {
+    let bench = with_a_share().await;
+    bench.start(4);
+    let real = bench.node(1).ring().fingerprint(KeyKind::Sealing, 1).unwrap();
+    for (node, version, is_true) in [(2, u32::MAX, false), (4, 1, false), (2, 1, true)] {
+        let (kind, fingerprint) = (KeyKind::Sealing, real);
+        let attestation = quorate_custody::AttestKey { kind, version, fingerprint, node };
+        let report = NodeRequest::Report(internal::Report::Attested(attestation));
+        assert_eq!(call(&bench, node, 1, &report).await.is_ok(), is_true);
+    }
+    assert_eq!(bench.node(1).rotate_key(KeyKind::Sealing).await, Ok(2));
+}

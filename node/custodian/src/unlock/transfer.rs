@@ -1,0 +1,249 @@
+//! Sends key versions from one node of a custodian to another.
+//!
+//! A certificate shows neither that its holder may get keys, nor that its keys are the custodian's.
+//! So keys are sealed to the receiver's *transfer key*, and also under a key version that both
+//! nodes have. A node without one needs the officers' approval or a [handover](super::handover),
+//! and compares what it gets with the fingerprints in the log.
+
+use crate::consensus::internal::{KeyBytes, NodeReply, NodeRequest};
+use crate::custodian::{Custodian, TaskResult};
+use crate::key_versions::ring::fingerprint_of;
+use crate::key_versions::vault::{draw, seeded};
+use quorate_authz::officers::KeyHash;
+use quorate_core::crypto::keyslot::{key_held, transfer_info};
+use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
+use quorate_core::types::{NodeId, Secret, codec};
+use quorate_custody::unlock::SlotPublic;
+use quorate_custody::{AttestKey, KeyAccess, KeyKind, accepts_unproven_key, is_key_in_use};
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+const FORMAT: u8 = 1;
+const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a follower waits for an approval that its leader has applied already.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
+const APPLY_POLL: Duration = Duration::from_millis(20);
+/// Limit for the key versions that a node proves at once.
+const PROOFS_MAX: usize = 16;
+
+type Version = (KeyKind, u32);
+
+/// A node's answer to a challenge. Each proof also covers the transfer key.
+#[derive(Serialize, Deserialize)]
+pub struct Proofs {
+    transfer_key: RecipientPublic,
+    proofs: Vec<(Version, [u8; 32])>,
+}
+
+/// A node that has answered a challenge.
+pub(crate) struct Recipient {
+    pub node: NodeId,
+    pub transfer_key: RecipientPublic,
+    /// A key version in use that it has proved.
+    pub shared: Option<Version>,
+}
+
+/// Key versions and the sender's key slots, encrypted for one node.
+#[derive(Serialize, Deserialize)]
+pub struct SealedKeys {
+    shared: Option<Version>,
+    #[serde(with = "serde_bytes")]
+    encapsulated: Vec<u8>,
+    #[serde(with = "serde_bytes")]
+    sealed: Vec<u8>,
+}
+
+/// The content of [`SealedKeys`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SentKeys {
+    pub keys: Vec<(Version, KeyBytes)>,
+    pub slots: Vec<SlotPublic>,
+}
+
+fn bind(challenge: &[u8; 32], transfer_key: &RecipientPublic) -> [u8; 32] {
+    *blake3::keyed_hash(challenge, &transfer_key.0).as_bytes()
+}
+
+impl Custodian {
+    /// Answers the challenge of `verifier` for one key version, or for the newest ones.
+    pub(crate) fn prove_keys(
+        &self,
+        verifier: NodeId,
+        challenge: &[u8; 32],
+        only: Option<Version>,
+    ) -> TaskResult<Proofs> {
+        let (own, mut vault) = (self.0.consensus.node(), self.0.vault.lock());
+        let transfer_key = vault.transfer_key()?.public();
+        let bound = bind(challenge, &transfer_key);
+        let asked = vault.keys().filter(|(kind, v, _)| only.is_none_or(|only| only == (*kind, *v)));
+        let mut proofs = Vec::from_iter(asked.map(|(kind, version, key)| {
+            ((kind, version), key_held(key, own, verifier, kind.as_str(), version, &bound))
+        }));
+        proofs.reverse();
+        proofs.truncate(PROOFS_MAX);
+        Ok(Proofs { transfer_key, proofs })
+    }
+
+    /// Returns this node's copy of a key version, if the log says that it is in use.
+    fn key_in_use(&self, (kind, version): Version) -> Option<Secret<32>> {
+        let fingerprint = self.ring().fingerprint(kind, version)?;
+        self.view(|kv| is_key_in_use(kv, (kind, version), &fingerprint)).ok()?.then_some(())?;
+        self.0.vault.lock().get(kind, version).map(Secret::duplicate)
+    }
+
+    /// Challenges `node`, and accepts its proof for any version that `own_copy` returns.
+    async fn verify_proofs(
+        &self,
+        node: NodeId,
+        only: Option<Version>,
+        own_copy: impl Fn(Version) -> Option<Secret<32>>,
+    ) -> TaskResult<Recipient> {
+        let (own, challenge) = (self.0.consensus.node(), *draw()?.expose());
+        let reply =
+            self.ask_node(node, &NodeRequest::Prove { challenge, only }, PEER_WAIT_MAX).await?;
+        let NodeReply::Proofs(Proofs { transfer_key, proofs }) = reply else {
+            return Err(format!("node {node} sent an invalid reply").into());
+        };
+        let bound = bind(&challenge, &transfer_key);
+        let shared = proofs.into_iter().take(PROOFS_MAX).find_map(|((kind, version), proof)| {
+            let key = own_copy((kind, version))?;
+            let expected = key_held(&key, node, own, kind.as_str(), version, &bound);
+            bool::from(proof.ct_eq(&expected)).then_some((kind, version))
+        });
+        Ok(Recipient { node, transfer_key, shared })
+    }
+
+    /// Challenges `node`, and notes a valid proof for a later handover.
+    pub(crate) async fn challenge(&self, node: NodeId) -> TaskResult<Recipient> {
+        let to = self.verify_proofs(node, None, |version| self.key_in_use(version)).await?;
+        if to.shared.is_some() {
+            self.0.restart.lock().proved.insert(node, (Instant::now(), to.transfer_key.hash()));
+        }
+        Ok(to)
+    }
+
+    /// Checks that another node has the key that it attests, and that this node has it, too.
+    ///
+    /// A false attestation would use up version numbers or an approval, or let old keys go too early.
+    pub(crate) async fn verify_attestation(&self, c: &AttestKey) -> TaskResult {
+        let attested = (c.kind, c.version);
+        let own_copy = |version| {
+            let key = self.0.vault.lock().get(c.kind, c.version).map(Secret::duplicate);
+            key.filter(|key| version == attested && fingerprint_of(c.kind, key) == c.fingerprint)
+        };
+        match self.verify_proofs(c.node, Some(attested), own_copy).await?.shared {
+            Some(_) => Ok(()),
+            None => Err(format!("node {} has not proved that it has this key", c.node).into()),
+        }
+    }
+
+    /// Decides on the newest committed state. Fails unless this node is the leader.
+    pub(crate) async fn leader_allows(&self, access: &KeyAccess) -> TaskResult<bool> {
+        self.0.consensus.read_index().await?;
+        Ok(self.view(|kv| access.is_allowed(kv, self.now()))?)
+    }
+
+    /// Returns whether both the leader's state and this node's own allow `access`.
+    ///
+    /// This node's state may be from before the first share, and the leader is only a certificate.
+    pub(crate) async fn allows(&self, access: KeyAccess) -> TaskResult<bool> {
+        let lead = self.0.consensus.lead();
+        if lead.is_leader {
+            return self.leader_allows(&access).await;
+        }
+        let leader = lead.leader.ok_or("no leader is known, so no approval can be checked")?;
+        let request = NodeRequest::Allows(access.clone());
+        let reply = self.ask_node(leader, &request, PEER_WAIT_MAX).await?;
+        let until = Instant::now() + APPLY_WAIT_MAX;
+        while matches!(reply, NodeReply::Allows(true)) && Instant::now() < until {
+            if self.view(|kv| access.is_allowed(kv, self.now()))? {
+                return Ok(true);
+            }
+            tokio::time::sleep(APPLY_POLL).await;
+        }
+        Ok(false)
+    }
+
+    /// Seals one key version for `node`, if that has proved another one or is approved.
+    ///
+    /// With `window`, a recent proof also counts. That is logged as a handover.
+    pub(crate) async fn seal_key_for(
+        &self,
+        node: NodeId,
+        version: Version,
+        window: bool,
+    ) -> TaskResult<SealedKeys> {
+        let to = self.challenge(node).await?;
+        let access = KeyAccess::Node { node, key: KeyHash(to.transfer_key.hash()) };
+        let may_have_keys = to.shared.is_some()
+            || self.allows(access).await?
+            || window && self.handover(&to).await.is_ok();
+        if !may_have_keys {
+            return Err("the node is locked, or is new and needs the officers' approval".into());
+        }
+        self.seal_keys(&to, Some(version))
+    }
+
+    /// Seals one key version, or all. The caller has checked that `to` may have them.
+    pub(crate) fn seal_keys(
+        &self,
+        to: &Recipient,
+        only: Option<Version>,
+    ) -> TaskResult<SealedKeys> {
+        let vault = self.0.vault.lock();
+        let all = vault.keys().map(|(kind, version, key)| ((kind, version), KeyBytes::of(key)));
+        let keys = Vec::from_iter(all.filter(|(id, _)| only.is_none_or(|only| only == *id)));
+        let shared = to.shared.and_then(|(kind, version)| vault.get(kind, version));
+        if keys.is_empty() || shared.is_some() != to.shared.is_some() {
+            return Err("the key is not loaded here".into());
+        }
+        let info = transfer_info(self.0.consensus.node(), to.node, shared);
+        let sent = SentKeys { keys, slots: vault.slots().cloned().collect() };
+        let plain = Zeroizing::new(codec::encode(FORMAT, &sent));
+        let (encapsulated, sealed) = seal_parts(&to.transfer_key, &info, &plain, &mut seeded()?)?;
+        Ok(SealedKeys { shared: to.shared, encapsulated, sealed })
+    }
+
+    /// Decrypts keys from node `from`. The caller must check that they are the custodian's.
+    pub(crate) fn unseal_keys(&self, from: NodeId, keys: &SealedKeys) -> TaskResult<SentKeys> {
+        let mut vault = self.0.vault.lock();
+        let transfer_key = vault.transfer_key()?;
+        let shared = keys.shared.map(|(kind, version)| vault.get(kind, version));
+        let shared = shared.map(|key| key.ok_or("the shared key is not loaded")).transpose()?;
+        let info = transfer_info(from, self.0.consensus.node(), shared);
+        let plain = open_parts(&transfer_key, &keys.encapsulated, &info, &keys.sealed)?;
+        Ok(codec::decode("keys of another node", FORMAT, &plain)?)
+    }
+
+    /// Decrypts one key version from node `from`, and checks that this node may store it.
+    pub(crate) async fn accept_key(
+        &self,
+        from: NodeId,
+        sealed: &SealedKeys,
+    ) -> TaskResult<(Version, Secret<32>)> {
+        let SentKeys { mut keys, slots } = self.unseal_keys(from, sealed)?;
+        let (version, key) = keys.pop().ok_or("no key was sent")?;
+        let key = key.take();
+        if sealed.shared.is_some_and(|shared| self.key_in_use(shared).is_some()) {
+            return Ok((version, key));
+        }
+        if !self.view(|kv| accepts_unproven_key(kv, version, &fingerprint_of(version.0, &key)))? {
+            return Err(format!("node {from} has not proved that this key is ours").into());
+        }
+        // Without a provider of its own, the node got its first slot from any operator.
+        let own = Vec::from_iter(self.0.vault.lock().slots().cloned());
+        for slot in own.iter().filter(|s| self.0.provider.is_none() && !slots.contains(s)) {
+            let (name, fingerprint) = (&slot.name, slot.fingerprint());
+            let access = KeyAccess::Slot { name: name.clone(), key: Some(fingerprint) };
+            if !self.allows(access).await? {
+                return Err(format!(
+                    "key slot {name} differs from those of node {from}; if it is ours, the officers decide `approve-slot {name} {fingerprint}`"
+                )
+                .into());
+            }
+        }
+        Ok((version, key))
+    }
+}
