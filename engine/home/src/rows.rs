@@ -167,7 +167,8 @@ pub mod table {
     pub const RETIRE_QUEUE: u8 = 0x94;
     /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
     pub const AWAITS_BACKUP: u8 = 0xb0;
-    /// Nothing → `RestoreRow`; chat, blob, index (4), tag of a skipped chunk → its `ChunkName`.
+    /// Nothing → `RestoreRow`; chat → the number of its skipped records;
+    /// chat, blob, index (4), tag of a skipped chunk → its `ChunkName`.
     pub const RESTORE: u8 = 0xb1;
     /// chat → `ChatLoss`.
     pub const LOSS: u8 = 0xb2;
@@ -254,7 +255,7 @@ pub struct ChatRow {
     pub created_ms: WallMs,
     /// Id of its next record; 0 until the profile is written.
     pub next: MessageId,
-    /// Messages that were deleted for everyone, or have expired.
+    /// Messages that were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
     /// The epoch that accepts writes.
     pub open: Option<OpenEpoch>,

@@ -82,6 +82,9 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
                 Err(lost) => {
                     for (chat, count) in lost {
                         cx.meta.records = cx.meta.records.saturating_sub(count);
+                        let key = rows::key(table::RESTORE, &[&chat.0]);
+                        let skipped: u64 = rows::get(cx.kv, &key)?.unwrap_or(0);
+                        rows::put(cx.kv, &key, &skipped.saturating_add(count))?;
                         report(cx, &chat, &|loss| {
                             loss.damaged_records = loss.damaged_records.saturating_add(count)
                         })?;
@@ -120,8 +123,8 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             report(cx, &chat, &|loss| loss.deleted_later = true)?;
         }
         RestoreStep::Settle { chat, orphans, unconfirmed_epochs } => {
+            settle_skipped_records(cx, &chat)?;
             remove_damaged(cx, &chat)?;
-            remove_lost_heads(cx, &chat)?;
             settle(cx, chat, &orphans)?;
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
@@ -273,12 +276,16 @@ fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
     Ok(())
 }
 
-/// Removes the heads of large records whose part was skipped. Pages would count them.
-fn remove_lost_heads(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    let loss = rows::get::<ChatLoss>(cx.kv, &rows::key(table::LOSS, &[&chat.0]))?;
-    if loss.is_none_or(|loss| loss.damaged_records == 0) {
-        return Ok(());
+/// Counts the records of skipped parts as deleted, so that clients learn of the gap.
+fn settle_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+    let key = rows::key(table::RESTORE, &[&chat.0]);
+    let Some(skipped) = rows::get::<u64>(cx.kv, &key)? else { return Ok(()) };
+    cx.kv.delete(&key)?;
+    if let Some(mut row) = cx.chat(chat)? {
+        row.deleted = row.deleted.saturating_add(skipped).min(row.next.saturating_sub(1));
+        cx.put_chat(chat, &row)?;
     }
+    // Pages would count the heads of large records that are gone.
     let mut from = rows::key(table::LARGE_RECORD, &[&chat.0]);
     let end = rows::prefix_end(&from);
     while let Some((key, _)) = cx.kv.scan(&from, &end, 1, false)?.pop() {

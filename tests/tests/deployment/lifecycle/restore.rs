@@ -309,6 +309,8 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     assert_losses(&restore(&world), &losses);
     assert_losses(&restore(&world), &losses);
     assert!(texts(&world, &chat) == [&*long[0], &*long[3]]);
+    let shown = act(&world, &["chat", "show", &chat]);
+    assert_eq!(shown["messages"].as_u64(), shown["deleted"].as_u64().map(|deleted| deleted + 2));
     assert_eq!((texts(&world, &waiting), texts(&world, &edited)), (vec!["b".into()], vec![]));
     world.send(&destroyed, &["c".into()]);
     assert_eq!(texts(&world, &destroyed), ["c"]);

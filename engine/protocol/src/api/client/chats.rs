@@ -36,7 +36,7 @@ pub struct Chat {
     pub created_ms: u64,
     /// Messages ever written, not counting the profile. This is also the highest id.
     pub messages: u64,
-    /// How many of them were deleted for everyone, or have expired.
+    /// How many of them were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
     /// Key epochs opened so far.
     pub epochs: u32,
