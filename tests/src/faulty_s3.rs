@@ -19,6 +19,8 @@ pub struct S3State {
     pub bytes_max: Option<usize>,
     /// The time that each write takes.
     pub write_delay: Duration,
+    /// A file that is refused, as one in an archive tier is.
+    pub unreadable: Option<String>,
 }
 
 /// Like a bucket with Object Lock, it takes no write without a checksum.
@@ -110,6 +112,9 @@ impl S3State {
             }
             "PUT" if self.bytes_max.is_some_and(|max| self.bytes() + body.len() > max) => {
                 return Err((403, "QuotaExceeded"));
+            }
+            "GET" if self.unreadable.as_ref() == Some(&name) => {
+                return Err((403, "InvalidObjectState"));
             }
             "PUT" => _ = self.files.insert(name, body),
             "DELETE" => _ = self.files.remove(&name),

@@ -14,7 +14,10 @@ use quorate_protocol::api::objects::{BeginUpload, CHUNK_BYTES_MIN};
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_tests::deployment::{Process, binary, tail};
 use quorate_tests::faulty_s3::FaultyS3;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -63,7 +66,7 @@ pub(super) fn check_bucket_every(world: &World, seconds: i64) {
 
 #[test]
 fn a_backup_to_another_target_is_refused_and_releases_no_key() {
-    let world = World::start(&topology(1, [1; 3], ""));
+    let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
     let back_up = |target: &str| sh.execute(&format!("quorate home backup {target}"));
     assert_ends(&back_up("s3//bucket"), 2, "invalid URL");
@@ -84,6 +87,13 @@ fn a_backup_to_another_target_is_refused_and_releases_no_key() {
     world.quorate_ok(&["deletion", "show", &chat, &deletion, "--wait", "unreadable"]);
     assert_ends(&sh.try_run("restore#change-the-target"), 2, "without --new-target");
     assert_ends(&back_up("unmounted"), 5, "not the home's target");
+
+    // New nodes cannot tell whose backups these are, so they must not let them expire.
+    let is_manifest = |path: &PathBuf| path.parent().unwrap().ends_with("manifests");
+    files_in(&world.dir().join("new")).into_iter().filter(is_manifest).for_each(|path| flip(&path));
+    lose_home(&mut world);
+    start(&mut world);
+    assert_ends(&back_up("new"), 5, "damaged or from another CA");
 }
 
 #[test]
@@ -93,6 +103,12 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
     let photo = "photo ".repeat(20_000);
     let object = put_object(&world, &chat, &photo);
     sh.set("TARGET", "copy").set("DESCRIPTOR", "ae/descriptor.json").run("restore#backups/1");
+    let chunk = files_in(&dir).into_iter().max_by_key(|path| path.metadata().unwrap().len());
+    let (marker, chunk) = (chunk.as_ref().unwrap().with_extension("absent"), chunk.unwrap());
+    // An outdated marker would let a restore give the chunk up.
+    fs::write(&marker, "").unwrap();
+    sh.execute("quorate home backup copy --keep-days 0");
+    assert!(!marker.exists());
     lose_home(&mut world);
 
     let verify = || sh.try_run("restore#check-a-copy");
@@ -100,8 +116,7 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
     let spare = files_in(&dir).into_iter().find(|path| path.extension().is_some()).unwrap();
     flip(&spare);
     assert_ends(&sh.execute("quorate home backup verify copy"), 6, "with an intact copy");
-    let chunk = files_in(&dir).into_iter().max_by_key(|path| path.metadata().unwrap().len());
-    let (chunk, records) = (chunk.unwrap(), parts_of(&dir, table::RECORD).remove(0).0);
+    let records = parts_of(&dir, table::RECORD).remove(0).0;
     let name = |path: &std::path::Path| path.file_name().unwrap().to_str().unwrap().to_owned();
 
     start(&mut world);
@@ -234,7 +249,7 @@ fn a_home_uses_a_slow_bucket_and_reads_it_only_as_often_as_its_operator_says() {
     let chat = own_chat(&world);
     give_access(&world, 1, &s3);
     world.quorate_ok(&["home", "objects", "move", "s3://photos/ae"]);
-    put_chunks(&world, &chat, 8);
+    put_chunks(&world, &chat, 9);
     s3.state().write_delay = Duration::from_secs(10);
     put_object(&world, &chat, "slow");
 
@@ -262,6 +277,9 @@ fn a_home_uses_a_slow_bucket_and_reads_it_only_as_often_as_its_operator_says() {
         .iter_mut()
         .filter(|(name, _)| !name.ends_with("marker"))
         .for_each(|(_, file)| file[20] ^= 1);
+    // A chunk that cannot be read must not hide the damage of the others.
+    let first = s3.state().files.keys().find(|name| !name.ends_with("marker")).cloned();
+    s3.state().unreadable = first;
     check_bucket_every(&world, 10);
     world.d.kill(&node(HOME, 1));
     start(&mut world);
@@ -295,8 +313,19 @@ fn a_following_backup_has_every_change_within_thirty_seconds_and_survives_a_rest
         eventually(Duration::from_secs(30), is_newer).unwrap();
     };
     let full_backups = |of: &Process| fs::read_to_string(&of.log).unwrap().matches("Wrote").count();
+    let manifests = RefCell::new(BTreeMap::new());
     let wait_for_full = |follower: &Process, count| {
         let is_written = || {
+            // A restore resumes by the numbers of parts, so a backup's id must keep its manifest.
+            for entry in fs::read_dir(dir.join("ae/manifests")).into_iter().flatten().flatten() {
+                let path = entry.path();
+                if let (Some("copy"), Ok(file)) =
+                    (path.extension().and_then(|suffix| suffix.to_str()), fs::read(&path))
+                {
+                    let before = manifests.borrow_mut().insert(path, file.clone());
+                    assert!(before.is_none_or(|before| before == file), "a manifest has changed");
+                }
+            }
             ensure!(full_backups(follower) >= count, "{}", tail(&follower.log));
             Ok(())
         };
@@ -305,6 +334,7 @@ fn a_following_backup_has_every_change_within_thirty_seconds_and_survives_a_rest
 
     let follower = follow(&world, "--full-every 1");
     wait_for_full(&follower, 2);
+    assert!(!manifests.borrow().is_empty());
     drop(follower);
     let mut follower = follow(&world, "");
     wait_for_full(&follower, 1);

@@ -3,7 +3,8 @@
 use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
 use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
-use crate::backup::{losses, parts, recent_deletions, restore_row};
+use crate::backup::incarnation::Incarnation;
+use crate::backup::{compared_until, losses, parts, recent_deletions, restore_row};
 use crate::command::{BackupStep, Command, Reply, RestoreStep};
 use crate::rows::table;
 use crate::tests::fixtures::*;
@@ -82,6 +83,19 @@ fn a_deleted_chat_waits_for_no_backup() {
     let id = s.delete(1, Chat, &[]);
     s.finish();
     assert_eq!(s.level(&id), DeletionLevel::Purged);
+}
+
+#[test]
+fn a_restore_compares_all_chats_again_if_another_cluster_served_meanwhile() {
+    let mut s = backed_up();
+    reload(&mut s);
+    let chat = s.chat;
+    for (won, cursor) in [(1, Some(chat)), (2, Some(chat)), (4, None)] {
+        restore(&mut s, RestoreStep::Compared(chat));
+        let incarnation = Incarnation { token: None, claimed: won, won };
+        s.apply(Command::Backup(BackupStep::Incarnation(incarnation)));
+        assert_eq!(compared_until(&s.shard.kv).unwrap(), cursor, "after takeover {won}");
+    }
 }
 
 #[test]
