@@ -142,6 +142,24 @@ fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed()
     assert_fails(&loser.quorate(&["home", "backup", &target]), REPLACED);
     let deleted = winner.quorate(&["chat", "delete", &chat, "--yes", "--wait", "unreadable"]);
     assert_eq!(deleted.code, Some(0), "{deleted:?}");
-    let reversed = world.quorate(&["home", "take-over", &restore[3], &restore[4], "--yes"]);
-    assert!(reversed.code == Some(6) && reversed.out.contains(&chat), "{reversed:?}");
+    std::thread::scope(|scope| {
+        // The winner's backup service runs during the reversal, and must end with the reason.
+        let (followed, dir) = (world.scratch().join("followed"), winner.0.layout.dir.clone());
+        let url = followed.display().to_string();
+        assert_eq!(winner.quorate(&["home", "backup", &url, "--new-target"]).code, Some(0));
+        let before = files_in(&followed);
+        let service = scope.spawn(move || {
+            let dir = dir.to_str().unwrap();
+            run("quorate", &["--deployment", dir, "home", "backup", &url, "--follow"])
+        });
+        let has_begun = || {
+            ensure!(files_in(&followed).iter().any(|file| !before.contains(file)));
+            Ok(())
+        };
+        eventually(WAIT, has_begun).unwrap();
+        let reversed = world.quorate(&["home", "take-over", &restore[3], &restore[4], "--yes"]);
+        assert!(reversed.code == Some(6) && reversed.out.contains(&chat), "{reversed:?}");
+        let ended = service.join().unwrap();
+        assert!(ended.code == Some(3) && ended.err.contains(REPLACED), "{ended:?}");
+    });
 }

@@ -49,8 +49,11 @@ pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResu
             }
             Err(failure) => failure,
         };
+        // A replaced home counts as unavailable, but waiting does not bring it back.
+        let is_temporary = matches!(failure.exit, Exit::Unavailable | Exit::NoQuorum)
+            && failure.code != "home_replaced";
         // At the start, the cause is more likely a wrong setting.
-        if !matches!(failure.exit, Exit::Unavailable | Exit::NoQuorum) || !has_begun {
+        if !is_temporary || !has_begun {
             return Err(failure);
         }
         remark(format!("warning: {}; beginning again with a full backup", failure.what));
