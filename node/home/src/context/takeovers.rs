@@ -60,10 +60,12 @@ impl Context {
 
     /// Lets operators prepare new nodes for a restore, although an earlier restore took over.
     pub fn require_empty_or_not_replaced(&self) -> Result<()> {
-        self.require_not_replaced().or_else(|error| {
-            let mut metas = self.shards.iter().map(|shard| shard.view(read::meta));
-            metas.all(|meta| meta.is_ok_and(|meta| meta.is_unused())).then_some(()).ok_or(error)
-        })
+        self.require_not_replaced().or_else(|error| self.is_empty().then_some(()).ok_or(error))
+    }
+
+    /// Whether no shard has a chat or a key.
+    pub fn is_empty(&self) -> bool {
+        self.shards.iter().all(|shard| shard.view(read::meta).is_ok_and(|meta| meta.is_unused()))
     }
 
     /// Fails unless the custodians that serve this cluster rule out a takeover by another.

@@ -84,7 +84,11 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
     assert_fails(&copy.quorate(&restore[..5]), "--identity-key FILE and --yes");
     let mut forged = restore.clone();
     forged[4] = world.dir().join("ch/identity.key").display().to_string();
+    // The identity key is not enough for a cluster that has restored nothing.
+    let take_over = ["home", "take-over", &restore[3], &restore[4], "--yes"];
+    assert_fails(&copy.quorate(&take_over), "this cluster has no chats");
     assert_fails(&copy.quorate(&forged), "not the identity key");
+    assert_fails(&copy.quorate(&take_over), "this cluster has no chats");
     world.send(&chat, &["third".into()]);
 
     // One custodian misses the takeover.

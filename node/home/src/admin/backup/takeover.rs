@@ -7,6 +7,7 @@ use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
 use quorate_home::backup::incarnation::Incarnation;
+use quorate_home::backup::restore_row;
 use quorate_home::command::BackupStep;
 use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
@@ -149,6 +150,13 @@ async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<Prepar
             "this is not the identity key of home {}; use identity.key from its entity's directory",
             home.parts.config.home
         )));
+    }
+    // A restore prepares before it loads the files, and submits its claim afterwards.
+    let is_restore = yields && home.parts.shards[0].view(restore_row)?.is_some();
+    if !is_restore && home.parts.is_empty() {
+        return Err(invalid(
+            "this cluster has no chats, so a takeover would leave users with an empty home; point client.toml at the right cluster, or run `quorate home restore`",
+        ));
     }
     let (custodians, reports) = (&home.parts.custodians, ask(home, None).await);
     if yields {
