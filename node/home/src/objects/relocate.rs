@@ -57,6 +57,10 @@ pub async fn probe(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Vec<St
 
 /// Starts or continues a move on the leader, and commits its progress.
 pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Result<()> {
+    // New nodes get their bucket before a restore, while custodians still serve the old home.
+    if !cx.is_empty() {
+        cx.require_served().await?;
+    }
     let from = shard.view(Placement::read)?;
     let mut to = from.start(request.bucket.as_deref(), rand::random()).map_err(refuse)?;
     if request.start {
