@@ -272,14 +272,18 @@ fn renew(
     })
 }
 
-fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context) -> CommandResult {
-    let mut entity = open(role, dir)?;
-    // The directory of a node that is being replaced may be unreadable.
+/// Loads the first readable configuration. That of a node that is being replaced may be lost.
+pub(crate) fn any_config(entity: &Entity) -> Result<Config, Failure> {
     let configs =
         entity.descriptor.endpoints.keys().map(|id| Config::load(&entity.config_path(*id)));
-    let like = configs.reduce(Result::or).ok_or_else(|| failed("the descriptor names no node"))?;
-    let skipped =
-        entity.add_node(&node_spec(role, node), &like.map_err(failed)?).map_err(failed)?;
+    let any = configs.reduce(Result::or).ok_or_else(|| failed("the descriptor names no node"))?;
+    any.map_err(failed)
+}
+
+fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context) -> CommandResult {
+    let mut entity = open(role, dir)?;
+    let like = any_config(&entity)?;
+    let skipped = entity.add_node(&node_spec(role, node), &like).map_err(failed)?;
     warn_skipped(&skipped, "copy descriptor.json there");
     let (id, host, port) = node;
     let (dir, cluster) = (entity.node_dir(*id), &entity.descriptor.id);

@@ -22,6 +22,8 @@ use std::fmt;
 
 /// The version in the `format` field of new entries.
 pub const FORMAT: u8 = 1;
+/// The `reason` of a release to the node of a restore drill. No caller can state it.
+pub const RESTORE_DRILL: &str = "restore_drill";
 
 /// `N` public bytes that print as lowercase hex.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -23,7 +23,7 @@ pub mod publish;
 
 pub use entry::{
     DisclosedField, DisclosedKind, Entry, EntryKind, EntryRandomness, EntryTooLarge, FORMAT,
-    HexBytes, KeyLine, KeyOutcome, OperatorMark, Subject,
+    HexBytes, KeyLine, KeyOutcome, OperatorMark, RESTORE_DRILL, Subject,
 };
 pub use log::{
     EntryRef, Log, NodeRows, TABLE_ENTRY, TABLE_HEAD, TABLE_NODE, TABLE_OPENING, TIME_MS_MAX,

@@ -206,7 +206,9 @@ pub enum SnapshotRequest {
 #[serde(rename_all = "snake_case")]
 pub enum RestoreRequest {
     /// Closes an empty home. Returns how many parts each shard has; null for a finished shard.
-    Begin { level: u32, shards: u32 },
+    ///
+    /// Fails unless the node agrees on whether this is a drill.
+    Begin { level: u32, shards: u32, is_drill: bool },
     /// Loads the next part, or records that its records are lost.
     Part { shard: u32, number: u64, rows: Result<Binary, Vec<(ChatId, u64)>> },
     /// Stores an encoded [`SignedFile`]. Returns whether it is valid.
@@ -220,12 +222,14 @@ pub enum RestoreRequest {
     /// Without `after`, it continues where an earlier run stopped. A large chat returns the same
     /// cursor several times.
     Compare { after: Option<ChatId>, drops_changed: bool },
-    /// Opens the home.
+    /// Opens the home. A drill stays closed, except for reading messages.
     Finish,
     /// Returns a page of [`ChatLoss`] by chat. It is empty at the end.
     Losses { after: Option<ChatId> },
     /// Compares a record's row with the home's. Returns a [`SampledRecord`], or null if it is gone.
     Sample { key: Binary, value: Binary, reader: Option<AccountId> },
+    /// Returns a few of an account's chats that have messages, each with its next message id.
+    ChatsOf(AccountId),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -312,6 +312,8 @@ pub enum Reason {
     Drill,
     /// The home indexes or analyses content.
     Search,
+    /// The node of a restore drill reads. Only custodians set this, from the node's certificate.
+    RestoreDrill,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

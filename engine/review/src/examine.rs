@@ -185,6 +185,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     for (custodian, log) in read {
         notes.found.absorb(log.replay.found);
         changes.extend(log.replay.governance.changes);
+        changes.extend(log.replay.drills.into_values().map(|(_, change)| change));
         all.insert(custodian, log.view);
     }
     changes.sort_by_key(|change| change.time_ms);

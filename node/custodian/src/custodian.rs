@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Limit for concurrent requests from homes. Further ones get `Busy`.
 pub const REQUESTS_MAX: usize = 2_048;
+/// The same for all restore drills, which must not take the places of homes.
+pub const DRILL_REQUESTS_MAX: usize = 128;
 /// The retry delay that a `Busy` reply suggests.
 pub(crate) const RETRY_MS: u64 = 200;
 
@@ -116,6 +118,7 @@ pub(crate) struct Inner {
     pub metrics: Metrics,
     pub publisher: Publisher,
     pub requests: tokio::sync::Semaphore,
+    pub drill_requests: tokio::sync::Semaphore,
     pub feeds_held: tokio::sync::Semaphore,
     pub log_searches: tokio::sync::Semaphore,
     /// Wakes long-polling feed requests when a freeze or thaw may have been committed.

@@ -4,7 +4,9 @@ use crate::admin::webhook::{self, Webhook, WebhookProblem};
 use crate::consensus::{
     self, ClusterPeers, Consensus, GroupConsensus, Peers, batch::Batcher, internal::InternalService,
 };
-use crate::custodian::{Custodian, CustodianOptions, Inner, KnownHomes, REQUESTS_MAX, SigningKeys};
+use crate::custodian::{
+    Custodian, CustodianOptions, DRILL_REQUESTS_MAX, Inner, KnownHomes, REQUESTS_MAX, SigningKeys,
+};
 use crate::key_versions::{
     ring::Ring,
     vault::{Vault, VaultProblem},
@@ -162,6 +164,7 @@ impl Custodian {
             metrics,
             publisher: Default::default(),
             requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
+            drill_requests: tokio::sync::Semaphore::new(DRILL_REQUESTS_MAX),
             log_searches: tokio::sync::Semaphore::new(1),
             feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
             restrictions: tokio::sync::watch::Sender::new(0),

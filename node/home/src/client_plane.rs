@@ -2,6 +2,7 @@
 
 use crate::access::sessions::parse_token;
 use crate::access::{self, AuthorizedCaller, admit};
+use crate::admin::backup;
 use crate::admin::status::{Audience, is_available, status};
 use crate::error::{not_found, unavailable};
 use crate::events;
@@ -10,7 +11,7 @@ use crate::objects::service::Chunks;
 use crate::operations::accounts::NumberAccountStatement;
 use crate::operations::chats::ListShardChats;
 use crate::operations::identify::{Identified, Identify};
-use crate::operations::leader::LeaderOperation;
+use crate::operations::leader::{LeaderOperation, ShardRef};
 use crate::operations::{AnyOperation, statements};
 use crate::shard::shard_of;
 use bytes::Bytes;
@@ -42,6 +43,12 @@ where
     AnyOperation: From<O>,
 {
     async fn perform(&self, caller: Caller, operation: O) -> HomeResult<<O as Operation>::Reply> {
+        if self.parts.config.is_drill
+            && operation.is_drill_read()
+            && let ShardRef::Chat(chat) = operation.shard()
+        {
+            Box::pin(backup::update_drill_chat(self, chat)).await?;
+        }
         self.run(caller, operation).await
     }
 }
@@ -252,6 +259,7 @@ impl HomeApi for Home {
         caller: Caller,
         after: Option<String>,
     ) -> Result<BoxStream<'static, Notification>, HomeError> {
+        self.parts.require_no_drill()?;
         events::open(&self.events, caller, after).await
     }
 
@@ -263,6 +271,7 @@ impl HomeApi for Home {
         index: u32,
         bytes: Bytes,
     ) -> HomeResult<()> {
+        self.parts.require_no_drill()?;
         let (chunks, at) = (self.chunks(), (ObjectRef { chat, blob: upload }, index));
         let shard = self.parts.shard(&chat).number;
         self.at_leader(shard, true, move |node, wait_ms| {
@@ -279,6 +288,7 @@ impl HomeApi for Home {
         object: BlobId,
         index: u32,
     ) -> HomeResult<Bytes> {
+        self.parts.require_no_drill()?;
         let (chunks, at) = (self.chunks(), (ObjectRef { chat, blob: object }, index));
         let shard = self.parts.shard(&chat).number;
         self.at_leader(shard, false, move |node, wait_ms| {

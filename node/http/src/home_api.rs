@@ -90,6 +90,8 @@ pub enum HomeError {
         "another cluster has taken this home over (takeover {takeover}), so custodians refuse this one"
     )]
     Replaced { takeover: u64 },
+    #[error("this node is a restore drill, which only reads messages from a backup")]
+    Drill,
     /// A record is damaged, moved or forged.
     #[error("cannot decrypt record {message} of chat {chat}: {detail}")]
     Corrupt { chat: ChatId, message: MessageId, detail: String },

@@ -48,6 +48,8 @@ pub type OperatorResult<T> = Result<T, OperatorError>;
 pub struct OwnCluster {
     pub deployment: DeploymentId,
     pub cluster: String,
+    /// The role in their certificates.
+    pub role: CertRole,
 }
 
 /// Adds the console to `routes` and restricts all of them to operators of `own`.
@@ -62,7 +64,7 @@ pub fn router(routes: Router, own: OwnCluster) -> Router {
 }
 
 async fn authenticate(State(own): State<OwnCluster>, mut request: Request) -> HttpResult<Request> {
-    let caller = client_certificate(request.extensions(), CertRole::Operator, own.deployment);
+    let caller = client_certificate(request.extensions(), own.role, own.deployment);
     let Some((identity, leaf)) = caller.filter(|(id, _)| id.cluster == own.cluster) else {
         let detail = format!("this is not an operator certificate of cluster {}", own.cluster);
         return Err(problem::NOT_OPERATOR.because(detail));

@@ -2,7 +2,7 @@
 //!
 //! A custodian's nodes compare with each other, a home's nodes with the custodians.
 
-use crate::peer::{PeerIdentity, Service, ServiceError};
+use crate::peer::{Answer, PeerIdentity, Service, ServiceError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -147,6 +147,10 @@ impl Service for NodeClock {
     async fn call(&self, _: PeerIdentity, _: Bytes) -> Result<Vec<u8>, ServiceError> {
         let unchecked = || ServiceError::Failed("this node has not checked its clock yet".into());
         Ok(self.checked().ok_or_else(unchecked)?.to_be_bytes().to_vec())
+    }
+
+    async fn answer_drill(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
+        self.answer(from, body).await
     }
 }
 

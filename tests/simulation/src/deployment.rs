@@ -30,6 +30,9 @@ pub const THRESHOLD: usize = 2;
 pub const SPARE: &str = "nz";
 /// The machine of all users, operators and officers.
 pub const CLIENT: Host = Host { site: 8, number: 1 };
+/// The directory of a restore drill's node, which runs on [`CLIENT`].
+pub const DRILL_DIR: &str = "deployment/drill/node-1";
+const DRILL: &str = "drill";
 
 /// A person interrupts a command that takes longer.
 const COMMAND_MS_MAX: u64 = 5 * MINUTE_MS;
@@ -250,6 +253,22 @@ impl Deployment {
         for entry in fs::read_dir(&copy).unwrap().map(Result::unwrap) {
             fs::rename(entry.path(), data.join(entry.file_name())).unwrap();
         }
+    }
+
+    /// Starts the node in [`DRILL_DIR`], and lets it elect itself.
+    pub fn start_drill(&mut self) {
+        self.nodes.push(SimulatedNode::new(DRILL, CLIENT.site, CLIENT.number));
+        self.start(CLIENT);
+        self.run_for(5 * SECOND_MS);
+    }
+
+    /// Stops the drill's node, and removes its directory.
+    pub fn end_drill(&mut self) {
+        // The home loses no receipt by this, so it must not excuse a missing one.
+        let has_ended_a_node = self.has_ended_a_node;
+        self.remove_cluster(DRILL);
+        self.has_ended_a_node = has_ended_a_node;
+        fs::remove_dir_all(DRILL_DIR).unwrap();
     }
 
     /// Stops a cluster for good.

@@ -340,6 +340,12 @@ impl World {
             .iter()
             .chain(&gaps)
             .for_each(|text| self.deployment.note(&format!("      {text}")));
+        if self.model.drill_ms.take().is_some_and(|ms| now_ms() < ms + EVIDENCE_KEPT_MS)
+            && gaps.is_empty()
+            && !list("changes").any(|change| change["kind"] == quorate_log::RESTORE_DRILL)
+        {
+            self.violate(Invariant::DishonestAudit, None, "the audit does not list a drill");
+        }
         let due = self.model.misdeeds.extract_if(.., |misdeed| misdeed.due_ms <= now_ms());
         for misdeed in Vec::from_iter(due) {
             let has_code = |code| list("findings").any(|finding| finding["code"] == code);

@@ -190,6 +190,8 @@ pub struct Model {
     pub damaged_custodian: Option<&'static str>,
     /// When the newest complete backup began.
     pub backup_ms: Option<u64>,
+    /// When a restore drill decrypted messages, unless an audit has followed.
+    pub drill_ms: Option<u64>,
     /// Whether custodians may know of a takeover.
     pub has_takeover: bool,
     pub images: Vec<DiskImage>,

@@ -163,6 +163,12 @@ fn the_same_steps_pass_without_planted_faults() {
 }
 
 #[test]
+fn a_drill_opens_a_backup_from_before_a_move_and_its_audit_is_clean() {
+    let steps = "send 1, send 2, send 3, back-up 1, replace-custodian 1, wait 3, restore-drill 1";
+    simulate("--replay steps", &plan(1, steps), None).assert_passed();
+}
+
+#[test]
 fn a_second_home_costs_the_first_one_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";

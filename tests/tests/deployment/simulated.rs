@@ -79,6 +79,11 @@ pub fn start_all() {
     });
 }
 
+/// Starts the node of a restore drill, which must be in `DRILL_DIR`.
+pub fn start_drill() {
+    with(|d, _| d.start_drill());
+}
+
 /// Ends a node as SIGTERM does.
 pub fn stop(node: &NodeName) {
     with(|d, _| d.stop(host_of(d, node)));

@@ -29,6 +29,8 @@ pub enum HomeCommand {
     Backup(backup::BackupArgs),
     /// Load a backup into new, empty nodes, take over from the old home, and list the losses by chat
     Restore(backup::restore::RestoreArgs),
+    /// Create the node for `restore --drill`, with a certificate that can only read
+    NewDrill(backup::drill::NewDrillArgs),
     /// Make custodians serve this cluster and no other, for example to reverse a mistaken restore
     TakeOver(backup::takeover::TakeoverArgs),
 }
@@ -40,6 +42,7 @@ pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
         HomeCommand::Backup(args) => backup::run(args, context).await,
         HomeCommand::Restore(args) => backup::restore::run(args, context).await,
+        HomeCommand::NewDrill(args) => backup::drill::create(args, context),
         HomeCommand::TakeOver(args) => backup::takeover::run(args, context).await,
         HomeCommand::Disclosure(command) => disclosures::run(command, context).await,
     }

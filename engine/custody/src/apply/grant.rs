@@ -11,7 +11,7 @@ use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, Gr
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId};
-use quorate_log::{DisclosedKind, HexBytes};
+use quorate_log::{DisclosedKind, HexBytes, RESTORE_DRILL};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ impl Run<'_> {
             Reason::Write => ("write", GrantAction::Write),
             Reason::Search => ("search", GrantAction::Search),
             Reason::Drill => ("drill", GrantAction::Read),
+            Reason::RestoreDrill => (RESTORE_DRILL, GrantAction::Read),
         };
         let hash = GrantHash::of(&c.grant);
         draft.entry.reason = Some(reason.to_owned());
@@ -76,7 +77,12 @@ impl Run<'_> {
                 members.insert(range.chat, standings.member(self.kv, &range.chat, &account)?);
             }
         }
-        let budget = ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?;
+        let budget = match c.reason {
+            Reason::RestoreDrill => {
+                ReleaseBudget::open_for_drill(self.kv, now_ms, &account, &c.home)?
+            }
+            _ => ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?,
+        };
         let spent = row.map_or(0, |r| r.spent);
         Ok(ValidGrant { grant, members, spent, is_new: row.is_none(), budget })
     }

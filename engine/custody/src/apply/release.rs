@@ -5,7 +5,7 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
-use crate::state::budget::{ACCOUNT_BUDGET, Exhausted, HOME_NODE_BUDGET};
+use crate::state::budget::{ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET};
 use crate::state::erasure::pending::pending;
 use crate::state::rows::{self, REQUEST, REQUEST_AGE, RequestRow, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
@@ -83,7 +83,7 @@ impl Denial {
             Self::Key(refusal) => refusal,
             Self::Budget(Exhausted { of, retry_ms }) => match of {
                 ACCOUNT_BUDGET => Refusal::AccountBudget { retry_ms },
-                HOME_NODE_BUDGET => Refusal::HomeNodeBudget { retry_ms },
+                HOME_NODE_BUDGET | DRILL_BUDGET => Refusal::HomeNodeBudget { retry_ms },
                 _ => Refusal::OverallBudget { retry_ms },
             },
             Self::Store(e) => return Err(e),

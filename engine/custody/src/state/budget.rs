@@ -46,6 +46,9 @@ pub const ACCOUNT_BUDGET: Budget =
 /// Keys released to one node of a home.
 pub const HOME_NODE_BUDGET: Budget =
     Budget { name: "home node", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
+/// Keys released to the restore drills of one home, instead of [`HOME_NODE_BUDGET`].
+pub const DRILL_BUDGET: Budget =
+    Budget { name: "restore drill", capacity: 4096, per_hour: 1024, id: 0x9d };
 /// Keys released in total.
 pub const OVERALL_BUDGET: Budget =
     Budget { name: "overall", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
@@ -140,6 +143,8 @@ pub struct Exhausted {
 pub struct ReleaseBudget {
     time_ms: WallMs,
     buckets: [(Budget, Vec<u8>, u64); 3],
+    /// The part of the account's level that this release must leave.
+    account_reserve: u64,
     taken: bool,
 }
 
@@ -152,6 +157,27 @@ impl ReleaseBudget {
         node: NodeId,
     ) -> Result<Self, KvError> {
         let node = [&node.to_be_bytes(), home.as_str().as_bytes()].concat();
+        Self::open_with(kv, time_ms, account, (HOME_NODE_BUDGET, node))
+    }
+
+    /// Opens the buckets for a restore drill, which leaves half of the account's to production.
+    pub fn open_for_drill(
+        kv: &dyn KvRead,
+        time_ms: WallMs,
+        account: &AccountId,
+        home: &HomeId,
+    ) -> Result<Self, KvError> {
+        let drills = (DRILL_BUDGET, home.as_str().as_bytes().to_vec());
+        let account_reserve = ACCOUNT_BUDGET.capacity / 2 * HOUR_MS;
+        Ok(Self { account_reserve, ..Self::open_with(kv, time_ms, account, drills)? })
+    }
+
+    fn open_with(
+        kv: &dyn KvRead,
+        time_ms: WallMs,
+        account: &AccountId,
+        caller: (Budget, Vec<u8>),
+    ) -> Result<Self, KvError> {
         let bucket = |budget: Budget, subject: Vec<u8>| {
             let level = budget.level(kv, &subject, time_ms)?;
             Ok((budget, subject, level))
@@ -160,9 +186,10 @@ impl ReleaseBudget {
             time_ms,
             buckets: [
                 bucket(ACCOUNT_BUDGET, account.0.to_vec())?,
-                bucket(HOME_NODE_BUDGET, node)?,
+                bucket(caller.0, caller.1)?,
                 bucket(OVERALL_BUDGET, Vec::new())?,
             ],
+            account_reserve: 0,
             taken: false,
         })
     }
@@ -170,8 +197,9 @@ impl ReleaseBudget {
     /// Takes the tokens for one key.
     pub fn take(&mut self) -> Result<(), Exhausted> {
         for (of, _, level) in &self.buckets {
-            if *level < HOUR_MS {
-                let retry_ms = (HOUR_MS - level).div_ceil(of.per_hour);
+            let needed = HOUR_MS + if *of == ACCOUNT_BUDGET { self.account_reserve } else { 0 };
+            if *level < needed {
+                let retry_ms = (needed - level).div_ceil(of.per_hour);
                 return Err(Exhausted { of: *of, retry_ms });
             }
         }
@@ -221,6 +249,22 @@ mod tests {
         assert_eq!(open(&kv, 1000 + retry_ms, 1, 1).take(), Ok(()));
         // A clock that goes back refills nothing.
         assert!(open(&kv, 0, 1, 1).take().is_err());
+    }
+
+    #[test]
+    fn drills_leave_half_of_each_account_and_all_of_the_nodes_to_production() {
+        let (mut kv, home) = (MemKv::default(), HomeId::new("ae").unwrap());
+        let drained = [1, 2, 3, 4, 5].map(|n| {
+            let account = AccountId([n; 32]);
+            let mut drill = ReleaseBudget::open_for_drill(&kv, 1000, &account, &home).unwrap();
+            let taken = std::iter::from_fn(|| drill.take().ok()).count();
+            drill.save(&mut kv).unwrap();
+            taken
+        });
+        assert_eq!(drained, [1024, 1024, 1024, 1024, 0]);
+        let mut production = open(&kv, 1000, 1, 1);
+        assert_eq!(production.buckets[1].2, HOME_NODE_BUDGET.capacity * HOUR_MS);
+        assert_eq!(std::iter::from_fn(|| production.take().ok()).count(), 1024);
     }
 
     #[test]

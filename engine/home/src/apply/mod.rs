@@ -24,7 +24,7 @@ mod services;
 mod sweep;
 mod timers;
 
-use crate::command::{BackupStep, Command, DeletionStep, Proposal, Reply};
+use crate::command::{BackupStep, Command, DeletionStep, Proposal, Reply, TimerStep};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::UploadStep;
 use crate::read;
@@ -63,6 +63,9 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         && !matches!(
             proposal.command,
             Command::Backup(BackupStep::Restore(..) | BackupStep::Incarnation(_))
+                // A drill never leaves this state, and needs these two for reading.
+                | Command::SetPolicy(_)
+                | Command::Timer(TimerStep::EndDue { .. })
         )
     {
         return Ok(Reply::invalid("the home is being restored"));

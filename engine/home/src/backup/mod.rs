@@ -5,6 +5,8 @@
 //!  restore:  Begin ──▶ Part* ──▶ steps from comparing each chat with the custodians ──▶ Finish
 //! ```
 //!
+//! A drill is a restore without `Finish`, so its shards take no write.
+//!
 //! Between two backups, the leader hands each deletion statement to the custodians. A restore gets
 //! them back and repeats them, so that it shows no deleted content.
 

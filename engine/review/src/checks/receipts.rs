@@ -58,7 +58,9 @@ pub(crate) fn compare(
     let (from, to) = (made_ms.saturating_sub(KEPT_MS), journal_ms.saturating_sub(PROOF_MS_MAX));
     for (custodian, (log, _)) in logs {
         for (entry, release) in &log.releases {
-            let due = complete && release.released && (from..to).contains(&release.time_ms);
+            // The audit lists the releases to restore drills instead.
+            let needs_receipt = release.released && !release.is_drill;
+            let due = complete && needs_receipt && (from..to).contains(&release.time_ms);
             if due && log.is_to(release, home) && !seen.contains(&(*custodian, *entry)) {
                 let what = "shares were released, but the home has no receipt for them";
                 notes.found.add_at(

@@ -81,7 +81,9 @@ impl Narrator {
             (list(entry.head.as_ref().map(|h| h.size)), list(&entry.identity_authority));
         match entry.kind {
             K::Store => format!("{shares} from home {home}"),
-            K::Release | K::MandateRelease => format!("{shares} for a {reason} by {account}"),
+            K::Release | K::MandateRelease => {
+                format!("{shares} for a {} by {account}", reason.replace('_', " "))
+            }
             K::OrderRelease => format!("{shares} under {order}"),
             K::MoveDeal | K::MoveStore | K::MoveRetire | K::MoveRefused => {
                 format!("{shares} in a move to {}", self.named("policy", entry.policy))

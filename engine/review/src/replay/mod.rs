@@ -27,7 +27,9 @@ use quorate_core::types::{
     OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_custody::ReleaseBudget;
-use quorate_log::{DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, Subject};
+use quorate_log::{
+    DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, RESTORE_DRILL, Subject,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
 
@@ -62,10 +64,16 @@ pub(crate) struct ReleaseRecord {
     pub(crate) time_ms: WallMs,
     /// Whether at least one share was released.
     pub(crate) released: bool,
+    /// Whether it went to a restore drill, whose receipts the home does not have.
+    pub(crate) is_drill: bool,
     /// The order that shares were released under.
     pub(crate) order: Option<OrderId>,
     /// Index into `Replay::homes`.
     home: u16,
+}
+
+fn is_drill_release(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Release && entry.reason.as_deref() == Some(RESTORE_DRILL)
 }
 
 /// The use of one grant or mandate so far.
@@ -112,6 +120,8 @@ pub struct Replay {
     pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
     /// The keys whose shares were released under each order.
     pub(crate) order_keys: BTreeMap<OrderId, BTreeSet<KeyId>>,
+    /// The shares released to restore drills, and the line that lists them, by day and home.
+    pub(crate) drills: BTreeMap<(u64, u16), (usize, Change)>,
     pub(crate) policies: BTreeSet<PolicyId>,
     /// The request hash of each possession check, by entry.
     pub(crate) checks: BTreeMap<u64, [u8; 32]>,
@@ -489,6 +499,7 @@ impl Replay {
             request: entry.request,
             time_ms: entry.time_ms,
             released: !lines.is_empty(),
+            is_drill: is_drill_release(entry),
             order: entry
                 .order
                 .filter(|_| entry.kind == EntryKind::OrderRelease && !lines.is_empty()),
@@ -501,6 +512,9 @@ impl Replay {
         if lines.is_empty() {
             return;
         }
+        if seen.is_drill {
+            self.list_drill(entry, seen.home, lines.len());
+        }
         for line in &lines {
             self.check_share(entry, line, fields);
             if entry.kind == EntryKind::MandateRelease {
@@ -511,6 +525,19 @@ impl Replay {
             EntryKind::OrderRelease => self.check_order(entry, &lines, fields),
             _ => self.check_grant(entry, &lines, fields),
         }
+    }
+
+    fn list_drill(&mut self, entry: &Entry, home: u16, shares: usize) {
+        let first = || {
+            let (kind, reason) = (RESTORE_DRILL.to_owned(), String::new());
+            (0, Change { kind, reason, ..Change::of(entry, String::new()) })
+        };
+        let day = entry.time_ms / tally::DAY_MS;
+        let (total, change) = self.drills.entry((day, home)).or_insert_with(first);
+        *total += shares;
+        let (home, last) = (list(&entry.home), entry.index);
+        change.what =
+            format!("released {total} shares to restore drills of home {home}, up to entry {last}");
     }
 
     fn chat_of(&self, line: &KeyLine, fields: &DisclosedFields) -> Option<ChatId> {
@@ -606,8 +633,11 @@ impl Replay {
             return;
         };
         let sane = "only the replay writes these in-memory rows";
-        let mut budget =
-            ReleaseBudget::open(&self.budgets, entry.time_ms, account, home, node).expect(sane);
+        let budget = match is_drill_release(entry) {
+            true => ReleaseBudget::open_for_drill(&self.budgets, entry.time_ms, account, home),
+            false => ReleaseBudget::open(&self.budgets, entry.time_ms, account, home, node),
+        };
+        let mut budget = budget.expect(sane);
         let spent = (0..keys).find_map(|_| budget.take().err());
         budget.save(&mut self.budgets).expect(sane);
         if let Some(spent) = spent {

@@ -128,6 +128,7 @@ impl Tally {
 
     fn release(&mut self, entry: &Entry) {
         let said = entry.reason.as_deref().unwrap_or_default();
+        let said = if super::is_drill_release(entry) { "drill" } else { said };
         let reason = REASONS.iter().find(|r| **r == said).unwrap_or(&"other");
         *self.released.entry((*reason).to_owned()).or_default() += 1;
         let day = self.by_day.entry(entry.time_ms / DAY_MS).or_default();

@@ -380,3 +380,20 @@ fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
     assert_eq!(codes("set_inactivity", false), ["decision_unauthorised"]);
     assert_eq!(codes("close", true), ["release_to_stranger"]);
 }
+
+#[test]
+fn releases_to_a_restore_drill_need_no_receipt_and_are_listed_and_checked() {
+    let with = |how, keys: &[u8]| {
+        let mut w = World::honest();
+        w.logs[0].release(LATE, how, 7, (CHAT, keys));
+        w.logs[0].release(LATE + 1, how, 7, (CHAT, keys));
+        w
+    };
+    let drill = with((EntryKind::Release, RESTORE_DRILL), &[1, 2]).audit();
+    assert!(drill.findings.is_empty(), "{:?}", drill.findings);
+    let listed = Vec::from_iter(drill.changes.iter().filter(|c| c.kind == RESTORE_DRILL));
+    assert!(matches!(&listed[..], [one] if one.what.contains("4 shares")), "{listed:?}");
+    // A home can state the reason `drill` itself, so that excuses nothing.
+    assert!(with((EntryKind::Release, "drill"), &[1]).codes().contains(&"release_without_receipt"));
+    assert!(!with((EntryKind::Release, RESTORE_DRILL), &[99]).codes().is_empty());
+}

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod departure;
+mod drill;
 mod erase;
 mod moves;
 pub(crate) mod pool;

@@ -1,11 +1,11 @@
 //! Answers the requests of homes, on the leader.
 
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
-use crate::custodian::{Custodian, REQUESTS_MAX, RETRY_MS};
+use crate::custodian::{Custodian, DRILL_REQUESTS_MAX, REQUESTS_MAX, RETRY_MS};
 use crate::metrics::refusal_label;
-use crate::requests::cache;
 use crate::requests::departure::ReleaseGuard;
 use crate::requests::pool::INLINE_SHARES_MAX;
+use crate::requests::{cache, drill};
 use crate::statements::chains::{Kind, by_client};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -44,9 +44,24 @@ impl Service for HomeService {
     }
 
     async fn answer(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
+        self.answer_as(from, false, body).await
+    }
+
+    async fn answer_drill(&self, from: PeerIdentity, body: Bytes) -> Result<Answer, ServiceError> {
+        self.answer_as(from, true, body).await
+    }
+}
+
+impl HomeService {
+    async fn answer_as(
+        &self,
+        from: PeerIdentity,
+        is_drill: bool,
+        body: Bytes,
+    ) -> Result<Answer, ServiceError> {
         let request = codec::decode("request to a custodian", PROTOCOL_VERSION, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-        let (reply, leaving) = self.0.answer_held(&from, request).await;
+        let (reply, leaving) = self.0.answer_held(&from, is_drill, request).await;
         Ok(Answer {
             body: codec::encode(PROTOCOL_VERSION, &reply),
             departing: leaving.map(ReleaseGuard::departing),
@@ -77,13 +92,14 @@ impl Custodian {
     ///
     /// A caller that sends replies over a network must use [`Self::home_service`].
     pub async fn answer(&self, from: &PeerIdentity, request: CustodianRequest) -> CustodianReply {
-        self.answer_held(from, request).await.0
+        self.answer_held(from, false, request).await.0
     }
 
     /// A reply with shares comes with a guard, which delays confirming freezes until it is sent.
     async fn answer_held(
         &self,
         from: &PeerIdentity,
+        is_drill: bool,
         request: CustodianRequest,
     ) -> (CustodianReply, Option<ReleaseGuard>) {
         let (token, request) = match request.split_token() {
@@ -117,9 +133,14 @@ impl Custodian {
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
         };
-        let result = match self.0.requests.try_acquire() {
-            Ok(_permit) => self.acting_for(from, token).route(from, request).await,
-            Err(_) => Err(busy(format!("{REQUESTS_MAX} requests are in progress"))),
+        let (handle, places, max) = match is_drill {
+            // A drill runs beside whichever cluster is served, so takeovers do not apply to it.
+            true => (self.clone(), &self.0.drill_requests, DRILL_REQUESTS_MAX),
+            false => (self.acting_for(from, token), &self.0.requests, REQUESTS_MAX),
+        };
+        let result = match places.try_acquire() {
+            Ok(_permit) => handle.route(from, is_drill, request).await,
+            Err(_) => Err(busy(format!("{max} requests are in progress"))),
         };
         let (reply, leaving) = result.unwrap_or_else(|e| (self.error_reply(e), None));
         let result = match &reply {
@@ -153,10 +174,12 @@ impl Custodian {
     async fn route(
         &self,
         from: &PeerIdentity,
+        is_drill: bool,
         request: CustodianRequest,
     ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
         self.ready()?;
-        if let Some(refusal) = self.refuse_replaced(&request)? {
+        let request = drill::admit(request, is_drill)?;
+        if !is_drill && let Some(refusal) = self.refuse_replaced(&request)? {
             return Ok((refusal, None));
         }
         // For requests about shares, `apply` checks the officers' approval and logs a refusal.
@@ -295,7 +318,7 @@ impl Custodian {
     ) -> RequestResult<CustodianReply> {
         self.0.consensus.read_index().await?;
         let this = self.clone();
-        Ok(self.0.pool.run(false, move || this.view(read)).await.map_err(busy)??)
+        Ok(self.0.pool.run_in_background(move || this.view(read)).await.map_err(busy)??)
     }
 
     async fn pass_statement(

@@ -2,6 +2,7 @@
 
 mod chains;
 mod departure;
+mod drill;
 mod duties;
 mod exchange;
 mod grants;

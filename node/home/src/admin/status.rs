@@ -31,6 +31,7 @@ pub fn is_available(cx: &Context) -> bool {
     cx.shards.iter().all(|shard| {
         shard.leading().leader.is_some() && !shard.is_cut_off() && !shard.is_restoring()
     }) && cx.replaced().is_none()
+        && !cx.config.is_drill
         && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
 }
 
@@ -89,6 +90,9 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
 }
 
 fn backup_warning(cx: &Context) -> Option<&'static str> {
+    if cx.config.is_drill {
+        return Some("this node is a restore drill, and serves no users");
+    }
     if cx.shards.iter().any(|shard| shard.is_restoring()) {
         return Some("the home is being restored; if `quorate home restore` has ended, repeat it");
     }

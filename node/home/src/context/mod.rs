@@ -10,6 +10,7 @@
 
 pub mod availability;
 pub mod custodians;
+mod drill;
 pub mod large_reads;
 pub mod leases;
 pub mod locks;
@@ -59,6 +60,8 @@ pub struct HomeConfig {
     pub node: NodeId,
     /// All nodes of this home.
     pub nodes: Vec<NodeId>,
+    /// Whether this is the node of a restore drill.
+    pub is_drill: bool,
     /// The policy in this node's file. A move may have replaced it.
     pub policy: Policy,
     /// The policy as the status shows it.

@@ -52,6 +52,10 @@ impl LeaderOperation for AddChat {
 
 impl LeaderOperation for GetChat {
     type Reply = Chat;
+    /// The profile may have been edited since the backup.
+    fn is_drill_read(&self) -> bool {
+        !self.query.profile
+    }
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

@@ -26,6 +26,9 @@ pub struct Identified {
 
 impl LeaderOperation for Identify {
     type Reply = Identified;
+    fn is_drill_read(&self) -> bool {
+        true
+    }
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.0)
     }

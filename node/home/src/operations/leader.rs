@@ -27,6 +27,10 @@ pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 
     const RESTORES: bool = false;
 
     fn shard(&self) -> ShardRef;
+    /// Whether the node of a restore drill serves it.
+    fn is_drill_read(&self) -> bool {
+        false
+    }
     /// Returns the reply and the log index at which it is valid.
     ///
     /// That is [`Leader::index`] for a read, the commit index for a write, and 0 for a repeated write.
@@ -118,8 +122,13 @@ pub async fn perform<O: LeaderOperation>(
     let number = operation.shard().number(parts.shard_count());
     let shard = parts.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
-    if !O::RESTORES && shard.is_restoring() {
-        return Err(not_done("the home is being restored").without_retry());
+    if parts.config.is_drill && operation.is_drill_read() {
+        parts.require_loaded_drill()?;
+    } else if !O::RESTORES {
+        parts.require_no_drill()?;
+        if shard.is_restoring() {
+            return Err(not_done("the home is being restored").without_retry());
+        }
     }
     if O::WRITES && !O::RESTORES {
         parts.require_empty_or_not_replaced()?;

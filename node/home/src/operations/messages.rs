@@ -53,6 +53,9 @@ impl LeaderOperation for EditMessage {
 
 impl LeaderOperation for GetMessage {
     type Reply = Message;
+    fn is_drill_read(&self) -> bool {
+        true
+    }
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -67,6 +70,9 @@ impl LeaderOperation for GetMessage {
 
 impl LeaderOperation for ListMessages {
     type Reply = Page;
+    fn is_drill_read(&self) -> bool {
+        true
+    }
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

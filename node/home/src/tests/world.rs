@@ -301,6 +301,7 @@ impl World {
                 home: HomeId::new("ae").unwrap(),
                 node,
                 nodes: vec![1, 2],
+                is_drill: false,
                 policy: policy(),
                 policy_text: "any 3 of br, ch, eu(any 1 of de, nl), is, sg".into(),
                 margins: Margins { write_margin: 1, require_margin: false },

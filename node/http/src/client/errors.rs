@@ -62,6 +62,7 @@ impl From<HomeError> for Failure {
                 problem::UNAVAILABLE.because(detail).outcome(outcome).retry(retry_ms)
             }
             HomeError::Replaced { .. } => problem::HOME_REPLACED.because(detail),
+            HomeError::Drill => problem::HOME_IS_DRILL.because(detail),
             HomeError::DiskFull { .. } => problem::DISK_FULL.because(detail),
             HomeError::Upload { why, .. } => match why {
                 UploadRefusal::Incomplete => problem::UPLOAD_INCOMPLETE.because(detail),

@@ -50,6 +50,8 @@ kinds! {
     UNAVAILABLE = 503, "unavailable", "Temporarily unavailable", RETRY;
     HOME_REPLACED = 503, "home_replaced", "Another cluster serves this home",
         "use the addresses of the restored home; its operators find more under \"Takeovers\" in docs/operations/restore.md";
+    HOME_IS_DRILL = 409, "home_is_drill", "This node is a restore drill",
+        "use the addresses of the home itself";
     NOT_LEADER = 503, "not_leader", "This node is not the leader",
         "no leader is known: wait for an election, or see docs/operations/nodes.md if a majority is lost";
     TIMEOUT = 504, "timeout", "The request took too long", RETRY;

@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use quorate_core::types::{DeploymentId, Outcome};
 use quorate_custody::Operator;
+use quorate_net::pki::CertRole;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 
@@ -44,7 +45,11 @@ impl Plane {
                 .unwrap();
         let (chain, key) = ca.issue(&[]);
         let config = tls::server_config(chain, key, Some(verifier)).unwrap();
-        let own = OwnCluster { deployment: DeploymentId([0x0d; 16]), cluster: "ch".into() };
+        let own = OwnCluster {
+            deployment: DeploymentId([0x0d; 16]),
+            cluster: "ch".into(),
+            role: CertRole::Operator,
+        };
         let routes =
             Router::new().route("/v1/status", get(async || ())).route("/v1/freeze", post(record));
         let router = operator::router(routes.with_state(node.clone()), own);

@@ -365,6 +365,9 @@ pub struct HomeOptions {
     pub bucket_credentials: PathBuf,
     /// The time in which a shard's leader reads each chunk in a bucket once.
     pub bucket_check_period_s: u64,
+    /// Whether this is the node of a restore drill. Its certificate and its data must agree.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
 }
 
 impl Default for HomeOptions {
@@ -376,6 +379,7 @@ impl Default for HomeOptions {
             margin_wait_ms: 3_000,
             bucket_credentials: "bucket.env".into(),
             bucket_check_period_s: 30 * 24 * 3_600,
+            drill: false,
         }
     }
 }
@@ -488,6 +492,10 @@ impl Config {
     /// How many raft groups this node runs: the shards of a home, one at a custodian.
     pub fn groups(&self) -> u32 {
         self.home.as_ref().map_or(1, |h| h.shards)
+    }
+
+    pub fn is_drill(&self) -> bool {
+        self.home.as_ref().is_some_and(|home| home.drill)
     }
 
     pub fn node_addresses(&self) -> BTreeMap<NodeId, String> {

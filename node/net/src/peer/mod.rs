@@ -68,10 +68,12 @@ impl fmt::Display for PeerIdentity {
 
 impl PeerIdentity {
     /// Returns `None` for roles that cannot use the peer plane.
+    ///
+    /// A restore drill has the identity of a node of its home. See [`Service::answer_drill`].
     pub fn from_cert(id: &CertIdentity) -> Option<Self> {
         use crate::pki::CertRole;
         let role = match id.role {
-            CertRole::Home => ClusterRole::Home,
+            CertRole::Home | CertRole::Drill => ClusterRole::Home,
             CertRole::Custodian => ClusterRole::Custodian,
             CertRole::Operator | CertRole::ClientPlane | CertRole::Authority => return None,
         };
@@ -167,6 +169,11 @@ pub trait Service: Send + Sync + 'static {
         body: Bytes,
     ) -> Result<Answer, ServiceError> {
         self.answer(from, body).await
+    }
+
+    /// Gets all requests of a restore drill, instead of the other methods.
+    async fn answer_drill(&self, from: PeerIdentity, _body: Bytes) -> Result<Answer, ServiceError> {
+        Err(ServiceError::Forbidden(format!("{from} has the certificate of a restore drill")))
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
 use crate::limits::{
     Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
 };
-use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use crate::pki::{CertIdentity, CertRole, CertSource, TrustStore, ca, tls};
 use crate::platform::TcpListener;
 use crate::warn_throttled;
 use bytes::BytesMut;
@@ -63,6 +63,7 @@ pub struct PeerServer {
 /// One authenticated connection.
 struct Peer {
     who: PeerIdentity,
+    is_drill: bool,
     cert_ends: SystemTime,
     address: SocketAddr,
 }
@@ -157,7 +158,9 @@ impl PeerServer {
         let Some(cluster) = trusted.get(&peer.who.cluster) else {
             return refused("its cluster was not trusted when it connected".into());
         };
-        let principal = Principal::Verified(blake3::hash(peer.who.cluster.as_bytes()).into());
+        // A drill has a share of its own, so that it cannot take the connections of its home.
+        let name = [peer.who.cluster.as_bytes(), &[u8::from(peer.is_drill)]].concat();
+        let principal = Principal::Verified(blake3::hash(&name).into());
         let owner = Owner { origin: admission.origin, principal };
         let displaced = CancellationToken::new();
         let place = self.authenticated.acquire(owner, Activity::Busy, displaced.clone()).await;
@@ -194,7 +197,7 @@ impl PeerServer {
         let identity = CertIdentity::of_certificate(cert).map_err(|e| e.to_string())?;
         let who = PeerIdentity::from_cert(&identity).ok_or("not a peer's certificate")?;
         let cert_ends = ca::not_after_der(cert).map_err(|e| e.to_string())?;
-        Ok(Peer { who, cert_ends, address })
+        Ok(Peer { who, is_drill: identity.role == CertRole::Drill, cert_ends, address })
     }
 
     async fn read(
@@ -260,12 +263,15 @@ impl PeerServer {
             return refuse(ServiceError::Busy(why)).await;
         };
         let (replies, from, source) = (replies.clone(), peer.who.clone(), peer.address.ip());
+        let is_drill = peer.is_drill;
         tokio::spawn(async move {
             #[cfg(debug_assertions)]
             let request = frame.body.clone();
-            let answer = AssertUnwindSafe(registered.service.answer_from(from, source, frame.body))
-                .catch_unwind();
-            let result = match answer.await {
+            let answer = match is_drill {
+                true => registered.service.answer_drill(from, frame.body),
+                false => registered.service.answer_from(from, source, frame.body),
+            };
+            let result = match AssertUnwindSafe(answer).catch_unwind().await {
                 Ok(Ok(answer)) if answer.body.len() > BODY_BYTES_MAX => {
                     Err(ServiceError::Failed(format!("the reply has {} bytes", answer.body.len())))
                 }

@@ -272,6 +272,19 @@ async fn certificates_count_only_under_the_ca_of_the_cluster_they_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drill_reaches_no_service_of_its_home_or_a_custodian_by_default() {
+    let w = World::new();
+    let home = start(&w.ae, trust(&w.ae, &[&w.ch]), certs(&w.ae, 1), "127.0.0.1:0").await;
+    let drill = source(w.dir.path(), "drill", &forged(&w.ae, CertRole::Drill, "ae", 1));
+    for (server, service) in [(home, services::RAFT), (w.ch1().await, services::CUSTODIAN)] {
+        let client = w.client(&w.ae, drill.clone(), &server);
+        let reply = client.call(&server.target, service, b"let me in".to_vec(), WAIT).await;
+        assert!(matches!(reply, Err(CallError::Refused(ServiceError::Forbidden(_)))), "{reply:?}");
+        assert_eq!(server.echo.calls.load(Ordering::SeqCst), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_are_checked_just_as_strictly() {
     let w = World::new();
     let d = w.dir.path();

@@ -153,6 +153,9 @@ mod tests {
         let operator = forged(&home, CertRole::Operator, "ae", 2);
         let operator = source(dir.path(), "operator", &operator).attest(b"said").unwrap();
         assert!(attested_by(&home.descriptor, now_ms(), b"said", &operator).is_err());
+        let drill = source(dir.path(), "drill", &forged(&home, CertRole::Drill, "ae", 2));
+        let drill = drill.attest(b"said").unwrap();
+        assert!(attested_by(&home.descriptor, now_ms(), b"said", &drill).is_err());
         let mixed = Attestation {
             certificate: certs(&home, 1).attest(b"said").unwrap().certificate,
             ..said

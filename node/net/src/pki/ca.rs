@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 pub const CA_DAYS: u64 = 3_650;
 pub const NODE_CERT_DAYS: u64 = 90;
 pub const OPERATOR_CERT_DAYS: u64 = 90;
+pub const DRILL_CERT_DAYS: u64 = 7;
 /// Certificates are valid from this long before they were issued, for clocks that lag.
 pub const BACKDATE: Duration = Duration::from_secs(300);
 
@@ -139,6 +140,7 @@ impl Authority {
         }
         let days = match who.role {
             CertRole::Operator => OPERATOR_CERT_DAYS,
+            CertRole::Drill => DRILL_CERT_DAYS,
             _ => NODE_CERT_DAYS,
         };
         self.danger_issue(who, names, SystemTime::now(), Duration::from_secs(days * 86_400))
@@ -171,7 +173,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match who.role {
-            CertRole::Home | CertRole::Custodian => {
+            CertRole::Home | CertRole::Custodian | CertRole::Drill => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
             CertRole::Operator | CertRole::Authority => vec![ExtendedKeyUsagePurpose::ClientAuth],

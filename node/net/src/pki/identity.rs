@@ -39,16 +39,24 @@ pub enum CertRole {
     ClientPlane,
     /// An identity authority, on custodians' registry plane and nowhere else.
     Authority,
+    /// The node of a restore drill: on its own planes, and for reading at custodians.
+    Drill,
 }
 
 impl CertRole {
-    pub const ALL: [Self; 5] =
-        [Self::Home, Self::Custodian, Self::Operator, Self::ClientPlane, Self::Authority];
+    pub const ALL: [Self; 6] = [
+        Self::Home,
+        Self::Custodian,
+        Self::Operator,
+        Self::ClientPlane,
+        Self::Authority,
+        Self::Drill,
+    ];
 
     /// Whether the CA of a cluster with this role may issue such a certificate.
     pub fn issued_by(self, cluster: ClusterRole) -> bool {
         match self {
-            Self::Home | Self::ClientPlane => cluster == ClusterRole::Home,
+            Self::Home | Self::ClientPlane | Self::Drill => cluster == ClusterRole::Home,
             Self::Custodian => cluster == ClusterRole::Custodian,
             Self::Operator => cluster != ClusterRole::Authority,
             Self::Authority => cluster == ClusterRole::Authority,

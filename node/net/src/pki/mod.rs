@@ -14,6 +14,7 @@ pub mod attest;
 pub mod bundle;
 pub mod ca;
 pub mod descriptor;
+mod drill;
 pub mod entity;
 mod facts;
 pub mod files;

@@ -327,7 +327,12 @@ fn every_plane_takes_its_own_kind_of_certificate_and_no_other() {
     let table: [(Accept, &[(&str, CertRole)]); 3] = [
         (
             Accept::AnyPeer,
-            &[("ch", CertRole::Custodian), ("is", CertRole::Custodian), ("ae", CertRole::Home)],
+            &[
+                ("ch", CertRole::Custodian),
+                ("is", CertRole::Custodian),
+                ("ae", CertRole::Home),
+                ("ae", CertRole::Drill),
+            ],
         ),
         (Accept::OwnOperator, &[("ch", CertRole::Operator)]),
         (Accept::AnyAuthority, &[("id-ee", CertRole::Authority)]),

@@ -1,6 +1,6 @@
 //! The rustls configuration of each plane.
 
-use super::identity::CertIdentity;
+use super::identity::{CertIdentity, CertRole};
 use super::rotate::CertSource;
 use super::trust::TrustStore;
 use super::verify::{Accept, Verifier};
@@ -97,8 +97,14 @@ pub fn peer_client(
 }
 
 /// Also allows classical key exchange, because `curl` before OpenSSL 3.5 has no other.
+///
+/// A restore drill is operated with its own certificate, so its machine needs none of production.
 pub fn operator_server(trust: &Arc<TrustStore>, source: &Arc<CertSource>) -> Arc<ServerConfig> {
-    server(public_provider(), verifier(trust, Accept::OwnOperator), source, HTTP_ALPN)
+    let accept = match source.identity() {
+        own if own.role == CertRole::Drill => Accept::Exactly(own),
+        _ => Accept::OwnOperator,
+    };
+    server(public_provider(), verifier(trust, accept), source, HTTP_ALPN)
 }
 
 /// Connects to the cluster `trust.own()` with the operator's certificate in `source`.

@@ -29,7 +29,7 @@ use std::sync::Arc;
 /// Which identities a connection accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Accept {
-    /// Any node of a trusted home or custodian.
+    /// Any node of a trusted home or custodian, or of a home's restore drill.
     AnyPeer,
     Exactly(CertIdentity),
     /// An operator of this node's cluster.
@@ -91,7 +91,7 @@ impl Verifier {
         let own = self.trust.own();
         let (ok, expected) = match &self.accept {
             Accept::AnyPeer => (
-                matches!(who.role, CertRole::Home | CertRole::Custodian),
+                matches!(who.role, CertRole::Home | CertRole::Custodian | CertRole::Drill),
                 "a node of a home or custodian".to_owned(),
             ),
             Accept::Exactly(wanted) => (who == wanted, wanted.to_string()),

@@ -285,6 +285,8 @@ fn data_owner(config: &Config) -> String {
     let Config { role, cluster, node, deployment, .. } = config;
     let name = format!("{role} {cluster} node {node} of deployment {deployment}");
     match &config.home {
+        // Otherwise a node's certificate would turn a drill's data into a second home.
+        Some(home) if home.drill => format!("restore drill of {name} with {} shards", home.shards),
         Some(home) => format!("{name} with {} shards", home.shards),
         None => name,
     }
@@ -324,8 +326,8 @@ fn check_descriptor(config: &Config, own: &Descriptor) -> Result<(), StartError>
 
 fn check_certificate(config: &Config, certs: &CertSource) -> Result<(), StartError> {
     let who = certs.identity();
-    let expected =
-        (config.deployment, CertRole::from(config.role), config.cluster.as_str(), config.node);
+    let role = if config.is_drill() { CertRole::Drill } else { CertRole::from(config.role) };
+    let expected = (config.deployment, role, config.cluster.as_str(), config.node);
     if (who.deployment, who.role, who.cluster.as_str(), who.node) != expected {
         return Err(StartError::Mismatch(format!(
             "{} is the certificate of {}, but the configuration is for {} node {}; use this node's own certificate",
@@ -353,7 +355,11 @@ fn start_home(
             deployment: config.deployment,
             home: HomeId::new(&config.cluster).map_err(|e| StartError::Mismatch(e.to_string()))?,
             node: config.node,
-            nodes: trust.own().endpoints.keys().copied().collect(),
+            nodes: match options.drill {
+                true => vec![config.node],
+                false => trust.own().endpoints.keys().copied().collect(),
+            },
+            is_drill: options.drill,
             policy_text: named.in_words(),
             policy: named.policy,
             margins: named.margins,
@@ -390,7 +396,8 @@ async fn start_planes(
 ) -> Result<(Vec<Listener>, Option<Arc<CertSource>>), StartError> {
     let NodeState { config, certs, .. } = &**node;
     let listen = &config.listen;
-    let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone() };
+    let role = if config.is_drill() { CertRole::Drill } else { CertRole::Operator };
+    let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone(), role };
     let operator = quorate_http::operator::router(operator::routes(node.clone()), own);
     let mut planes = vec![
         ("health", listen.health, None, quorate_http::health::router(node.clone())),

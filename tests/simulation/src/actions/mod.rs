@@ -1,5 +1,6 @@
 //! Everything that can happen in a run. To add an action, write a function and list it here.
 
+mod drill;
 mod faults;
 mod hostile;
 mod members;
@@ -84,6 +85,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("back-up", 6, operators::back_up),
         action("back-up-unmounted", 2, operators::back_up_unmounted),
         action("restore", 3, operators::restore),
+        action("restore-drill", 3, drill::restore_drill),
         action("restore-beside-home", 6, operators::restore_beside_home),
         action("use-second-home", 14, operators::use_second_home),
     ],

@@ -41,6 +41,9 @@ impl Host {
 
     /// Returns the machine that this one reaches at `address`.
     fn resolve(self, address: SocketAddr) -> io::Result<Self> {
+        if address.ip().is_loopback() {
+            return Ok(self);
+        }
         let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::HostUnreachable.into()) };
         let [.., site, number] = ip.octets();
         let is_redirected = (self.site, site) == (SECOND_HOME_SITE, HOME_SITE);

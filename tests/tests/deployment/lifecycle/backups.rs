@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const WAIT: Duration = Duration::from_secs(90);
 
 #[track_caller]
-fn assert_ends(ran: &Ran, code: i32, text: &str) {
+pub(super) fn assert_ends(ran: &Ran, code: i32, text: &str) {
     assert!(
         ran.code == Some(code) && (ran.err.contains(text) || ran.out.contains(text)),
         "{ran:?}"
@@ -223,7 +223,7 @@ fn a_backup_waits_for_a_throttled_bucket_makes_room_in_a_full_one_and_asks_littl
     assert_eq!(interrupted.code, Some(3), "{interrupted:?}");
 }
 
-fn give_access(world: &World, node: u64, s3: &FaultyS3) {
+pub(super) fn give_access(world: &World, node: u64, s3: &FaultyS3) {
     let lines = String::from_iter(s3.env().map(|(name, value)| format!("{name}={value}\n")));
     Shell::of(world).execute(&format!("umask 077; echo '{lines}' >ae/node-{node}/bucket.env"));
 }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod bucket;
+mod drill;
 pub mod guide;
 mod install;
 mod join;

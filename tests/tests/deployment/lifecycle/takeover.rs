@@ -9,13 +9,13 @@ use quorate_tests::deployment::{Deployment, READY_WAIT};
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(90);
-const REPLACED: &str = "another cluster has taken this home over";
+pub(super) const REPLACED: &str = "another cluster has taken this home over";
 
 /// An empty home with the certificates of the world's home, on other ports.
-struct OtherCluster(Deployment);
+pub(super) struct OtherCluster(Deployment);
 
 impl OtherCluster {
-    fn start(world: &World, port_offset: u16) -> Self {
+    pub(super) fn start(world: &World, port_offset: u16) -> Self {
         let dir = world.scratch().join(format!("other-{port_offset}"));
         let place = world.d.node(&node(HOME, 1));
         let ports = [place.peer, place.operator, place.health, place.client.unwrap()];
@@ -40,7 +40,7 @@ impl OtherCluster {
         self.0.wait_ready(READY_WAIT).unwrap();
     }
 
-    fn quorate(&self, args: &[impl AsRef<str>]) -> Ran {
+    pub(super) fn quorate(&self, args: &[impl AsRef<str>]) -> Ran {
         let dir = self.0.layout.dir.to_str().unwrap();
         let own = ["--deployment", dir, "--identity", TESTER].into_iter();
         run("quorate", &Vec::from_iter(own.chain(args.iter().map(AsRef::as_ref))))

@@ -4,6 +4,7 @@
 
 mod check;
 mod create;
+pub mod drill;
 mod files;
 mod follow;
 pub mod restore;

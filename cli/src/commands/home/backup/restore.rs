@@ -3,7 +3,7 @@
 use super::files::ABSENT;
 use super::takeover::TakeoverArgs;
 use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
-use super::{check, sample};
+use super::{check, drill, sample};
 use crate::commands::Context;
 use crate::output::{remark, table, time};
 use crate::progress::Progress;
@@ -39,6 +39,9 @@ pub struct RestoreArgs {
     /// List the backups, and restore nothing
     #[arg(long, conflicts_with_all = ["backup", "verify"])]
     list: bool,
+    /// Test the backup on a node from `home new-drill` while the home runs, and decrypt messages with your login
+    #[arg(long, conflicts_with_all = ["list", "identity_key", "yes"])]
+    drill: bool,
     #[command(flatten)]
     takeover: TakeoverArgs,
 }
@@ -64,7 +67,10 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
         ));
     };
     let manifest = target.manifest(at_ms).await?;
-    let signer = args.takeover.signer(context)?;
+    let (signer, reader) = match args.drill {
+        true => (None, Some(drill::reader(context)?)),
+        false => (Some(args.takeover.signer(context)?), None),
+    };
     // Nothing begins with a copy that is still arriving.
     if !args.skip_lost
         && !target.restore::<bool>(at_ms, RestoreRequest::HasBegun).await?
@@ -72,21 +78,32 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     {
         return Err(incomplete(&name));
     }
-    let begin =
-        RestoreRequest::Begin { level: manifest.level, shards: manifest.shards.len() as u32 };
+    let (level, shards) = (manifest.level, manifest.shards.len() as u32);
+    let begin = RestoreRequest::Begin { level, shards, is_drill: args.drill };
     let loaded: Vec<Option<u64>> = target.restore(at_ms, begin).await?;
     if loaded.iter().any(Option::is_some) {
-        let claim = signer.prepare(true).await?;
+        let claim = match &signer {
+            Some(signer) => Some((signer, signer.prepare(true).await?)),
+            None => None,
+        };
         load(target, &manifest, &loaded, args.skip_lost, context).await?;
         // Only now, so that a backup that cannot be loaded does not stop a running home.
-        let takeover = signer.take_over(claim).await?;
-        context.show(&json!({"takeover": takeover}), || takeover.text())?;
-        compare(target, at_ms, args.drop_changed_epochs, context).await?;
+        if let Some((signer, claim)) = claim {
+            let takeover = signer.take_over(claim).await?;
+            context.show(&json!({"takeover": takeover}), || takeover.text())?;
+        }
+        compare(target, at_ms, args.drop_changed_epochs || args.drill, context).await?;
         target.restore::<()>(at_ms, RestoreRequest::Finish).await?;
     }
-    let chats = report_losses(target, at_ms, context).await?;
+    let chats = report_losses(target, at_ms, args.drill, context).await?;
+    if let Some(reader) = reader {
+        return drill::prove(target, &manifest, (args.verify, &reader), chats, context).await;
+    }
     let sample = match args.verify {
-        Some(count) => Some(sample::read_back(target, &manifest, count, context).await?),
+        Some(count) => {
+            let member = context.client().ok();
+            Some(sample::read_back(target, &manifest, count, member.as_ref()).await?)
+        }
         None => None,
     };
     context.show(
@@ -211,14 +228,24 @@ async fn compare(
 }
 
 /// Prints one line for each chat with a loss, and returns their number.
-async fn report_losses(target: &Target, at_ms: WallMs, context: &Context) -> Result<usize> {
+async fn report_losses(
+    target: &Target,
+    at_ms: WallMs,
+    is_drill: bool,
+    context: &Context,
+) -> Result<usize> {
     let (mut after, mut count) = (None, 0);
     loop {
         let page: Vec<(ChatId, ChatLoss)> =
             target.restore(at_ms, RestoreRequest::Losses { after }).await?;
         let Some((last, _)) = page.last() else { return Ok(count) };
-        (after, count) = (Some(*last), count + page.len());
+        after = Some(*last);
         for (chat, loss) in page {
+            let loss = if is_drill { drill::without_later_changes(loss) } else { loss };
+            if loss == ChatLoss::default() {
+                continue;
+            }
+            count += 1;
             context.show(&json!({"chat": chat, "loss": loss}), || {
                 format!("chat {chat}: {}", describe(&loss))
             })?;

@@ -3,9 +3,9 @@
 //! An operator can only compare ciphertext. Decrypting needs the grant of a chat's member.
 
 use super::target::{Result, Target, chunk_hash, decode};
-use crate::commands::Context;
 use crate::output::list;
 use quorate_client::client::Client;
+use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
     BackupRequest, Binary, ChunkName, Manifest, PartRows, RestoreRequest, SampledRecord, SignedFile,
 };
@@ -23,7 +23,7 @@ pub async fn read_back(
     target: &Target,
     manifest: &Manifest,
     count: u32,
-    context: &Context,
+    member: Option<&Client>,
 ) -> Result<Sample> {
     let total = (manifest.records + manifest.chunks) as usize;
     let chosen = BTreeSet::from_iter(rand::seq::index::sample(
@@ -31,8 +31,7 @@ pub async fn read_back(
         total,
         total.min(count as usize),
     ));
-    let (member, mut first) = (context.client().ok(), 0);
-    let reader = member.as_ref().and_then(Client::signer).map(|signer| signer.account());
+    let mut first = 0;
     let mut sample = Sample { size: chosen.len(), ..Sample::default() };
     for page in manifest.shards.concat() {
         for info in target.index(&page).await? {
@@ -49,12 +48,8 @@ pub async fn read_back(
             for offset in offsets {
                 if let Some(chunk) = info.chunks.get(offset) {
                     sample.check_chunk(target, *chunk).await?;
-                } else if let Some((key, value)) = rows.get(offset).cloned()
-                    && let Some(record) = target
-                        .restore(manifest.at_ms, RestoreRequest::Sample { key, value, reader })
-                        .await?
-                {
-                    sample.check_record(record, member.as_ref()).await;
+                } else if let Some(row) = rows.get(offset) {
+                    sample.check_record(target, manifest.at_ms, row, member).await?;
                 }
             }
         }
@@ -78,18 +73,35 @@ impl Sample {
         Ok(())
     }
 
-    async fn check_record(&mut self, record: SampledRecord, member: Option<&Client>) {
-        let SampledRecord { chat, id, is_equal, is_readable } = record;
+    async fn check_record(
+        &mut self,
+        target: &Target,
+        at_ms: WallMs,
+        (key, value): &(Binary, Binary),
+        member: Option<&Client>,
+    ) -> Result<()> {
+        let reader = member.and_then(Client::signer).map(|signer| signer.account());
+        let request = RestoreRequest::Sample { key: key.clone(), value: value.clone(), reader };
+        let look = || target.restore::<Option<SampledRecord>>(at_ms, request.clone());
+        let Some(SampledRecord { chat, id, is_equal, is_readable }) = look().await? else {
+            return Ok(());
+        };
         if !is_equal {
-            return self.failures.push(format!("chat {chat}: record {id} differs"));
+            self.failures.push(format!("chat {chat}: record {id} differs"));
+            return Ok(());
         }
         if let Some(member) = member.filter(|_| is_readable) {
             if let Err(e) = member.message(&chat.to_string(), id).await {
-                return self.failures.push(format!("chat {chat}: record {id} does not open: {e}"));
+                // A user may just have deleted it.
+                if look().await?.is_some_and(|record| record.is_readable) {
+                    self.failures.push(format!("chat {chat}: record {id} does not open: {e}"));
+                }
+                return Ok(());
             }
             self.decrypted += 1;
         }
         self.equal += 1;
+        Ok(())
     }
 
     pub fn text(&self) -> String {

@@ -11,7 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
-use quorate_log::DisclosedKind;
+use quorate_log::{DisclosedKind, RESTORE_DRILL};
 
 impl Run<'_> {
     /// Decides whether a command gets its log entry.
@@ -36,7 +36,8 @@ impl Run<'_> {
             && release.results.iter().all(Result::is_err)
             && let Some(home) = &draft.entry.home
         {
-            let subject = format!("home {home}");
+            let is_drill = draft.entry.reason.as_deref() == Some(RESTORE_DRILL);
+            let subject = format!("{} {home}", if is_drill { "drills of" } else { "home" });
             let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, subject.as_bytes())?;
             if !logged {
                 self.unbind_request(&release.request, draft.time_ms())?;

@@ -22,6 +22,8 @@ use quorate_protocol::backup::{
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+pub(crate) use restore::update_drill_chat;
+
 /// The state of the backup routes on one node.
 #[derive(Default)]
 pub struct Backups {

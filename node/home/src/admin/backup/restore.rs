@@ -2,6 +2,7 @@
 
 use super::files::{chunk_ref, verify};
 use super::shards::{catch_up, commit, commit_everywhere};
+use crate::admin::maintenance::leader::set_policy;
 use crate::error::{Result, invalid, no_quorum, not_done};
 use crate::forward::Home;
 use crate::objects::replicas;
@@ -29,6 +30,23 @@ const ANSWER_MS_MAX: u64 = 10_000;
 const COMPARE_MS: u64 = 5_000;
 /// Key splits of each shard that are searched for keys under the policy file.
 const SAMPLED_SPLITS_MAX: usize = 16_384;
+/// Chats of the logged-in account that a drill reads.
+const OWN_CHATS_MAX: usize = 8;
+
+/// Repeats a chat's latest deletions before a drill reads it, because production goes on.
+pub async fn update_drill_chat(home: &Home, chat: ChatId) -> Result<()> {
+    let cx = &home.parts;
+    cx.require_loaded_drill()?;
+    let row = cx.shards[0].view(restore_row)?.ok_or_else(|| not_done("no restore has begun"))?;
+    if cx.shard(&chat).view(|kv| read::chat(kv, &chat))?.is_none() {
+        return Ok(());
+    }
+    let restore = Restore { home, backup_ms: row.backup_ms };
+    if !restore.repeat_deletions(chat, cx.clock.mono() + COMPARE_MS).await? {
+        return Err(not_done("the drill is still repeating this chat's deletions"));
+    }
+    restore.compare_chat(chat, true).await
+}
 
 pub struct Restore<'a> {
     pub home: &'a Home,
@@ -44,6 +62,14 @@ impl Restore<'_> {
                 return Err(invalid(format!(
                     "the backup needs feature level {level}, and this home has {own_level}; install the version that wrote it, and run `quorate cluster finalize-upgrade`"
                 )));
+            }
+            RestoreRequest::Begin { is_drill: true, .. } if !home.parts.config.is_drill => {
+                return Err(invalid(
+                    "this is not a drill's node; create one with `quorate home new-drill`, and name its directory with --deployment",
+                ));
+            }
+            RestoreRequest::Begin { is_drill: false, .. } if home.parts.config.is_drill => {
+                return Err(invalid("this is a drill's node, which cannot take over; use --drill"));
             }
             RestoreRequest::Begin { shards, .. } => json!(self.begin(shards).await?),
             RestoreRequest::Part { shard, number, rows } => {
@@ -62,6 +88,13 @@ impl Restore<'_> {
             RestoreRequest::Compare { after, drops_changed } => {
                 json!(self.compare_page(after, drops_changed).await?)
             }
+            RestoreRequest::Finish if home.parts.config.is_drill => {
+                // Reads look for keys that moved after the backup under the shard's policy.
+                for shard in &home.parts.shards {
+                    set_policy(&home.parts, shard).await?;
+                }
+                json!(self.commit(0, RestoreStep::Compared(HeldChats::END)).await?)
+            }
             RestoreRequest::Finish => {
                 json!(
                     commit_everywhere(home, &BackupStep::Restore(backup_ms, RestoreStep::Finish))
@@ -76,6 +109,12 @@ impl Restore<'_> {
             RestoreRequest::Sample { key, value, reader } => {
                 let found = self.read_all(|kv| compare::sample(kv, (&key.0, &value.0), reader))?;
                 json!(found.into_iter().flatten().next())
+            }
+            RestoreRequest::ChatsOf(account) => {
+                let chats =
+                    self.read_all(|kv| read::chats_of(kv, &account, None, CHATS_PER_PAGE))?;
+                let chats = chats.into_iter().flatten().map(|(id, row)| (id, row.next));
+                json!(Vec::from_iter(chats.filter(|(_, next)| *next > 1).take(OWN_CHATS_MAX)))
             }
         })
     }
@@ -196,6 +235,10 @@ impl Restore<'_> {
         }
         let (after, until_mono) =
             (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
+        // Only a finished drill has this cursor.
+        if after == Some(HeldChats::END) {
+            return Ok(None);
+        }
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
         let read =

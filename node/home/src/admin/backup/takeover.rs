@@ -33,6 +33,12 @@ type Reports = BTreeMap<CustodianId, Result<Takeovers, String>>;
 /// Refuses the steps of backups and restores that only the served cluster may take.
 pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
     match request {
+        BackupRequest::Restore(..) | BackupRequest::Verify(..) | BackupRequest::Chunk(_)
+            if home.parts.config.is_drill =>
+        {
+            Ok(())
+        }
+        _ if home.parts.config.is_drill => Err(HomeError::Drill.into()),
         BackupRequest::Restore(_, RestoreRequest::Finish) => {
             catch_up(home, 0).await?;
             let failed = "the restore cannot end, because this cluster has not taken over";

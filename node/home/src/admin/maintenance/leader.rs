@@ -69,7 +69,7 @@ impl Worker for Leadership {
             cx.directory.clear();
             cx.chains.retain(|_| false);
         }
-        self.term = (leading.here && !is_restoring).then(|| {
+        self.term = (leading.here && !is_restoring && !cx.config.is_drill).then(|| {
             let term = self.workers.scope("");
             let state = ((cx.keys.clone(), shard.clone()), term.clone());
             term.add("take-over").backoff_max(TAKE_OVER_BACKOFF_MAX).spawn_fn(&state, take_over);
@@ -114,7 +114,8 @@ fn start_queues(to: &Recipient, workers: &Workers) {
     moves::start_queue(to, workers);
 }
 
-async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
+/// Makes the policy in this node's file the shard's.
+pub(crate) async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
     let (policy, margins) = (&cx.config.policy, cx.config.margins);
     let current = shard.view(read::current_policy)?;
     if current.is_some_and(|(p, m)| (p.id(), m) == (policy.id(), margins)) {

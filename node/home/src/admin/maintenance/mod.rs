@@ -4,7 +4,7 @@ pub mod clocks;
 mod closures;
 mod feeds;
 pub mod journal;
-mod leader;
+pub(super) mod leader;
 mod outbox;
 pub mod proofs;
 

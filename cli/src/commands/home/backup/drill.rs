@@ -1,0 +1,138 @@
+//! `quorate home new-drill`, and the result of `quorate home restore --drill`.
+
+use super::sample;
+use super::target::{Result, Target};
+use crate::commands::{Context, entity};
+use crate::output::{list, time};
+use quorate_client::client::Client;
+use quorate_client::deployment::{ClientFile, OperatorFile};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::types::{ChatId, MessageId};
+use quorate_net::config::{ClusterRole, Config};
+use quorate_net::pki::ca::DRILL_CERT_DAYS;
+use quorate_protocol::backup::{ChatLoss, Manifest, RestoreRequest};
+use serde_json::json;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// The default of `--verify`. With the account's own chats, it fits a drill's budget for keys.
+const SAMPLE_SIZE: u32 = 500;
+/// The newest messages that are read in each of the account's chats.
+const MESSAGES_PER_CHAT: usize = 25;
+
+#[derive(Debug, clap::Args)]
+pub struct NewDrillArgs {
+    /// The home's own directory, made by `init`; its ca.key is needed
+    dir: PathBuf,
+    /// A new directory, to copy to the drill's machine
+    out: PathBuf,
+    /// The first of the node's four ports, all on 127.0.0.1
+    #[arg(long, default_value_t = 7901, value_parser = clap::value_parser!(u16).range(1..=65_532))]
+    port: u16,
+}
+
+/// Runs `quorate home new-drill`.
+pub fn create(NewDrillArgs { dir, out, port }: NewDrillArgs, context: &Context) -> CommandResult {
+    if out.exists() {
+        let next = "remove it, or name a new directory";
+        return Err(Failure::usage(format!("{} exists", out.display()), next));
+    }
+    let home = entity::open(ClusterRole::Home, &dir)?;
+    let like = entity::any_config(&home)?;
+    let Config { listen, tls, .. } = home.write_drill(&out, port, &like).map_err(entity::failed)?;
+    let (name, https) = (home.descriptor.id.clone(), |at: SocketAddr| format!("https://{at}"));
+    let operator = OperatorFile {
+        endpoints: vec![https(listen.operator)],
+        ca: tls.ca.clone(),
+        certificate: tls.cert,
+        key: tls.key,
+    };
+    let file = ClientFile {
+        deployment: home.descriptor.deployment.to_string(),
+        endpoints: Vec::from_iter(listen.client.map(https)),
+        ca: tls.ca,
+        home: name.clone(),
+        operator: [(name, operator)].into(),
+        ..ClientFile::default()
+    };
+    file.write(&out).map_err(|e| Failure::file("write", &out.join("client.toml"), &e))?;
+    context.done(&json!({"dir": out, "valid_days": DRILL_CERT_DAYS}), || {
+        format!(
+            "Created a drill's node in {}. Its certificate is valid for {DRILL_CERT_DAYS} days.\n\
+             Check that it has today's policy.toml, copy it to the drill's machine, and start `quorate-node --config config.toml` there.",
+            out.display()
+        )
+    })
+}
+
+/// Returns the client of the logged-in account. Without one, a drill would prove no key.
+pub(super) fn reader(context: &Context) -> Result<Client> {
+    context.client().map_err(|e| Failure {
+        what: format!("a drill needs a login to decrypt messages: {}", e.what),
+        ..e
+    })
+}
+
+/// Leaves out what only shows that production went on after the backup.
+pub(super) fn without_later_changes(loss: ChatLoss) -> ChatLoss {
+    ChatLoss {
+        created_later: false,
+        deleted_later: false,
+        profile_outdated: false,
+        edited_messages: 0,
+        later_epochs: 0,
+        ..loss
+    }
+}
+
+/// Reads a sample and the reader's newest messages, and prints the result.
+pub(super) async fn prove(
+    target: &Target,
+    manifest: &Manifest,
+    (sample_size, reader): (Option<u32>, &Client),
+    chats_with_losses: usize,
+    context: &Context,
+) -> CommandResult {
+    let (at_ms, sample_size) = (manifest.at_ms, sample_size.unwrap_or(SAMPLE_SIZE));
+    let sample = sample::read_back(target, manifest, sample_size, Some(reader)).await?;
+    // A random sample of a large home rarely has a message that this account may read.
+    let chats: Vec<(ChatId, MessageId)> = match reader.signer() {
+        Some(signer) => target.restore(at_ms, RestoreRequest::ChatsOf(signer.account())).await?,
+        None => Vec::new(),
+    };
+    let (mut decrypted, mut failures) = (0, Vec::new());
+    for (chat, next) in chats {
+        let from = next.saturating_sub(MESSAGES_PER_CHAT as u64).max(1);
+        let page = reader.page(&chat.to_string(), from, MESSAGES_PER_CHAT).await;
+        match page.map_err(Failure::from) {
+            Ok(page) => decrypted += page.messages.len(),
+            // The chat was deleted in production meanwhile.
+            Err(e) if e.code == "not_found" => {}
+            Err(e) => failures.push(format!("chat {chat} does not open: {}", e.what)),
+        }
+    }
+    if decrypted == 0 && failures.is_empty() {
+        failures.push("your account has no message in this backup; use another login".into());
+    }
+    let has_passed = failures.is_empty() && sample.failures.is_empty();
+    let result = json!({
+        "backup": at_ms, "drill_passed": has_passed, "messages_decrypted": decrypted,
+        "failures": failures, "chats_with_losses": chats_with_losses, "sample": sample,
+    });
+    context.show(&result, || {
+        format!(
+            "The drill of backup {at_ms} ({}) {}.\n  \
+             chats with known losses: {chats_with_losses}\n  \
+             messages decrypted in your chats: {decrypted}{}{}",
+            time(at_ms),
+            if has_passed { "passed" } else { "FAILED" },
+            list("FAILED", failures.iter()),
+            sample.text(),
+        )
+    })?;
+    Ok(match (has_passed, chats_with_losses) {
+        (false, _) => Exit::Failed,
+        (true, 0) => Exit::Ok,
+        (true, _) => Exit::Partial,
+    })
+}

@@ -1,0 +1,29 @@
+//! Decides what the node of a restore drill may ask for.
+
+use crate::consensus::{RequestResult, invalid};
+use quorate_protocol::peer::{CustodianRequest, Reason, ReleaseRequest, ReshareRequest};
+
+/// Refuses a drill all but reading, and marks its releases.
+///
+/// `is_drill` comes from the certificate, so a caller can neither leave the mark out nor add it.
+pub(super) fn admit(request: CustodianRequest, is_drill: bool) -> RequestResult<CustodianRequest> {
+    use CustodianRequest as R;
+    match request {
+        R::Release(r) if r.reason == Reason::RestoreDrill => {
+            Err(invalid("only a custodian marks a release as one for a restore drill"))
+        }
+        _ if !is_drill => Ok(request),
+        R::Release(r) if r.reason == Reason::Read => {
+            Ok(R::Release(ReleaseRequest { reason: Reason::RestoreDrill, ..r }))
+        }
+        R::Feed { .. }
+        | R::Programs
+        | R::Inventory(_)
+        | R::HeldChats { .. }
+        | R::KeptDeletions { .. } => Ok(request),
+        // A reservation would delay changes of the account.
+        R::Lookup(ref r) if r.reserve.is_none() => Ok(request),
+        R::Reshare(ref step) if matches!(**step, ReshareRequest::Holdings(_)) => Ok(request),
+        _ => Err(invalid("the caller has the certificate of a restore drill, which may only read")),
+    }
+}

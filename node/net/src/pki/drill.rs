@@ -1,0 +1,65 @@
+//! Creates the directory of a restore drill's node.
+//!
+//! Its only private key is that of the drill certificate, so the machine cannot act as the home.
+
+use super::entity::{Entity, EntityError};
+use super::files::{self, Access};
+use super::identity::{CertIdentity, CertRole};
+use crate::config::{ClusterNode, Config, HomeOptions, Keys, Limits, Listen, Tls, Trust};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+const NODE: u64 = 1;
+
+impl Entity {
+    /// Writes a node with the settings of `like` to `dir`, and returns its configuration.
+    ///
+    /// It listens on four loopback ports from `port` on, so no user can take it for the home.
+    pub fn write_drill(&self, dir: &Path, port: u16, like: &Config) -> Result<Config, EntityError> {
+        let own = &self.descriptor;
+        let (deployment, cluster) = (own.deployment, own.id.clone());
+        let who = CertIdentity { deployment, role: CertRole::Drill, cluster, node: NODE };
+        let issued = self.authority().issue(&who, &[Ipv4Addr::LOCALHOST.to_string()])?;
+        let local = |offset| SocketAddr::from((Ipv4Addr::LOCALHOST, port.saturating_add(offset)));
+        let (cert, key) = (Path::new("drill.crt"), Path::new("drill.key"));
+        let config = Config {
+            node: NODE,
+            data_dir: "data".into(),
+            listen: Listen {
+                peer: local(0),
+                operator: local(1),
+                health: local(2),
+                client: Some(local(3)),
+                ..like.listen.clone()
+            },
+            tls: Tls {
+                cert: cert.into(),
+                key: key.into(),
+                ca: "ca.crt".into(),
+                client_cert: Some(cert.into()),
+                client_key: Some(key.into()),
+            },
+            // A home's node does not read this file.
+            keys: Keys { key_file: Some("root.key".into()), ..like.keys.clone() },
+            trust: Trust {
+                own: "descriptor.json".into(),
+                dir: "trust".into(),
+                policy: Some("policy.toml".into()),
+            },
+            nodes: vec![ClusterNode { id: NODE, peer: local(0).to_string() }],
+            home: Some(HomeOptions { shards: like.groups(), drill: true, ..Default::default() }),
+            limits: Limits { cert_warn_days: 1, ..Limits::default() },
+            ..like.clone()
+        };
+        files::make_dir(dir)?;
+        files::create(&dir.join("config.toml"), config.to_toml().as_bytes(), Access::Public)?;
+        files::create(&dir.join("ca.crt"), self.authority().cert_pem().as_bytes(), Access::Public)?;
+        own.save(&dir.join("descriptor.json"))?;
+        self.accepted()?.write_to(&dir.join("trust"))?;
+        if let Some(policy) = like.trust.policy.as_deref().filter(|path| path.exists()) {
+            files::create(&dir.join("policy.toml"), &files::read(policy)?, Access::Public)?;
+        }
+        issued.write(&dir.join(cert), &dir.join(key))?;
+        Ok(config)
+    }
+}

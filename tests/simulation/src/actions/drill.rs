@@ -1,0 +1,83 @@
+//! A restore drill beside the running home.
+
+use super::routine::repair;
+use super::users;
+use crate::deployment::{DIR, DRILL_DIR, HOME, MINUTE_MS, Reply, SECOND_MS};
+use crate::invariants::Invariant;
+use crate::machine::now_ms;
+use crate::model::ChatNo;
+use crate::world::World;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// Proves the newest backup. The drill must change nothing, and show nothing that was deleted.
+pub fn restore_drill(w: &mut World) -> Option<()> {
+    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    let chat =
+        w.pick_chat().filter(|chat| w.model.users[w.model.chats[*chat].creator].is_active)?;
+    // A drill learns of deletions from the custodians, as a restore does.
+    repair(w);
+    w.deployment.run_for(MINUTE_MS / 4);
+    let created = w.quorate(format!("home new-drill {DIR}/{HOME} {DRILL_DIR}"));
+    w.tell_result("an operator creates a drill's node", &created)?;
+    w.deployment.start_drill();
+    let backups = files_in(Path::new("backups"));
+    let result = run(w, chat);
+    if files_in(Path::new("backups")) != backups {
+        w.violate(Invariant::Durability, None, "a drill changes the backup target");
+    }
+    w.deployment.end_drill();
+    result
+}
+
+fn run(w: &mut World, chat: ChatNo) -> Option<()> {
+    // A drill that ends and fails is no reason to repeat it.
+    let reply = w.insist(|w| {
+        let reply = as_creator(w, chat, "home restore backups --drill");
+        Reply { is_done: reply.json()["drill_passed"].is_boolean(), ..reply }
+    });
+    if w.tell_result("the operator runs a drill", &reply).is_none() {
+        w.violate(
+            Invariant::Progress,
+            None,
+            format!("a drill does not end: {}", reply.last_line()),
+        );
+        return None;
+    }
+    if reply.json()["messages_decrypted"] != 0 {
+        w.model.drill_ms = Some(now_ms());
+    }
+    let is_undamaged = w.model.incidents.iter().all(|incident| *incident == "a move")
+        && w.model.chats.iter().all(|chat| chat.incidents.is_empty() && !chat.is_forfeit);
+    if reply.text.contains("does not open") && is_undamaged {
+        let what = format!("a drill cannot decrypt the backup: {}", reply.last_line());
+        w.violate(Invariant::Durability, Some(chat), what);
+    }
+
+    users::delete(w);
+    w.deployment.run_for(5 * SECOND_MS);
+    for chat in w.live_chats() {
+        let line = format!("message history {} --from 1 --limit 1000", w.chat_id(chat));
+        let shown = as_creator(w, chat, &line).text;
+        w.check_deleted_is_hidden("a drill", &shown, now_ms());
+    }
+    for line in [
+        format!("message send {} trial", w.chat_id(chat)),
+        "home backup backups".into(),
+        format!("home take-over --identity-key {DIR}/{HOME}/identity.key --yes"),
+    ] {
+        if as_creator(w, chat, &line).is_done {
+            w.violate(Invariant::Permission, Some(chat), format!("a drill carries out `{line}`"));
+        }
+    }
+    Some(())
+}
+
+fn as_creator(w: &mut World, chat: ChatNo, line: &str) -> Reply {
+    w.as_user(w.model.chats[chat].creator, format!("--deployment {DRILL_DIR} {line}"))
+}
+
+fn files_in(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
+}
