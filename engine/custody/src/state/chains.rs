@@ -7,7 +7,7 @@ use crate::state::rows::{
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
-use quorate_authz::membership::{ChatHead, Member};
+use quorate_authz::membership::{ChatHead, ChatPayload, Member};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
@@ -49,6 +49,15 @@ pub fn device(
 
 pub fn chat(kv: &dyn KvRead, id: &ChatId) -> Result<Option<ChatHead>, KvError> {
     Ok(get::<ChatRow>(kv, &rows::chat_key(id))?.map(|row| row.head))
+}
+
+/// Returns the account that created a chat, also if it has left.
+pub(crate) fn creator(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
+    let first: Option<LinkRow> = rows::get(kv, &rows::link_key(&ChainId::Chat(*chat), 0))?;
+    Ok(match first.map(|link| link.envelope.read("chat statement")) {
+        Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis.creator),
+        _ => None,
+    })
 }
 
 pub fn member(

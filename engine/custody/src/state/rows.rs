@@ -138,7 +138,7 @@ tables! {
     FORMER_WRITER = 0xa3 "former-writer",
     // Home → `HomeErasures`.
     HOME_ERASURES = 0xa4 "erasure-budget",
-    // Hour, chat, epoch, home → nothing.
+    // Hour, chat, epoch, home → what was paid.
     CHARGED_EPOCH = 0xa5 "charged-epoch",
 }
 

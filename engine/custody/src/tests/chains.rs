@@ -96,16 +96,20 @@ impl World {
         self.chat_of_kind(ChatKind::Group)
     }
     pub(super) fn chat_of_kind(&mut self, kind: ChatKind) -> ChatId {
+        self.chat_by(1, kind)
+    }
+    /// A chat of the account with device `by`.
+    pub(super) fn chat_by(&mut self, by: u8, kind: ChatKind) -> ChatId {
         let g = ChatGenesis {
             deployment: DEPLOYMENT,
-            creator: self.accounts[0],
-            device: device_id(&public(1)),
+            creator: self.accounts[usize::from(by) - 1],
+            device: device_id(&public(by)),
             kind,
             public: false,
             created_ms: self.b.clock,
             nonce: Nonce([8; 16]),
         };
-        let e = signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(g), &[1]);
+        let e = signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(g), &[by]);
         let effect = self.b.effect(of_chat(e.clone(), Source::Client));
         assert!(matches!(effect, Effect::Chained { number: 0, .. }), "{effect:?}");
         chat_id(&e)

@@ -24,7 +24,7 @@ pub struct ErasureBudgetView {
     pub setting: ErasureBudget,
     /// The keys in a day that follow from it.
     pub limit: u64,
-    /// The keys that were destroyed in the last day, or are scheduled.
+    /// The cost, in keys, of the erasures that were carried out in the last day or are scheduled.
     pub used: u64,
     /// Whether an erasure had to wait for it in the last day.
     pub is_exceeded: bool,
@@ -37,7 +37,7 @@ pub struct PendingErasure {
     pub home: HomeId,
     pub chat: ChatId,
     pub epoch: EpochNo,
-    /// The log entry of the request. Its disclosed fields name the signer.
+    /// The log entry of the request. Its disclosed fields name the signer, or else the chat's creator.
     pub entry: u64,
     /// The time of that entry, Unix milliseconds.
     pub since_ms: u64,

@@ -127,7 +127,7 @@ impl Custodian {
         for budget in budgets.iter().filter(|budget| budget.is_exceeded) {
             let (home, used, limit) = (&budget.home, budget.used, budget.limit);
             out.push(format!(
-                "erasures of home {home} had to wait for the budget ({used} of {limit} keys a day are used, and one account gets half); look at `quorate custodian erasures`, then freeze, or have the officers raise it"
+                "erasures of home {home} had to wait for the budget ({used} of {limit} keys a day are used, and one account gets at most a third); look at `quorate custodian erasures`, then freeze, or have the officers raise it"
             ));
         }
         let delayed = self.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;

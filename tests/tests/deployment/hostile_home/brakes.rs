@@ -158,7 +158,7 @@ fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
     }
     let [first, second, attacked] = ["first", "second", "attacked"].map(|title| world.chat(title));
     delete(&world, &["chat", "delete", &first, "--yes", "--wait", "unreadable"]);
-    says(&world, &["custodian", "erasures", "ch"], "Home ae has used 1 of its budget of 2 keys");
+    says(&world, &["custodian", "erasures", "ch"], "Home ae has used 2 of its budget of 2 keys");
     let alert = || world.metric(&node("ch", 1), "quorate_custodian_erasure_budget_exceeded");
     assert_eq!(alert(), 0.0);
 

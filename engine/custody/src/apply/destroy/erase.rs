@@ -4,6 +4,7 @@ use crate::apply::{Draft, Run};
 use crate::command::Erase;
 use crate::command::reply::Effect;
 use crate::state::budget::ERASE_REFUSAL_BUDGET;
+use crate::state::chains;
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::pending::{AcceptedErasure, is_accepted};
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
@@ -46,6 +47,12 @@ impl Run<'_> {
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
         record_cause(draft, &c.cause);
+        // The creator's charges are forgotten together with this field.
+        if c.cause == EraseCause::AccountsClosed
+            && let Some(creator) = chains::creator(self.kv, &c.chat)?
+        {
+            draft.open(DisclosedKind::Account, creator.0);
+        }
         let custody = self.custody;
         let place = (&custody.custodian, custody.deployment.as_ref());
         let mut plan = ErasePlan::new(place, &*custody.standings, c, draft.time_ms());

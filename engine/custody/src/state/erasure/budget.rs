@@ -1,4 +1,4 @@
-//! Limits how many keys a home can have destroyed in any 24 hours.
+//! Limits how many keys a home can have destroyed in any 24 hours, at all custodians together.
 //!
 //! Custodians cannot tell whether a new key opens anything, so every replacement counts. All keys
 //! of one epoch count once in an hour, because they open the same records. A token bucket would
@@ -6,8 +6,10 @@
 //! See `docs/decisions/0019-brakes-for-erasure.md`.
 
 use crate::state::rows::{self, BUDGET, CHARGED_EPOCH, HOME_ERASURES, ShareRow, get};
+use crate::state::view::approved_policy;
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::officers::ErasureBudget;
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, WallMs};
 use quorate_protocol::api::erasures::ErasureBudgetView;
@@ -23,9 +25,50 @@ const ACCOUNT_TAG: u8 = 0x61;
 /// Old rows of charged epochs that each new one removes.
 const PRUNED_PER_CHARGE: usize = 4;
 const HOMES_READ_MAX: usize = 256;
+/// The unit of charges. Every number up to 16 divides it, so that the usual costs are exact.
+const UNITS_PER_KEY: u64 = 720_720;
 
-/// The payer for all chats whose accounts are closed.
-pub(crate) const CLOSED_ACCOUNTS: AccountId = AccountId([0; 32]);
+/// Whose part of a home's budget an erasure uses.
+#[derive(Clone, Copy)]
+pub(crate) enum Payer {
+    Signer(AccountId),
+    /// The creator of a chat whose members have closed their accounts.
+    ///
+    /// It may have left the chat long ago, so this does not count against its own deletions.
+    Creator(AccountId),
+}
+
+impl Payer {
+    /// Returns the key of the payer's row, and the place of its charges in that row.
+    fn place(self, home: &HomeId) -> (Vec<u8>, (HomeId, bool)) {
+        let (Self::Signer(account) | Self::Creator(account)) = self;
+        (account_key(&account), (home.clone(), matches!(self, Self::Creator(_))))
+    }
+}
+
+/// Returns the units that destroying this share costs.
+///
+/// A home ruins a key with `b` requests, the size of the smallest blocking set, and has the budgets
+/// of `n` custodians for that. So each request costs `n / b` keys.
+fn cost(kv: &dyn KvRead, share: &ShareRow) -> Result<u64, KvError> {
+    let mut units = UNITS_PER_KEY;
+    for id in share.newer.iter().map(|newer| &newer.policy).chain([&share.policy]) {
+        let Some(row) = approved_policy(kv, id)? else { continue };
+        let policy = Policy::from_canonical(&row.canonical).map_err(|e| KvError(e.to_string()))?;
+        let all = policy.custodians();
+        let blocking = policy.margin_of(&all).unwrap_or(0) as u64 + 1;
+        units = units.max((UNITS_PER_KEY * all.len() as u64).div_ceil(blocking));
+    }
+    Ok(units)
+}
+
+/// Returns how much a payer may have used and still be served: `limit * (left / limit)³`.
+///
+/// The part shrinks faster than the budget, so that the rest serves many payers with small needs.
+fn part_of_payer(limit: u64, left: u64) -> u128 {
+    let [limit, left] = [limit.max(1), left].map(u128::from);
+    left * left / limit * left / limit
+}
 
 /// Charges by the hour in which their keys are due. A scheduled key's hour is in the future.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,16 +80,16 @@ impl Charges {
     }
 
     fn used(&self, now_ms: WallMs) -> u64 {
-        self.0.range(Self::first_counted_hour(now_ms)..).map(|(_, keys)| keys).sum()
+        self.0.range(Self::first_counted_hour(now_ms)..).map(|(_, units)| units).sum()
     }
 
-    fn add(&mut self, hour: u64, now_ms: WallMs) {
+    fn add(&mut self, hour: u64, units: u64, now_ms: WallMs) {
         self.0 = self.0.split_off(&Self::first_counted_hour(now_ms));
-        *self.0.entry(hour).or_default() += 1;
+        *self.0.entry(hour).or_default() += units;
     }
 }
 
-type AccountErasures = BTreeMap<HomeId, Charges>;
+type AccountErasures = BTreeMap<(HomeId, bool), Charges>;
 
 fn account_key(account: &AccountId) -> Vec<u8> {
     rows::keyed(BUDGET, &[&[ACCOUNT_TAG], &account.0])
@@ -127,9 +170,12 @@ impl HomeErasures {
 /// What the erasure of one key takes from the budgets of its home and of its payer.
 pub(crate) struct Charge {
     home: HomeId,
-    payer: AccountId,
+    payer: Payer,
     hour: u64,
     epoch_key: Vec<u8>,
+    /// What the epoch has cost in that hour so far.
+    paid: u64,
+    units: u64,
 }
 
 pub(crate) enum Affordable {
@@ -144,7 +190,7 @@ impl Charge {
     pub(crate) fn check(
         kv: &dyn KvRead,
         share: &ShareRow,
-        payer: AccountId,
+        payer: Payer,
         (due_ms, now_ms): (WallMs, WallMs),
     ) -> Result<Affordable, KvError> {
         let (home, hour, epoch) = (&share.home, due_ms / HOUR_MS, share.epoch & !ADMIN_EPOCH);
@@ -152,32 +198,41 @@ impl Charge {
             CHARGED_EPOCH,
             &[&hour.to_be_bytes(), &share.chat.0, &epoch.to_be_bytes(), home.as_str().as_bytes()],
         );
-        if kv.get(&epoch_key)?.is_some() {
+        // Otherwise a home could pay for the epoch with a junk key under a cheaper policy.
+        let paid: u64 = get(kv, &epoch_key)?.unwrap_or(0);
+        let units = cost(kv, share)?.saturating_sub(paid);
+        if units == 0 {
             return Ok(Affordable::Yes(None));
         }
         let of_home = HomeErasures::load(kv, home)?;
-        let left = of_home.limit(now_ms).saturating_sub(of_home.charges.used(now_ms));
-        let of_payer: AccountErasures = get(kv, &account_key(&payer))?.unwrap_or_default();
-        // A payer always leaves as much to the others as it has taken.
-        Ok(if of_payer.get(home).map_or(0, |charges| charges.used(now_ms)) < left {
-            Affordable::Yes(Some(Self { home: home.clone(), payer, hour, epoch_key }))
+        let limit = of_home.limit(now_ms).saturating_mul(UNITS_PER_KEY);
+        let used = of_home.charges.used(now_ms);
+        let left = limit.saturating_sub(used);
+        let (key, place) = payer.place(home);
+        let of_account: AccountErasures = get(kv, &key)?.unwrap_or_default();
+        let of_payer = of_account.get(&place).map_or(0, |charges| charges.used(now_ms));
+        // Even a budget that is smaller than one erasure must only delay it.
+        let fits = units <= left || used == 0;
+        Ok(if fits && u128::from(of_payer) <= part_of_payer(limit, left) {
+            Affordable::Yes(Some(Self { home: home.clone(), payer, hour, epoch_key, paid, units }))
         } else {
             Affordable::No { is_marked: of_home.is_exceeded_within(HOUR_MS, now_ms) }
         })
     }
 
     pub(crate) fn pay(self, kv: &mut dyn Kv, now_ms: WallMs) -> Result<(), KvError> {
-        HomeErasures::update(kv, &self.home, |row| row.charges.add(self.hour, now_ms))?;
-        let key = account_key(&self.payer);
-        let mut of_payer: AccountErasures = get(&*kv, &key)?.unwrap_or_default();
-        of_payer.retain(|_, charges| charges.used(now_ms) > 0);
-        of_payer.entry(self.home).or_default().add(self.hour, now_ms);
-        rows::put(kv, &key, &of_payer)?;
+        let Self { hour, units, .. } = self;
+        HomeErasures::update(kv, &self.home, |row| row.charges.add(hour, units, now_ms))?;
+        let (key, place) = self.payer.place(&self.home);
+        let mut of_account: AccountErasures = get(&*kv, &key)?.unwrap_or_default();
+        of_account.retain(|_, charges| charges.used(now_ms) > 0);
+        of_account.entry(place).or_default().add(hour, units, now_ms);
+        rows::put(kv, &key, &of_account)?;
         let end = rows::keyed(CHARGED_EPOCH, &[&(now_ms / HOUR_MS).to_be_bytes()]);
         for (old, _) in kv.scan(&[CHARGED_EPOCH], &end, PRUNED_PER_CHARGE, false)? {
             kv.delete(&old)?;
         }
-        kv.put(&self.epoch_key, &[])
+        rows::put(kv, &self.epoch_key, &(self.paid + units))
     }
 }
 
@@ -190,7 +245,7 @@ pub fn erasure_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ErasureBud
             home: home.ok_or_else(|| rows::malformed(key))?,
             setting: row.setting.unwrap_or_default(),
             limit: row.limit(now_ms),
-            used: row.charges.used(now_ms),
+            used: row.charges.used(now_ms).div_ceil(UNITS_PER_KEY),
             is_exceeded: row.is_exceeded_within(DAY_MS, now_ms),
         })
     };

@@ -8,7 +8,7 @@ pub(crate) mod kept_deletions;
 pub(crate) mod pending;
 
 use crate::command::{Erase, KeyKind};
-use crate::state::erasure::budget::{Affordable, CLOSED_ACCOUNTS, Charge};
+use crate::state::erasure::budget::{Affordable, Charge, Payer};
 use crate::state::erasure::pending::{AcceptedErasure, is_accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
@@ -20,7 +20,9 @@ use quorate_authz::deletion::{
 };
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, WallMs,
+};
 use quorate_log::HexBytes;
 use quorate_protocol::erasure::{
     Attestation, ERASE_DELAY_MS, EraseCause, EraseKey, EraseOutcome, KeptReason,
@@ -55,7 +57,7 @@ pub(crate) enum EraseStep {
 
 enum ValidCause {
     Statement(Box<ValidDeletion>),
-    AccountsClosed,
+    AccountsClosed { creator: AccountId },
     Expiry,
 }
 
@@ -117,12 +119,13 @@ impl<'a> ErasePlan<'a> {
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(KeptReason::Cancelled) => return keep(KeptReason::Cancelled),
             Err(why) => return Ok(EraseStep::Refuse(why)),
-            Ok(ValidCause::AccountsClosed) => (CLOSED_ACCOUNTS, true),
+            Ok(ValidCause::AccountsClosed { creator }) => (Payer::Creator(*creator), true),
             Ok(ValidCause::Statement(valid)) => {
                 if let Some(why) = valid.predates(kv, key.key_id, &row)? {
                     return Ok(EraseStep::Refuse(KeptReason::Statement(why)));
                 }
-                (valid.mandate.deletion().account, valid.mandate.deletion().what.ends_epochs())
+                let d = valid.mandate.deletion();
+                (Payer::Signer(d.account), d.what.ends_epochs())
             }
         };
         let end = |row: &ShareRow| row.expires_ms.unwrap_or(WallMs::MAX);
@@ -198,7 +201,10 @@ impl<'a> ErasePlan<'a> {
             }
             (None, EraseCause::AccountsClosed) => {
                 let closed = accounts::chat_is_orphaned(kv, &self.command.chat)?;
-                closed.then_some(ValidCause::AccountsClosed).ok_or(KeptReason::NoCause)
+                let creator = chains::creator(kv, &self.command.chat)?.filter(|_| closed);
+                creator
+                    .map(|creator| ValidCause::AccountsClosed { creator })
+                    .ok_or(KeptReason::NoCause)
             }
             (None, EraseCause::Expiry) => Ok(ValidCause::Expiry),
         };

@@ -1,8 +1,10 @@
 //! How many keys a hostile home can destroy with valid statements.
 
 use super::*;
+use crate::tests::chains::World;
 use crate::tests::officers::DAY;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
+use quorate_authz::membership::ChatKind;
 use quorate_authz::officers::{ErasureBudget, ErasureScope};
 use quorate_protocol::api::erasures::ErasureState;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
@@ -66,7 +68,7 @@ fn fill(b: &mut Bench, epochs: Range<EpochNo>, successor: u8, expires_ms: Option
 fn ask_to_erase(
     b: &mut Bench,
     (by, at_ms): (u8, WallMs),
-    epochs: Range<EpochNo>,
+    epochs: impl IntoIterator<Item = EpochNo>,
     (old, successor): (u8, Option<u8>),
 ) -> Vec<KeptReason> {
     let mut kept = Vec::new();
@@ -106,38 +108,98 @@ fn budget(b: &Bench) -> (u64, u64, bool) {
     (of_home.used, of_home.limit, of_home.is_exceeded)
 }
 
+/// Asks in the name of one account after the other, each until its first refusal.
+///
+/// Returns the number of accounts that were served before the budget was used up.
+fn use_up(b: &mut Bench, epochs: &mut Vec<EpochNo>, successor: Option<u8>) -> u8 {
+    let mut serves = |account: u8| {
+        let before = epochs.len();
+        loop {
+            let next = &epochs[..8];
+            let kept = ask_to_erase(b, (account, T0), next.iter().copied(), (0, successor));
+            let waiting = kept.iter().filter(|why| **why == KeptReason::Budget).count();
+            epochs.drain(..8 - waiting);
+            if waiting > 0 {
+                return epochs.len() < before;
+            }
+        }
+    };
+    (1..=u8::MAX).find(|account| !serves(*account)).unwrap() - 1
+}
+
 /// The limit that remains: valid statements ruin the epochs that they name, but no more in a day.
 #[test]
 fn a_hostile_home_ruins_at_most_a_thousand_epochs_in_any_day() {
-    const EPOCHS: Range<EpochNo> = 0..3_100;
-    for delays in [[false; 5], [true, true, false, false, false]] {
+    const EPOCHS: Range<EpochNo> = 0..2_700;
+    let custodian = || {
         let mut b = bench(None);
-        fill(&mut b, EPOCHS, 0, None);
-        fill(&mut b, EPOCHS, 1, None);
-        let mut totals = vec![0; 2];
-        for is_delayed in delays {
-            sweep(&mut b);
-            // It has statements of many accounts, and stops each at its first refusal.
-            let mut next = 0;
-            for account in 1..=12 {
-                let keys = (0, (!is_delayed).then_some(1));
-                while next < EPOCHS.end {
-                    let epochs = next..EPOCHS.end.min(next + 256);
-                    if ask_to_erase(&mut b, (account, T0), epochs.clone(), keys)
-                        .contains(&KeptReason::Budget)
-                    {
-                        break;
-                    }
-                    next = epochs.end;
-                }
-            }
-            assert_eq!(budget(&b), (1_000, 1_000, true));
-            totals.push(destroyed(&b, EPOCHS));
-            b.clock += 13 * HOUR;
-        }
-        assert!(totals.windows(3).all(|day| day[2] - day[0] <= 1_000), "{totals:?}");
-        assert!(totals[6] >= 2_000, "{totals:?}");
+        (0..=1).for_each(|successor| fill(&mut b, EPOCHS, successor, None));
+        b
+    };
+    // Under 2 of 3, it names each key to only two custodians.
+    let mut all = [0, 1, 2].map(|_| custodian());
+    for (spared, b) in (0..).zip(&mut all) {
+        use_up(b, &mut Vec::from_iter(EPOCHS.filter(|epoch| epoch % 3 != spared)), Some(1));
     }
+    let shares_lost = |n: EpochNo| all.iter().map(|b| destroyed(b, n..n + 1)).sum::<usize>();
+    assert_eq!(EPOCHS.filter(|n| shares_lost(*n) >= 2).count(), 999);
+
+    // Erasures that it schedules for the next day do not add to those of that day.
+    let (mut b, mut left, mut totals) = (custodian(), Vec::from_iter(EPOCHS), vec![0; 2]);
+    for is_delayed in [true, true, false, false, false] {
+        sweep(&mut b);
+        use_up(&mut b, &mut left, (!is_delayed).then_some(1));
+        assert_eq!(budget(&b), (999, 1_000, true));
+        totals.push(destroyed(&b, EPOCHS));
+        b.clock += 13 * HOUR;
+    }
+    assert!(totals.windows(3).all(|day| day[2] - day[0] <= 666), "{totals:?}");
+    assert_eq!(totals[6], 2 * 666, "{totals:?}");
+}
+
+#[test]
+fn a_key_under_a_cheaper_policy_does_not_pay_for_its_epoch() {
+    let mut b = bench(None);
+    let Structure::Gate { children, .. } = policy().structure().clone() else { panic!() };
+    let all_needed = Structure::Gate { threshold: 3, children };
+    let all_needed = Policy::new(all_needed, policy().identities().clone()).unwrap();
+    assert_eq!(b.effect(approve(all_needed.canonical())), Effect::Done);
+    (1..=2).for_each(|successor| fill(&mut b, 0..1, successor, None));
+    let (key_id, policy) = (key_of(0, 0), all_needed.id());
+    b.effect(store(1, vec![StoreItem { epoch: 0, key_id, policy, ..item(1, 1, 1) }]));
+    for (old, used) in [(1, 2), (0, 3)] {
+        assert_eq!(ask_to_erase(&mut b, (1, T0), 0..1, (old, Some(2))), []);
+        assert_eq!(budget(&b).0, used);
+    }
+}
+
+#[test]
+fn using_up_the_smallest_default_budget_takes_over_a_hundred_accounts() {
+    let mut b = bench(None);
+    (0..=1).for_each(|successor| fill(&mut b, 0..700, successor, None));
+    assert_eq!(ask_to_erase(&mut b, (0, T0), 0..256, (0, Some(1))).len(), 256 - 212);
+    assert!(use_up(&mut b, &mut Vec::from_iter(212..700), Some(1)) > 100);
+}
+
+#[test]
+fn a_closed_account_with_many_epochs_delays_only_the_chats_that_it_created() {
+    let mut w = World::new();
+    set_budget(&mut w.b, 10, 1);
+    let chats = [1, 2].map(|by| w.chat_by(by, ChatKind::Group));
+    let mut waiting = Vec::new();
+    for ((creator, chat), epochs) in w.accounts.into_iter().zip(chats).zip([0..8, 8..9]) {
+        let item = |epoch| StoreItem { chat, epoch, key_id: key_of(epoch, 0), ..item(1, 1, 1) };
+        w.b.effect(store(1, epochs.clone().map(item).collect()));
+        CLOSURES.close(&mut w.b.kv, &creator).unwrap();
+        CLOSURES.update(&mut w.b.kv, &chat, &creator).unwrap();
+        let key = |epoch| EraseKey { epoch, key_id: key_of(epoch, 0), successor: None };
+        let (cause, keys) = (EraseCause::AccountsClosed, epochs.clone().map(key).collect());
+        w.b.effect(Command::Erase(Erase { home: home("ae"), ca: CA, chat, cause, keys }));
+        let fields = quorate_log::openings(&w.b.kv, w.b.last_entry().index).unwrap();
+        assert_eq!((fields[0].kind, fields[0].value.0), (DisclosedKind::Account, creator.0));
+        waiting.push(epochs.len() - destroyed(&w.b, epochs));
+    }
+    assert_eq!(waiting, [5, 0]);
 }
 
 #[test]
@@ -158,7 +220,7 @@ fn the_percentage_refers_to_the_fewest_keys_of_thirty_days() {
 
 #[test]
 fn one_account_leaves_budget_for_others_and_expiries_cost_nothing() {
-    let mut b = bench(Some(10));
+    let mut b = bench(Some(20));
     (0..=2).for_each(|successor| fill(&mut b, 0..20, successor, None));
     fill(&mut b, 20..40, 0, Some(T0 + 1));
     assert_eq!(ask_to_erase(&mut b, (1, T0), 0..10, (0, Some(1))), [KeptReason::Budget; 5]);
@@ -168,7 +230,7 @@ fn one_account_leaves_budget_for_others_and_expiries_cost_nothing() {
     b.clock += 1;
     assert_eq!(ask_to_erase(&mut b, (1, T0), 20..30, (0, None)), []);
     sweep(&mut b);
-    assert_eq!((destroyed(&b, 20..40), budget(&b)), (20, (8, 10, true)));
+    assert_eq!((destroyed(&b, 20..40), budget(&b)), (20, (12, 20, true)));
 }
 
 #[test]
