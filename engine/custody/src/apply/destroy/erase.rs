@@ -6,7 +6,7 @@ use crate::command::reply::Effect;
 use crate::state::budget::ERASE_REFUSAL_BUDGET;
 use crate::state::chains;
 use crate::state::erasure::budget::HomeErasures;
-use crate::state::erasure::pending::{AcceptedErasure, is_accepted};
+use crate::state::erasure::pending::{AcceptedErasure, accepted};
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
 use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
 use quorate_authz::deletion::Mandate;
@@ -149,15 +149,16 @@ impl Run<'_> {
         )
     }
 
-    /// Lists an erasure for the officers. The first request counts, unless they cancelled it.
+    /// Lists an erasure for the officers. The first request counts, unless it was cancelled or has lapsed.
     fn accept_erasure(
         &mut self,
         draft: &Draft<'_>,
         id: &KeyId,
         row: &ShareRow,
     ) -> Result<(), KvError> {
-        if is_accepted(self.kv, id)? {
-            return Ok(());
+        let (row_key, asked_ms) = (rows::accepted_erasure_key(id), draft.time_ms());
+        if let Some(known) = accepted(self.kv, id, asked_ms)? {
+            return rows::put(self.kv, &row_key, &AcceptedErasure { asked_ms, ..known });
         }
         self.keep_until_expiry(id, row)?;
         let accepted = AcceptedErasure {
@@ -165,10 +166,11 @@ impl Run<'_> {
             chat: row.chat,
             epoch: row.epoch,
             entry: draft.entry.index,
-            since_ms: draft.time_ms(),
+            since_ms: asked_ms,
+            asked_ms,
             statement: draft.entry.authority.map(|hash| StatementHash(hash.0)),
         };
-        rows::put(self.kv, &rows::accepted_erasure_key(id), &accepted)
+        rows::put(self.kv, &row_key, &accepted)
     }
 
     /// Drops a scheduled erasure, and leaves the share's own expiry in force.

@@ -9,7 +9,7 @@ pub(crate) mod pending;
 
 use crate::command::{Erase, KeyKind};
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
-use crate::state::erasure::pending::{AcceptedErasure, is_accepted, pending};
+use crate::state::erasure::pending::{AcceptedErasure, accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
@@ -157,7 +157,10 @@ impl<'a> ErasePlan<'a> {
         Ok(match affordable {
             Affordable::Yes(charge) if is_at_once => EraseStep::Erase { row, successor, charge },
             Affordable::Yes(charge) => EraseStep::Delay { row, until_ms: due_ms, charge },
-            Affordable::No { is_marked: true } if is_accepted(kv, &key.key_id)? => {
+            Affordable::No { is_marked: true }
+                if accepted(kv, &key.key_id, self.now_ms)?
+                    .is_some_and(|known| !known.needs_renewal(self.now_ms)) =>
+            {
                 EraseStep::Answer(EraseOutcome::Kept(KeptReason::Budget))
             }
             Affordable::No { .. } => EraseStep::Wait(row),
@@ -225,7 +228,7 @@ impl<'a> ErasePlan<'a> {
 
 /// Returns why a statement is too old for a key: its age, or a cancellation after it was signed.
 ///
-/// It does not age during a freeze, or once the erasure of this key was accepted.
+/// It does not age during a freeze, or while the home keeps asking for an accepted erasure.
 fn outdated(
     kv: &dyn KvRead,
     mandate: &Mandate,
@@ -235,6 +238,7 @@ fn outdated(
     let (d, mut asked_ms) = (mandate.deletion(), now_ms);
     if let Some(accepted) = AcceptedErasure::load(kv, id)? {
         match accepted.cancelled_ms(kv)? {
+            None if accepted.has_lapsed(kv, now_ms)? => {}
             None => asked_ms = accepted.since_ms,
             // The cancelled statement may be dated ahead.
             Some(at_ms) if d.at_ms <= at_ms || accepted.statement == Some(mandate.id()) => {

@@ -3,8 +3,9 @@
 //! A cancellation is one row, however many keys it concerns. Readers compare it with each key's row.
 
 use crate::state::erasure::budget::erasure_budgets;
-use crate::state::erasure::hold;
+use crate::state::erasure::{frozen_periods, hold};
 use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, TombstoneCause, get};
+use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, StatementHash, WallMs};
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 
 /// Limit for a page of erasures, and for those that `status` counts.
 const PAGE_MAX: usize = 4096;
+/// How often a repeated request for an erasure that waits is stored and logged.
+const RENEW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// The request for which a share is to be destroyed. It is removed with the share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,8 @@ pub(crate) struct AcceptedErasure {
     pub(crate) epoch: EpochNo,
     pub(crate) entry: u64,
     pub(crate) since_ms: WallMs,
+    /// When the home last asked, or up to [`RENEW_MS`] earlier.
+    pub(crate) asked_ms: WallMs,
     pub(crate) statement: Option<StatementHash>,
 }
 
@@ -46,6 +51,18 @@ impl AcceptedErasure {
         get(kv, &rows::accepted_erasure_key(id))
     }
 
+    /// Whether the home has not asked for as long as a statement is valid.
+    ///
+    /// Otherwise a hostile home could save statements by asking once while the budget is used up.
+    pub(crate) fn has_lapsed(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+        let silent_ms = frozen_periods::unfrozen_ms(kv, &self.chat, (self.asked_ms, now_ms))?;
+        Ok(silent_ms >= ERASURE_LIFE_MS + RENEW_MS)
+    }
+
+    pub(crate) fn needs_renewal(&self, now_ms: WallMs) -> bool {
+        self.asked_ms.saturating_add(RENEW_MS) <= now_ms
+    }
+
     /// Returns when officers last cancelled it, if they did.
     pub(crate) fn cancelled_ms(&self, kv: &dyn KvRead) -> Result<Option<WallMs>, KvError> {
         let mut latest_ms = None;
@@ -57,9 +74,15 @@ impl AcceptedErasure {
     }
 }
 
-/// Whether an erasure of the key was accepted, and not cancelled.
-pub(crate) fn is_accepted(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
-    Ok(AcceptedErasure::load(kv, id)?.is_some() && !is_cancelled(kv, id)?)
+/// Returns the erasure of a key that was accepted, unless it was cancelled or has lapsed.
+pub(crate) fn accepted(
+    kv: &dyn KvRead,
+    id: &KeyId,
+    now_ms: WallMs,
+) -> Result<Option<AcceptedErasure>, KvError> {
+    let Some(row) = AcceptedErasure::load(kv, id)? else { return Ok(None) };
+    let is_over = row.cancelled_ms(kv)?.is_some() || row.has_lapsed(kv, now_ms)?;
+    Ok((!is_over).then_some(row))
 }
 
 fn is_cancelled(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
@@ -94,12 +117,15 @@ pub fn pending_erasures(
     let from =
         after.map_or(vec![ACCEPTED_ERASURE], |id| rows::keyed(ACCEPTED_ERASURE, &[&id.0, &[0]]));
     let mut erasures = Vec::new();
-    for (row_key, value) in kv.scan(&from, &[ACCEPTED_ERASURE + 1], PAGE_MAX, false)? {
-        let key = KeyId(rows::suffix(&row_key, 1)?);
-        let accepted: AcceptedErasure = rows::decode(&value)?;
+    let found = kv.scan(&from, &[ACCEPTED_ERASURE + 1], PAGE_MAX, false)?;
+    for (row_key, value) in &found {
+        let key = KeyId(rows::suffix(row_key, 1)?);
+        let accepted: AcceptedErasure = rows::decode(value)?;
         let due_ms = pending(kv, &key)?.map(|row| row.due_ms);
         let state = if accepted.cancelled_ms(kv)?.is_some() {
             ErasureState::Cancelled
+        } else if due_ms.is_none() && accepted.has_lapsed(kv, now_ms)? {
+            continue;
         } else if due_ms.is_none() {
             ErasureState::OverBudget
         } else if hold(kv, &accepted.chat, now_ms)?.is_some() {
@@ -107,12 +133,13 @@ pub fn pending_erasures(
         } else {
             ErasureState::Scheduled
         };
-        let AcceptedErasure { home, chat, epoch, entry, since_ms, statement } = accepted;
+        let AcceptedErasure { home, chat, epoch, entry, since_ms, statement, .. } = accepted;
         let erasure =
             PendingErasure { key, home, chat, epoch, entry, since_ms, statement, state, due_ms };
         erasures.push(erasure);
     }
-    let next = erasures.get(PAGE_MAX - 1).map(|last| last.key);
+    let next =
+        found.get(PAGE_MAX - 1).map(|(last, _)| rows::suffix(last, 1).map(KeyId)).transpose()?;
     let budgets = erasure_budgets(kv, now_ms)?;
     Ok(ErasuresView { position: Log::load(kv)?.size(), budgets, erasures, next })
 }

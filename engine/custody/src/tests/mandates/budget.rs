@@ -236,7 +236,7 @@ fn one_account_leaves_budget_for_others_and_expiries_cost_nothing() {
 #[test]
 fn an_erasure_waits_for_the_budget_beyond_sixty_days_and_only_while_the_home_asks() {
     let mut b = bench(Some(1));
-    (0..=1).for_each(|successor| fill(&mut b, 0..4, successor, None));
+    (0..=1).for_each(|successor| fill(&mut b, 0..8, successor, None));
     assert_eq!(ask_to_erase(&mut b, (1, T0), 0..3, (0, Some(1))), [KeptReason::Budget; 2]);
     let page = pending_erasures(&b.kv, Some(key_of(1, 0)), b.clock).unwrap().erasures;
     assert_eq!(
@@ -244,11 +244,22 @@ fn an_erasure_waits_for_the_budget_beyond_sixty_days_and_only_while_the_home_ask
         [(2, ErasureState::OverBudget)]
     );
 
-    b.clock += 2 * ERASURE_LIFE_MS;
+    // Other deletions take the budget for half a year. The home gives up asking for epoch 3.
+    assert_eq!(ask_to_erase(&mut b, (1, T0), 3..4, (0, Some(1))), [KeptReason::Budget]);
+    for other in 5..8 {
+        b.clock += ERASURE_LIFE_MS;
+        let now_ms = b.clock;
+        assert_eq!(ask_to_erase(&mut b, (2, now_ms), [other], (0, Some(1))), []);
+        assert_eq!(ask_to_erase(&mut b, (1, T0), 1..3, (0, Some(1))), [KeptReason::Budget; 2]);
+        assert!(budget(&b).2, "each extension raises the alert");
+    }
+    b.clock += 2 * DAY;
     sweep(&mut b);
-    assert_eq!((destroyed(&b, 0..4), budget(&b)), (1, (0, 1, false)));
+    assert_eq!((destroyed(&b, 0..5), budget(&b)), (1, (0, 1, false)));
+    assert_eq!(pending_erasures(&b.kv, None, b.clock).unwrap().erasures.len(), 2);
     let too_old = KeptReason::Statement(MandateRefusal::HorizonOver);
-    assert_eq!(ask_to_erase(&mut b, (1, T0), 1..4, (0, Some(1))), [KeptReason::Budget, too_old]);
+    let kept = ask_to_erase(&mut b, (1, T0), 1..5, (0, Some(1)));
+    assert_eq!(kept, [KeptReason::Budget, too_old, too_old]);
     b.effect(by_quorum(Action::CancelErasures { scope: ErasureScope::Home(home("ae")) }));
     set_budget(&mut b, 10, 1);
     assert_eq!(ask_to_erase(&mut b, (1, T0), 2..3, (0, Some(1))), [KeptReason::Cancelled]);
