@@ -4,7 +4,7 @@ use super::{Draft, Run};
 use crate::command::HomeCluster;
 use crate::command::reply::Effect;
 use crate::state::rows;
-use crate::state::takeovers::{takeover_key, takeovers};
+use crate::state::takeovers::{takeover_key, takeover_time_key, takeovers};
 use quorate_core::types::kv::KvError;
 use quorate_protocol::takeover::SignedTakeover;
 
@@ -29,6 +29,7 @@ impl Run<'_> {
             return Ok(draft.refuse("a takeover with this or a higher number came first"));
         };
         rows::put(self.kv, &takeover_key(home), &next)?;
+        rows::put(self.kv, &takeover_time_key(home), &draft.time_ms())?;
         Ok(Effect::Done)
     }
 }

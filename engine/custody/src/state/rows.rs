@@ -126,7 +126,7 @@ tables! {
     PEER_FREEZES = 0x81 "peer-freezes",
     // Policy → `LossDeclaration`.
     DECLARED_LOST = 0xd0 "declared-lost",
-    // Home → `Takeovers`.
+    // Home → `Takeovers`; home, 0 → the time of the latest one.
     TAKEOVER = 0x98 "takeover",
     // Key id → `AcceptedErasure`.
     ACCEPTED_ERASURE = 0xa0 "accepted-erasure",

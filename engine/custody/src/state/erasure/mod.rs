@@ -13,7 +13,7 @@ use crate::state::erasure::pending::{AcceptedErasure, accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships};
+use crate::state::{accounts, chains, epochs, memberships, takeovers};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
@@ -325,9 +325,11 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     if d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
         return Ok(false);
     }
-    // A slow replacement of an older key may leave new keys that were never used.
+    // A slow replacement of an older key may leave new keys that were never used, or that only a
+    // lost cluster used. A home can store an old junk key in advance, so the key in use stays safe.
+    let is_in_use = row.released && row.stored_ms >= takeovers::taken_over_ms(kv, &row.home)?;
     let oldest = epochs::scan(kv, &row.chat, row.epoch..row.epoch.saturating_add(1), 1, false)?;
-    Ok(row.released || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
+    Ok(is_in_use || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
 }
 
 /// Returns when the legal hold on `chat` ends, if one is in force.

@@ -14,6 +14,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::HOLD_MS;
 use quorate_authz::orders::OrderScope;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
+use quorate_protocol::takeover::Takeover;
 
 pub(super) const DELAYED: Option<KeptReason> = Some(KeptReason::Delayed { until_ms: T0 + DAY });
 
@@ -218,6 +219,19 @@ fn a_statement_destroys_no_key_that_was_made_after_its_day() {
     assert_eq!(kept(&mut b, erase(&good(), 0, Some(2))), None);
     assert_eq!(kept(&mut b, erase(&good(), 3, Some(2))), None, "a successor that was given up");
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(4))), too_new, "the successor in use");
+
+    let later = StoreItem { epoch: EPOCH + 1, ..item(1, 7, 7) };
+    b.effect(store(1, vec![later]));
+    b.clock += 1;
+    let (home, cluster) = (home("ae"), quorate_log::HexBytes([1; 32]));
+    let takeover = Takeover { home, number: 1, cluster, is_confirmed: true };
+    b.effect(Command::Takeover(Box::new(takeover.sign(&DEPLOYMENT, &device_key()))));
+    b.effect(store(1, vec![item(1, 5, 5)]));
+    assert_eq!(kept(&mut b, erase(&good(), 2, Some(5))), None, "the lost cluster's successor");
+    assert_eq!(kept(&mut b, erase(&good(), 5, Some(4))), too_new, "the restored cluster's");
+    let mut of_later_epoch = erase(&Deletion { epochs: vec![EPOCH + 1], ..clear }, 7, None);
+    of_later_epoch.keys[0].epoch = EPOCH + 1;
+    assert_eq!(kept(&mut b, of_later_epoch), too_new);
 }
 
 #[test]
