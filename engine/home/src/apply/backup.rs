@@ -13,7 +13,7 @@ use crate::deletion::rows::epoch_prefix;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::{self, BackupState, KvResult, Meta, table};
-use quorate_authz::deletion::{DeletionScope, Mandate};
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::Row;
@@ -197,6 +197,26 @@ fn drop_object(cx: &mut Context<'_>, of: ObjectRef) -> KvResult<u64> {
     }
 }
 
+/// Whether a statement names content for which an honest home would have refused it.
+///
+/// Custodians keep it nevertheless, because they do not know who wrote what, or in which epoch.
+fn exceeds_rights(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
+    let must_be_own = matches!(d.what, DeletionScope::Own | DeletionScope::Former);
+    for id in d.messages.iter().filter(|id| must_be_own && **id > 0) {
+        if read::head(cx.kv, &d.chat, *id)?.is_some_and(|row| row.account != d.account) {
+            return Ok(true);
+        }
+    }
+    for blob in &d.objects {
+        if let Some(row) = read::object(cx.kv, &ObjectRef { chat: d.chat, blob: *blob })?
+            && (!d.covers(row.head.epoch) || must_be_own && row.head.account != d.account)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Carries out a deletion that the lost home accepted, on those of its targets that the backup has.
 fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     let d = mandate.deletion();
@@ -205,6 +225,7 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     if is_outdated
         || cx.chat(&d.chat)?.is_none()
         || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some()
+        || exceeds_rights(cx, d)?
     {
         return Ok(());
     }
@@ -223,6 +244,12 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
         // No text goes to the admin list, because the admins' 48 hours may be over.
         DeletionScope::Own | DeletionScope::Anyone => {
             for id in &d.messages {
+                // Custodians have checked that an admin may read the named epochs.
+                let is_unnamed =
+                    read::head(cx.kv, &d.chat, *id)?.is_some_and(|row| !d.covers(row.epoch));
+                if is_unnamed && d.what == DeletionScope::Anyone {
+                    continue;
+                }
                 let removed = remove::remove_message(cx, &d.chat, *id)?;
                 plan.out_of_reach.extend(removed.map(|row| row.epoch));
             }

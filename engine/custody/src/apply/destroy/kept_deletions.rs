@@ -35,7 +35,12 @@ impl Run<'_> {
             let verified =
                 verify_deletion(self.kv, standings, (deployment, &c.home, now_ms), statement)?;
             let is_recent = |m: &Mandate| now_ms < m.deletion().at_ms + ERASURE_LIFE_MS;
-            let valid = verified.ok().map(|valid| valid.mandate).filter(is_recent);
+            let valid = match verified {
+                Ok(valid) if !valid.exceeds_history(self.kv, now_ms)? => {
+                    Some(valid.mandate).filter(is_recent)
+                }
+                _ => None,
+            };
             kept.push(valid.is_some());
             if let Some(mandate) = valid {
                 let at = DeletionCursor::of(&mandate);

@@ -1,10 +1,42 @@
 //! Deletion statements that a custodian keeps for a home's restore, until they expire.
 
+use crate::state::epochs;
+use crate::state::erasure::ValidDeletion;
+use crate::state::erasure::pending::accepted;
 use crate::state::rows::{self, KEPT_DELETION, KEPT_DELETION_AGE};
+use crate::state::view::{self, Held};
+use quorate_authz::deletion::DeletionScope;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, HomeId, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
+
+/// Beyond this many destroyed keys, an earlier one is assumed to exist.
+const KEYS_READ_MAX: usize = 1024;
+
+impl ValidDeletion {
+    /// Whether repeating it would delete history that its admin may not read.
+    ///
+    /// An honest home refuses such a statement. A restore cannot, because its members are outdated.
+    pub(crate) fn exceeds_history(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+        let d = self.mandate.deletion();
+        if d.what != DeletionScope::Clear {
+            let names_earlier = d.epochs.iter().any(|epoch| *epoch < self.from_epoch);
+            return Ok(d.what == DeletionScope::Anyone && names_earlier);
+        }
+        let earlier = epochs::scan(kv, &d.chat, 0..self.from_epoch, KEYS_READ_MAX, true)?;
+        for stored in &earlier {
+            if let Held::Share(row) = view::share(kv, &stored.key)?
+                && row.home == d.home
+                && row.expires_ms.is_none_or(|at_ms| now_ms < at_ms)
+                && accepted(kv, &stored.key, now_ms)?.is_none()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(earlier.len() == KEYS_READ_MAX)
+    }
+}
 
 pub(crate) fn kept_deletion_key(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Vec<u8> {
     let home = home.as_str().as_bytes();

@@ -4,6 +4,7 @@ use super::erasure::kept;
 use super::*;
 use crate::tests::chains::{World, of_account, of_chat, public, signer};
 use crate::tests::officers::DAY;
+use crate::tests::witness::beside;
 use DeletionScope::{Anyone, Chat, Clear, Former, Own};
 use quorate_authz::chain::Source;
 use quorate_authz::identity::{AccountChange, device_id};
@@ -140,6 +141,23 @@ fn an_admin_clears_only_the_epochs_that_it_may_read() {
         s.join(Role::Admin, from_epoch);
         assert_eq!(s.delete(Clear), expected);
     }
+}
+
+#[test]
+fn no_restore_gets_an_admins_statement_about_history_that_it_may_not_read() {
+    let mut s = Scene::new(ChatKind::Group);
+    let old = s.new_key();
+    s.join(Role::Admin, EPOCH + 1);
+    let is_kept = |s: &mut Scene, by, what| {
+        let command = KeepDeletions { home: home("ae"), statements: vec![s.sign(by, what)] };
+        beside(&mut s.w.b, Command::KeepDeletions(command)) == Effect::DeletionsKept(vec![true])
+    };
+    for what in [Clear, Anyone] {
+        assert_eq!([1, 2].map(|by| is_kept(&mut s, by, what)), [true, false], "{what:?}");
+    }
+    // Once the earlier history is gone, an honest home accepts the admin's `clear`.
+    s.w.b.effect(shred(vec![KeyRef { chat: s.chat, key_id: key(old) }]));
+    assert!(is_kept(&mut s, 2, Clear));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::backup::{compared_until, losses, parts, recent_deletions, restore_row
 use crate::command::{BackupStep, Command, Reply, RestoreStep};
 use crate::rows::table;
 use crate::tests::fixtures::*;
+use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvRead, MemKv};
@@ -195,6 +196,16 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
 }
 
 #[test]
+fn a_restore_repeats_no_statement_that_an_honest_home_would_have_refused() {
+    for (what, epoch) in [(Own, 0), (Former, 0), (Anyone, 1)] {
+        let mut s = backed_up();
+        let d = Deletion { epochs: vec![epoch], ..s.statement(2, what, &[1]) };
+        finish_restore(&mut s, &[d.sign(&signer(2)).unwrap()]);
+        assert_eq!(s.texts(1)[1..], ["goes", "stays"], "{what:?}");
+    }
+}
+
+#[test]
 fn a_second_restore_leaves_alone_what_the_first_lost_home_did() {
     for (what, messages) in [(Own, &[3][..]), (Me, &[3]), (Clear, &[])] {
         let (mut lost, mut s) = (backed_up(), backed_up());
@@ -241,8 +252,7 @@ fn liars_cannot_add_or_hide_deletions_in_any_page() {
     let (mut found, mut next) = (Vec::new(), Some(first_deletion(1)));
     while let Some(after) = next {
         let page = |all: &[Envelope]| {
-            let at =
-                |one: &Envelope| one.read::<quorate_authz::deletion::Deletion>("").unwrap().at_ms;
+            let at = |one: &Envelope| one.read::<Deletion>("").unwrap().at_ms;
             Vec::from_iter(all.iter().filter(|one| at(one) > after.at_ms).take(64).cloned())
         };
         let honest = policy().custodians().into_iter().map(|c| (c, page(real)));
