@@ -598,6 +598,8 @@ pub enum RestoreStep {
     },
     /// Marks a chunk as lost. `Settle` removes its object, if that still needs it.
     Damaged(ChunkName),
+    /// Notes the keys that were split after the backup, before a step that may retire them.
+    Orphans(ChatId, Vec<(EpochNo, KeyId)>),
     /// Repeats deletions that the lost home carried out after the backup.
     Deletions(Vec<Envelope>),
     /// Notes that a chat's deletions are repeated up to this one.

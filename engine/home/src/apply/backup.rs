@@ -9,7 +9,8 @@ use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
 use crate::deletion::plan::{self, Plan, Selection};
 use crate::deletion::read::deletion;
-use crate::deletion::rows::epoch_prefix;
+use crate::deletion::rows::{ALL_REMOVED, DeletionRow, deletion_key, epoch_prefix};
+use crate::limits::METADATA_MS_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::{self, BackupState, KvResult, Meta, table};
@@ -103,6 +104,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             cx.forget_at(cx.now.saturating_add(REPORT_MS), &key)?;
         }
         RestoreStep::Compared(chat) => rows::put(cx.kv, &[table::RESTORE_CURSOR], &chat)?,
+        RestoreStep::Orphans(chat, keys) => erasure::note_orphans(cx, chat, &keys)?,
         RestoreStep::Deletions(statements) => {
             for mandate in statements.iter().filter_map(|statement| Mandate::read(statement).ok()) {
                 repeat_deletion(cx, mandate)?;
@@ -217,18 +219,61 @@ fn exceeds_rights(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
     Ok(false)
 }
 
-/// Carries out a deletion that the lost home accepted, on those of its targets that the backup has.
+/// Carries out a deletion that the lost home accepted.
 fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     let d = mandate.deletion();
     // After a restore, message ids are used again, so an earlier statement means other messages.
     let is_outdated = d.at_ms < cx.meta.backup.restored_ms;
     if is_outdated
-        || cx.chat(&d.chat)?.is_none()
         || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some()
         || exceeds_rights(cx, d)?
     {
         return Ok(());
     }
+    // These epochs get no new key, so nothing else would retire their orphans.
+    let mut lost = BTreeSet::new();
+    for orphan in erasure::orphans(cx, &d.chat, None)? {
+        if d.covers(orphan.epoch)
+            && !has_key(cx, &d.chat, orphan.epoch)?
+            && lost.insert(orphan.epoch)
+        {
+            erasure::retire_orphans(cx, &d.chat, Some(orphan.epoch), &[id_of(&mandate)])?;
+        }
+    }
+    if cx.chat(&d.chat)?.is_some() {
+        remove_targets(cx, mandate.clone())?;
+    }
+    if lost.is_empty() { Ok(()) } else { add_lost_epochs(cx, &mandate, &lost) }
+}
+
+/// Whether the backup has a key with which the epoch's content was written.
+fn has_key(cx: &Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
+    Ok(read::epoch(cx.kv, chat, epoch)?.is_some_and(|row| row.opened_ms.is_some() && !row.ended))
+}
+
+/// Makes a deletion report the orphans of `epochs`, and keeps its statement for their destruction.
+fn add_lost_epochs(
+    cx: &mut Context<'_>,
+    mandate: &Mandate,
+    epochs: &BTreeSet<EpochNo>,
+) -> KvResult<()> {
+    let key = deletion_key(&mandate.deletion().chat, &id_of(mandate));
+    let mut row = rows::get(cx.kv, &key)?.unwrap_or_else(|| DeletionRow {
+        statement: mandate.envelope().clone(),
+        at_ms: cx.now,
+        epochs: Vec::new(),
+        ends_before: 0,
+        kept_by_others: false,
+    });
+    row.epochs.retain(|(epoch, _)| !epochs.contains(epoch));
+    row.epochs.extend(epochs.iter().map(|epoch| (*epoch, ALL_REMOVED)));
+    rows::put(cx.kv, &key, &row)?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)
+}
+
+/// Removes those targets of a repeated deletion that the backup has.
+fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
+    let d = mandate.deletion();
     let mut plan = Plan::default();
     match d.what {
         DeletionScope::Chat => report(cx, &d.chat, &|loss| loss.deleted_later = true)?,
@@ -269,7 +314,7 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     }
     // The lost home's disks may hold more under these keys than the backup does.
     for epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
-        if read::current_key(cx.kv, &d.chat, *epoch)?.is_some() {
+        if has_key(cx, &d.chat, *epoch)? {
             cx.count_removal(&d.chat, *epoch, None)?;
             plan.epochs.insert(*epoch);
         }
@@ -360,9 +405,9 @@ fn settle(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> K
         cx.note_refused(&KeyRef { chat, key_id }, None)?;
     }
     let mut row = cx.chat(&chat)?.unwrap_or(before);
+    erasure::note_orphans(cx, chat, orphans)?;
     let (mut later, mut reverted) = (BTreeSet::new(), BTreeSet::new());
     for &(epoch, key_id) in orphans {
-        cx.kv.put(&[&epoch_prefix(table::ORPHAN, &chat, epoch)[..], &key_id.0].concat(), &[])?;
         match read::epoch(cx.kv, &chat, epoch)? {
             None => later.insert(epoch),
             Some(known) => {

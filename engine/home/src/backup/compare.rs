@@ -11,7 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, KeyId, StatementHash, WallMs,
 };
 use quorate_protocol::backup::{
     CHATS_PER_PAGE, DELETIONS_PER_PAGE, DeletionCursor, HeldChats, INVENTORY_KEYS_MAX, Inventory,
@@ -147,6 +147,31 @@ impl Comparison {
         (0..).map_while(at).filter(|statement| Some(statement.hash()) != self.tip).collect()
     }
 
+    /// Returns the keys that the lost home split after the backup.
+    pub fn orphans(
+        &self,
+        kv: &dyn KvRead,
+        policy: &Policy,
+        answers: &Answers<Inventory>,
+    ) -> KvResult<Vec<(EpochNo, KeyId)>> {
+        let (mut orphans, restored_ms) = (Vec::new(), read::meta(kv)?.backup.restored_ms);
+        for (epoch, key_id) in agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
+        {
+            // An earlier restore has dealt with these.
+            if key_id.made_ms() < restored_ms {
+                continue;
+            }
+            let is_opening = read::epoch(kv, &self.request.chat, epoch)?
+                .is_some_and(|row| row.opened_ms.is_none());
+            if is_opening
+                || read::key_split(kv, &key_id)?.is_none_or(|split| split.abandoned_ms.is_some())
+            {
+                orphans.push((epoch, key_id));
+            }
+        }
+        Ok(orphans)
+    }
+
     /// Returns the steps to commit, in order. `policy` is the one for new epochs.
     pub fn decide(
         &self,
@@ -177,21 +202,7 @@ impl Comparison {
         if !statements.is_empty() {
             steps.push(RestoreStep::Statements(chat, deployment, statements));
         }
-        let (mut orphans, restored_ms) = (Vec::new(), read::meta(kv)?.backup.restored_ms);
-        for (epoch, key_id) in agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
-        {
-            // An earlier restore has dealt with these.
-            if key_id.made_ms() < restored_ms {
-                continue;
-            }
-            let is_opening =
-                read::epoch(kv, &chat, epoch)?.is_some_and(|row| row.opened_ms.is_none());
-            if is_opening
-                || read::key_split(kv, &key_id)?.is_none_or(|split| split.abandoned_ms.is_some())
-            {
-                orphans.push((epoch, key_id));
-            }
-        }
+        let orphans = self.orphans(kv, policy, answers)?;
         for (epoch, _) in self.epochs.iter().filter(|_| self.drops_changed) {
             // A pending replacement shows that the deletion was repeated.
             if orphans.iter().any(|(of, _)| of == epoch)
@@ -199,6 +210,9 @@ impl Comparison {
             {
                 steps.push(RestoreStep::DropEpoch(chat, *epoch));
             }
+        }
+        if !steps.is_empty() && !orphans.is_empty() {
+            steps.insert(0, RestoreStep::Orphans(chat, orphans.clone()));
         }
         steps.push(RestoreStep::Settle { chat, orphans, unconfirmed_epochs });
         Ok(steps)

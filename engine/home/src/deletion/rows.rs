@@ -118,6 +118,8 @@ pub struct RetiredRow {
     pub awaits_backup: bool,
     /// Custodians destroy it without a cause, because its expiry has passed.
     pub expired: bool,
+    /// A lost home split it, so this one does not know which deletions it covers.
+    pub is_orphan: bool,
     pub retired_ms: WallMs,
 }
 

@@ -87,7 +87,7 @@ pub fn restore(w: &mut World) -> Option<()> {
     }
     w.tell("the home loses all its disks");
     w.model.incidents.insert("a restore");
-    w.model.expected_findings.insert("release_without_receipt");
+    w.model.expected_findings.extend(["release_without_receipt", "destroyed_without_successor"]);
     if w.chance(0.5) {
         let sites = w.deployment.nodes.iter().filter(|node| node.cluster != HOME);
         for site in Vec::from_iter(sites.map(|node| node.host.site)) {

@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
-use crate::deletion::read::{answer, backed_up, has_waited, retired, unreplicated};
+use crate::deletion::read::{answer, backed_up, deletion, has_waited, retired, unreplicated};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
     retired_suffix,
@@ -13,6 +13,7 @@ use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, table};
+use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
 use quorate_protocol::erasure::EraseOutcome;
@@ -40,7 +41,7 @@ pub fn retire(
     }
     moves::release(cx, split)?;
     let other_holders = state::other_holders(cx.kv, split)?;
-    mark_retired(cx, id, (split.policy, other_holders, split.expires_ms), causes)
+    mark_retired(cx, id, (split.policy, other_holders, split.expires_ms), causes, false)
 }
 
 fn mark_retired(
@@ -48,6 +49,7 @@ fn mark_retired(
     id: RetiredKeyId,
     (policy, other_holders, expires_ms): (PolicyId, state::Holders, Option<WallMs>),
     causes: &[DeletionId],
+    is_orphan: bool,
 ) -> KvResult<()> {
     let expired = expires_ms.is_some_and(|at| at <= cx.meta.sweep_ms);
     let row = RetiredRow {
@@ -57,6 +59,7 @@ fn mark_retired(
         erasable: false,
         awaits_backup: false,
         expired,
+        is_orphan,
         retired_ms: cx.now,
     };
     Timer::Retired(id).start(cx.kv, cx.now.saturating_add(METADATA_MS_MAX))?;
@@ -76,9 +79,7 @@ pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
         }
         cx.kv.delete(&waiting_key(table::UNREPLICATED, retired_at, &id))?;
         let Some(row) = retired(cx.kv, &id)? else { continue };
-        // A restore needs the old key only if something in its epoch stays.
-        let is_needed = !row.expired && read::current_key(cx.kv, &id.chat, id.epoch)?.is_some();
-        if is_needed && cx.meta.backup.needs(retired_at) {
+        if cx.meta.backup.needs(retired_at) && opens_what_stays(cx, &id, &row)? {
             rows::put(cx.kv, &waiting_key(table::AWAITS_BACKUP, retired_at, &id), &since_ms)?;
             rows::put(cx.kv, &retired_key(&id), &RetiredRow { awaits_backup: true, ..row })?;
         } else {
@@ -86,6 +87,24 @@ pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
         }
     }
     Ok(Reply::Done)
+}
+
+/// Whether a restore would need the key for content that was not deleted.
+///
+/// An orphan's content may be in a newer backup than the restored one, or in a replaced cluster.
+fn opens_what_stays(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<bool> {
+    let is_partly_deleted = row.is_orphan
+        && statements(cx, &id.chat, &row.causes)?.iter().any(|d| !d.what.ends_epochs());
+    Ok(is_partly_deleted || !row.expired && read::current_key(cx.kv, &id.chat, id.epoch)?.is_some())
+}
+
+fn statements(cx: &Context<'_>, chat: &ChatId, ids: &[DeletionId]) -> KvResult<Vec<Deletion>> {
+    let mut found = Vec::new();
+    for id in ids {
+        let mandate = deletion(cx.kv, chat, id)?.and_then(|row| Mandate::read(&row.statement).ok());
+        found.extend(mandate.map(|mandate| mandate.deletion().clone()));
+    }
+    Ok(found)
 }
 
 pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
@@ -98,24 +117,47 @@ pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
     Ok(())
 }
 
-/// Retires the keys that a lost home split for an epoch. With that home's disks, they open records.
+fn orphan_key(id: &RetiredKeyId) -> Vec<u8> {
+    [&epoch_prefix(table::ORPHAN, &id.chat, id.epoch)[..], &id.key_id.0].concat()
+}
+
+/// Stores the keys that a lost home split, unless they are retired already.
+pub fn note_orphans(cx: &mut Context<'_>, chat: ChatId, keys: &[(EpochNo, KeyId)]) -> KvResult<()> {
+    for &(epoch, key_id) in keys {
+        let id = RetiredKeyId { chat, epoch, covers: 0, key_id };
+        if retired(cx.kv, &id)?.is_none() {
+            cx.kv.put(&orphan_key(&id), &[])?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the orphans of one epoch, or of the whole chat.
+pub fn orphans(
+    cx: &Context<'_>,
+    chat: &ChatId,
+    epoch: Option<EpochNo>,
+) -> KvResult<Vec<RetiredKeyId>> {
+    let whole = rows::key(table::ORPHAN, &[&chat.0]);
+    let prefix = epoch.map_or(whole, |epoch| epoch_prefix(table::ORPHAN, chat, epoch));
+    rows::scan(cx.kv, &prefix, None, RECENT_KEYS_MAX, |key, _| {
+        let (epoch, key_id) =
+            (EpochNo::from_be_bytes(rows::field(key, 33)?), KeyId(rows::tail(key, 37)?));
+        Ok(RetiredKeyId { chat: *chat, epoch, covers: 0, key_id })
+    })
+}
+
+/// Retires the orphans of one epoch, or of the whole chat. With the lost home's disks, they open records.
 pub fn retire_orphans(
     cx: &mut Context<'_>,
     chat: &ChatId,
-    epoch: EpochNo,
+    epoch: Option<EpochNo>,
     causes: &[DeletionId],
 ) -> KvResult<()> {
-    let Some(policy) = cx.meta.policy.filter(|_| !causes.is_empty()) else { return Ok(()) };
-    let prefix = epoch_prefix(table::ORPHAN, chat, epoch);
-    for (key, _) in cx.kv.scan(&prefix, &rows::prefix_end(&prefix), RECENT_KEYS_MAX, false)? {
-        cx.kv.delete(&key)?;
-        let key_id = KeyId(rows::tail(&key, prefix.len())?);
-        mark_retired(
-            cx,
-            RetiredKeyId { chat: *chat, epoch, covers: 0, key_id },
-            (policy, state::Holders::new(), None),
-            causes,
-        )?;
+    let Some(policy) = cx.meta.policy else { return Ok(()) };
+    for id in orphans(cx, chat, epoch)? {
+        cx.kv.delete(&orphan_key(&id))?;
+        mark_retired(cx, id, (policy, state::Holders::new(), None), causes, true)?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
 use crate::deletion::plan::{self, Plan, PlanError};
 use crate::deletion::read::{deletion, has_key_before};
-use crate::deletion::rows::{DeletionId, DeletionRow, deletion_key};
+use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, deletion_key};
 use crate::events::{self, Removal};
 use crate::limits::METADATA_MS_MAX;
 use crate::objects::ObjectRef;
@@ -63,7 +63,9 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
     };
     let (d, id) = (mandate.deletion(), id_of(&mandate));
     if let Some(row) = deletion(cx.kv, &d.chat, &id)? {
-        for (epoch, removals) in row.epochs.iter().filter(|(epoch, _)| c.now && d.covers(*epoch)) {
+        let gets_new_key =
+            |(epoch, removals): &&(EpochNo, u64)| d.covers(*epoch) && *removals != ALL_REMOVED;
+        for (epoch, removals) in row.epochs.iter().filter(|_| c.now).filter(gets_new_key) {
             rekey::schedule(cx, &d.chat, (*epoch, *removals), id, true)?;
         }
         return Ok(Reply::DeletionRecorded { at_ms: row.at_ms, repeated: true });

@@ -166,7 +166,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     };
     let id = RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id: old.key_id };
     retire(cx, id, &mut old, &pending.causes)?;
-    retire_orphans(cx, chat, epoch, &pending.causes)?;
+    retire_orphans(cx, chat, Some(epoch), &pending.causes)?;
     let EpochRow { key_id, policy, check, leaves, history, .. } = split;
     let new = EpochRow { key_id, policy, check, leaves, history, term: cx.at.term, ..old };
     install(cx, chat, epoch, new, row.paused.take())?;
@@ -222,7 +222,11 @@ pub fn end_epoch(
     epoch: EpochNo,
     cause: Option<DeletionId>,
 ) -> KvResult<()> {
-    retire_orphans(cx, chat, epoch, cause.as_slice())?;
+    // A deletion that still waits for a new key permits their destruction, too.
+    let waiting = cx.rekey(chat, epoch)?.pending.map(|pending| pending.causes);
+    if let Some(causes) = cause.map(|id| vec![id]).or(waiting) {
+        retire_orphans(cx, chat, Some(epoch), &causes)?;
+    }
     if let Some(key_id) = read::current_key(cx.kv, chat, epoch)? {
         epochs::close(cx, KeyRef { chat: *chat, key_id })?;
         let mut old = read::epoch(cx.kv, chat, epoch)?.ok_or_else(|| missing("epoch", chat))?;

@@ -3,7 +3,7 @@
 //! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
 //! They also retire the keys of its older epochs.
 
-use super::{admin_list, rekey};
+use super::{admin_list, erasure, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
 use crate::deletion::admin_list::text_key;
@@ -145,6 +145,7 @@ pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) 
     }
     cx.kv.delete(&rows::chat_key(chat))?;
     cx.meta.chats = cx.meta.chats.saturating_sub(1);
+    erasure::retire_orphans(cx, chat, None, cause.as_slice())?;
     let before = row.last.map_or(0, |(last, _)| last + 1);
     end_epochs(cx, EndingEpochs { chat: *chat, before, except: None, cause })
 }

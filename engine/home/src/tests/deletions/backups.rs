@@ -6,13 +6,15 @@ use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, ne
 use crate::backup::incarnation::Incarnation;
 use crate::backup::{compared_until, losses, parts, recent_deletions, restore_row};
 use crate::command::{BackupStep, Command, Reply, RestoreStep};
+use crate::deletion::read::retired_ids;
+use crate::deletion::rows::DeletionId;
 use crate::rows::table;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvRead, MemKv};
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
 use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
 use std::collections::BTreeSet;
@@ -341,4 +343,73 @@ fn a_deletion_in_an_epoch_that_the_backup_lacks_leaves_no_record_that_waits_for_
     });
     assert_eq!(statements.len(), 2);
     assert!(!s.shard.kv.0.keys().any(|key| key[0] == table::DELETION));
+}
+
+/// Restores a backup that lacks `orphans` and the deletion that `later` makes.
+fn restored_with_orphans(
+    orphans: &[(EpochNo, KeyId)],
+    later: impl Fn(&mut Scene) -> DeletionId,
+    more: impl Fn(ChatId) -> Vec<RestoreStep>,
+) -> (Scene, DeletionId) {
+    let (mut lost, mut s) = (backed_up(), backed_up());
+    let id = later(&mut lost);
+    let statements = recent_deletions(&lost.shard.kv, &mut Vec::new()).unwrap();
+    let (chat, orphans) = (s.chat, orphans.to_vec());
+    reload(&mut s);
+    let first = [RestoreStep::Orphans(chat, orphans.clone()), RestoreStep::Deletions(statements)];
+    let last = [RestoreStep::Settle { chat, orphans, unconfirmed_epochs: 0 }, RestoreStep::Finish];
+    for step in first.into_iter().chain(more(chat)).chain(last) {
+        assert_eq!(restore(&mut s, step), Reply::Done);
+    }
+    s.now += crate::limits::COLLECTION_MS_MAX;
+    s.finish();
+    (s, id)
+}
+
+fn has_orphans(s: &Scene) -> bool {
+    s.shard.kv.0.keys().any(|key| key[0] == table::ORPHAN)
+}
+
+fn end_waits_for_backups(s: &mut Scene) {
+    s.apply(Command::Backup(BackupStep::Disable));
+    s.apply(Command::Backup(BackupStep::EndWaits));
+}
+
+#[test]
+fn a_repeated_deletion_destroys_the_lost_homes_keys_of_its_epochs() {
+    let orphans = [(0, KeyId([98; 16])), (1, KeyId([99; 16]))];
+    for (what, messages) in [(Own, &[1, 3][..]), (Clear, &[]), (Chat, &[])] {
+        // Epoch 1 is not in the backup, and the key of epoch 0 may be destroyed already.
+        for is_dropped in [false, true] {
+            let later = |s: &mut Scene| {
+                let key = s.open_key();
+                s.apply(Command::CloseEpoch(key));
+                s.write(1, "in a later epoch");
+                s.delete(1, what, messages)
+            };
+            let drop = |chat| Vec::from_iter(is_dropped.then_some(RestoreStep::DropEpoch(chat, 0)));
+            let (mut s, id) = restored_with_orphans(&orphans, later, drop);
+            let stage = |s: &Scene, n: usize| {
+                s.old_keys(&id).iter().find(|key| key.key_id == orphans[n].1).map(|key| key.stage)
+            };
+            // A mistaken restore can still be reversed without losing what nobody deleted.
+            let expected = if what == Own { KeyStage::AwaitingBackup } else { KeyStage::Erasing };
+            assert_eq!(stage(&s, 1), Some(expected), "{what:?} {is_dropped}");
+            end_waits_for_backups(&mut s);
+            s.finish();
+            assert_eq!([0, 1].map(|n| stage(&s, n)), [Some(KeyStage::Erasing); 2], "{what:?}");
+            assert!(s.level(&id) == DeletionLevel::Purged && !has_orphans(&s), "{what:?}");
+        }
+    }
+}
+
+#[test]
+fn a_chat_that_ends_with_its_accounts_loses_its_orphans() {
+    let (mut s, _) = restored_after(|_| ());
+    for by in [1, 2] {
+        assert!(has_orphans(&s));
+        s.apply(Command::CloseAccount(account(by)));
+    }
+    let retired = retired_ids(&s.shard.kv, None, None, 9).unwrap();
+    assert!(retired.iter().any(|id| id.key_id == KeyId([98; 16])) && !has_orphans(&s));
 }

@@ -17,7 +17,9 @@ use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_home::rows::KvResult;
-use quorate_protocol::backup::{Binary, CHATS_PER_PAGE, ChunkName, HeldChats, RestoreRequest};
+use quorate_protocol::backup::{
+    Binary, CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest,
+};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest,
 };
@@ -271,6 +273,7 @@ impl Restore<'_> {
         let (cx, shard) = (&self.home.parts, self.home.parts.shard(&chat));
         let saved = shard.view(|kv| repeated_until(kv, &chat))?;
         let mut after = saved.unwrap_or(compare::first_deletion(self.backup_ms));
+        let mut knows_orphans = false;
         let read =
             |reply| if let CustodianReply::KeptDeletions(page) = reply { Some(page) } else { None };
         loop {
@@ -278,6 +281,9 @@ impl Restore<'_> {
             let (statements, next) =
                 compare::next_deletions(&cx.config.policy, (chat, after), &answers);
             if !statements.is_empty() {
+                if !std::mem::replace(&mut knows_orphans, true) {
+                    self.note_orphans(chat).await?;
+                }
                 self.commit(shard.number, RestoreStep::Deletions(statements)).await?;
             }
             let Some(next) = next else { return Ok(true) };
@@ -288,6 +294,21 @@ impl Restore<'_> {
                 return Ok(false);
             }
         }
+    }
+
+    /// Stores the keys that only the lost home knew, so that repeated deletions destroy them too.
+    async fn note_orphans(&self, chat: ChatId) -> Result<()> {
+        let (policy, shard) = (&self.home.parts.config.policy, self.home.parts.shard(&chat));
+        let comparison = shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, false))?;
+        let answers = self.inventories(&comparison).await?;
+        let orphans = shard.view(|kv| comparison.orphans(kv, policy, &answers))?;
+        self.commit(shard.number, RestoreStep::Orphans(chat, orphans)).await
+    }
+
+    async fn inventories(&self, comparison: &Comparison) -> Result<Answers<Inventory>> {
+        let read =
+            |reply| if let CustodianReply::Inventory(one) = reply { Some(one) } else { None };
+        self.ask(&CustodianRequest::Inventory(comparison.request.clone()), read).await
     }
 
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
@@ -301,10 +322,7 @@ impl Restore<'_> {
             if reached.replace(tip) >= Some(tip) {
                 return Ok(());
             }
-            let read =
-                |reply| if let CustodianReply::Inventory(one) = reply { Some(one) } else { None };
-            let answers =
-                self.ask(&CustodianRequest::Inventory(comparison.request.clone()), read).await?;
+            let answers = self.inventories(&comparison).await?;
             for step in shard
                 .view(|kv| comparison.decide(kv, (config.deployment, &config.policy), &answers))?
             {
