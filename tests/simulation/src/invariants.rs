@@ -173,11 +173,7 @@ impl World {
         let mut some_wait = !reply.is_done;
         for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
             let waits_for = deletion["waits_for"].to_string();
-            // Custodians refuse a revoked device's statement for a key that was made meanwhile.
-            let lost_a_device = self.model.lost_devices.iter().any(|device| device.owner == user);
-            if waits_for.contains("cancelled by its officers")
-                || lost_a_device && waits_for.contains("refused the statement")
-            {
+            if waits_for.contains("cancelled by its officers") {
                 let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
                 self.as_user(user, format!("deletion retry {chat_id} {id} --yes"));
                 let of_chat = &self.model.chats[chat];

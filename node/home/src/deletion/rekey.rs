@@ -194,16 +194,13 @@ impl RekeyJob<'_> {
             shard.propose(Command::Deletion(DeletionStep::Pause(old))).await?;
             quorate_net::failpoint!("home::rekey_paused");
         }
+        // The key's id must be older than any deletion that its list misses. Otherwise custodians
+        // would refuse to destroy it if the device of that deletion is revoked meanwhile.
+        let now_ms = cx.clock.wall();
         let (survivors, unsealed) = self.survivors(opener).await?;
         let (deployment, expires_ms) = (cx.config.deployment, self.row.expires_ms);
-        let target = EpochTarget {
-            now_ms: cx.clock.wall(),
-            deployment,
-            chat: old.chat,
-            epoch,
-            previous: None,
-            expires_ms,
-        };
+        let target =
+            EpochTarget { now_ms, deployment, chat: old.chat, epoch, previous: None, expires_ms };
         admin_keys::seal(cx, shard, target, &policy.0, unsealed).await?;
         let intent = {
             let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();

@@ -7,6 +7,7 @@ pub mod guide;
 mod install;
 mod join;
 mod moves;
+mod orphans;
 mod recorded;
 pub mod restore;
 mod runbooks;

@@ -3,6 +3,7 @@
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
+use crate::deletion::later_statements::later_statements;
 use crate::deletion::read::{answer, backed_up, deletion, has_waited, retired, unreplicated};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
@@ -13,15 +14,17 @@ use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, table};
-use quorate_authz::deletion::{Deletion, Mandate};
+use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
-use quorate_protocol::erasure::EraseOutcome;
+use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
 /// Pause between two looks at a key that is not purged after a year.
 const RECHECK_MS: u64 = 24 * 3600 * 1000;
+const REVOKED: EraseOutcome =
+    EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 
 fn waiting_key(queue: u8, index: u64, id: &RetiredKeyId) -> Vec<u8> {
     rows::key(queue, &[&index.to_be_bytes(), &retired_suffix(id)])
@@ -191,8 +194,46 @@ pub fn erased(
         if let Some(queue) = EraseQueue::of(Some(outcome)) {
             cx.kv.put(&queue.key(custodian, id), &[])?;
         }
+        if row.is_orphan && *outcome == REVOKED && follows_its_deletions(cx, id, &row)? {
+            postpone_orphan(cx, id, &row)?;
+        }
     }
     Ok(Reply::Done)
+}
+
+/// Whether the lost home made an orphan when it had removed the content of all its deletions.
+///
+/// Custodians say that the key is newer than the revocation of the signing device. The lost home
+/// accepted no statement of that device afterwards, and a new key leaves out all removed content.
+fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<bool> {
+    let mut refusing = BTreeSet::new();
+    for custodian in custodians(cx, row)? {
+        if answer(cx.kv, &id.key_id, &custodian)? == Some(REVOKED) {
+            refusing.insert(custodian);
+        }
+    }
+    if !read::policy(cx.kv, &row.policy)?.is_some_and(|(policy, _)| policy.satisfied_by(&refusing))
+    {
+        return Ok(false);
+    }
+    let ended_by = cx.rekey(&id.chat, id.epoch)?.ended_by;
+    let mut all = statements(cx, &id.chat, &[&row.causes[..], ended_by.as_slice()].concat())?;
+    let later = later_statements(cx.kv, &id.chat, &[id.epoch].into())?;
+    all.extend(later.iter().map(|mandate| mandate.deletion().clone()));
+    Ok(all.iter().all(|d| d.at_ms < id.key_id.made_ms()))
+}
+
+/// Takes back the retirement of an orphan, so that it waits for the next deletion in its epoch.
+fn postpone_orphan(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<()> {
+    let timer = Timer::Retired(*id).keys(row.retired_ms.saturating_add(METADATA_MS_MAX));
+    let mut keys = Vec::from_iter(timer.chain([retired_key(id)]));
+    for custodian in custodians(cx, row)? {
+        let queue = EraseQueue::of(answer(cx.kv, &id.key_id, &custodian)?.as_ref());
+        keys.extend(queue.map(|queue| queue.key(&custodian, id)));
+        keys.push(answer_key(&id.key_id, &custodian));
+    }
+    keys.iter().try_for_each(|key| cx.kv.delete(key))?;
+    cx.kv.put(&orphan_key(id), &[])
 }
 
 /// Removes the rows of a key that was retired a year ago, and with the last one an ended epoch's.

@@ -5,18 +5,19 @@ use crate::REKEY_WAIT_MS_MAX;
 use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
 use crate::backup::incarnation::Incarnation;
 use crate::backup::{compared_until, losses, parts, recent_deletions, restore_row};
-use crate::command::{BackupStep, Command, Reply, RestoreStep};
+use crate::command::{BackupStep, Command, DeletionStep, Reply, RestoreStep};
 use crate::deletion::read::retired_ids;
 use crate::deletion::rows::DeletionId;
 use crate::rows::table;
 use crate::tests::fixtures::*;
-use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvRead, MemKv};
 use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
 use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
+use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use std::collections::BTreeSet;
 
 fn backed_up() -> Scene {
@@ -412,4 +413,39 @@ fn a_chat_that_ends_with_its_accounts_loses_its_orphans() {
     }
     let retired = retired_ids(&s.shard.kv, None, None, 9).unwrap();
     assert!(retired.iter().any(|id| id.key_id == KeyId([98; 16])) && !has_orphans(&s));
+}
+
+#[test]
+fn a_deletion_does_not_wait_for_an_orphan_from_after_the_revocation_of_its_device() {
+    let signed_ms = backed_up().now;
+    let everybody = Vec::from_iter(policy().custodians());
+    // Only a key from after the deletion cannot open its content, and only a quorum is believed.
+    for (made_ms, refusing, is_postponed) in [
+        (signed_ms + 1, &everybody[..], true),
+        (signed_ms, &everybody[..], false),
+        (signed_ms + 1, &everybody[..2], false),
+    ] {
+        let orphan = KeyId((u128::from(made_ms) << 80).to_be_bytes());
+        let (mut s, id) =
+            restored_with_orphans(&[(0, orphan)], |s| s.delete(1, Own, &[1]), |_| vec![]);
+        end_waits_for_backups(&mut s);
+        let retired = retired_ids(&s.shard.kv, None, None, 9).unwrap();
+        let retired = retired.into_iter().find(|id| id.key_id == orphan).unwrap();
+        for custodian in refusing.iter().cloned() {
+            let why = KeptReason::Statement(MandateRefusal::DeviceRevoked);
+            s.step(DeletionStep::Erased {
+                custodian,
+                answers: vec![(retired, EraseOutcome::Kept(why))],
+            });
+        }
+        s.finish();
+        let waits_for = |s: &Scene, id| s.old_keys(&id).iter().any(|key| key.key_id == orphan);
+        assert_eq!([!waits_for(&s, id), has_orphans(&s)], [is_postponed; 2]);
+        if is_postponed {
+            assert_eq!(s.level(&id), DeletionLevel::Purged);
+            let next = s.delete(2, Own, &[2]);
+            s.finish();
+            assert!(waits_for(&s, next) && s.level(&next) == DeletionLevel::Purged);
+        }
+    }
 }
