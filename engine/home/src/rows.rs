@@ -165,6 +165,8 @@ pub mod table {
     pub const RETIRE_REQUEST: u8 = 0x93;
     /// custodian, 0, generation (8) of a batch → the custodian.
     pub const RETIRE_QUEUE: u8 = 0x94;
+    /// custodian, 0, key id → `MovedKey`: a share that is neither confirmed nor in the outbox.
+    pub const MISSING_SHARE: u8 = 0xd8;
     /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
     pub const AWAITS_BACKUP: u8 = 0xb0;
     /// Nothing → `RestoreRow`; chat → the number of its skipped records;
@@ -206,7 +208,7 @@ pub struct Meta {
     pub under_replicated: u64,
     /// Sealed shares not yet delivered.
     pub outbox: u64,
-    /// Shares that were refused permanently or expired before delivery.
+    /// Rows of [`table::MISSING_SHARE`], without admin keys, of which every share begins there.
     pub lost: u64,
     /// Moves started so far.
     pub move_number: u32,

@@ -138,12 +138,16 @@ pub enum ReshareRequest {
     /// Needs the checks of all new custodians.
     Store(Delivery, Vec<Signed<Check>>),
     Retire(RetireRequest),
+    /// Asks a dealer for parts of the shares that the owner of this sealing key lacks.
+    RepairParts(Delivery, SealingKeyStatement),
+    /// Has each dealer's answer in the place of its parts, and the commitments of each key's shares.
+    Repair(Delivery, Vec<Vec<[u8; 32]>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DealRequest {
     pub batch: Batch,
-    /// One for every custodian of the new policy.
+    /// One for every custodian of the new policy, or in a repair for every dealer.
     pub sealing_keys: Vec<SealingKeyStatement>,
     /// For each key, the commitments of all shares if generation 0 is dealt, or else nothing.
     pub commitments: Vec<Vec<[u8; 32]>>,

@@ -9,6 +9,14 @@
 //!
 //! The home carries the messages and is not trusted. Every step can be repeated. The argument is in
 //! `docs/decisions/0013-move-shares.md`.
+//!
+//! A *repair* gives one custodian the shares of generation 0 that never reached it:
+//!
+//! ```text
+//! Deal         the holders      split their shares, and seal the parts to each other
+//! RepairParts  the holders      compute parts of the missing shares, and seal them
+//! Repair       that custodian   joins these parts, checks the commitments, and stores the shares
+//! ```
 
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
@@ -40,7 +48,7 @@ pub struct Batch {
     /// The new policy in canonical form. For a refresh it equals `from`.
     #[serde(with = "serde_bytes")]
     pub to: Vec<u8>,
-    /// Larger than that of any earlier attempt to store these keys.
+    /// Larger than that of any earlier attempt to store these keys, or 0 for a repair.
     pub generation: Generation,
     /// 1 to 256, each key id once.
     pub keys: Vec<MovedKey>,
@@ -61,6 +69,15 @@ pub struct MovedKey {
 impl Batch {
     pub fn hash(&self) -> [u8; 32] {
         hash("batch", self)
+    }
+
+    pub fn is_repair(&self) -> bool {
+        self.generation == 0
+    }
+
+    /// Replaces [`Self::hash`] in the parts of missing shares, so that they pass for no others.
+    pub fn repair_hash(&self) -> [u8; 32] {
+        hash("repair", self)
     }
 }
 
@@ -273,6 +290,8 @@ pub enum ReshareReply {
     Retired(Signed<Retirement>),
     /// Nothing was done.
     Refused(MoveRefusal),
+    RepairParts(SealedParts),
+    Repaired,
 }
 
 /// Why a custodian refuses a whole batch.
@@ -336,6 +355,8 @@ pub enum KeyRefusal {
     Kept,
     #[error("still lacks statements about the chat's members")]
     Behind,
+    #[error("the repaired share does not match its commitment; one of the dealers lies")]
+    WrongParts,
 }
 
 /// A failed verification. A set of several means that the liars are among them.

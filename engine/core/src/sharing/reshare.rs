@@ -137,6 +137,32 @@ pub fn join(
     Ok(Share(combine(from, &shares)?.0))
 }
 
+/// Returns a receiver's parts of the shares of `absent`, from its parts of the dealers' shares.
+///
+/// `absent` [`join`]s them. Returns `None` unless [`can_repair`] holds for the dealers.
+pub fn repair_parts(
+    structure: &Structure,
+    parts: &BTreeMap<CustodianId, Parts>,
+    absent: &CustodianId,
+) -> Option<Parts> {
+    let blocks = |id: &CustodianId| Some(parts.get(id)?.0[CHECKSUM_BYTES..].to_vec().into());
+    let blocks = leaf_value(structure, None, &blocks, absent)?;
+    // The masks stay out: their sum would unmask the sum of the dealers' published proofs.
+    Some(Parts([&[0; CHECKSUM_BYTES][..], &blocks[..]].concat().into()))
+}
+
+/// Whether `dealers` open a key, and their shares determine that of `absent`.
+///
+/// They do not if its gate needs several children, and too many of these are absent.
+pub fn can_repair(
+    structure: &Structure,
+    dealers: &BTreeSet<CustodianId>,
+    absent: &CustodianId,
+) -> bool {
+    let leaf = |id: &CustodianId| dealers.contains(id).then(|| Zeroizing::new(vec![0]));
+    known_value(structure, &leaf).is_some() && leaf_value(structure, None, &leaf, absent).is_some()
+}
+
 /// Returns a receiver's share of each dealer's distance from a valid sharing under `from`.
 ///
 /// Adding a valid sharing to the dealers' shares changes no distance. So the result is independent
@@ -179,6 +205,45 @@ pub fn outliers(
 }
 
 type Value = Option<Zeroizing<Vec<u8>>>;
+
+/// Values of a gate's polynomial, by coordinate.
+type Points = Vec<(u8, Zeroizing<Vec<u8>>)>;
+
+fn known_value(node: &Structure, leaf: &dyn Fn(&CustodianId) -> Value) -> Value {
+    match node {
+        Structure::Leaf(id) => leaf(id),
+        Structure::Gate { threshold, children } => {
+            value_at(0, *threshold, &known_points(children, leaf))
+        }
+    }
+}
+
+fn known_points(children: &[Structure], leaf: &dyn Fn(&CustodianId) -> Value) -> Points {
+    let numbered = (1..=u8::MAX).zip(children);
+    numbered.filter_map(|(x, child)| Some((x, known_value(child, leaf)?))).collect()
+}
+
+fn value_at(at: u8, threshold: u8, points: &[(u8, Zeroizing<Vec<u8>>)]) -> Value {
+    if let Some((_, known)) = points.iter().find(|(x, _)| *x == at) {
+        return Some(known.clone());
+    }
+    let shifted = Vec::from_iter(points.iter().map(|(x, y)| (x ^ at, y.as_slice())));
+    combine_bytes(threshold, &shifted).ok()
+}
+
+/// Returns the value of the leaf `wanted`. `own` is that of `node`, if its parent determines it.
+fn leaf_value(
+    node: &Structure,
+    own: Value,
+    leaf: &dyn Fn(&CustodianId) -> Value,
+    wanted: &CustodianId,
+) -> Value {
+    let Structure::Gate { threshold, children } = node else { return own };
+    let mut points = known_points(children, leaf);
+    points.extend(own.map(|value| (0, value)));
+    let (x, child) = (1..=u8::MAX).zip(children).find(|(_, c)| c.leaves().contains(&wanted))?;
+    leaf_value(child, value_at(x, *threshold, &points), leaf, wanted)
+}
 
 /// Returns the node's value as [`combine`] would, and each leaf's distance from that sharing.
 fn fit(node: &Structure, leaf: &dyn Fn(&CustodianId) -> Value, errors: &mut Checksums) -> Value {

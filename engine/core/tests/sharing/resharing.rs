@@ -1,7 +1,9 @@
 //! Resharing between flat and nested structures, for every set of dealers.
 
 use crate::support::{Tape, flat, gate, id};
-use quorate_core::sharing::reshare::{Checksum, Parts, deal, errors, join, outliers, value_of};
+use quorate_core::sharing::reshare::{
+    Checksum, Parts, can_repair, deal, errors, join, outliers, repair_parts, value_of,
+};
 use quorate_core::sharing::{combine, split};
 use quorate_core::types::{CustodianId, DataKey, Secret, Share, Structure};
 use rand::SeedableRng;
@@ -109,4 +111,33 @@ fn a_proof_is_masked() {
     };
     assert!(value(&mut ChaCha20Rng::seed_from_u64(1)).0.chunks(32).all(|sum| sum != [0; 32]));
     assert!(value(&mut Tape::new(vec![0; 4096])).is_zero(), "without a mask it shows the share");
+}
+
+#[test]
+fn dealers_repair_exactly_the_share_that_was_split() {
+    for structure in [three_of_five(), nested()] {
+        let shares = shares_of(&structure, 7);
+        for mask in 0..1 << shares.len() {
+            let holders = subset(&shares, mask);
+            let dealers = holders.iter().map(|(id, _)| id.clone()).collect();
+            let mut received = dealt(&structure, &holders);
+            received.retain(|receiver, _| holders.iter().any(|(id, _)| id == receiver));
+            for (absent, share) in &subset(&shares, !mask) {
+                // Alone, a child of the gate "two of dd, ee, ff" has a share that nothing determines.
+                let inner = ["dd", "ee", "ff"].map(id);
+                let is_free = structure == nested()
+                    && inner.contains(absent)
+                    && holders.iter().all(|(id, _)| !inner.contains(id));
+                let expected = key_of(&structure, &holders).is_some() && !is_free;
+                assert_eq!(can_repair(&structure, &dealers, absent), expected, "{mask:b} {absent}");
+                if expected {
+                    let parts = ByCustodian::from_iter(received.iter().map(|(id, parts)| {
+                        (id.clone(), repair_parts(&structure, parts, absent).unwrap())
+                    }));
+                    assert!(parts.values().all(|p| p.expose()[..512] == [0; 512]), "no masks");
+                    assert_eq!(join(&structure, &parts, 0).unwrap().expose(), share.expose());
+                }
+            }
+        }
+    }
 }

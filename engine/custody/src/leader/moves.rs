@@ -13,12 +13,12 @@ use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::sharing::reshare::{self, Parts};
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{CustodianId, Share, WallMs, WrappingKey};
+use quorate_core::types::{CustodianId, PolicyId, Share, WallMs, WrappingKey};
 use quorate_protocol::peer::{DealRequest, ReshareRequest, SealingKeyStatement};
 use quorate_protocol::reshare::{
     Batch, BatchStatement, Check, Confirmation, DEALING_LIFE_MS, Dealing, Dealt, Delivery,
-    KeyRefusal, MoveRefusal, ReshareReply, RetireRequest, Retirement, SealedParts, Signed,
-    Transcript, verify,
+    KeyRefusal, MoveRefusal, MovedKey, ReshareReply, RetireRequest, Retirement, SealedParts,
+    Signed, Transcript, verify,
 };
 use rand_core::CryptoRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,10 +45,24 @@ fn invalid(reason: impl std::fmt::Display) -> MoveRefusal {
     MoveRefusal::Invalid(reason.to_string())
 }
 
+/// Whether a custodian gets parts. A repair must not wait for others that are absent.
+fn is_receiver(request: &DealRequest, id: &CustodianId) -> bool {
+    !request.batch.is_repair() || request.sealing_keys.iter().any(|key| key.custodian == *id)
+}
+
+/// Whether `all` are the commitments of a key's first split, and `own` is one of them.
+fn is_first_split(all: &[[u8; 32]], own: &[u8; 32], policy: &PolicyId, key: &MovedKey) -> bool {
+    all.contains(own) && reshare::origin(policy, all.iter().copied()) == key.origin
+}
+
 /// Validates a batch, and returns its policies.
 pub fn check_batch(batch: &Batch) -> Result<Route, MoveRefusal> {
     check_keys(batch.keys.iter().map(|key| &key.key_id)).map_err(invalid)?;
-    if batch.keys.iter().any(|key| key.generation >= batch.generation) {
+    if batch.is_repair() {
+        if batch.from != batch.to || batch.keys.iter().any(|key| key.generation > 0) {
+            return Err(invalid("a repair keeps the policy, and is only for generation 0"));
+        }
+    } else if batch.keys.iter().any(|key| key.generation >= batch.generation) {
         return Err(invalid("the new generation is not larger than the old one"));
     }
     Route::parse(&batch.from, &batch.to)
@@ -102,11 +116,11 @@ impl Mover<'_> {
 
     fn sealing_key_of<'r>(
         &self,
-        request: &'r DealRequest,
+        statements: &'r [SealingKeyStatement],
         id: &CustodianId,
     ) -> Result<&'r SealingKeyStatement, MoveRefusal> {
         let key = self.log_key_of(&self.route.to, id)?;
-        let found = request.sealing_keys.iter().find(|s| s.custodian == *id);
+        let found = statements.iter().find(|s| s.custodian == *id);
         let valid =
             found.filter(|s| s.verify(&self.place.deployment, id, &key, self.now_ms).is_ok());
         valid.ok_or_else(|| MoveRefusal::Unproven(id.clone()))
@@ -122,15 +136,12 @@ impl Mover<'_> {
         request: &DealRequest,
     ) -> Result<MoveStep, MoveError> {
         let rows = self.route.dealt(kv, &request.batch, self.now_ms)?;
-        for id in self.route.to.identities().keys() {
-            self.sealing_key_of(request, id)?;
+        for id in self.route.to.identities().keys().filter(|id| is_receiver(request, id)) {
+            self.sealing_key_of(&request.sealing_keys, id)?;
         }
         let mut foreign = BTreeMap::new();
         for (n, (key, row)) in request.batch.keys.iter().zip(rows).enumerate() {
-            let proves = |all: &Vec<[u8; 32]>| {
-                all.contains(&row.commitment)
-                    && reshare::origin(&row.policy, all.iter().copied()) == row.origin
-            };
+            let proves = |all: &Vec<_>| is_first_split(all, &row.commitment, &row.policy, key);
             if row.generation == 0 && !request.commitments.get(n).is_some_and(proves) {
                 foreign.insert(key.key_id, KeyRefusal::Conflict);
             }
@@ -162,6 +173,19 @@ impl Mover<'_> {
         MoveRefusal::if_any(damaged).map(|()| shares)
     }
 
+    fn seal(
+        &self,
+        parts: &Parts,
+        to: &SealingKeyStatement,
+        hash: &[u8; 32],
+        rng: &mut dyn CryptoRng,
+    ) -> Result<SealedParts, MoveRefusal> {
+        let info = parts_info(hash, &self.place.custodian, &to.custodian);
+        let (encapsulated, sealed) = seal_parts(&to.public, &info, parts.expose(), rng)
+            .map_err(|_| MoveRefusal::Unproven(to.custodian.clone()))?;
+        Ok(SealedParts { version: to.version, encapsulated, sealed })
+    }
+
     fn deal(
         &self,
         request: &DealRequest,
@@ -173,12 +197,9 @@ impl Mover<'_> {
         let shares = self.unwrap_all(batch, rows)?;
         let plain = reshare::deal(self.route.to.structure(), shares, rng).map_err(invalid)?;
         let mut parts = BTreeMap::new();
-        for (id, own) in &plain {
-            let key = self.sealing_key_of(request, id)?;
-            let info = parts_info(&hash, &self.place.custodian, id);
-            let (encapsulated, sealed) = seal_parts(&key.public, &info, own.expose(), rng)
-                .map_err(|_| MoveRefusal::Unproven(id.clone()))?;
-            parts.insert(id.clone(), SealedParts { version: key.version, encapsulated, sealed });
+        for (id, own) in plain.iter().filter(|(id, _)| is_receiver(request, id)) {
+            let key = self.sealing_key_of(&request.sealing_keys, id)?;
+            parts.insert(id.clone(), self.seal(own, key, &hash, rng)?);
         }
         let mut dealing = Dealing {
             entry,
@@ -198,6 +219,22 @@ impl Mover<'_> {
 
     /// Unseals this custodian's parts from each dealer. Does not check them against the proofs.
     fn unseal(&self, delivery: &Delivery) -> Result<BTreeMap<CustodianId, Parts>, MoveRefusal> {
+        let me = &self.place.custodian;
+        let is_foreign = |(signed, sealed): &&(Signed<Dealing>, SealedParts)| {
+            signed.body.parts.get(me) != Some(&sealed.hash())
+        };
+        match delivery.dealings.iter().find(is_foreign) {
+            Some((signed, _)) => Err(MoveRefusal::Unproven(signed.custodian.clone())),
+            None => self.open(delivery, &delivery.batch.hash()),
+        }
+    }
+
+    /// Verifies the dealings, and opens the parts that were sealed under the hash `context`.
+    fn open(
+        &self,
+        delivery: &Delivery,
+        context: &[u8; 32],
+    ) -> Result<BTreeMap<CustodianId, Parts>, MoveRefusal> {
         let (me, hash, keys) =
             (&self.place.custodian, delivery.batch.hash(), delivery.batch.keys.len());
         // An outdated sealing key is the home's mistake, so no dealer is blamed for it.
@@ -210,11 +247,10 @@ impl Mover<'_> {
             if out.contains_key(dealer)
                 || !signed.is_valid(&hash, &self.log_key_of(&self.route.from, dealer)?)
                 || dealing.time_ms.abs_diff(self.now_ms) > DEALING_LIFE_MS
-                || dealing.parts.get(me) != Some(&sealed.hash())
             {
                 return Err(MoveRefusal::Unproven(dealer.clone()));
             }
-            let info = parts_info(&hash, dealer, me);
+            let info = parts_info(context, dealer, me);
             let open = |key| open_parts(key, &sealed.encapsulated, &info, &sealed.sealed).ok();
             let bytes = self.keys.sealing_key(sealed.version).and_then(open);
             let parts = bytes.and_then(|bytes| Parts::from_bytes(bytes, keys));
@@ -240,6 +276,9 @@ impl Mover<'_> {
     /// Verifies each dealer's proof, and signs this custodian's share of the dealers' errors.
     pub fn check(&self, delivery: &Delivery) -> Result<Signed<Check>, MoveRefusal> {
         let Route { from, to } = self.route;
+        if delivery.batch.is_repair() {
+            return Err(invalid("a repair makes no new generation"));
+        }
         let parts = self.unseal(delivery)?;
         let sources = most_reported(delivery.dealings.iter().map(|(d, _)| (0, d.body.sources)));
         for (Signed { custodian, body, .. }, _) in &delivery.dealings {
@@ -270,7 +309,7 @@ impl Mover<'_> {
         &self,
         delivery: &Delivery,
         checks: &[Signed<Check>],
-        (version, wrapping): (u32, &WrappingKey),
+        wrapping: (u32, &WrappingKey),
         rng: &mut dyn CryptoRng,
     ) -> Result<MoveStep, MoveRefusal> {
         let (Route { from, to }, transcript) = (self.route, delivery.transcript());
@@ -281,23 +320,80 @@ impl Mover<'_> {
             return Err(MoveRefusal::Unproven(other.custodian.clone()));
         }
         verify(from, to, &transcript, checks)?;
-        let parts = self.unseal(delivery)?;
+        let shares = self.join(delivery, &self.unseal(delivery)?, wrapping, rng)?;
+        Ok(MoveStep::Store { version: wrapping.0, shares })
+    }
+
+    /// Seals this dealer's parts of the shares that the owner of `absent` lacks.
+    pub fn repair_parts(
+        &self,
+        kv: &dyn KvRead,
+        delivery: &Delivery,
+        absent: &SealingKeyStatement,
+        rng: &mut dyn CryptoRng,
+    ) -> Result<SealedParts, MoveError> {
+        let batch = &delivery.batch;
+        // In a move, dealers may deal from different attempts, which only its checks exclude.
+        if !batch.is_repair() {
+            return Err(invalid("the batch is not a repair").into());
+        }
+        // A freeze or a shred may have come after the dealing.
+        self.route.dealt(kv, batch, self.now_ms)?;
+        let key = self.sealing_key_of(std::slice::from_ref(absent), &absent.custodian)?;
+        let structure = self.route.from.structure();
+        let parts = reshare::repair_parts(structure, &self.unseal(delivery)?, &key.custodian)
+            .ok_or_else(|| invalid("the dealers' shares do not determine the missing ones"))?;
+        Ok(self.seal(&parts, key, &batch.repair_hash(), rng)?)
+    }
+
+    /// Computes the shares that this custodian lacks, and checks that the home split exactly these.
+    pub fn prepare_repair(
+        &self,
+        delivery: &Delivery,
+        commitments: &[Vec<[u8; 32]>],
+        wrapping: (u32, &WrappingKey),
+        rng: &mut dyn CryptoRng,
+    ) -> Result<MoveStep, MoveRefusal> {
+        let (batch, policy) = (&delivery.batch, self.route.to.id());
+        if !batch.is_repair() || commitments.len() != batch.keys.len() {
+            return Err(invalid("the batch is not a repair with the commitments of each key"));
+        }
+        let parts = self.open(delivery, &batch.repair_hash())?;
+        let (shares, mut wrong) = (self.join(delivery, &parts, wrapping, rng)?, BTreeMap::new());
+        for ((key, share), all) in batch.keys.iter().zip(&shares).zip(commitments) {
+            if !is_first_split(all, &share.commitment, &policy, key) {
+                wrong.insert(key.key_id, KeyRefusal::WrongParts);
+            }
+        }
+        MoveRefusal::if_any(wrong).map(|()| MoveStep::Store { version: wrapping.0, shares })
+    }
+
+    /// Computes and wraps this custodian's share of each key.
+    fn join(
+        &self,
+        delivery: &Delivery,
+        parts: &BTreeMap<CustodianId, Parts>,
+        (version, wrapping): (u32, &WrappingKey),
+        rng: &mut dyn CryptoRng,
+    ) -> Result<Vec<MovedShare>, MoveRefusal> {
+        let Route { from, to } = self.route;
+        let transcript = (!delivery.batch.is_repair()).then(|| delivery.transcript().hash);
         let mut shares = Vec::new();
         for (n, key) in delivery.batch.keys.iter().enumerate() {
-            let share = reshare::join(from.structure(), &parts, n).map_err(invalid)?;
+            let share = reshare::join(from.structure(), parts, n).map_err(invalid)?;
             let binding = self.place.binding(key.chat, key.key_id, to.id());
             // With the median, a minority cannot move an epoch into the dates of an order.
             let mut dates: Vec<_> =
                 delivery.dealings.iter().map(|(d, _)| d.body.stored_ms[n]).collect();
             dates.sort_unstable();
             shares.push(MovedShare {
-                transcript: Some(transcript.hash),
+                transcript,
                 commitment: commitment(&key.key_id, &self.place.custodian, &share),
                 wrapped: Wrapped(wrap(wrapping, version, &binding, nonce(rng), &share).to_vec()),
                 stored_ms: dates[(dates.len() - 1) / 2],
             });
         }
-        Ok(MoveStep::Store { version, shares })
+        Ok(shares)
     }
 
     /// Verifies that every new custodian stored shares from the same dealings.
@@ -347,6 +443,7 @@ impl Mover<'_> {
                 let body = Retirement { entry, time_ms, kept: kept.clone() };
                 Ok(ReshareReply::Retired(self.sign(&request.batch, body)))
             }
+            (ReshareRequest::Repair(..), Effect::Received(_)) => Ok(ReshareReply::Repaired),
             (_, Effect::NotMoved(why)) => Err(why.clone()),
             _ => Err(invalid("the committed result does not fit the request")),
         }

@@ -8,15 +8,19 @@ use crate::apply::context::{Context, conflict};
 use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
 use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
+use crate::moves::repair::missing_key;
+use crate::moves::state;
 use crate::read;
 use crate::rows::{
     self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
     SplitHistory, missing, table,
 };
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::crypto::labels;
 use quorate_core::planted::planted;
 use quorate_core::types::{CustodianId, EpochNo, KeyId, MessageId, codec};
 use quorate_protocol::peer::KeyRef;
+use quorate_protocol::reshare::MovedKey;
 use std::collections::BTreeSet;
 
 const SEALED_SHARE_BYTES_MAX: usize = 256;
@@ -87,6 +91,10 @@ pub(super) fn new_split(
             let key = rows::outbox_key(&leaf.custodian, &sealed.session, &intent.key_id);
             rows::put(cx.kv, &key, &row)?;
             cx.meta.outbox += 1;
+        } else {
+            let EpochIntent { chat, epoch, key_id, expires_ms, .. } = intent;
+            let key = MovedKey { chat, epoch, key_id, expires_ms, origin, generation: 0 };
+            add_missing(cx, &leaf.custodian, &key)?;
         }
         let state = if session.is_some() { LeafState::Pending } else { LeafState::Expired };
         let SplitLeaf { custodian, commitment, .. } = leaf;
@@ -110,6 +118,18 @@ pub(super) fn new_split(
     };
     cx.count_key(&row, 1)?;
     Ok(row)
+}
+
+fn add_missing(cx: &mut Context<'_>, custodian: &CustodianId, key: &MovedKey) -> KvResult<()> {
+    cx.meta.lost += u64::from(key.epoch & ADMIN_EPOCH == 0);
+    rows::put(cx.kv, &missing_key(custodian, &key.key_id), key)
+}
+
+fn remove_missing(cx: &mut Context<'_>, custodian: &CustodianId, key_id: &KeyId) -> KvResult<()> {
+    let row_key = missing_key(custodian, key_id);
+    let Some(key) = rows::get::<MovedKey>(cx.kv, &row_key)? else { return Ok(()) };
+    cx.meta.lost = cx.meta.lost.saturating_sub(u64::from(key.epoch & ADMIN_EPOCH == 0));
+    cx.kv.delete(&row_key)
 }
 
 /// Returns why an intent is invalid regardless of the chat's state.
@@ -189,7 +209,20 @@ fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState
     if update_successor(cx, &ack.key, |cx, row| settle_all(cx, row, ack))? {
         return Ok(KeySplitState::Intent);
     }
+    if let Some((key, mut row)) = admin_key_of(cx, ack)? {
+        settle_all(cx, &mut row, ack)?;
+        return rows::put(cx.kv, &state::split_key(&key), &row).map(|()| KeySplitState::Closed);
+    }
     Ok(if is_known(cx, &ack.key)? { KeySplitState::Abandoned } else { KeySplitState::Unknown })
+}
+
+/// Finds an admin key. Only the row of a missing share leads from its id to its epoch.
+fn admin_key_of(cx: &Context<'_>, ack: &EpochAck) -> KvResult<Option<(MovedKey, EpochRow)>> {
+    let first = ack.acked.first().or(ack.lost.first().map(|(custodian, _)| custodian));
+    let Some(custodian) = first else { return Ok(None) };
+    let key = rows::get::<MovedKey>(cx.kv, &missing_key(custodian, &ack.key.key_id))?;
+    let Some(key) = key.filter(|key| key.epoch & ADMIN_EPOCH != 0) else { return Ok(None) };
+    Ok(state::live_split(cx.kv, &key)?.map(|row| (key, row)))
 }
 
 /// Changes the split of a key that is to replace an epoch's key. Returns whether `key` is one.
@@ -237,9 +270,9 @@ fn open(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo, row: &EpochRow) -> K
     Ok(chat.next)
 }
 
-/// Moves a pending leaf to its final state.
+/// Records what became of a share. One that leaves the outbox unconfirmed needs a repair.
 ///
-/// An acknowledgement counts even after the outbox gave up, because the custodian has the share.
+/// An acknowledgement counts even without the outbox, because the custodian has the share.
 fn settle(
     cx: &mut Context<'_>,
     row: &mut EpochRow,
@@ -250,21 +283,25 @@ fn settle(
     let Some(leaf) = row.leaves.iter_mut().find(|l| &l.custodian == custodian) else {
         return Ok(());
     };
-    match (leaf.state, to) {
-        (LeafState::Pending, _) => {
-            if let Some(session) = leaf.session
-                && !planted("outbox-kept")
+    match (leaf.state, leaf.session) {
+        (LeafState::Acked, _) => return Ok(()),
+        (LeafState::Pending, Some(session)) => {
+            let outbox_key = rows::outbox_key(custodian, &session, key_id);
+            if to != LeafState::Acked
+                && let Some(sent) = rows::get::<OutboxRow>(cx.kv, &outbox_key)?
             {
-                cx.kv.delete(&rows::outbox_key(custodian, &session, key_id))?;
+                let OutboxRow { chat, epoch, origin, expires_ms, .. } = sent;
+                let key =
+                    MovedKey { chat, epoch, key_id: *key_id, expires_ms, origin, generation: 0 };
+                add_missing(cx, custodian, &key)?;
+            }
+            if !planted("outbox-kept") {
+                cx.kv.delete(&outbox_key)?;
                 cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
             }
-            if to != LeafState::Acked {
-                cx.meta.lost += 1;
-            }
         }
-        (LeafState::Expired | LeafState::Refused(_), LeafState::Acked)
-            if leaf.session.is_some() => {}
-        _ => return Ok(()),
+        _ if to == LeafState::Acked => remove_missing(cx, custodian, key_id)?,
+        _ => {}
     }
     leaf.state = to;
     Ok(())
@@ -294,6 +331,9 @@ pub(super) fn stop_delivery(
     epoch: EpochNo,
     split: &mut EpochRow,
 ) -> KvResult<()> {
+    for leaf in split.leaves.iter().filter(|leaf| leaf.state != LeafState::Acked) {
+        remove_missing(cx, &leaf.custodian, &key.key_id)?;
+    }
     for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
         leaf.state = LeafState::Expired;
         if let Some(session) = leaf.session {
@@ -318,6 +358,7 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
         return Ok(conflict(&chat, ConflictReason::AlreadyOpen));
     }
     for leaf in &row.leaves {
+        remove_missing(cx, &leaf.custodian, &key.key_id)?;
         let Some(session) = leaf.session else {
             continue;
         };

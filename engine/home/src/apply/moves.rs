@@ -219,9 +219,6 @@ fn replace_split(
     new: SplitRow,
 ) -> KvResult<SplitRow> {
     release(cx, row)?;
-    let was_lost = |l: &&LeafRow| matches!(l.state, LeafState::Expired | LeafState::Refused(_));
-    let lost = row.leaves.iter().filter(was_lost).filter(|leaf| leaf.session.is_some()).count();
-    cx.meta.lost = cx.meta.lost.saturating_sub(lost as u64);
     epochs::stop_delivery(cx, &KeyRef { chat: key.chat, key_id: key.key_id }, key.epoch, row)?;
     for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
         row.history.batches.extend(cx.kv.get(&batch_key(table::OLD_SHARES, batch))?.map(|_| batch));

@@ -9,4 +9,5 @@
 //! `Switch`, so a new leader simply moves the keys of an interrupted batch again.
 
 pub mod decide;
+pub mod repair;
 pub mod state;

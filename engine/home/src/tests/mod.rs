@@ -12,4 +12,5 @@ mod objects;
 mod opening;
 mod proofs;
 mod register;
+mod repairs;
 mod services;

@@ -85,6 +85,9 @@ impl Narrator {
                 format!("{shares} for a {} by {account}", reason.replace('_', " "))
             }
             K::OrderRelease => format!("{shares} under {order}"),
+            K::MoveDeal | K::MoveStore | K::MoveRefused if entry.number == Some(0) => {
+                format!("{shares} in a repair of missing shares")
+            }
             K::MoveDeal | K::MoveStore | K::MoveRetire | K::MoveRefused => {
                 format!("{shares} in a move to {}", self.named("policy", entry.policy))
             }

@@ -4,6 +4,7 @@ use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::Custodian;
 use crate::requests::departure::ReleaseGuard;
 use quorate_authz::AuthorisedPeer;
+use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
 use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest};
@@ -65,7 +66,10 @@ impl Custodian {
                 return Ok((ReshareReply::Ready, None));
             }
             ReshareRequest::Deal(r) => r.batch.clone(),
-            ReshareRequest::Check(r) | ReshareRequest::Store(r, _) => r.batch.clone(),
+            ReshareRequest::Check(r)
+            | ReshareRequest::Store(r, _)
+            | ReshareRequest::RepairParts(r, _)
+            | ReshareRequest::Repair(r, _) => r.batch.clone(),
             ReshareRequest::Retire(r) => r.batch.clone(),
         };
         if (&batch.home, batch.deployment) != (who.home(), self.0.place.deployment) {
@@ -79,6 +83,12 @@ impl Custodian {
                 Ok(reply) => return Ok((reply, None)),
                 Err(e) => Err(e),
             },
+            ReshareRequest::RepairParts(..) => {
+                match self.compute(&call, Self::repair_parts).await {
+                    Ok(reply) => return Ok((reply, None)),
+                    Err(e) => Err(e),
+                }
+            }
             _ => self.compute(&call, Self::prepare_move).await,
         };
         let step = match prepared {
@@ -96,17 +106,38 @@ impl Custodian {
         match request {
             ReshareRequest::Deal(r) => self.decide_move(|kv| mover.prepare_deal(kv, r)),
             ReshareRequest::Store(delivery, checks) => {
-                self.0.consensus.check_space()?;
-                let version = self.decide_move(|kv| {
-                    Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?)
-                })?;
-                let key = version.and_then(|v| Some((v, mover.keys.wrapping_key(v)?)));
-                let key = key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?;
+                let key = self.key_to_store(mover)?;
                 Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
             }
             ReshareRequest::Retire(r) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
+            ReshareRequest::Repair(delivery, commitments) => {
+                let key = self.key_to_store(mover)?;
+                Ok(mover.prepare_repair(delivery, commitments, key, &mut rand::rng())?)
+            }
             _ => Err(invalid("this request changes nothing").into()),
         }
+    }
+
+    /// Returns the wrapping key in use, if there is space for more shares.
+    fn key_to_store<'k>(&self, mover: &Mover<'k>) -> StepResult<(u32, &'k WrappingKey)> {
+        self.0.consensus.check_space()?;
+        let version =
+            self.decide_move(|kv| Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?))?;
+        let keys = mover.keys;
+        let key = version.and_then(|v| Some((v, keys.wrapping_key(v)?)));
+        Ok(key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?)
+    }
+
+    fn repair_parts(
+        &self,
+        mover: &Mover<'_>,
+        request: &ReshareRequest,
+    ) -> StepResult<ReshareReply> {
+        let ReshareRequest::RepairParts(delivery, absent) = request else {
+            return Err(invalid("this request asks for no parts").into());
+        };
+        self.decide_move(|kv| mover.repair_parts(kv, delivery, absent, &mut rand::rng()))
+            .map(ReshareReply::RepairParts)
     }
 
     async fn commit_move(

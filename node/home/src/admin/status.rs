@@ -55,7 +55,9 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
         ));
     }
     if lost > 0 {
-        warnings.push(format!("{lost} shares were never delivered, which lowers fault tolerance"));
+        warnings.push(format!(
+            "{lost} shares were never delivered, which lowers fault tolerance; the home has them repaired, but if that lasts after all custodians are back and thawed, run `quorate custodian refresh`"
+        ));
     }
     if cx.shards.iter().any(|s| s.view(Placement::read).is_ok_and(|p| p.phase.is_moving())) {
         warnings.push(

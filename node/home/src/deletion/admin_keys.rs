@@ -1,9 +1,11 @@
 //! Moves removed texts under an admin key before their epoch's key is replaced.
 //!
-//! The key needs no intent and no outbox: after a crash, its shares simply expire.
+//! The key needs no intent and no outbox: after a crash, its shares simply expire. The worker
+//! that repairs shares finds out which custodians have theirs.
 
 use crate::data_keys::DataKeys;
 use crate::data_keys::create_epoch::ShareSends;
+use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{Result, not_done, rejected};
 use crate::shard::Shard;
 use futures::StreamExt;
@@ -56,7 +58,9 @@ pub async fn seal(
         holders
             .extend((outcome.map(LeafState::from) == Some(LeafState::Acked)).then_some(custodian));
     }
-    tokio::spawn(sends.count());
+    // Without the guard, a share that is still on its way would be repaired.
+    let running = DeliveryGuard::new(&cx.openings, key_id);
+    tokio::spawn(async move { (sends.count().await, running).0 });
     match shard.propose(Command::Timer(TimerStep::AdminKey { split, keys })).await?.1 {
         Reply::Done => Ok(()),
         other => Err(rejected("admin key", other)),

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod freezes;
+mod repairs;
 mod rules;
 
 use super::*;
@@ -204,6 +205,13 @@ impl Scene {
                 mover.prepare_store(r, checks, (1, &keys.0), &mut bench.rng)?
             }
             ReshareRequest::Retire(r) => mover.prepare_retire(&bench.kv, r).map_err(refusal)?,
+            ReshareRequest::RepairParts(r, absent) => {
+                let parts = mover.repair_parts(&bench.kv, r, absent, &mut bench.rng);
+                return parts.map(ReshareReply::RepairParts).map_err(refusal);
+            }
+            ReshareRequest::Repair(r, all) => {
+                mover.prepare_repair(r, all, (1, &keys.0), &mut bench.rng)?
+            }
             _ => unreachable!(),
         };
         let committed = bench.propose(vec![Command::Move(Box::new(Move { ca: CA, batch, step }))]);

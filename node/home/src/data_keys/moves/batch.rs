@@ -1,5 +1,6 @@
 //! Carries one batch from the old custodians to the new ones, and verifies what they sign.
 
+use super::repair::Repairer;
 use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, not_done, rejected};
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Timeout for dealing and for checking.
-const STEP_MS_MAX: u64 = 15_000;
+pub const STEP_MS_MAX: u64 = 15_000;
 /// Timeout for storing. It is long, because each abandoned attempt leaves shares behind.
 const STORE_MS_MAX: u64 = 120_000;
 /// Pause after a key's first unfinished store. Each further one makes it four times as long.
@@ -42,17 +43,20 @@ pub struct Candidate {
     policy: PolicyId,
     /// Only for generation 0.
     commitments: Vec<[u8; 32]>,
+    /// The custodians that have confirmed their shares.
+    holders: Set,
 }
 
 impl Candidate {
     pub fn new(key: MovedKey, row: &EpochRow) -> Self {
         let leaves = row.leaves.iter().filter(|_| key.generation == 0);
-        Self { key, policy: row.policy, commitments: leaves.map(|leaf| leaf.commitment).collect() }
+        let commitments = leaves.map(|leaf| leaf.commitment).collect();
+        Self { key, policy: row.policy, commitments, holders: row.acked() }
     }
 }
 
 /// Why a batch did not move.
-enum BatchError {
+pub enum BatchError {
     Keys(KeyRefusals),
     Other(OperationError),
 }
@@ -75,7 +79,7 @@ pub struct Mover<'a> {
     unfinished: Mutex<BTreeMap<KeyId, (Mono, u64)>>,
 }
 
-fn refusal(id: &CustodianId, reply: &ReshareReply) -> BatchError {
+pub fn refusal(id: &CustodianId, reply: &ReshareReply) -> BatchError {
     BatchError::Other(not_done(match reply {
         ReshareReply::Refused(why) => format!("{id} refuses: {why}"),
         _ => format!("{id} sent an invalid reply"),
@@ -161,6 +165,9 @@ impl<'a> Mover<'a> {
         if !suffice {
             return self.find_elsewhere(keys, &(&from.custodians() - &holders), groups).await;
         }
+        if lacking.is_empty() {
+            self.repair_first(&dealers, &keys).await;
+        }
         let refusals = match self.attempt(&from, &Vec::from_iter(dealers), &keys, cursor).await {
             Ok(()) => return Ok(true),
             Err(BatchError::Other(e)) => return Err(e),
@@ -192,6 +199,16 @@ impl<'a> Mover<'a> {
                 .await?;
         }
         Ok(skipped)
+    }
+
+    /// Gives dealers the shares that they missed, because each may be the only spare one.
+    async fn repair_first(&self, dealers: &Set, keys: &[Candidate]) {
+        for absent in dealers {
+            let missed = keys.iter().filter(|one| !one.holders.contains(absent));
+            let missed = Vec::from_iter(missed.map(|one| one.key));
+            // If this fails, the keys move without that dealer.
+            _ = Repairer { cx: self.cx, shard: self.shard, absent }.repair(&missed).await;
+        }
     }
 
     /// Delays the next attempt to store these keys.
@@ -234,7 +251,8 @@ impl<'a> Mover<'a> {
                 continue;
             };
             let key = MovedKey { generation: split.generation, ..key };
-            let one = Candidate { key, policy: split.policy, commitments: Vec::new() };
+            let holders = split.commitments.into_keys().collect();
+            let one = Candidate { key, policy: split.policy, commitments: Vec::new(), holders };
             groups.entry((split.policy, Set::new())).or_default().push(one);
         }
         self.skip(
@@ -282,29 +300,6 @@ impl<'a> Mover<'a> {
     ) -> bool {
         let key = self.cx.custodians.log_key(by);
         signed.custodian == *by && key.is_some_and(|key| signed.is_valid(batch, &key))
-    }
-
-    /// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
-    async fn ask_each(
-        &self,
-        ids: &[CustodianId],
-        batch: &Batch,
-        wait_ms: u64,
-        request: &(dyn Fn(&CustodianId) -> ReshareRequest + Sync),
-    ) -> Result<Vec<(CustodianId, Result<ReshareReply>)>, BatchError> {
-        let asked =
-            Vec::from_iter(ids.iter().map(|id| self.cx.ask_reshare(id, request(id), wait_ms)));
-        let replies = join_all(asked).await;
-        let (replies, mut refusals) =
-            (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
-        for (id, reply) in &replies {
-            if let Ok(ReshareReply::Refused(MoveRefusal::Keys(keys))) = reply
-                && batch.keys.iter().any(|key| keys.contains_key(&key.key_id))
-            {
-                refusals.insert(id.clone(), keys.clone());
-            }
-        }
-        if refusals.is_empty() { Ok(replies) } else { Err(BatchError::Keys(refusals)) }
     }
 
     /// Numbers follow the clock, so that they also grow across leaders and restores.
@@ -385,7 +380,9 @@ impl<'a> Mover<'a> {
         let request =
             ReshareRequest::Deal(DealRequest { batch: batch.clone(), sealing_keys, commitments });
         let (hash, mut dealt, mut failure) = (batch.hash(), Vec::new(), None);
-        for (id, reply) in self.ask_each(dealers, batch, STEP_MS_MAX, &|_| request.clone()).await? {
+        for (id, reply) in
+            ask_each(self.cx, dealers, batch, STEP_MS_MAX, &|_| request.clone()).await?
+        {
             match reply {
                 Ok(ReshareReply::Dealt(one)) if self.is_signed(&one.dealing, &hash, &id) => {
                     dealt.push(one)
@@ -411,7 +408,9 @@ impl<'a> Mover<'a> {
         loop {
             let request = |id: &CustodianId| ReshareRequest::Check(Delivery::new(batch, dealt, id));
             let (mut checks, mut accused) = (Vec::new(), None);
-            for (id, reply) in self.ask_each(&self.receivers, batch, STEP_MS_MAX, &request).await? {
+            for (id, reply) in
+                ask_each(self.cx, &self.receivers, batch, STEP_MS_MAX, &request).await?
+            {
                 match reply? {
                     ReshareReply::Checked(check) if self.is_signed(&check, &hash, &id) => {
                         checks.push(check)
@@ -458,7 +457,9 @@ impl<'a> Mover<'a> {
         };
         let (hash, transcript) = (batch.hash(), transcript(dealt));
         let (mut confirmations, mut commitments) = (Vec::new(), Vec::new());
-        for (id, reply) in self.ask_each(&self.receivers, &batch, STORE_MS_MAX, &request).await? {
+        for (id, reply) in
+            ask_each(self.cx, &self.receivers, &batch, STORE_MS_MAX, &request).await?
+        {
             match reply? {
                 ReshareReply::Stored { confirmation, commitments: own }
                     if self.is_signed(&confirmation, &hash, &id)
@@ -479,6 +480,28 @@ impl<'a> Mover<'a> {
             cursor: cursor.to_vec(),
         })
     }
+}
+
+/// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
+pub async fn ask_each(
+    cx: &DataKeys,
+    ids: &[CustodianId],
+    batch: &Batch,
+    wait_ms: u64,
+    request: &(dyn Fn(&CustodianId) -> ReshareRequest + Sync),
+) -> Result<Vec<(CustodianId, Result<ReshareReply>)>, BatchError> {
+    let asked = Vec::from_iter(ids.iter().map(|id| cx.ask_reshare(id, request(id), wait_ms)));
+    let replies = join_all(asked).await;
+    let (replies, mut refusals) =
+        (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
+    for (id, reply) in &replies {
+        if let Ok(ReshareReply::Refused(MoveRefusal::Keys(keys))) = reply
+            && batch.keys.iter().any(|key| keys.contains_key(&key.key_id))
+        {
+            refusals.insert(id.clone(), keys.clone());
+        }
+    }
+    if refusals.is_empty() { Ok(replies) } else { Err(BatchError::Keys(refusals)) }
 }
 
 fn transcript(dealt: &[Dealt]) -> Transcript {

@@ -1,6 +1,7 @@
 //! A leader's background work during a move. `quorate_home::moves` describes the steps.
 
 mod batch;
+mod repair;
 mod retire;
 
 use crate::data_keys::LedShard;
@@ -30,6 +31,8 @@ const BACKOFF_MS_MAX: u64 = 16_000;
 const SCAN_PAUSE_MS: u64 = 2;
 /// Delay of a command about first reads, so that many share it.
 const FIRST_READS_MS: u64 = 1_000;
+/// Delay of a repair, so that many keys share it.
+const REPAIR_MS: u64 = 5_000;
 
 pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
     let commands = shard.signals().tables(&[table::MOVE, table::KEY_COUNT], POLL_MS);
@@ -43,6 +46,8 @@ pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
 pub fn start_queue(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RETIRE_QUEUE, table::MOVE][..], POLL_MS);
     to.deliver(workers, "retire-shares", changes, retire::OldShares::default());
+    let changes = (&[table::MISSING_SHARE][..], REPAIR_MS);
+    to.deliver(workers, "repair-shares", changes, repair::MissingShares::default());
 }
 
 /// Returns the move and its number, if it has keys left and is not paused.

@@ -1,0 +1,110 @@
+//! Three custodians give a fourth the shares that it never got, while the fifth is down.
+
+use super::*;
+
+const HOLDERS: &str = "abc";
+
+impl Scene {
+    fn incomplete(liar: Option<char>) -> Self {
+        let mut s = Self::unapproved(HOLDERS, liar);
+        (s.batch.to, s.batch.generation) = (s.batch.from.clone(), 0);
+        s
+    }
+
+    fn deal_for_repair(&mut self) -> Vec<Dealt> {
+        let mut request = self.deal_request();
+        request.sealing_keys.retain(|key| ids(HOLDERS).contains(&key.custodian));
+        let request = ReshareRequest::Deal(request);
+        Vec::from_iter(HOLDERS.chars().map(|name| match self.ask(name, &request) {
+            Ok(ReshareReply::Dealt(dealt)) => dealt,
+            other => panic!("{other:?}"),
+        }))
+    }
+
+    fn sealing_key(&self, name: char) -> SealingKeyStatement {
+        self.deal_request().sealing_keys.into_iter().find(|key| key.custodian == id(name)).unwrap()
+    }
+
+    fn parts_for(
+        &mut self,
+        absent: &SealingKeyStatement,
+        dealt: &[Dealt],
+    ) -> Result<Delivery, MoveRefusal> {
+        let mut dealings = Vec::new();
+        for (name, own) in HOLDERS.chars().zip(dealt) {
+            let delivery = Delivery::new(&self.batch, dealt, &id(name));
+            let reply = self.ask(name, &ReshareRequest::RepairParts(delivery, absent.clone()))?;
+            let ReshareReply::RepairParts(parts) = reply else { panic!("{reply:?}") };
+            dealings.push((own.dealing.clone(), parts));
+        }
+        Ok(Delivery { batch: self.batch.clone(), dealings })
+    }
+
+    fn store_repair(&mut self, name: char, parts: Delivery) -> Result<ReshareReply, MoveRefusal> {
+        self.ask(name, &ReshareRequest::Repair(parts, self.commitments.clone()))
+    }
+
+    fn repair(&mut self, name: char) -> Result<ReshareReply, MoveRefusal> {
+        let dealt = self.deal_for_repair();
+        let parts = self.parts_for(&self.sealing_key(name), &dealt)?;
+        self.store_repair(name, parts)
+    }
+}
+
+#[test]
+fn a_repair_restores_the_missing_shares_and_the_spare_dealer() {
+    let mut s = Scene::incomplete(None);
+    s.wait(1_000 * HOUR);
+    assert!(!s.opens(OLD, "abd", 0));
+    for _ in 0..2 {
+        assert_eq!(s.repair('d'), Ok(ReshareReply::Repaired));
+        assert!(s.opens(OLD, "abd", 0) && s.opens(OLD, "bcd", 0));
+    }
+    assert_eq!((s.at('a').generations(1), s.at('d').bench.live()), (vec![0], vec![(1, 2)]));
+    let row = s.at('d').rows(2).remove(0);
+    assert_eq!((row.epoch_ms, row.expires_ms), (T0, Some(EXPIRES_MS)));
+
+    s.batch.generation = 1;
+    let confirmations = s.stored("abcd", OLD);
+    assert_eq!(s.retire(OLD, &confirmations, false), Ok(vec![]));
+    assert!(s.opens(OLD, "cde", 1));
+}
+
+#[test]
+fn a_repair_stores_no_share_that_differs_from_the_first_split() {
+    let mut s = Scene::incomplete(Some('b'));
+    assert_eq!(s.repair('d'), refused_keys(&[2], KeyRefusal::WrongParts));
+    assert!(s.at('d').generations(2).is_empty());
+}
+
+#[test]
+fn a_home_cannot_redirect_or_relabel_a_repair() {
+    let mut s = Scene::incomplete(None);
+    let (dealt, real) = (s.deal_for_repair(), s.sealing_key('d'));
+    let fake = SealingKeyStatement { public: s.sealing_key('x').public, ..real.clone() };
+    assert_eq!(s.parts_for(&fake, &dealt), Err(MoveRefusal::Unproven(id('d'))));
+    assert_eq!(s.parts_for(&s.sealing_key('x'), &dealt), Err(MoveRefusal::Untrusted(id('x'))));
+    assert!(matches!(s.parts_for(&real, &dealt[..2]), Err(MoveRefusal::Invalid(_))));
+    assert!(matches!(s.check("a", &dealt), Err(MoveRefusal::Invalid(_))));
+
+    let mut parts = s.parts_for(&real, &dealt).unwrap();
+    assert_eq!(s.store_repair('e', parts.clone()), Err(MoveRefusal::BadParts(id('a'))));
+    parts.batch.keys[0].chat = chat(9);
+    assert_eq!(s.store_repair('d', parts), Err(MoveRefusal::Unproven(id('a'))));
+
+    s.batch.generation = 1;
+    let of_refresh = s.deal(HOLDERS).unwrap();
+    assert!(matches!(s.parts_for(&real, &of_refresh), Err(MoveRefusal::Invalid(_))));
+    (s.batch.to, s.batch.generation) = (any(3, NEW).canonical(), 0);
+    assert!(matches!(s.deal("a"), Err(MoveRefusal::Invalid(_))));
+}
+
+#[test]
+fn a_repair_bypasses_no_freeze_and_undoes_no_shred() {
+    let mut s = Scene::incomplete(None);
+    s.at('d').decide(Action::Shred { keys: vec![ShredKey { chat: chat(1), key: key(1) }] });
+    assert_eq!(s.repair('d'), refused_keys(&[1], KeyRefusal::Destroyed));
+    let dealt = s.deal_for_repair();
+    s.at('c').bench.effect(freeze(FreezeScope::Chat(chat(2))));
+    assert_eq!(s.parts_for(&s.sealing_key('e'), &dealt), refused_keys(&[2], KeyRefusal::Frozen));
+}

@@ -1,0 +1,42 @@
+//! The shares that never reached their custodian, and that the other custodians must repair.
+
+use crate::rows::{self, EpochRow, KvResult, LeafState, table};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{CustodianId, KeyId};
+use quorate_protocol::peer::StoreOutcome;
+use quorate_protocol::reshare::{Holding, MovedKey};
+
+fn prefix(custodian: &CustodianId) -> Vec<u8> {
+    rows::key(table::MISSING_SHARE, &[custodian.as_str().as_bytes(), &[0]])
+}
+
+pub(crate) fn missing_key(custodian: &CustodianId, key_id: &KeyId) -> Vec<u8> {
+    [&prefix(custodian)[..], &key_id.0].concat()
+}
+
+/// Lists the keys of which a custodian's share is neither confirmed nor in the outbox.
+pub fn missing_shares(
+    kv: &dyn KvRead,
+    custodian: &CustodianId,
+    after: Option<KeyId>,
+    limit: usize,
+) -> KvResult<Vec<MovedKey>> {
+    rows::scan(kv, &prefix(custodian), after.as_ref().map(|id| &id.0[..]), limit, rows::decode)
+}
+
+/// Whether the custodian has neither confirmed its share of generation 0, nor refused it for good.
+pub fn is_owed(row: &EpochRow, custodian: &CustodianId) -> bool {
+    use {LeafState::*, StoreOutcome::*};
+    let is_final = |state| matches!(state, Acked | Refused(Tombstoned | Conflict));
+    row.history.generation == 0
+        && row.leaves.iter().any(|leaf| leaf.custodian == *custodian && !is_final(leaf.state))
+}
+
+/// Returns what a custodian that holds something under the key's id would answer to its share.
+pub fn outcome_of(row: &EpochRow, custodian: &CustodianId, held: &Holding) -> StoreOutcome {
+    let own = row.leaves.iter().find(|leaf| leaf.custodian == *custodian);
+    match own.is_some_and(|own| held.shares.contains(&(0, row.policy, own.commitment))) {
+        true => StoreOutcome::AlreadyStored,
+        false => StoreOutcome::Conflict,
+    }
+}
