@@ -71,6 +71,21 @@ pub fn is_source(kv: &dyn KvRead, policy: &PolicyId, at_ms: WallMs) -> Result<bo
     Ok(approvals(kv)?.iter().any(|(from, approval)| from == policy && at_ms < approval.end_ms))
 }
 
+/// Whether the officers approved a move that takes this share's key away from `custodian`.
+///
+/// The approval may have ended, because a hold or an outage can keep an old share for longer.
+pub(crate) fn is_leaving(
+    kv: &dyn KvRead,
+    custodian: &CustodianId,
+    row: &ShareRow,
+) -> Result<bool, KvError> {
+    Ok(approvals(kv)?.iter().any(|(from, approval)| {
+        !approval.receivers.contains(custodian)
+            && row.stored_ms < approval.end_ms
+            && row.generations().any(|share| share.policy == *from)
+    }))
+}
+
 /// Returns the log index after the newest statement of any account or chat.
 pub(crate) fn chains_end(kv: &dyn KvRead) -> Result<u64, KvError> {
     let newest = kv.scan(&[CHANGED], &[CHANGED + 1], 1, true)?.pop();

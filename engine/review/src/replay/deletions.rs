@@ -97,6 +97,12 @@ impl Replay {
 
     fn has_successor(&self, line: &KeyLine) -> bool {
         let Some(next) = line.successor.filter(|next| *next != line.key) else { return false };
+        // A custodian that a move replaces gets no share of a successor.
+        if self.governance.moves.iter().any(|((from, to), receivers)| {
+            from != to && receivers.iter().all(|id| id.as_str() != self.name)
+        }) {
+            return true;
+        }
         let (Some(old), Some(new)) = (self.shares.get(&line.key), self.shares.get(&next)) else {
             return self.from > 0;
         };

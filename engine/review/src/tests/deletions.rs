@@ -2,6 +2,8 @@
 
 use super::super::*;
 use super::world::*;
+use quorate_authz::officers::testkit;
+use quorate_core::policy::Policy;
 use quorate_core::types::*;
 use quorate_log::KeyOutcome::{Destroyed, Scheduled};
 use quorate_log::*;
@@ -196,4 +198,28 @@ fn disclosed_fields_may_expire_after_364_days_and_no_earlier() {
         let found = w.codes().into_iter().filter(|code| *code != "possession_unrecorded");
         assert_eq!(found.collect::<Vec<_>>(), codes);
     }
+}
+
+#[test]
+fn only_a_custodian_that_a_move_replaces_needs_no_share_of_the_successor() {
+    fn approve_move(log: &mut Made, names: [&str; 3]) {
+        let children = names.map(|name| Structure::Leaf(custodian(name))).into();
+        let identities = names.map(|name| (custodian(name), [name.as_bytes()[1]; 32])).into();
+        let to = Policy::new(Structure::Gate { threshold: 2, children }, identities).unwrap();
+        log.decide(LATE, testkit::approve_policy(&to).moving_from(policy().id()), &[1, 2]);
+    }
+    let is_reported = |act: fn(&mut Made)| world(act).codes().contains(&"destroyed_without_cause");
+    assert!(!is_reported(|l| {
+        approve_move(l, ["xa", "xb", "xc"]);
+        erase(l, "own", Destroyed, Some(104));
+    }));
+    assert!(is_reported(|l| {
+        approve_move(l, ["xa", "xb", "xc"]);
+        erase(l, "own", Destroyed, None);
+    }));
+    assert!(is_reported(|l| {
+        let own = l.name;
+        approve_move(l, [own, "xb", "xc"]);
+        erase(l, "own", Destroyed, Some(104));
+    }));
 }

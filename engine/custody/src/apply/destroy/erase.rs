@@ -8,6 +8,7 @@ use crate::state::chains;
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::pending::{AcceptedErasure, accepted};
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
+use crate::state::moves;
 use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
@@ -96,6 +97,7 @@ impl Run<'_> {
             EraseStep::Erase { row, successor, charge } => {
                 charge.map_or(Ok(()), |charge| charge.pay(self.kv, now_ms))?;
                 let first_ms = row.epoch_ms;
+                let is_leaving = moves::is_leaving(self.kv, &self.custody.custodian, &row)?;
                 self.erase_share(draft, id, row)?;
                 if let Some((next, row)) = successor {
                     // Otherwise the home could abandon the successor, and leave the epoch no key.
@@ -105,6 +107,8 @@ impl Run<'_> {
                         &ShareRow { released: true, epoch_ms: first_ms.min(row.epoch_ms), ..row },
                     )?;
                     draft.last_key().successor = Some(next);
+                } else if is_leaving {
+                    draft.last_key().successor = key.successor;
                 }
             }
         }

@@ -13,7 +13,7 @@ use crate::state::erasure::pending::{AcceptedErasure, accepted, pending};
 use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships, takeovers};
+use crate::state::{accounts, chains, epochs, memberships, moves, takeovers};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
@@ -142,7 +142,10 @@ impl<'a> ErasePlan<'a> {
             }
             successor = Some((id, *next));
         }
-        let is_at_once = ends_epoch || successor.is_some();
+        // New keys are split among the new custodians, so no successor would ever arrive here.
+        let is_replaced_elsewhere = key.successor.is_some_and(|id| id != key.key_id)
+            && moves::is_leaving(kv, self.custodian, &row)?;
+        let is_at_once = ends_epoch || successor.is_some() || is_replaced_elsewhere;
         if let Some(until_ms) = delayed_until.filter(|_| !is_at_once) {
             let why = blocked(kv, &c.chat, self.now_ms)?;
             return keep(why.unwrap_or(KeptReason::Delayed { until_ms }));

@@ -259,3 +259,26 @@ fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
         assert_eq!(kept(&b, "ae").len(), left);
     }
 }
+
+#[test]
+fn a_custodian_that_a_move_replaces_waits_for_no_successor() {
+    let approved = |from: PolicyId, names: [&str; 3]| {
+        let (mut b, receivers) = (stored(), names.map(custodian).into());
+        let approval = rows::MoveApproval { end_ms: T0 + 1, receivers };
+        rows::put(&mut b.kv, &rows::move_key(&from, &PolicyId([2; 32])), &approval).unwrap();
+        b
+    };
+    let (own, others) = (policy().id(), ["br", "is", "nz"]);
+    let mut b = approved(own, others);
+    assert_eq!(kept(&mut b, erase(&good(), 1, None)), DELAYED);
+    assert_eq!(kept(&mut b, erase(&good(), 1, Some(1))), DELAYED);
+    b.clock += 1;
+    assert_eq!(kept(&mut b, erase(&good(), 1, Some(9))), None);
+    assert_eq!(b.last_entry().keys[0].successor, Some(key(9)), "an audit needs it");
+    b.effect(store(1, vec![item(1, 6, 6)]));
+    assert!(kept(&mut b, erase(&good(), 6, Some(9))).is_some(), "stored after the approval ended");
+
+    for mut b in [approved(own, ["br", "ch", "nz"]), approved(PolicyId([1; 32]), others)] {
+        assert_eq!(kept(&mut b, erase(&good(), 1, Some(9))), DELAYED);
+    }
+}
