@@ -619,4 +619,6 @@ pub enum RestoreStep {
         unconfirmed_epochs: u64,
     },
     Finish,
+    /// Notes that custodians hold newer shares than the backup knows of.
+    MissedMove,
 }

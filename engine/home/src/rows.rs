@@ -234,6 +234,8 @@ pub struct BackupState {
     pub newest: Option<(WallMs, u64)>,
     /// While set, the shard is incomplete and accepts only the steps of the restore.
     pub restoring: bool,
+    /// Shares moved after the restored backup, and no move has begun since.
+    pub missed_move: bool,
 }
 
 impl BackupState {

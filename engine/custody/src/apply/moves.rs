@@ -7,6 +7,7 @@ use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerSh
 use crate::state::budget::MOVE_BUDGET;
 use crate::state::epochs;
 use crate::state::erasure::{self, frozen_periods};
+use crate::state::held_retirements::{remember_held, take_held};
 use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
@@ -118,7 +119,12 @@ impl Run<'_> {
                 draft.entry.confirmed = confirmed.clone();
                 let reason = "the dealers had no redundancy; the home reports a first read";
                 draft.entry.reason = (!redundant).then(|| reason.to_owned());
-                self.retire(draft, &route, batch, keep)
+                let waited = take_held(self.kv, batch)?;
+                let effect = self.retire(draft, &route, batch, keep)?;
+                if let Effect::Retired(kept) = &effect {
+                    remember_held(self.kv, c, kept, &waited)?;
+                }
+                Ok(effect)
             }
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod budget;
 pub(crate) mod chains;
 pub(crate) mod epochs;
 pub(crate) mod erasure;
+pub(crate) mod held_retirements;
 pub(crate) mod inherited_freezes;
 pub(crate) mod inventory;
 pub(crate) mod key_access;

@@ -126,6 +126,10 @@ tables! {
     PEER_FREEZES = 0x81 "peer-freezes",
     // Policy → `LossDeclaration`.
     DECLARED_LOST = 0xd0 "declared-lost",
+    // Hash of a batch → the `Move` that retires its old shares.
+    HELD_RETIREMENT = 0xd8 "held-retirement",
+    // Chat, hash of a batch in which a legal hold kept old shares of that chat → nothing.
+    HELD_BATCH = 0xd9 "held-batch",
     // Home → `Takeovers`; home, 0 → the time of the latest one.
     TAKEOVER = 0x98 "takeover",
     // Key id → `AcceptedErasure`.

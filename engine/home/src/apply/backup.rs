@@ -130,6 +130,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             settle(cx, chat, &orphans)?;
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
+        RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
         RestoreStep::Finish => {
             // Only the lost home knew which credentials were revoked after the backup.
             for row in read::services(cx.kv)? {

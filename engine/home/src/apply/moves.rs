@@ -104,6 +104,7 @@ fn start(cx: &mut Context<'_>, mut start: StartMove, latest: Option<MoveRow>) ->
         }
         latest => {
             cx.meta.move_number += 1;
+            cx.meta.backup.missed_move = false;
             let earlier = latest.iter().flat_map(|job| job.replaced.iter().copied());
             let replaced = earlier.chain(previous).filter(|id| *id != to).collect();
             let unfinished = latest.filter(|_| !is_complete || progress.unmovable > 0);

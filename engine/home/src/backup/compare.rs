@@ -11,12 +11,13 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, KeyId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, KeyId, PolicyId, StatementHash, WallMs,
 };
 use quorate_protocol::backup::{
     CHATS_PER_PAGE, DELETIONS_PER_PAGE, DeletionCursor, HeldChats, INVENTORY_KEYS_MAX, Inventory,
     InventoryRequest, RECENT_KEYS_MAX, SampledRecord, ShareState,
 };
+use quorate_protocol::reshare::{Generation, Holding};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Allows for custodians' clocks that are behind the home's.
@@ -69,6 +70,23 @@ pub fn next_chats(policy: &Policy, own: &[ChatId], answers: &Answers<HeldChats>)
         BTreeSet::from_iter(agreed(policy, answers, CHATS_PER_PAGE, |page| &page.chats[..]));
     chats.extend(own);
     HeldChats { chats: chats.range(..=until).copied().collect(), until }
+}
+
+/// Returns the custodians that report news about `keys`, if they are a blocking set.
+///
+/// `is_news` gets a key's row, and the generation and policy of a custodian's newest share of it.
+pub fn newer_holders(
+    policy: &Policy,
+    keys: &[EpochRow],
+    answers: &Answers<Vec<Option<Holding>>>,
+    is_news: impl Fn(&EpochRow, Generation, PolicyId) -> bool,
+) -> Option<BTreeSet<CustodianId>> {
+    let reports = |(row, held): (&EpochRow, &Option<Holding>)| {
+        let newest = held.as_ref().and_then(|held| held.shares.last());
+        newest.is_some_and(|&(generation, under, _)| is_news(row, generation, under))
+    };
+    let holders = those(answers, |held| keys.iter().zip(held).any(reports));
+    blocks(policy, &holders).then_some(holders)
 }
 
 /// Returns the cursor before all deletions that a backup may lack.

@@ -261,6 +261,7 @@ impl Custodian {
             self.rotate_if_due(KeyKind::Wrapping, self.0.options.wrapping_rotate, &state).await,
             self.register_trusted().await.map_err(Into::into),
             if state.shares_expired { self.sweep().await } else { Ok(()) },
+            self.retire_after_hold().await,
             self.rewrap_some(&state.overview).await,
             self.prune_old().await,
             self.drop_unused(KeyKind::Sealing, &state).await,
@@ -395,6 +396,16 @@ impl Custodian {
             self.now().saturating_add(life),
             &self.0.signing.log,
         ))
+    }
+
+    /// Destroys one batch of old shares that a legal hold has kept.
+    async fn retire_after_hold(&self) -> TaskResult {
+        let due = self.view(|kv| quorate_custody::due_retirement(kv, self.now()))?;
+        // A rolled-back custodian may have lost a freeze or a hold.
+        if let Some(command) = due.filter(|_| self.require_log_compared().is_ok()) {
+            self.execute(Command::Move(Box::new(command))).await?;
+        }
+        Ok(())
     }
 
     async fn sweep(&self) -> TaskResult {

@@ -10,6 +10,7 @@ use quorate_core::types::CustodianId;
 use quorate_home::command::{MoveStep, SetPolicy, StartMove};
 use quorate_home::moves::{decide, state};
 use quorate_home::quorum::join_names;
+use quorate_home::read;
 use quorate_http::home_api::HomeError;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::moves::{
@@ -192,6 +193,9 @@ pub fn warnings(cx: &Context) -> Vec<String> {
         all.push(format!(
             "a move of shares is unfinished (keys left: {remaining}): see `quorate move status`"
         ));
+    }
+    if cx.shards.iter().any(|shard| shard.view(read::meta).is_ok_and(|m| m.backup.missed_move)) {
+        all.push("shares moved after the restored backup, and custodians may still hold old ones; run `quorate custodian refresh`".into());
     }
     if unproven > 0 {
         all.push(format!("keys that moved without redundancy, and keep their old shares until their first read: {unproven}"));

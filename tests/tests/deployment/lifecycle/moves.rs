@@ -375,11 +375,15 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     shell.run("replace#install-the-new-policy");
     restart(&mut world, HOME, &[]);
     until(|| shell.execute(restore).code == Some(0));
+    let asks_for_refresh =
+        || shell.execute("quorate status").out.contains("moved after the restored backup");
+    until(asks_for_refresh);
     read_all(&world, &chats, &[]);
     // The replaced custodian runs, is still trusted, and has approved only the move away from it.
     restart(&mut world, "sg", &[]);
     world.wait_ready();
     at_each(&shell, &["sg"], "replace#approve-it");
     shell.run_until("replace#refresh-all-shares", "Finished: moved 1 key to");
+    assert!(!asks_for_refresh());
     read_all(&world, &chats, &["is", "nz"]);
 }

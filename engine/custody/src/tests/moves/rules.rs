@@ -201,3 +201,32 @@ fn a_dealer_attests_the_new_policy_until_the_move_is_confirmed() {
     s.retire(OLD, &confirmations, false).unwrap();
     assert!(attested(&mut s, 'b').is_empty());
 }
+
+#[test]
+fn old_shares_go_after_their_hold_although_the_home_never_asks_again() {
+    use quorate_authz::officers::HOLD_MS;
+    let mut s = Scene::new();
+    let confirmations = s.stored(OLD, NEW);
+    s.at('a').bench.effect(freeze(FreezeScope::Chat(chat(1))));
+    for name in ['a', 'e'] {
+        s.at(name).decide(Action::Hold { chat: chat(2) });
+    }
+    s.retire(OLD, &confirmations, false).unwrap();
+    let due = |member: &Member| due_retirement(&member.bench.kv, member.bench.clock).unwrap();
+    s.at('a').decide(Action::Thaw { scope: ThawScope::Chat(chat(1)) });
+    assert!(s.members.values().all(|member| due(member).is_none()), "a freeze schedules nothing");
+
+    s.wait(HOLD_MS);
+    s.at('e').bench.effect(freeze(FreezeScope::All));
+    s.retire("e", &confirmations, false).unwrap();
+    assert_eq!(due(s.at('e')), None);
+    s.at('e').decide(Action::Thaw { scope: ThawScope::All });
+    for (name, left) in [('a', vec![1]), ('e', vec![])] {
+        let member = s.at(name);
+        let command = due(member).unwrap();
+        member.bench.effect(Command::Move(Box::new(command)));
+        assert_eq!((member.generations(2), due(member)), (left, None));
+        assert!(rows::scan(&member.bench.kv, rows::HELD_RETIREMENT, 1).unwrap().is_empty());
+    }
+    assert!(s.opens(NEW, "abx", 1));
+}

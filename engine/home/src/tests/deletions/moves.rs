@@ -261,3 +261,28 @@ fn a_move_finds_every_live_key_in_the_order_of_ids_and_then_the_admin_keys() {
     expected.insert(1, s.next_epoch().key_id);
     assert_eq!(Vec::from_iter(s.keys().iter().map(|key| key.key_id)), expected);
 }
+
+#[test]
+fn a_restore_notes_a_later_move_that_a_blocking_set_reports_until_the_next_one_starts() {
+    use crate::backup::compare::newer_holders;
+    use crate::command::{BackupStep, RestoreStep};
+    let mut s = Scene::dialogue();
+    let rows = [state::live_split(&s.shard.kv, &s.keys()[0]).unwrap().unwrap()];
+    let is_reported = |by: &[&str]| {
+        let held = |name| {
+            let generation = u64::from(by.contains(&name));
+            let shares = vec![(generation, policy().id(), [0; 32])];
+            (id(name), vec![Some(Holding { origin: rows[0].history.origin, shares })])
+        };
+        newer_holders(&policy(), &rows, &OLD.map(held).into(), |_, newest, _| newest > 0).is_some()
+    };
+    assert!(is_reported(&["br", "ch", "is"]) && !is_reported(&["br", "ch"]));
+
+    s.shard = Shard::new(MARGINS);
+    for step in [RestoreStep::Begin, RestoreStep::MissedMove, RestoreStep::Finish] {
+        assert_eq!(s.apply(Command::Backup(BackupStep::Restore(1, step))), Reply::Done);
+    }
+    assert!(read::meta(&s.shard.kv).unwrap().backup.missed_move);
+    s.start(1);
+    assert!(!read::meta(&s.shard.kv).unwrap().backup.missed_move);
+}

@@ -25,12 +25,11 @@ use quorate_protocol::peer::{
 };
 use quorate_protocol::reshare::{Holding, ReshareReply};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 
 const ANSWER_MS_MAX: u64 = 10_000;
 /// After this time, a request asks for no further deletions, so that it ends before its timeout.
 const COMPARE_MS: u64 = 5_000;
-/// Key splits of each shard that are searched for keys under the policy file.
+/// Key splits of each shard that are searched for keys that have moved.
 const SAMPLED_SPLITS_MAX: usize = 16_384;
 /// Chats of the logged-in account that a drill reads.
 const OWN_CHATS_MAX: usize = 8;
@@ -187,35 +186,43 @@ impl Restore<'_> {
         Err(no_quorum(policy, answered, silent).into())
     }
 
-    /// Fails if keys have moved away from the policy in this node's file.
+    /// Notes a move after the backup. Fails if it led away from the policy in this node's file.
     ///
     /// It samples each shard's first keys, because a move begins with them. Only a report of a
     /// blocking set counts: such a set could also stop the restore by not answering.
-    async fn check_policy_file(&self) -> Result<()> {
+    async fn check_later_moves(&self) -> Result<()> {
         let policy = &self.home.parts.config.policy;
         let own = policy.id();
-        let samples = self.read_all(|kv| {
-            let splits = next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX)?.into_iter();
-            let live = splits.filter(|(_, row)| row.policy == own);
-            let keys = live.map(|(key, _)| KeyRef { chat: key.chat, key_id: key.key_id });
-            Ok(Vec::from_iter(keys.take(KEYS_PER_REQUEST_MAX)))
-        })?;
-        for keys in samples {
-            if keys.is_empty() {
-                continue;
-            }
-            let request = CustodianRequest::Reshare(Box::new(ReshareRequest::Holdings(keys)));
-            let mut answers = self.ask(&request, read_holdings).await?;
-            answers.retain(|_, keys| {
-                let mut newest = keys.iter().flatten().filter_map(|held| held.shares.last());
-                newest.any(|(_, under, _)| *under != own)
-            });
-            let witnesses = BTreeSet::from_iter(answers.into_keys());
-            if !policy.satisfied_by(&(&policy.custodians() - &witnesses)) {
-                return Err(invalid(format!(
-                    "policy.toml is from before a move: {} hold newer shares under another policy; install today's policy.toml and trust/ on all nodes, restart them, and run the restore again",
-                    join_names(&witnesses)
-                )));
+        for shard in &self.home.parts.shards {
+            let splits = shard.view(|kv| next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX))?;
+            let number = shard.view(read::meta)?.move_number;
+            let (under_own, others): (Vec<_>, Vec<_>) =
+                splits.into_iter().partition(|(_, row)| row.policy == own);
+            for mut sample in [under_own, others] {
+                if sample.is_empty() {
+                    continue;
+                }
+                sample.truncate(KEYS_PER_REQUEST_MAX);
+                let (keys, rows): (Vec<_>, Vec<_>) = sample.into_iter().unzip();
+                let keys = keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }).collect();
+                let request = CustodianRequest::Reshare(Box::new(ReshareRequest::Holdings(keys)));
+                let answers = self.ask(&request, read_holdings).await?;
+                let elsewhere = compare::newer_holders(policy, &rows, &answers, |row, _, under| {
+                    row.policy == own && under != own
+                });
+                if let Some(witnesses) = elsewhere {
+                    return Err(invalid(format!(
+                        "policy.toml is from before a move: {} hold newer shares under another policy; install today's policy.toml and trust/ on all nodes, restart them, and run the restore again",
+                        join_names(&witnesses)
+                    )));
+                }
+                // The move that ran during the backup goes on by itself.
+                let newer = compare::newer_holders(policy, &rows, &answers, |row, newest, _| {
+                    newest > row.history.generation && !row.is_unmoved(number)
+                });
+                if newer.is_some() {
+                    self.commit(shard.number, RestoreStep::MissedMove).await?;
+                }
             }
         }
         Ok(())
@@ -233,7 +240,7 @@ impl Restore<'_> {
                 cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
             )
             .await;
-            self.check_policy_file().await?;
+            self.check_later_moves().await?;
         }
         let (after, until_mono) =
             (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
