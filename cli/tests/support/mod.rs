@@ -384,6 +384,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
         deleted: room.deleted,
+        pending_until_ms: None,
         kind: "group".into(),
         public: false,
         epochs: 1,

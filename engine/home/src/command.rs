@@ -230,6 +230,8 @@ pub enum DeletionStep {
     DropGarbage,
     /// Stores a statement that repeats the signer's deletion with this hash.
     Retry(quorate_core::types::StatementHash, RecordDeletion),
+    /// Cancels a pending deletion. The statement is a cancellation.
+    Cancel(RecordDeletion),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -600,7 +602,7 @@ pub enum RestoreStep {
     Damaged(ChunkName),
     /// Notes the keys that were split after the backup, before a step that may retire them.
     Orphans(ChatId, Vec<(EpochNo, KeyId)>),
-    /// Repeats deletions that the lost home carried out after the backup.
+    /// Repeats deletions and cancellations that the lost home recorded after the backup.
     Deletions(Vec<Envelope>),
     /// Notes that a chat's deletions are repeated up to this one.
     Repeated(ChatId, DeletionCursor),

@@ -8,7 +8,7 @@ use crate::deletion::read::record_for;
 use crate::read;
 use crate::rows::{self, KvResult, table};
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, Revision};
+use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, Revision, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -88,6 +88,10 @@ pub enum ChatEvent {
     Missed,
     /// The members or the ways to join changed.
     Members(u64),
+    /// The deletion, its signer, and when it is due.
+    DeletionPending(StatementHash, AccountId, WallMs),
+    /// The deletion, and who cancelled it.
+    DeletionCancelled(StatementHash, AccountId),
 }
 
 impl ChatEvent {
@@ -99,6 +103,7 @@ impl ChatEvent {
             }
             Self::Deleted(removal) => removal.only_for.is_none_or(|only| only == *account),
             Self::Missed | Self::Members(_) => true,
+            Self::DeletionPending(..) | Self::DeletionCancelled(..) => true,
         })
     }
 }
@@ -123,7 +128,7 @@ pub(crate) fn record_removal(kv: &mut dyn Kv, chat: &ChatId, removal: Removal) -
     record(kv, chat, &ChatEvent::Deleted(removal))
 }
 
-fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvResult<()> {
+pub(crate) fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvResult<()> {
     let number = edits(kv, chat)? + 1;
     rows::put(kv, &count_key(chat), &number)?;
     rows::put(kv, &edit_key(chat, number), event)?;
@@ -212,7 +217,6 @@ mod tests {
     use proptest::prelude::*;
     use quorate_authz::chain::Tip;
     use quorate_authz::membership::ChatHead;
-    use quorate_core::types::StatementHash;
     use quorate_core::types::kv::MemKv;
 
     const CHAT: ChatId = ChatId([7; 32]);

@@ -2,7 +2,12 @@
 //!
 //! For a linearizable read, the caller must run ReadIndex first. Errors mean that the store failed
 //! or is damaged.
+//!
+//! [`record`], [`head`], [`records`], [`heads`] and [`object`] also return what a pending deletion
+//! hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
 
+use crate::deletion::pending::{first_shown, shown_object};
+use crate::deletion::read::shown_page;
 use crate::limits::{PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
@@ -189,14 +194,21 @@ pub fn head(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Opti
     rows::record_head(kv, chat, message)
 }
 
-/// Up to `limit` records from `from` on, in order of id. Fewer if they are large, but at least one.
+/// Up to `limit` shown records from `from` on, in order. Fewer if they are large, but at least one.
 pub fn page(
     kv: &dyn KvRead,
     chat: &ChatId,
-    from: MessageId,
+    mut from: MessageId,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    records(kv, chat, from..page_end(kv, chat, from, limit, PAGE_BYTES_MAX)?, limit)
+    loop {
+        let end = page_end(kv, chat, from, limit, PAGE_BYTES_MAX)?;
+        let found = shown_page(kv, chat, None, from..end, limit, records)?;
+        if !found.is_empty() || end == MessageId::MAX || end <= from {
+            return Ok(found);
+        }
+        from = end;
+    }
 }
 
 /// Returns the id at which a page must end, so that its large records have at most `bytes_max`.
@@ -208,7 +220,8 @@ pub fn page_end(
     bytes_max: usize,
 ) -> KvResult<MessageId> {
     let mut bytes = 0;
-    for ids in uncleared(kv, chat, from..MessageId::MAX)? {
+    let [profile, messages] = uncleared(kv, chat, from..MessageId::MAX)?;
+    for ids in [profile, messages.start.max(first_shown(kv, chat)?)..messages.end] {
         let large = scan_ids::<RecordHead>(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
         for (seen, (id, head)) in large.into_iter().enumerate() {
             bytes += head.bytes;
@@ -466,10 +479,10 @@ pub fn is_deleted_upload(
 ) -> KvResult<bool> {
     let Some(blob) = upload_id(kv, chat, device, idempotency)? else { return Ok(false) };
     let of = ObjectRef { chat: *chat, blob };
-    Ok(upload(kv, &of)?.is_none() && object(kv, &of)?.is_none())
+    Ok(upload(kv, &of)?.is_none() && shown_object(kv, &of)?.is_none())
 }
 
-/// Objects of a chat in order of id, after `after`.
+/// Shown objects of a chat in order of id, after `after`.
 pub fn objects(
     kv: &dyn KvRead,
     chat: &ChatId,
@@ -479,7 +492,7 @@ pub fn objects(
     let prefix = rows::key(table::OBJECT, &[&chat.0]);
     rows::scan_some(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
         let of = object_ref(key, 1)?;
-        Ok(object(kv, &of)?.map(|row| (of.blob, row)))
+        Ok(shown_object(kv, &of)?.map(|row| (of.blob, row)))
     })
 }
 

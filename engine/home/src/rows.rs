@@ -167,6 +167,18 @@ pub mod table {
     pub const RETIRE_QUEUE: u8 = 0x94;
     /// custodian, 0, key id → `MovedKey`: a share that is neither confirmed nor in the outbox.
     pub const MISSING_SHARE: u8 = 0xd8;
+    /// chat, hash of a pending or cancelled deletion → `PendingRow`.
+    pub const PENDING_DELETION: u8 = 0xa8;
+    /// chat, `WithheldKind` (1), item, hash of the pending deletion that hides it → by kind.
+    pub const WITHHELD: u8 = 0xa9;
+    /// chat, entry time (8), statement hash → other people's messages and objects that it deleted.
+    pub const FOREIGN_DELETED: u8 = 0xaa;
+    /// number (8) → a pending deletion or a cancellation, which every custodian must get.
+    pub const ANNOUNCED: u8 = 0xab;
+    /// chat, account → when it last stopped being an admin.
+    pub const DEMOTED: u8 = 0xac;
+    /// chat → when a member last left it or was removed.
+    pub const DEPARTED: u8 = 0xad;
     /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
     pub const AWAITS_BACKUP: u8 = 0xb0;
     /// Nothing → `RestoreRow`; chat → the number of its skipped records;

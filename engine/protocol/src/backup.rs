@@ -8,7 +8,7 @@
 //! `quorate` moves the files between the operator plane and the target. See `docs/format.md`.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::pending::chat_and_date;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
@@ -305,8 +305,10 @@ pub struct DeletionCursor {
 }
 
 impl DeletionCursor {
-    pub fn of(mandate: &Mandate) -> Self {
-        Self { at_ms: mandate.deletion().at_ms, hash: mandate.id() }
+    /// Returns the chat and the place of a deletion statement or a cancellation.
+    pub fn of(statement: &Envelope) -> Option<(ChatId, Self)> {
+        let (chat, at_ms) = chat_and_date(statement)?;
+        Some((chat, Self { at_ms, hash: StatementHash(statement.hash()) }))
     }
 }
 

@@ -82,6 +82,11 @@ pub enum KeptReason {
     Cancelled,
     #[error("keeps its share until the budget for erasures has room")]
     Budget,
+    /// `until_ms` is `None` while the custodian has not stored the statement.
+    #[error("keeps its share for 24 hours after it got the statement")]
+    Pending { until_ms: Option<WallMs> },
+    #[error("refused the deletion statement, because an admin of the chat cancelled it")]
+    CancelledByAdmin,
 }
 
 impl KeptReason {
@@ -90,6 +95,7 @@ impl KeptReason {
         matches!(
             self,
             Self::Statement(_)
+                | Self::CancelledByAdmin
                 | Self::OtherKey
                 | Self::SuccessorExpiresLater
                 | Self::HomeNotApproved

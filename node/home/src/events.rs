@@ -471,6 +471,20 @@ impl Stream {
                     let objects = objects.iter().map(ToString::to_string).collect();
                     Event::Deleted { chat: chat_text, messages, objects, position }
                 }
+                ChatEvent::DeletionPending(deletion, account, until_ms) => {
+                    let (deletion, account) = (deletion.to_string(), account.to_string());
+                    Event::DeletionPending {
+                        chat: chat_text,
+                        deletion,
+                        account,
+                        until_ms,
+                        position,
+                    }
+                }
+                ChatEvent::DeletionCancelled(deletion, account) => {
+                    let (deletion, account) = (deletion.to_string(), account.to_string());
+                    Event::DeletionCancelled { chat: chat_text, deletion, account, position }
+                }
                 ChatEvent::Missed => Event::Missed { chat: chat_text, position },
                 ChatEvent::Members(number) => Event::Members { chat: chat_text, number, position },
             };

@@ -17,8 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Covers wrong clocks, and the time between the model's reading of the clock and the home's.
 const TIMER_SLACK_MS: u64 = 3 * HOUR_MS;
-/// A deletion may wait a day each for the write margin, the home's nodes, a backup and a successor.
-pub const INSPECTIONS_WAITING_MAX: u32 = 5;
+/// A deletion may be pending for a day, and then wait a day each for the write margin, the home's
+/// nodes, a backup and a successor.
+pub const INSPECTIONS_WAITING_MAX: u32 = 6;
 /// An audit must report a deletion that is more than four days overdue.
 const OVERDUE_MS: u64 = 5 * DAY_MS;
 /// Logs forget within a year whom an entry is about.
@@ -184,7 +185,10 @@ impl World {
                     continue;
                 }
             }
-            if deletion["level"] != "hidden" {
+            if deletion["level"] == "cancelled" {
+                continue;
+            }
+            if deletion["level"] != "hidden" && deletion["level"] != "pending" {
                 self.check_keys_are_destroyed(user, chat, deletion["id"].as_str().unwrap());
             } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
                 let waiting = &mut self.model.chats[chat].waiting_deletions;

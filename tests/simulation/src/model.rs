@@ -62,6 +62,14 @@ impl Item {
     }
 }
 
+/// An acknowledged `chat clear` or `chat delete` that an admin may still be able to cancel.
+pub struct PendingDeletion {
+    pub id: String,
+    pub ends_chat: bool,
+    /// The chat's items as they would be without it. They are a prefix of [`Chat::items`].
+    pub items: Vec<Item>,
+}
+
 #[derive(Default)]
 pub struct Chat {
     pub id: String,
@@ -90,6 +98,8 @@ pub struct Chat {
     pub deleters: BTreeSet<UserNo>,
     /// When the deletion of the whole chat was acknowledged.
     pub deleted_ms: Option<u64>,
+    /// Its latest pending deletion.
+    pub pending: Option<PendingDeletion>,
     /// Unreadable deletions whose keys were looked for at the custodians.
     pub compared_deletions: BTreeSet<String>,
     /// For each deletion or ended key, at how many inspections it has been found waiting.
@@ -101,9 +111,14 @@ pub struct Chat {
 impl Chat {
     /// Withdraws the promise that the items which match `is_affected` are readable.
     pub fn doubt(&mut self, is_affected: impl Fn(&Item) -> bool) {
-        for item in self.items.iter_mut().filter(|i| i.fate == Fate::Kept && is_affected(i)) {
+        for item in self.all_items().filter(|i| i.fate == Fate::Kept && is_affected(i)) {
             item.fate = Fate::Unsure;
         }
+    }
+
+    /// Returns the items, and what a cancellation would make of them.
+    fn all_items(&mut self) -> impl Iterator<Item = &mut Item> {
+        self.items.iter_mut().chain(self.pending.iter_mut().flat_map(|p| &mut p.items))
     }
 
     /// Records a request to delete the items that match `is_named`, and whether it succeeded.
@@ -120,7 +135,7 @@ impl Chat {
         self.is_live &= self.created_ms <= state_ms;
         self.ttl_ms = None;
         self.doubt(|item| item.written_ms > state_ms);
-        self.items.iter_mut().filter(|i| i.fate != Fate::Kept).for_each(|item| item.id = None);
+        self.all_items().filter(|i| i.fate != Fate::Kept).for_each(|item| item.id = None);
     }
 }
 

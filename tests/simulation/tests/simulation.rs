@@ -157,6 +157,15 @@ finds_planted_fault! {
 }
 
 #[test]
+fn a_cancelled_deletion_loses_nothing_in_a_restore() {
+    let steps = "send 1, upload 1, back-up 1, delete-chat 1, restore 1, cancel-deletion 1, read 1, \
+                 clear-chat 1, cancel-deletion 2, restore 2";
+    let ran = simulate("--replay steps --verbose", &plan(1, steps), None);
+    ran.assert_passed();
+    assert_eq!(ran.stderr.matches("\"cancelled\":{").count(), 2, "both must take effect");
+}
+
+#[test]
 fn the_same_steps_pass_without_planted_faults() {
     let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
     simulate("--replay steps", &plan(4, &steps), None).assert_passed();

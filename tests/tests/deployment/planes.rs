@@ -226,7 +226,7 @@ pub(crate) fn body(path: &str) -> &'static str {
             r#"{"idempotency_key":"k","content":{},"former":{"payload":"{}","signatures":[]}}"#
         }
         Some("plan") => r#"{"what":"chat"}"#,
-        Some("statements" | "deletions" | "retry" | "seen") => STATEMENT,
+        Some("statements" | "deletions" | "retry" | "cancel" | "seen") => STATEMENT,
         Some("uploads") => r#"{"idempotency_key":"k","length":2}"#,
         _ => "{}",
     }

@@ -327,6 +327,7 @@ fn deletion(what: DeletionScope, messages: Vec<MessageId>) -> RecordDeletion {
         what,
         messages,
         range: None,
+        pending: false,
         objects: Vec::new(),
         epochs: vec![0],
         at_ms: 1_800_000_000_000,

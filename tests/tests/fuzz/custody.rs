@@ -137,6 +137,7 @@ fn mandate(member: &Member) -> MandateRelease {
         account: member.account,
         device: device_id(&PublicKey(member.device.public())),
         range: None,
+        pending: false,
         objects: Vec::new(),
         what: DeletionScope::Anyone,
         messages: vec![1, 2],

@@ -8,6 +8,7 @@ use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
 use lru::LruCache;
 use parking_lot::Mutex;
+use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{
@@ -23,7 +24,7 @@ use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey,
 };
 use quorate_net::pki::files;
-use quorate_protocol::api::DeletionTarget;
+use quorate_protocol::api::{DeletionTarget, PendingDeletion};
 use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -316,12 +317,27 @@ impl Signer {
             what: target.what,
             messages: target.messages.clone(),
             range: target.range,
+            pending: target.pending,
             objects: target.objects.clone(),
             epochs,
             at_ms: now_ms(),
             nonce: Nonce(rand::random()),
         };
         deletion.sign(&self.key)
+    }
+
+    /// Signs the cancellation of a pending deletion.
+    pub fn cancellation(&self, chat: ChatId, deletion: &PendingDeletion) -> Envelope {
+        let cancellation = Cancellation {
+            deployment: self.deployment,
+            home: self.home.clone(),
+            chat,
+            account: self.account,
+            device: self.device,
+            cancels: deletion.id,
+            at_ms: now_ms().max(deletion.signed_ms.saturating_add(1)),
+        };
+        cancellation.sign(&self.key)
     }
 
     fn sign(&self, payload: &ChatPayload, also: Option<&SigningKey>) -> Envelope {

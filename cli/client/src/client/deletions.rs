@@ -5,13 +5,14 @@ use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
 use quorate_protocol::api::timers::{MarkSeen, SeenTimer};
+use quorate_protocol::api::{CancelDeletion, ListPendingDeletions, PendingDeletion};
 use quorate_protocol::api::{
     Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage, ListDeletions,
     PlanDeletion, PostDeletion, PostStatement, RetryDeletion, SubmitDeletion, Written,
 };
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
-/// How often a statement is signed again because its epochs changed before it arrived.
+/// How often a statement is signed again because its plan changed before it arrived.
 const RACES_MAX: usize = 4;
 
 /// New content for a message.
@@ -29,23 +30,35 @@ pub struct Replacement {
     pub now: bool,
 }
 
-fn epochs_changed<T>(result: &Result<T, ClientError>) -> bool {
-    matches!(result, Err(ClientError::Problem(p)) if p.code == "statement_epochs")
+fn plan_changed<T>(result: &Result<T, ClientError>) -> bool {
+    matches!(result, Err(ClientError::Problem(p)) if ["statement_epochs", "statement_pending"].contains(&p.code.as_str()))
 }
 
 impl Client {
     /// Asks the home for the epochs of `target`, and signs a statement that names them.
     ///
-    /// For a member who is not an admin, `anyone` becomes `own`.
+    /// For a member who is not an admin, `anyone` becomes `own`. The statement is pending if the home
+    /// requires that.
     pub async fn sign_deletion(
         &self,
         chat: ChatId,
         target: &DeletionTarget,
     ) -> Result<Envelope, ClientError> {
+        self.sign_planned(chat, target, true).await
+    }
+
+    async fn sign_planned(
+        &self,
+        chat: ChatId,
+        target: &DeletionTarget,
+        may_be_pending: bool,
+    ) -> Result<Envelope, ClientError> {
         let mut request = PlanDeletion { chat, body: target.clone() };
         let plan = self.call(&request).await?;
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
+        } else {
+            request.body.pending |= plan.pending && may_be_pending;
         }
         let signer = self.signer().ok_or(ClientError::NoKeystore)?;
         let signed = signer.deletion(chat, &request.body, plan.epochs);
@@ -66,7 +79,7 @@ impl Client {
             let statement = self.sign_deletion(chat, target).await?;
             let body = PostDeletion { statement: (&statement).into(), now };
             let result = self.call(&SubmitDeletion { chat, body }).await;
-            if !epochs_changed(&result) || races.next().is_none() {
+            if !plan_changed(&result) || races.next().is_none() {
                 // Proofs are checked against this id, so it must not come from the home.
                 return Ok(Deletion { id: StatementHash(statement.hash()), ..result? });
             }
@@ -100,7 +113,7 @@ impl Client {
             let Replacement { id, revision, idempotency_key, content, now } = new.clone();
             let body = Edit { idempotency_key, content, former: (&former).into(), now };
             let result = self.call(&EditMessage { chat, id, revision, body }).await;
-            if !epochs_changed(&result) || races.next().is_none() {
+            if !plan_changed(&result) || races.next().is_none() {
                 return Ok((result?, StatementHash(former.hash())));
             }
         }
@@ -113,11 +126,42 @@ impl Client {
         object: BlobId,
     ) -> Result<Option<SeenTimer>, ClientError> {
         let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&[object]);
-        let body = PostStatement { statement: (&self.sign_deletion(chat, &target).await?).into() };
+        // The sender has set this timer, so the daily limit for deletions does not apply.
+        let statement = self.sign_planned(chat, &target, false).await?;
+        let body = PostStatement { statement: (&statement).into() };
         match self.call(&MarkSeen { chat, body }).await {
             Err(ClientError::Problem(p)) if p.code == "statement_sender" => Ok(None),
             other => other.map(Some),
         }
+    }
+
+    /// Lists a chat's pending and cancelled deletions, whoever signed them, oldest first.
+    pub async fn pending_deletions(
+        &self,
+        chat: ChatId,
+    ) -> Result<Vec<PendingDeletion>, ClientError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let query = DeletionsQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
+            let page = self.call(&ListPendingDeletions { chat, query }).await?;
+            all.extend(page.deletions);
+            if page.next <= after {
+                all.sort_by_key(|deletion| deletion.signed_ms);
+                return Ok(all);
+            }
+            after = page.next;
+        }
+    }
+
+    /// Cancels a pending deletion, so that members see its content again. Only admins may.
+    pub async fn cancel_deletion(
+        &self,
+        chat: ChatId,
+        deletion: &PendingDeletion,
+    ) -> Result<PendingDeletion, ClientError> {
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let body = PostStatement { statement: (&signer.cancellation(chat, deletion)).into() };
+        self.call(&CancelDeletion { chat, deletion: deletion.id, body }).await
     }
 
     /// Lists all deletions that this account signed in a chat, oldest first.

@@ -156,6 +156,7 @@ async fn list(
     context.done(&all, || {
         let rows = all.chats.iter().map(|c| {
             let state = if c.under_replicated { "under-replicated" } else { "" };
+            let state = c.pending_until_ms.map_or(state, |_| "deletion pending");
             let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
             let (messages, epochs) =
                 (c.messages.saturating_sub(c.deleted).to_string(), c.epochs.to_string());
@@ -187,6 +188,12 @@ fn describe(chat: &Chat) -> String {
     );
     if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";
+    }
+    if let Some(until_ms) = chat.pending_until_ms {
+        let at = time(until_ms);
+        out += &format!(
+            "\npending:  a deletion destroys content at {at}; see `quorate deletion pending {id}`"
+        );
     }
     if let Some(profile) = &chat.profile {
         let text = serde_json::to_string_pretty(profile).unwrap_or_default();

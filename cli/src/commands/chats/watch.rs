@@ -2,7 +2,7 @@
 
 use super::line;
 use crate::commands::Context;
-use crate::output::{remark, until_reader_leaves};
+use crate::output::{remark, time, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
@@ -46,6 +46,17 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
                     false => format!("{first:>6}  to {last} were deleted"),
                 };
                 messages.iter().map(line).collect::<Vec<_>>().join("\n")
+            })?,
+            Event::DeletionPending { ref account, until_ms, .. } => context.show(&event, || {
+                let at = time(until_ms);
+                format!(
+                    "A deletion by {account} destroys content at {at}, unless an admin cancels it."
+                )
+            })?,
+            Event::DeletionCancelled { ref account, .. } => context.show(&event, || {
+                format!(
+                    "{account} cancelled a deletion; `quorate message history` shows the messages."
+                )
             })?,
             Event::Missed { .. } => {
                 remark(

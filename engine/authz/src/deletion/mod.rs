@@ -10,6 +10,8 @@
 //!
 //! Release counts, lease keys and budgets are tracked in the custodian's state.
 
+pub mod pending;
+
 pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
@@ -17,6 +19,7 @@ use super::envelope::Envelope;
 use super::grant::ADMIN_EPOCH;
 use super::membership::{ChatAction, ChatKind};
 use super::standing::{DeviceStanding, MemberStanding, Role};
+use pending::PENDING_MS;
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::refusal::require;
@@ -97,6 +100,9 @@ pub struct Deletion {
     pub objects: Vec<BlobId>,
     /// The epochs whose keys may be replaced: at most [`DELETION_EPOCHS_MAX`], ascending.
     pub epochs: Vec<EpochNo>,
+    /// Only for `anyone`, `clear` and `chat`: nothing is destroyed for [`PENDING_MS`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
     pub at_ms: WallMs,
     /// Makes every statement unique.
     pub nonce: Nonce,
@@ -113,9 +119,14 @@ impl Deletion {
         Ok(Envelope::sign(SIGN_DELETION, &self.deployment, self, &[key]))
     }
 
+    /// Returns when the mandate begins. No key is replaced while a deletion is pending.
+    fn begins_ms(&self) -> WallMs {
+        self.at_ms.saturating_add(if self.pending { PENDING_MS } else { 0 })
+    }
+
     /// Returns when the mandate expires.
     pub fn ends_ms(&self) -> WallMs {
-        self.at_ms.saturating_add(MANDATE_LIFE_MS)
+        self.begins_ms().saturating_add(MANDATE_LIFE_MS)
     }
 
     /// Returns the named messages as inclusive ranges, ascending.
@@ -145,6 +156,7 @@ impl Deletion {
             Chat => !messages && !objects && self.epochs.is_empty(),
         };
         let valid = fits_scope
+            && (!self.pending || matches!(self.what, Anyone | Clear | Chat))
             && (self.range.is_none() || self.what == Me)
             && self
                 .ranges()
@@ -176,6 +188,35 @@ pub struct MandateContext<'a> {
     pub now_ms: WallMs,
 }
 
+impl MandateContext<'_> {
+    /// Checks a statement's deployment, home and date, and that only its live device signed it.
+    fn verify(
+        &self,
+        envelope: &Envelope,
+        label: &str,
+        (deployment, home, at_ms): (&DeploymentId, &HomeId, WallMs),
+    ) -> Result<(), MandateRefusal> {
+        require(deployment == self.deployment, MandateRefusal::OtherDeployment)?;
+        require(home == self.home, MandateRefusal::OtherHome)?;
+        let public = match self.device {
+            DeviceStanding::Live { public } => public,
+            DeviceStanding::Unknown => return Err(MandateRefusal::DeviceUnknown),
+            DeviceStanding::Expired => return Err(MandateRefusal::DeviceExpired),
+            DeviceStanding::Revoked => return Err(MandateRefusal::DeviceRevoked),
+        };
+        let signers = envelope.signers(label, self.deployment);
+        let signed = signers.is_ok_and(|keys| keys.len() == 1 && keys.contains(&public));
+        require(signed, MandateRefusal::Signature)?;
+        let latest_ms = self.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
+        require(at_ms <= latest_ms, MandateRefusal::NotYetValid)
+    }
+
+    /// Checks that a statement of this date is recent enough for a home to record it.
+    pub fn require_recent(&self, at_ms: WallMs) -> Result<(), MandateRefusal> {
+        require(self.now_ms < at_ms.saturating_add(MANDATE_LIFE_MS), MandateRefusal::HorizonOver)
+    }
+}
+
 impl Mandate {
     pub fn read(envelope: &Envelope) -> Result<Self, MandateRefusal> {
         let form = |_| MandateRefusal::Form;
@@ -203,25 +244,15 @@ impl Mandate {
     /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
     pub fn decide(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
         self.decide_signer(shown)?;
+        let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
+        require(self.deletion.begins_ms() <= latest_ms, MandateRefusal::NotYetValid)?;
         require(shown.now_ms < self.deletion.ends_ms(), MandateRefusal::HorizonOver)
     }
 
     /// Like [`Mandate::decide`], but accepts a statement of any age.
     pub fn decide_signer(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
-        require(d.deployment == *shown.deployment, MandateRefusal::OtherDeployment)?;
-        require(d.home == *shown.home, MandateRefusal::OtherHome)?;
-        let public = match shown.device {
-            DeviceStanding::Live { public } => public,
-            DeviceStanding::Unknown => return Err(MandateRefusal::DeviceUnknown),
-            DeviceStanding::Expired => return Err(MandateRefusal::DeviceExpired),
-            DeviceStanding::Revoked => return Err(MandateRefusal::DeviceRevoked),
-        };
-        let signers = self.envelope.signers(SIGN_DELETION, shown.deployment);
-        let signed = signers.is_ok_and(|keys| keys.len() == 1 && keys.contains(&public));
-        require(signed, MandateRefusal::Signature)?;
-        let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
-        require(d.at_ms <= latest_ms, MandateRefusal::NotYetValid)
+        shown.verify(&self.envelope, SIGN_DELETION, (&d.deployment, &d.home, d.at_ms))
     }
 
     /// Checks that the account may sign this statement, and returns the first epoch it may read.

@@ -25,6 +25,7 @@ fn good() -> Deletion {
         what: DeletionScope::Own,
         messages: vec![1, 4, 700],
         range: None,
+        pending: false,
         objects: Vec::new(),
         epochs: vec![2, 3, 9],
         at_ms: T,

@@ -101,6 +101,8 @@ pub enum ChatRefusal {
         "only admins can change a chat's profile or timer, or list its invites or removed texts"
     )]
     NotAdmin,
+    #[error("the deletion of the chat is pending")]
+    BeingDeleted,
 }
 
 impl ChatRefusal {
@@ -112,6 +114,7 @@ impl ChatRefusal {
     pub fn next_step(self) -> &'static str {
         match self {
             Self::NotAuthor => "send a message of your own instead",
+            Self::BeingDeleted => "ask an admin to run `quorate deletion cancel CHAT`",
             Self::NotMember | Self::ReadOnly | Self::NotAdmin => "ask an admin of the chat",
         }
     }

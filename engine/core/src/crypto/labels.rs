@@ -95,6 +95,8 @@ labels! {
     SIGN_MEMBERSHIP = "quorate/membership/1";
     /// A deletion, and the mandate that comes with it.
     SIGN_DELETION = "quorate/deletion/2";
+    /// An admin's cancellation of a pending deletion.
+    SIGN_CANCELLATION = "quorate/cancellation/1";
     /// A custodian's attestation that it destroyed a share.
     SIGN_ERASURE = "quorate/erasure/1";
     /// A home's confirmation that it carried out a deletion.

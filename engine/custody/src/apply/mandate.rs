@@ -7,6 +7,7 @@ use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
+use crate::state::erasure::pending_deletions::obstacle;
 use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow, ShareRow};
 use crate::state::{chains, memberships};
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
@@ -15,6 +16,7 @@ use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_log::{DisclosedKind, HexBytes};
+use quorate_protocol::erasure::KeptReason;
 
 impl Run<'_> {
     pub(super) fn mandate_release(
@@ -44,6 +46,9 @@ impl Run<'_> {
         let standings = &self.custody.standings;
         let device = standings.device(self.kv, &d.account, &d.device, now_ms)?;
         mandate.decide(&MandateContext { deployment, home: &c.home, device, now_ms })?;
+        if obstacle(self.kv, &mandate, now_ms)? == Some(KeptReason::CancelledByAdmin) {
+            return Err(MandateRefusal::HorizonOver.into());
+        }
         let member = standings.member(self.kv, &d.chat, &d.account)?;
         let kind = chains::chat(self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
         let wrote_from = memberships::wrote_from(self.kv, (&d.account, &d.chat))?;

@@ -3,6 +3,7 @@
 //! A disclosure order's accounts are resolved to chats when it is submitted. Grants do not use this
 //! index; they check the current member rows.
 
+use crate::state::erasure::pending_deletions::record_departure;
 use crate::state::rows::{self, MEMBERSHIP, get};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::membership::{ChatAction, Member, MembershipDelta};
@@ -40,6 +41,9 @@ pub(crate) fn moved(
     is_in: bool,
     (made_ms, taken_ms): (WallMs, WallMs),
 ) -> Result<(), KvError> {
+    if !is_in {
+        record_departure(kv, chat, taken_ms)?;
+    }
     let key = rows::membership_key(account, chat);
     let before: Option<MembershipPeriod> = get(&*kv, &key)?;
     let earliest = made_ms.min(taken_ms);
@@ -135,6 +139,15 @@ pub(crate) fn former_role(
     let then =
         roles.into_iter().rfind(|(_, (_, lost_ms))| at_ms <= lost_ms + STATEMENT_AHEAD_MS_MAX);
     Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch }))
+}
+
+/// Returns when the account last stopped being an admin or the creator.
+pub(crate) fn demoted_ms(
+    kv: &dyn KvRead,
+    (account, chat): (&AccountId, &ChatId),
+) -> Result<Option<WallMs>, KvError> {
+    let roles: FormerRoles = get(kv, &rows::former_role_key(account, chat))?.unwrap_or_default();
+    Ok(roles.range(Role::Admin..).map(|(_, (_, lost_ms))| *lost_ms).max())
 }
 
 /// Removes a membership and roles that ended before `before_ms`.

@@ -124,6 +124,11 @@ tables! {
     MOVE = 0x80 "approved-move",
     // Old custodian of a move → its latest `FreezeReport`.
     PEER_FREEZES = 0x81 "peer-freezes",
+    // Chat, hash of a deletion statement → `PendingPeriod`.
+    PENDING_PERIOD = 0x94 "pending-deletion",
+    PENDING_PERIOD_AGE = 0x95 "pending-deletion-age",
+    // Chat → when this custodian last learned that a member left it.
+    DEPARTED = 0x96 "last-departure",
     // Policy → `LossDeclaration`.
     DECLARED_LOST = 0xd0 "declared-lost",
     // Hash of a batch → the `Move` that retires its old shares.

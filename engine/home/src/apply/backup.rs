@@ -1,12 +1,14 @@
 //! Records backups, and builds a shard from one. [`crate::backup`] describes the steps.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::{Checked, carry_out, erasure, id_of, rekey, remove};
+use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
 use crate::apply::{accounts, epochs, members, objects, services};
+use crate::backup::compare::is_repeated;
 use crate::backup::incarnation::Incarnation;
 use crate::backup::{RestoreRow, restore_row};
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
+use crate::deletion::pending::is_shared;
 use crate::deletion::plan::{self, Plan, Selection};
 use crate::deletion::read::deletion;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow, deletion_key, epoch_prefix};
@@ -14,6 +16,7 @@ use crate::limits::METADATA_MS_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::{self, BackupState, KvResult, Meta, table};
+use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
@@ -106,8 +109,12 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Compared(chat) => rows::put(cx.kv, &[table::RESTORE_CURSOR], &chat)?,
         RestoreStep::Orphans(chat, keys) => erasure::note_orphans(cx, chat, &keys)?,
         RestoreStep::Deletions(statements) => {
-            for mandate in statements.iter().filter_map(|statement| Mandate::read(statement).ok()) {
-                repeat_deletion(cx, mandate)?;
+            for statement in &statements {
+                if let Ok(mandate) = Mandate::read(statement) {
+                    repeat_deletion(cx, mandate)?;
+                } else if let Ok(cancellation) = Cancellation::read(statement) {
+                    pending::apply_cancellation(cx, &cancellation, statement)?;
+                }
             }
         }
         RestoreStep::Statements(chat, deployment, statements) => {
@@ -231,20 +238,34 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     {
         return Ok(());
     }
-    // These epochs get no new key, so nothing else would retire their orphans.
-    let mut lost = BTreeSet::new();
+    // A hostile home may have handed over a statement that does not say that it must be pending.
+    if d.pending || d.what.ends_epochs() && is_shared(cx.kv, &d.chat, d.at_ms)? {
+        return pending::begin(cx, &mandate, Plan::default());
+    }
+    let lost = retire_lost_epochs(cx, &mandate)?;
+    if cx.chat(&d.chat)?.is_some() {
+        remove_targets(cx, mandate.clone())?;
+    }
+    add_lost_epochs(cx, &mandate, &lost)
+}
+
+/// Retires the orphans of a deletion's epochs that the backup lacks, and returns these epochs.
+///
+/// They get no new key, so nothing else would retire their orphans.
+pub(super) fn retire_lost_epochs(
+    cx: &mut Context<'_>,
+    mandate: &Mandate,
+) -> KvResult<BTreeSet<EpochNo>> {
+    let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
     for orphan in erasure::orphans(cx, &d.chat, None)? {
         if d.covers(orphan.epoch)
             && !has_key(cx, &d.chat, orphan.epoch)?
             && lost.insert(orphan.epoch)
         {
-            erasure::retire_orphans(cx, &d.chat, Some(orphan.epoch), &[id_of(&mandate)])?;
+            erasure::retire_orphans(cx, &d.chat, Some(orphan.epoch), &[id_of(mandate)])?;
         }
     }
-    if cx.chat(&d.chat)?.is_some() {
-        remove_targets(cx, mandate.clone())?;
-    }
-    if lost.is_empty() { Ok(()) } else { add_lost_epochs(cx, &mandate, &lost) }
+    Ok(lost)
 }
 
 /// Whether the backup has a key with which the epoch's content was written.
@@ -253,11 +274,14 @@ fn has_key(cx: &Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
 }
 
 /// Makes a deletion report the orphans of `epochs`, and keeps its statement for their destruction.
-fn add_lost_epochs(
+pub(super) fn add_lost_epochs(
     cx: &mut Context<'_>,
     mandate: &Mandate,
     epochs: &BTreeSet<EpochNo>,
 ) -> KvResult<()> {
+    if epochs.is_empty() {
+        return Ok(());
+    }
     let key = deletion_key(&mandate.deletion().chat, &id_of(mandate));
     let mut row = rows::get(cx.kv, &key)?.unwrap_or_else(|| DeletionRow {
         statement: mandate.envelope().clone(),
@@ -412,7 +436,7 @@ fn settle(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> K
         match read::epoch(cx.kv, &chat, epoch)? {
             None => later.insert(epoch),
             Some(known) => {
-                !known.ended && cx.rekey(&chat, epoch)?.pending.is_none() && reverted.insert(epoch)
+                !known.ended && !is_repeated(cx.kv, &chat, epoch)? && reverted.insert(epoch)
             }
         };
         // Memberships and orders refer to epoch numbers, so none is used twice.

@@ -4,6 +4,7 @@
 //! changes, and their previous values.
 
 use crate::apply::context::Context;
+use crate::apply::deletions::pending::note_losses;
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
 use crate::read;
@@ -243,6 +244,7 @@ fn store_statement(
     statement: &Envelope,
     delta: &MembershipDelta,
 ) -> KvResult<()> {
+    note_losses(cx, delta)?;
     write(cx, chat, delta)?;
     let key = rows::statement_key(chat, delta.head.head.number);
     rows::put(cx.kv, &key, statement)

@@ -9,6 +9,7 @@ use crate::command::{
     ConflictReason, EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
     WriteResult,
 };
+use crate::deletion::pending::shown_record;
 use crate::deletion::rows::item_key;
 use crate::deletion::timers::{Deadline, Timer, Writing, deadline_key, expiry_fits};
 use crate::events::{self, EditRow};
@@ -110,7 +111,7 @@ pub(super) fn edit_after(
         note_duplicate(cx, &c.key, &result)?;
         return Ok(Reply::Written(vec![result]));
     }
-    let Some(old) = read::record(cx.kv, &c.key.chat, c.message)? else {
+    let Some(old) = shown_record(cx.kv, &c.key.chat, c.message)? else {
         // The message's deletion came first, so it does not cover this version.
         if let Some((epoch, _)) = read::epoch_of(cx.kv, &c.key)? {
             cx.count_removal(&c.key.chat, epoch, None)?;

@@ -3,6 +3,7 @@
 //! The leader checks before it fetches a key. For records, `apply` checks again, so that no write
 //! commits after the removal or demotion of its author.
 
+use crate::deletion::pending::is_ending;
 use crate::read;
 use crate::rows::KvResult;
 use quorate_authz::membership::{ChatAction, ChatRefusal};
@@ -20,7 +21,8 @@ pub fn refusal(
         return Ok(Some(ChatRefusal::NotMember));
     };
     let role = read::member(kv, chat, account)?.map(|member| member.role);
-    Ok(row.head.kind.permits(role, action).err())
+    let ending = is_ending(kv, chat)?.then_some(ChatRefusal::BeingDeleted);
+    Ok(row.head.kind.permits(role, action).err().or(ending))
 }
 
 /// Returns the action of writing record `id`. `author` wrote its current revision, if it has one.

@@ -3,7 +3,7 @@
 //! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::{self, Checked, admin_list, erasure, rekey, remove};
+use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove};
 use crate::apply::{SWEEP_PER_SWEEP, objects, rights};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
@@ -50,10 +50,10 @@ fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply>
     };
     let d = mandate.deletion();
     let of = match (d.what, &d.messages[..], &d.objects[..]) {
-        (DeletionScope::Anyone, [], &[blob]) => ObjectRef { chat: d.chat, blob },
+        (DeletionScope::Anyone, [], &[blob]) if !d.pending => ObjectRef { chat: d.chat, blob },
         _ => return Ok(Reply::refused("form", "sign `anyone` for the seen object alone", None)),
     };
-    if !plan.has_foreign {
+    if plan.foreign == 0 {
         return Ok(Reply::refused("sender", "only the recipient starts an object's timer", None));
     }
     let key = rows::object_key(table::SEEN, &of);
@@ -113,6 +113,11 @@ pub(super) fn end_due(
             Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
             Timer::Retired(id) => erasure::forget(cx, id)?,
             Timer::Row(key) => cx.kv.delete(&key)?,
+            Timer::Pending(chat, hash) => {
+                pending::end(cx, chat, hash)?;
+                // One deletion is as much work as a command may do.
+                break;
+            }
         }
     }
     removals.into_iter().try_for_each(|(chat, mut removal)| {

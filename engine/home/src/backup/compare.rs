@@ -3,10 +3,11 @@
 //! Only a report of a blocking set counts. Such a set could withhold the chat's keys anyway.
 
 use crate::command::RestoreStep;
+use crate::deletion::pending::names_epoch;
 use crate::deletion::read::{record_for, rekey};
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
-use quorate_authz::deletion::{MANDATE_LIFE_MS, Mandate};
+use quorate_authz::deletion::MANDATE_LIFE_MS;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
@@ -105,9 +106,11 @@ pub fn next_deletions(
     answers: &Answers<Vec<Envelope>>,
 ) -> (Vec<Envelope>, Option<DeletionCursor>) {
     let by_cursor = |page: &Vec<Envelope>| {
-        let valid = page.iter().take(DELETIONS_PER_PAGE).filter_map(|s| Mandate::read(s).ok());
-        let valid = valid.filter(|m| m.deletion().chat == chat && DeletionCursor::of(m) > after);
-        BTreeMap::from_iter(valid.map(|m| (DeletionCursor::of(&m), m.envelope().clone())))
+        let valid = page.iter().take(DELETIONS_PER_PAGE).filter_map(|statement| {
+            let (of, at) = DeletionCursor::of(statement)?;
+            (of == chat && at > after).then(|| (at, statement.clone()))
+        });
+        BTreeMap::from_iter(valid)
     };
     let pages = Answers::from_iter(answers.iter().map(|(id, page)| (id.clone(), by_cursor(page))));
     let end_of = |page: &BTreeMap<_, _>| {
@@ -121,6 +124,11 @@ pub fn next_deletions(
     let listed = pages.values().flat_map(|page| page.range(..=end));
     let agreed = BTreeMap::from_iter(listed.filter(is_agreed));
     (agreed.into_values().cloned().collect(), (end != LAST_DELETION).then_some(end))
+}
+
+/// Whether the restore has a deletion that explains why the lost home gave an epoch a new key.
+pub(crate) fn is_repeated(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
+    Ok(rekey(kv, chat, epoch)?.pending.is_some() || names_epoch(kv, chat, epoch)?)
 }
 
 /// The comparison of one chat.
@@ -222,10 +230,7 @@ impl Comparison {
         }
         let orphans = self.orphans(kv, policy, answers)?;
         for (epoch, _) in self.epochs.iter().filter(|_| self.drops_changed) {
-            // A pending replacement shows that the deletion was repeated.
-            if orphans.iter().any(|(of, _)| of == epoch)
-                && rekey(kv, &chat, *epoch)?.pending.is_none()
-            {
+            if orphans.iter().any(|(of, _)| of == epoch) && !is_repeated(kv, &chat, *epoch)? {
                 steps.push(RestoreStep::DropEpoch(chat, *epoch));
             }
         }

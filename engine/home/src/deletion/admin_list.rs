@@ -87,6 +87,7 @@ pub struct ListedText {
 /// Returns the next text after `after`.
 pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Option<ListedText>> {
     let cleared = read::cleared(kv, chat)?.map_or(0, |row| row.next - 1);
+    let cleared = cleared.max(super::pending::first_shown(kv, chat)? - 1);
     let after = text_key(table::REMOVED_TEXT, chat, after.max((cleared, Revision::MAX)));
     let next = rows::scan(kv, &after[..33], Some(&after[33..]), 1, |key, _| text_id(key, 33))?;
     next.first().map_or(Ok(None), |id| text(kv, chat, *id))

@@ -13,6 +13,7 @@
 pub mod admin_list;
 pub mod later_statements;
 pub mod list;
+pub mod pending;
 pub mod plan;
 pub mod read;
 pub mod rows;

@@ -5,7 +5,7 @@ use super::rows::{RekeyRow, epoch_prefix, former_key};
 use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, CLOSURES, ChatRow, KvResult, RecordHead, table};
+use crate::rows::{self, CLOSURES, ChatRow, ClearedRow, KvResult, RecordHead, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId};
@@ -44,8 +44,10 @@ pub struct Plan {
     pub hidden: Vec<(MessageId, MessageId)>,
     /// For `me`: other members still see some of the messages.
     pub kept_by_others: bool,
-    /// Whether another account wrote one of the messages or objects.
-    pub has_foreign: bool,
+    /// How many of the messages and objects other accounts wrote.
+    pub foreign: usize,
+    /// For a `clear` that was pending: where it ends, and how many later messages are deleted.
+    pub clears: Option<(ClearedRow, u64)>,
     /// The epochs that the statement must name.
     pub epochs: BTreeSet<EpochNo>,
     /// Epochs from before the membership that hold former revisions. The account cannot re-key them.
@@ -100,7 +102,7 @@ impl Plan {
         self.messages.push(id);
         self.bytes += row.bytes;
         self.epochs.insert(row.epoch);
-        self.has_foreign |= row.account != s.account;
+        self.foreign += usize::from(row.account != s.account);
     }
 
     /// Returns whether all named messages and objects exist.
@@ -113,7 +115,7 @@ impl Plan {
             let of = ObjectRef { chat: s.chat, blob: *blob };
             let Some(row) = read::object(kv, &of)? else { return Ok(false) };
             self.epochs.insert(row.head.epoch);
-            self.has_foreign |= row.head.account != s.account;
+            self.foreign += usize::from(row.head.account != s.account);
         }
         Ok(true)
     }

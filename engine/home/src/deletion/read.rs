@@ -1,5 +1,6 @@
 //! Queries about deletions, members' views, and the work that a leader has left.
 
+use super::pending::{shown_record, withheld_range};
 use super::rows::{
     DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow, answer_key,
     deletion_key, due_key, epoch_prefix, hidden_key, retired_key, retired_suffix,
@@ -59,30 +60,43 @@ pub fn hides(
     Ok(hidden_range(kv, chat, account, last)?.is_some_and(|(start, _)| start <= first))
 }
 
-/// Returns a record, unless `account` has hidden it.
+/// Returns a record, unless `account` or a pending deletion has hidden it.
 pub fn record_for(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: &AccountId,
     id: MessageId,
 ) -> KvResult<Option<rows::RecordRow>> {
-    if hides(kv, chat, account, (id, id))? { Ok(None) } else { read::record(kv, chat, id) }
+    if hides(kv, chat, account, (id, id))? { Ok(None) } else { shown_record(kv, chat, id) }
 }
 
-/// Reads up to `limit` records with `read`, and leaves out those that `account` has hidden.
+/// Reads up to `limit` records with `read`, and leaves out those that are hidden from `account`.
 ///
 /// `read` is [`read::records`] or [`read::heads`].
 pub fn page_for<T>(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: &AccountId,
+    ids: Range<MessageId>,
+    limit: usize,
+    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
+) -> KvResult<Vec<T>> {
+    shown_page(kv, chat, Some(account), ids, limit, read)
+}
+
+/// Like [`page_for`]. Without an account, only pending deletions hide records.
+pub(crate) fn shown_page<T>(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
     mut ids: Range<MessageId>,
     limit: usize,
     read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
 ) -> KvResult<Vec<T>> {
     let mut page = Vec::new();
     while page.len() < limit && !ids.is_empty() {
-        let hidden = hidden_range(kv, chat, account, ids.start)?;
+        let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, ids.start))?;
+        let hidden = own.into_iter().chain(withheld_range(kv, chat, ids.start)?).min();
         let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
         page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
         let Some((_, last)) = hidden else { break };

@@ -132,6 +132,7 @@ fn with_answers(
             None => ShareStatus::Pending,
             Some(EraseOutcome::Kept(KeptReason::Delayed { .. })) => ShareStatus::Deferred,
             Some(EraseOutcome::Kept(KeptReason::Held { .. })) => ShareStatus::Held,
+            Some(EraseOutcome::Kept(KeptReason::Pending { .. })) => ShareStatus::Waiting,
             Some(EraseOutcome::Kept(KeptReason::Frozen)) => ShareStatus::Frozen,
             Some(EraseOutcome::Kept(KeptReason::Cancelled)) => ShareStatus::Cancelled,
             Some(EraseOutcome::Kept(KeptReason::Budget)) => ShareStatus::OverBudget,

@@ -8,7 +8,7 @@ use crate::limits::EPOCH_AGE_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::rows::{self, ChatRow, KvResult, ROW_VERSION, table};
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs, codec};
+use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash, WallMs, codec};
 use serde::{Deserialize, Serialize};
 
 /// Limits the key splits of a chat with a short timer to one an hour.
@@ -79,6 +79,8 @@ pub(crate) enum Timer {
     Retired(RetiredKeyId),
     /// Any row, by its key.
     Row(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The day in which a deletion can be cancelled.
+    Pending(ChatId, StatementHash),
 }
 
 impl Timer {

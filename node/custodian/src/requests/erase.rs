@@ -26,7 +26,14 @@ impl Custodian {
         request: EraseRequest,
     ) -> RequestResult<CustodianReply> {
         let term = self.require_leader()?.term;
+        let cause = request.cause.clone();
         let outcomes = self.decide_erasure(who, request).await?;
+        // The home has not handed the statement over, so its 24 hours begin with this request.
+        if let EraseCause::Statement(statement) = cause
+            && outcomes.contains(&EraseOutcome::Kept(KeptReason::Pending { until_ms: None }))
+        {
+            self.keep_deletions(who, vec![statement]).await?;
+        }
         let entries = outcomes.iter().filter_map(|outcome| match outcome {
             EraseOutcome::Destroyed(attestation) => Some(attestation.entry),
             EraseOutcome::Kept(_) => None,

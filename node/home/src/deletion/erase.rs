@@ -33,6 +33,8 @@ type BestAnswers = BTreeMap<KeyId, (RetiredKeyId, EraseOutcome)>;
 enum Progress {
     Refused,
     Cancelled,
+    /// Another statement may not be pending.
+    Pending,
     /// Another signer may have budget left.
     OverBudget,
     /// Another statement would get the same answer.
@@ -42,7 +44,9 @@ enum Progress {
 fn progress(outcome: &EraseOutcome) -> Progress {
     match outcome {
         EraseOutcome::Kept(KeptReason::Statement(_) | KeptReason::NoCause) => Progress::Refused,
+        EraseOutcome::Kept(KeptReason::CancelledByAdmin) => Progress::Refused,
         EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
+        EraseOutcome::Kept(KeptReason::Pending { .. }) => Progress::Pending,
         EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,
         _ => Progress::Settled,
     }

@@ -1,11 +1,15 @@
 //! Gives one custodian the deletion statements that no backup has yet.
+//!
+//! It gets pending deletions and cancellations in any case, because it counts their 24 hours.
 
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::Mono;
+use quorate_core::types::kv::KvRead;
 use quorate_home::backup::recent_deletions;
-use quorate_home::rows::table;
+use quorate_home::deletion::pending::announced;
+use quorate_home::rows::{KvResult, table};
 use quorate_net::workers::Workers;
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
@@ -18,11 +22,16 @@ const REPEAT_FOR_MS: u64 = 36 * 3_600_000;
 const REFUSED_MAX: usize = 4_096;
 const ANSWER_MS_MAX: u64 = 5_000;
 
+/// Reads the statements after a row, and advances that row.
+type ReadStatements = fn(&dyn KvRead, &mut Vec<u8>) -> KvResult<Vec<Envelope>>;
+
 /// A new leader sends all statements again, which changes nothing.
 ///
 /// A custodian refuses a statement while it lacks the newest members or devices.
-#[derive(Default)]
 struct Statements {
+    source: ReadStatements,
+    /// The custodian's latest rollback. After a new one, it gets all statements again.
+    rolled_back_ms: u64,
     /// The last row of the shard's table that was read, and the number of statements up to it.
     read: (Vec<u8>, u64),
     /// Those that the custodian has not stored, by number, each with the time it was read.
@@ -31,7 +40,15 @@ struct Statements {
 
 pub fn start(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RECENT_DELETION][..], DELAY_MS);
-    to.deliver(workers, "hand-over-deletions", changes, Statements::default());
+    let queue = |source: ReadStatements| Statements {
+        source,
+        rolled_back_ms: 0,
+        read: (Vec::new(), 0),
+        unstored: BTreeMap::new(),
+    };
+    to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions));
+    let changes = (&[table::ANNOUNCED][..], 0);
+    to.deliver(workers, "hand-over-pending", changes, queue(announced));
 }
 
 impl Queue for Statements {
@@ -44,10 +61,14 @@ impl Queue for Statements {
     }
 
     fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Page<u64>> {
-        let Self { read: (row, count), unstored } = self;
+        let Self { source, rolled_back_ms, read: (row, count), unstored } = self;
+        let latest_ms = to.cx.custodians.state(&to.custodian).rolled_back_ms;
+        if std::mem::replace(rolled_back_ms, latest_ms) != latest_ms {
+            row.clear();
+        }
         while unstored.range(*from..).nth(Self::PAGE - 1).is_none() {
             let mut next = row.clone();
-            for statement in to.shard.view(|kv| recent_deletions(kv, &mut next))? {
+            for statement in to.shard.view(|kv| source(kv, &mut next))? {
                 unstored.insert(*count, (statement, to.cx.clock.mono()));
                 *count += 1;
             }

@@ -46,8 +46,15 @@ pub fn start_queues(to: &Recipient, workers: &Workers) {
     hand_over::start(to, workers);
 }
 
+/// Returns the time for a `Sweep`, if one may run.
+///
+/// A replaced cluster must not end a pending deletion, which admins can cancel only at the other.
+pub fn sweep_time(cx: &DataKeys) -> Option<u64> {
+    cx.clock.undisputed().filter(|_| cx.replaced().is_none())
+}
+
 async fn end_timers((cx, shard): LedShard) -> WorkResult {
-    if let Some(now) = cx.clock.undisputed()
+    if let Some(now) = sweep_time(&cx)
         && shard.view(|kv| any_due(kv, None, now))?
     {
         let began_ms = cx.clock.mono();

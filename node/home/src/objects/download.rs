@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use bytes::Bytes;
 use quorate_core::crypto::blob::{BlobError, BlobKey, Manifest};
 use quorate_core::types::{BlobId, ChatId};
+use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::placement::{ChunkPlace, Placement};
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read;
@@ -78,7 +79,7 @@ pub async fn chunk(
     (of, index): (ObjectRef, u32),
 ) -> Result<Bytes> {
     let _permit = cx.permits.acquire().await;
-    let found = shard.view(|kv| Ok(read::object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
+    let found = shard.view(|kv| Ok(shown_object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
     let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
     let key = description::fetch_key(cx, who, &of, &row.head, Reason::Read).await?;
     let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;

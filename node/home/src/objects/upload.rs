@@ -13,6 +13,7 @@ use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
+use quorate_home::deletion::pending::shown_object;
 use quorate_home::deletion::timers::Writing;
 use quorate_home::objects::placement::Placement;
 use quorate_home::objects::{
@@ -265,7 +266,7 @@ pub async fn complete(
 ) -> Result<(u64, Object)> {
     let mut at = 0;
     for _ in 0..ATTEMPTS_MAX {
-        if let Some(object) = shard.view(|kv| read::object(kv, of))? {
+        if let Some(object) = shard.view(|kv| shown_object(kv, of))? {
             if object.head.device != who.device() {
                 return Err(no_object(of));
             }

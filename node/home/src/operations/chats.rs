@@ -14,6 +14,7 @@ use quorate_authz::membership::{ChatAction, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{ChatId, EpochNo};
 use quorate_home::command::{ChatStatement, Reply};
+use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_head};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, read};
 use quorate_protocol::api::{
@@ -94,9 +95,9 @@ impl LeaderOperation for ResealProfile {
     }
 }
 
-/// Returns `None` if a restore has lost the profile.
+/// Returns `None` if a restore has lost the profile, or a pending deletion hides it.
 fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
-    let profile = shard.view(|kv| read::head(kv, chat, 0))?;
+    let profile = shard.view(|kv| shown_head(kv, chat, 0))?;
     Ok(profile.map(|row| row.epoch))
 }
 
@@ -206,21 +207,24 @@ async fn create(
 /// A chat is visible only once its profile is written.
 fn show(shard: &Shard, id: &ChatId) -> Result<Chat> {
     let row = shard.chat(id)?;
-    if row.next > 0 { Ok(to_api(id, &row)) } else { Err(no_chat(id)) }
+    if row.next > 0 { to_api(shard, id, &row) } else { Err(no_chat(id)) }
 }
 
-fn to_api(id: &ChatId, row: &ChatRow) -> Chat {
-    Chat {
+fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
+    let (deleted, pending_until_ms) =
+        shard.view(|kv| Ok((deleted_count(kv, row)?, next_due_ms(kv, id)?)))?;
+    Ok(Chat {
         id: id.to_string(),
         kind: row.head.kind.name().to_owned(),
         public: row.head.public_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
-        deleted: row.deleted,
+        deleted,
+        pending_until_ms,
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
-    }
+    })
 }
 
 fn list(
@@ -237,8 +241,9 @@ fn list(
         let more = shard.view(|kv| read::chats_of(kv, &account, after.as_ref(), step))?;
         let ended = more.len() < step;
         after = more.last().map(|(id, _)| *id).or(after);
-        let written = more.iter().filter(|(_, row)| row.next > 0);
-        chats.extend(written.map(|(id, row)| (*id, to_api(id, row))));
+        for (id, row) in more.iter().filter(|(_, row)| row.next > 0) {
+            chats.push((*id, to_api(shard, id, row)?));
+        }
         if ended {
             break;
         }

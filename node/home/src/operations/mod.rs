@@ -40,6 +40,7 @@ use quorate_protocol::api::{
     ListMembers, ListMessages, PlanDeletion, ResealProfile, RetryDeletion, SubmitAccountStatement,
     SubmitChatStatement, SubmitDeletion,
 };
+use quorate_protocol::api::{CancelDeletion, ListPendingDeletions};
 use quorate_protocol::releases::ListKeyReleases;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -90,6 +91,7 @@ operations! {
         AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
         PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
+        ListPendingDeletions, CancelDeletion,
         SetChatTimer, GetChatTimer, MarkSeen, ListRemovedTexts,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).

@@ -3,9 +3,9 @@
 use crate::objects::{download, no_object, relocate, upload};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_core::types::{BlobId, ChatId};
+use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::ObjectRef;
 use quorate_home::objects::placement::{CopyProgress, Phase, Placement};
-use quorate_home::read;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, Object, ObjectList,
     StartUpload, Upload,
@@ -74,7 +74,7 @@ impl LeaderOperation for GetObject {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
         let of = of(self.chat, self.object);
-        let row = leader.shard.view(|kv| read::object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
         Ok((leader.index, download::describe(&leader.objects, &who, &of, row).await?))
     }
 }

@@ -20,6 +20,7 @@ use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
     WriteMessages, WriteResult,
 };
+use quorate_home::deletion::pending::{shown_head, shown_record};
 use quorate_home::deletion::timers::Writing;
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
@@ -433,7 +434,7 @@ async fn compare(
     let key = KeyRef { chat: *chat, key_id: row.key_id };
     let (epoch, record) = cx
         .shard(chat)
-        .view(|kv| Ok((read::epoch_of(kv, &key)?, read::record(kv, chat, row.id)?)))?;
+        .view(|kv| Ok((read::epoch_of(kv, &key)?, shown_record(kv, chat, row.id)?)))?;
     let (IdempotencyRow { id, revision, at_ms, .. }, deleted) = (row.clone(), record.is_none());
     let first = Written { id, revision, at_ms, repeated: true, deleted };
     // A comparison would let the writer's device confirm guesses of deleted content.
@@ -510,7 +511,7 @@ pub async fn edit(
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
             return Ok((0, compare(cx, who, &chat, &row, &digested).await?));
         }
-        let author = shard.view(|kv| read::head(kv, &chat, id))?.map(|row| row.account);
+        let author = shard.view(|kv| shown_head(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
@@ -522,7 +523,7 @@ pub async fn edit(
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         // A deletion does not cover a version that follows it in the raft log.
         let _deletions = cx.deleters.chats.get(chat).lock_owned().await;
-        if shard.view(|kv| read::head(kv, &chat, id))?.is_none() {
+        if shard.view(|kv| shown_head(kv, &chat, id))?.is_none() {
             continue;
         }
         let (index, reply) = shard.propose(command).await?;

@@ -145,6 +145,7 @@ impl Person {
             what,
             messages: messages.to_vec(),
             range: None,
+            pending: false,
             objects: Vec::new(),
             epochs: vec![0],
             at_ms: wall(),

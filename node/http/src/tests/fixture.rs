@@ -87,6 +87,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         created_ms: 1,
         messages: messages.len() as u64 - 1,
         deleted: 0,
+        pending_until_ms: None,
         kind: "group".into(),
         public: false,
         epochs: 1,

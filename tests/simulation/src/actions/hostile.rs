@@ -356,6 +356,7 @@ fn request_erasure(
         what,
         messages,
         range: None,
+        pending: false,
         objects: Vec::new(),
         epochs,
         at_ms,

@@ -1,8 +1,9 @@
 //! Changes of a chat's members, and what only its admins may do.
 
 use crate::deployment::{DAY_MS, HOUR_MS};
+use crate::invariants::Invariant;
 use crate::machine::now_ms;
-use crate::model::{ChatNo, UserNo};
+use crate::model::{ChatNo, Fate, PendingDeletion, UserNo};
 use crate::world::World;
 
 /// Admins can read a removed text for 48 hours. The rest covers wrong clocks.
@@ -126,7 +127,49 @@ pub fn delete_chat(w: &mut World) -> Option<()> {
 fn delete_everything(w: &mut World, chat: ChatNo, verb: &str) -> Option<()> {
     let creator = w.model.chats[chat].creator;
     let reply = w.as_user(creator, format!("chat {verb} {} --yes", w.chat_id(chat)));
-    w.model.chats[chat].delete(creator, reply.is_done, |_| true);
+    let of_chat = &mut w.model.chats[chat];
+    let (items, is_shared) = (of_chat.items.clone(), !of_chat.members.is_empty());
+    of_chat.delete(creator, reply.is_done, |_| true);
+    if reply.json()["level"] == "pending" {
+        let ends_chat = verb == "delete";
+        of_chat.pending = reply.field("id").map(|id| PendingDeletion { id, ends_chat, items });
+    } else if reply.is_done && is_shared && !of_chat.is_forfeit && of_chat.incidents.is_empty() {
+        w.violate(Invariant::Durability, Some(chat), format!("`chat {verb}` is not pending"));
+    }
     w.model.chats[chat].may_be_cleared |= !reply.is_done;
     w.tell_result(format!("{} {verb}s chat {chat}", w.name(creator)), &reply)
+}
+
+/// An admin cancels the latest pending deletion of a chat. Often, one begins just before.
+pub fn cancel_deletion(w: &mut World) -> Option<()> {
+    let candidates = |w: &World| {
+        let chats = w.model.chats.iter().enumerate();
+        let is_open = |chat: &crate::model::Chat| w.model.users[chat.creator].is_active;
+        let found = chats.filter(|(_, c)| c.pending.is_some() && !c.is_forfeit && is_open(c));
+        Vec::from_iter(found.map(|(chat, _)| chat))
+    };
+    if candidates(w).is_empty() {
+        let action = if w.chance(0.5) { clear_chat } else { delete_chat };
+        action(w)?;
+    }
+    let chat = w.pick(candidates(w))?;
+    let user = w.pick_user(|model, user| {
+        let of_chat = &model.chats[chat];
+        let is_partner = !of_chat.is_group && of_chat.members.contains(&user);
+        user == of_chat.creator || of_chat.admins.contains(&user) || is_partner
+    })?;
+    let PendingDeletion { id, ends_chat, items } = w.model.chats[chat].pending.take()?;
+    let reply = w.as_user(user, format!("deletion cancel {} {id}", w.chat_id(chat)));
+    let is_too_late = reply.text.contains("not_pending");
+    let of_chat = &mut w.model.chats[chat];
+    for (item, mut before) in of_chat.items.iter_mut().zip(items).filter(|_| !is_too_late) {
+        if !reply.is_done && before.fate == Fate::Kept {
+            (before.id, before.fate) = (None, Fate::Unsure);
+        }
+        *item = before;
+    }
+    if ends_chat && !is_too_late {
+        (of_chat.is_live, of_chat.deleted_ms) = (reply.is_done, None);
+    }
+    w.tell_result(format!("{} cancels the deletion in chat {chat}", w.name(user)), &reply)
 }

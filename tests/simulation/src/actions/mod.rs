@@ -60,6 +60,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("read-removed", 2, members::read_removed),
         action("clear-chat", 2, members::clear_chat),
         action("delete-chat", 1, members::delete_chat),
+        action("cancel-deletion", 3, members::cancel_deletion),
     ],
     // Members
     &[

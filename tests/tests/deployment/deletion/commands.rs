@@ -15,16 +15,16 @@ const UNREADABLE: &str = "--now --wait unreadable";
 
 /// One person's view of a chat.
 #[derive(Clone, Copy)]
-struct User<'a> {
-    world: &'a World,
-    name: &'a str,
-    chat: &'a str,
+pub(super) struct User<'a> {
+    pub(super) world: &'a World,
+    pub(super) name: &'a str,
+    pub(super) chat: &'a str,
 }
 
 impl User<'_> {
     /// Runs a command line in which `CHAT` stands for the chat, and checks its exit code.
     #[track_caller]
-    fn exits(&self, code: i32, line: &str) -> Ran {
+    pub(super) fn exits(&self, code: i32, line: &str) -> Ran {
         let line = line.replace("CHAT", self.chat);
         let ran = self.world.quorate_as(self.name, &Vec::from_iter(line.split(' ')));
         assert_eq!(ran.code, Some(code), "{line}: {ran:?}");
@@ -33,13 +33,13 @@ impl User<'_> {
 
     /// Returns the last JSON value that the command prints.
     #[track_caller]
-    fn json(&self, line: &str) -> Value {
+    pub(super) fn json(&self, line: &str) -> Value {
         let out = self.exits(0, &format!("--json {line}")).out;
         serde_json::from_str(out.lines().last().unwrap()).unwrap()
     }
 
     #[track_caller]
-    fn id(&self, line: &str) -> String {
+    pub(super) fn id(&self, line: &str) -> String {
         self.json(line)["id"].as_str().unwrap().to_owned()
     }
 
@@ -48,14 +48,14 @@ impl User<'_> {
         assert_eq!(self.json(&format!("{line} {UNREADABLE}"))["level"], "unreadable", "{line}");
     }
 
-    fn send(&self, texts: &str) {
+    pub(super) fn send(&self, texts: &str) {
         for text in texts.split(' ') {
             self.exits(0, &format!("message send CHAT {text} --key {text}"));
         }
     }
 
     /// Returns the texts of the newest messages.
-    fn history(&self, limit: usize) -> String {
+    pub(super) fn history(&self, limit: usize) -> String {
         let out = self.exits(0, &format!("--json message history CHAT --limit {limit}")).out;
         let messages = out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         Vec::from_iter(messages.map(|m| m["content"]["text"].as_str().unwrap().to_owned()))
@@ -118,13 +118,15 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     }
     assert_eq!(boris.exits(0, &format!("object get CHAT {third} --out -")).out, "z");
 
-    boris.destroy("chat clear CHAT --yes");
+    assert_eq!(boris.json("chat clear CHAT --yes")["level"], "pending");
     anna.send("later");
     assert_eq!(boris.history(9), "later");
     assert_eq!(anna.json("object list CHAT")["objects"], json!([]));
     assert_eq!(anna.json("chat show CHAT")["profile"]["name"], "two");
-    boris.destroy("chat delete CHAT --yes");
-    assert_eq!(anna.json("chat list")["chats"], json!([]));
+    let ending = boris.id("chat delete CHAT --yes");
+    assert_eq!(anna.history(9), "");
+    anna.exits(0, &format!("deletion cancel CHAT {ending}"));
+    assert_eq!(boris.history(9), "later");
 }
 
 fn in_a_group(admin: User<'_>, member: User<'_>) {

@@ -3,4 +3,5 @@
 mod commands;
 mod crashes;
 mod old_images;
+mod pending;
 mod timers;

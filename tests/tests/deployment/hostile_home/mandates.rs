@@ -29,6 +29,7 @@ pub(super) fn deletion_by(h: &Hostile<'_>, who: &Person, chat: ChatId) -> Deleti
         account: who.account,
         device: device_id(&public(&who.device)),
         range: None,
+        pending: false,
         objects: Vec::new(),
         what: DeletionScope::Own,
         messages: vec![1],

@@ -1,6 +1,7 @@
 //! `quorate deletion`, and what all commands that delete have in common.
 
 pub(crate) mod messages;
+mod pending;
 mod text;
 
 use crate::commands::Context;
@@ -57,7 +58,7 @@ pub struct DeleteArgs {
 pub struct WholeChatArgs {
     /// The chat
     chat: ChatId,
-    /// Confirm it: this affects all members, and cannot be undone
+    /// Confirm it: this affects all members; only if there are others can an admin cancel it, for 24 hours
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -85,6 +86,19 @@ pub enum DeletionCommand {
         proof: Option<PathBuf>,
         #[command(flatten)]
         until: WaitArgs,
+    },
+    /// List everybody's pending and cancelled deletions in a chat
+    Pending {
+        /// The chat
+        chat: ChatId,
+    },
+    /// Cancel pending deletions, as an admin or a person in a dialogue
+    Cancel {
+        /// The chat
+        chat: ChatId,
+        /// The deletions [default: all that are pending]
+        #[arg(value_name = "ID")]
+        ids: Vec<StatementHash>,
     },
     /// Sign a deletion again, after a custodian has cancelled or refused it
     Retry {
@@ -124,6 +138,8 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             show(&proof.deletion, &returned.into_iter().collect(), context)?;
             tracker.require_level(&proof.deletion)
         }
+        DeletionCommand::Pending { chat } => pending::list(chat, context).await,
+        DeletionCommand::Cancel { chat, ids } => pending::cancel(chat, &ids, context).await,
         DeletionCommand::Retry { chat, id, yes, until } => {
             let client = context.client()?;
             let tracker = Tracker::new(&client, chat, until, context)?;
@@ -171,7 +187,7 @@ fn show(
         let what = format!("{unknown} is not a custodian of this deletion's keys");
         return Err(Failure::usage(what, format!("choose among {}", text::join(&known))));
     }
-    let opens = deletion.level == DeletionLevel::Hidden
+    let opens = deletion.level <= DeletionLevel::Hidden
         || deletion.keys.iter().any(|key| key.opens_with(returned));
     let mut value = json!(deletion);
     value["returned"] = json!({"custodians": returned, "opens": opens});
@@ -217,7 +233,13 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
 }
 
 fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> CommandResult {
-    if deletion.level >= level {
+    if deletion.level == DeletionLevel::Cancelled {
+        let what = format!("an admin cancelled deletion {}", deletion.id);
+        let next = format!("`quorate deletion pending {chat}` shows who did");
+        return Err(Failure::new(Exit::Conflict, "deletion_cancelled", what, next));
+    }
+    // A pending deletion hides its content, too.
+    if deletion.level.max(DeletionLevel::Hidden) >= level {
         return Ok(Exit::Ok);
     }
     let what = format!(
@@ -287,7 +309,9 @@ impl<'a> Tracker<'a> {
             let waits = match &result {
                 _ if left.is_zero() || self.level == DeletionLevel::Hidden => return result,
                 Ok(DeletionProof { deletion: d, .. }) => {
-                    let too_late = d.admins_until_ms > Some(now_ms() + left.as_millis() as u64);
+                    let end_ms = Some(now_ms() + left.as_millis() as u64);
+                    let too_late = d.admins_until_ms.max(d.pending_until_ms) > end_ms
+                        || d.level == DeletionLevel::Cancelled;
                     if d.level >= self.level || d.kept_by_others || too_late {
                         return result;
                     }

@@ -60,7 +60,12 @@ pub(super) fn describe(deletion: &Deletion) -> String {
     let (waits, destroyed) =
         (format!("not yet: {}", waits(deletion)), destroyed(deletion).unwrap_or_default());
     let (unreadable, purged) = match deletion.level {
-        DeletionLevel::Hidden => (&*waits, "not yet"),
+        DeletionLevel::Cancelled => {
+            let (id, at) = (deletion.id, time(deletion.cancelled_ms.unwrap_or_default()));
+            let subject = subject(&deletion.target);
+            return format!("Did not delete {subject}\ndeletion:   {id}\ncancelled:  at {at}");
+        }
+        DeletionLevel::Pending | DeletionLevel::Hidden => (&*waits, "not yet"),
         DeletionLevel::Unreadable => (&*destroyed, &*waits),
         DeletionLevel::Purged => (
             &*destroyed,
@@ -71,6 +76,10 @@ pub(super) fn describe(deletion: &Deletion) -> String {
     let mut text = format!(
         "Deleted {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
     );
+    if let Some(until_ms) = deletion.pending_until_ms {
+        let until = time(until_ms);
+        text += &format!("\npending:    until {until}, an admin can run `quorate deletion cancel`");
+    }
     if let Some(until_ms) = deletion.admins_until_ms {
         text += &format!("\nadmins:     can read it until {}", time(until_ms));
     }

@@ -1,5 +1,6 @@
 //! Keeps a home's deletion statements, so that a restore from an earlier backup can repeat them.
 //!
+//! Cancellations are kept with them. Storing a pending deletion begins its 24 hours.
 //! They release and destroy nothing, and therefore get no log entries.
 
 use crate::apply::Run;
@@ -8,15 +9,36 @@ use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
 use crate::state::budget::KEPT_DELETION_BUDGET;
 use crate::state::erasure::kept_deletions::{kept_deletion_key, kept_deletions_are_due};
+use crate::state::erasure::pending_deletions::{PendingPeriod, cancel, obstacle, period_key};
 use crate::state::erasure::verify_deletion;
-use crate::state::rows::{self, KEPT_DELETION, KEPT_DELETION_AGE};
+use crate::state::rows::{
+    self, KEPT_DELETION, KEPT_DELETION_AGE, PENDING_PERIOD, PENDING_PERIOD_AGE,
+};
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_core::types::WallMs;
-use quorate_core::types::kv::KvError;
+use quorate_core::types::kv::{Kv, KvError};
 use quorate_protocol::backup::DeletionCursor;
+use quorate_protocol::erasure::KeptReason;
 
 /// Calls of `prune` in one command.
 const PRUNE_STEPS_MAX: usize = 1024;
+/// A home presents a statement for a year, if a freeze or a hold delays it.
+const PERIOD_KEPT_MS: u64 = 365 * 24 * 60 * 60 * 1000;
+
+/// Begins the 24 hours of a valid statement that is pending, unless they have begun.
+fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<(), KvError> {
+    if obstacle(&*kv, mandate, now_ms)? != Some(KeptReason::Pending { until_ms: None }) {
+        return Ok(());
+    }
+    let (d, key) = (mandate.deletion(), period_key(&mandate.deletion().chat, &mandate.id()));
+    prune(kv, PENDING_PERIOD, PENDING_PERIOD_AGE, now_ms)?;
+    index_by_time(kv, PENDING_PERIOD_AGE, now_ms + PERIOD_KEPT_MS, &key)?;
+    rows::put(
+        kv,
+        &key,
+        &PendingPeriod { signed_ms: d.at_ms, since_ms: now_ms, is_cancelled: false },
+    )
+}
 
 impl Run<'_> {
     /// Skips invalid statements, so that a home cannot make a restore delete what nobody deleted.
@@ -32,19 +54,19 @@ impl Run<'_> {
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
         let mut kept = Vec::new();
         for statement in &c.statements {
-            let verified =
-                verify_deletion(self.kv, standings, (deployment, &c.home, now_ms), statement)?;
-            let is_recent = |m: &Mandate| now_ms < m.deletion().at_ms + ERASURE_LIFE_MS;
-            let valid = match verified {
-                Ok(valid) if !valid.exceeds_history(self.kv, now_ms)? => {
-                    Some(valid.mandate).filter(is_recent)
+            let shown = (deployment, &c.home, now_ms);
+            let is_valid = match verify_deletion(self.kv, standings, shown, statement)? {
+                Ok(valid) => {
+                    begin_period(self.kv, &valid.mandate, now_ms)?;
+                    !valid.exceeds_history(self.kv, now_ms)?
                 }
-                _ => None,
+                Err(_) => cancel(self.kv, standings, shown, statement)?,
             };
-            kept.push(valid.is_some());
-            if let Some(mandate) = valid {
-                let at = DeletionCursor::of(&mandate);
-                let key = kept_deletion_key(&c.home, &mandate.deletion().chat, at);
+            let place = DeletionCursor::of(statement);
+            let place = place.filter(|(_, at)| is_valid && now_ms < at.at_ms + ERASURE_LIFE_MS);
+            kept.push(place.is_some());
+            if let Some((chat, at)) = place {
+                let key = kept_deletion_key(&c.home, &chat, at);
                 index_by_time(self.kv, KEPT_DELETION_AGE, at.at_ms + ERASURE_LIFE_MS, &key)?;
                 rows::put(self.kv, &key, statement)?;
             }

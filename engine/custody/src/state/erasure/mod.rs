@@ -6,6 +6,7 @@ pub(crate) mod budget;
 pub(crate) mod frozen_periods;
 pub(crate) mod kept_deletions;
 pub(crate) mod pending;
+pub(crate) mod pending_deletions;
 
 use crate::command::{Erase, KeyKind};
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
@@ -107,7 +108,10 @@ impl<'a> ErasePlan<'a> {
             return keep(KeptReason::Frozen);
         }
         let Some(row) = row else {
-            return Ok(self.permit(kv, key)?.map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid));
+            return match self.permit(kv, key)? {
+                Err(why @ KeptReason::Pending { .. }) => keep(why),
+                cause => Ok(cause.map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid)),
+            };
         };
         let delayed_until = pending(kv, &key.key_id)?.map(|pending| pending.due_ms);
         if delayed_until.or(row.expires_ms).is_some_and(|at| at <= self.now_ms) {
@@ -117,7 +121,7 @@ impl<'a> ErasePlan<'a> {
         let (payer, ends_epoch) = match self.permit(kv, key)? {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
-            Err(KeptReason::Cancelled) => return keep(KeptReason::Cancelled),
+            Err(why @ (KeptReason::Cancelled | KeptReason::Pending { .. })) => return keep(why),
             Err(why) => return Ok(EraseStep::Refuse(why)),
             Ok(ValidCause::AccountsClosed { creator }) => (Payer::Creator(*creator), true),
             Ok(ValidCause::Statement(valid)) => {
@@ -222,6 +226,9 @@ impl<'a> ErasePlan<'a> {
                 return Ok(Err(KeptReason::Statement(why)));
             }
             if let Some(why) = outdated(kv, mandate, &key.key_id, self.now_ms)? {
+                return Ok(Err(why));
+            }
+            if let Some(why) = pending_deletions::obstacle(kv, mandate, self.now_ms)? {
                 return Ok(Err(why));
             }
         }

@@ -7,6 +7,7 @@ use crate::tests::officers::DAY;
 use crate::tests::witness::beside;
 use DeletionScope::{Anyone, Chat, Clear, Former, Own};
 use quorate_authz::chain::Source;
+use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
 use quorate_authz::identity::{AccountChange, device_id};
 use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_authz::officers::ChatBranch;
@@ -63,15 +64,44 @@ impl Scene {
     }
 
     fn erase(&mut self, statement: &Envelope, old: u8) -> Result<(), MandateRefusal> {
-        let successor = Some(key(self.new_key()));
-        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor }];
-        let cause = EraseCause::Statement(statement.clone());
-        match kept(&mut self.w.b, Erase { home: home("ae"), ca: CA, chat: self.chat, cause, keys })
-        {
+        let mut answer = self.ask(statement, old);
+        if matches!(answer, Some(KeptReason::Pending { .. })) {
+            self.hand_over(statement);
+            self.w.b.clock += PENDING_MS;
+            answer = self.ask(statement, old);
+        }
+        match answer {
             None => Ok(()),
             Some(KeptReason::Statement(why)) => Err(why),
             Some(other) => panic!("{other}"),
         }
+    }
+
+    fn ask(&mut self, statement: &Envelope, old: u8) -> Option<KeptReason> {
+        let successor = Some(key(self.new_key()));
+        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor }];
+        let cause = EraseCause::Statement(statement.clone());
+        kept(&mut self.w.b, Erase { home: home("ae"), ca: CA, chat: self.chat, cause, keys })
+    }
+
+    /// Returns whether the custodian keeps the statement.
+    fn hand_over(&mut self, statement: &Envelope) -> bool {
+        let command = KeepDeletions { home: home("ae"), statements: vec![statement.clone()] };
+        beside(&mut self.w.b, Command::KeepDeletions(command)) == Effect::DeletionsKept(vec![true])
+    }
+
+    /// Cancels in the name of the first or the second account, with the key of device `key`.
+    fn cancel(&mut self, (by, key): (u8, u8), statement: &Envelope) -> bool {
+        let cancellation = Cancellation {
+            deployment: DEPLOYMENT,
+            home: home("ae"),
+            chat: self.chat,
+            account: self.w.accounts[usize::from(by) - 1],
+            device: device_id(&public(by)),
+            cancels: StatementHash(statement.hash()),
+            at_ms: self.w.b.clock,
+        };
+        self.hand_over(&cancellation.sign(&signer(key)))
     }
 
     /// Has the second account delete now.
@@ -172,5 +202,54 @@ fn a_revoked_device_destroys_no_key_that_was_stored_after_its_revocation() {
         let later = s.new_key();
         assert_eq!(s.erase(&statement, later), Err(MandateRefusal::DeviceRevoked), "{what:?}");
         assert_eq!(s.erase(&statement, earlier), Ok(()), "{what:?}");
+    }
+}
+
+#[test]
+fn a_shared_chat_keeps_its_keys_for_a_day_after_the_custodian_got_the_statement() {
+    for (what, says_pending, is_removed) in
+        [(Chat, false, false), (Clear, false, true), (Anyone, true, false)]
+    {
+        let mut s = Scene::new(ChatKind::Group);
+        s.join(Role::Member, 0);
+        let (old, signed) = (s.new_key(), s.sign(1, what));
+        let d = Deletion { pending: says_pending, ..signed.read::<Deletion>("deletion").unwrap() };
+        let statement = d.sign(&signer(1)).unwrap();
+        // The statement's own age does not count.
+        s.w.b.clock += 2 * DAY;
+        if is_removed {
+            s.leave();
+        }
+        assert_eq!(s.ask(&statement, old), Some(KeptReason::Pending { until_ms: None }));
+        assert!(s.hand_over(&statement));
+        let until_ms = Some(s.w.b.clock + PENDING_MS);
+        s.w.b.clock += PENDING_MS - 1;
+        assert!(s.hand_over(&statement), "a repetition does not begin the day again");
+        assert_eq!(s.ask(&statement, old), Some(KeptReason::Pending { until_ms }), "{what:?}");
+        s.w.b.clock += 1;
+        assert_eq!(s.ask(&statement, old), None, "{what:?}");
+    }
+    let mut alone = Scene::new(ChatKind::Group);
+    let (old, statement) = (alone.new_key(), alone.sign(1, Chat));
+    assert_eq!(alone.ask(&statement, old), None);
+}
+
+#[test]
+fn only_an_admins_device_cancels_and_then_the_statement_destroys_nothing() {
+    for (role, is_removed) in [(Role::Member, false), (Role::Admin, false), (Role::Admin, true)] {
+        let mut s = Scene::new(ChatKind::Group);
+        s.join(role, 0);
+        if is_removed {
+            s.leave();
+        }
+        let (old, statement) = (s.new_key(), s.sign(1, Chat));
+        assert!(s.hand_over(&statement));
+        // This custodian hears of the cancellation late.
+        s.w.b.clock += 2 * DAY;
+        assert!(!s.cancel((2, 9), &statement), "the home has no key of an admin");
+        assert_eq!(s.cancel((2, 2), &statement), role == Role::Admin);
+        assert!(s.hand_over(&statement));
+        let expected = (role == Role::Admin).then_some(KeptReason::CancelledByAdmin);
+        assert_eq!(s.ask(&statement, old), expected);
     }
 }

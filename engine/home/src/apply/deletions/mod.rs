@@ -2,6 +2,7 @@
 
 pub(super) mod admin_list;
 pub(super) mod erasure;
+pub(super) mod pending;
 pub(super) mod rekey;
 pub(super) mod remove;
 mod retry;
@@ -23,7 +24,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRef
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::planted;
-use quorate_core::types::EpochNo;
+use quorate_core::types::{AccountId, DeviceId, EpochNo};
 
 /// How long a custodian may be down and still get the statements that no backup has.
 const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -45,6 +46,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
         DeletionStep::Erased { custodian, answers } => erasure::erased(cx, &custodian, &answers),
         DeletionStep::DropGarbage => remove::drop_garbage(cx).map(|()| Reply::Done),
         DeletionStep::Retry(hash, c) => retry::retry(cx, hash, &c),
+        DeletionStep::Cancel(c) => pending::cancel(cx, &c),
     }
 }
 
@@ -74,7 +76,7 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
         return Ok(Reply::refused("form", "send a statement `former` with its edit", None));
     }
     match check(cx, c)? {
-        Ok(checked) => carry_out(cx, checked, c.now),
+        Ok(checked) => pending::admit(cx, checked, c.now),
         Err(reply) => Ok(reply),
     }
 }
@@ -111,12 +113,21 @@ fn check_signer(
     mandate: &Mandate,
 ) -> Result<(), MandateRefusal> {
     let d = mandate.deletion();
-    let device = match d.account == c.account && d.device == device_id(&c.device) {
+    let shown = signer_context(cx, c, (d.account, d.device));
+    mandate.decide_signer(&shown).and_then(|()| shown.require_recent(d.at_ms))
+}
+
+/// Describes a statement's signer. Only the caller's device counts as live.
+fn signer_context<'a>(
+    cx: &Context<'_>,
+    c: &'a RecordDeletion,
+    signer: (AccountId, DeviceId),
+) -> MandateContext<'a> {
+    let device = match signer == (c.account, device_id(&c.device)) {
         true => DeviceStanding::Live { public: c.device.0 },
         false => DeviceStanding::Unknown,
     };
-    let (deployment, home) = (&c.deployment, &c.home);
-    mandate.decide(&MandateContext { deployment, home, device, now_ms: cx.now })
+    MandateContext { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now }
 }
 
 /// Checks a statement's signature, its signer's rights, and its list of epochs.
@@ -156,7 +167,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     let (code, why) = match plan::plan(cx.kv, &d.into())? {
         Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),
         Err(why @ PlanError::TooLarge) => ("too_large", why.to_string()),
-        Ok(plan) if d.what == DeletionScope::Own && plan.has_foreign => {
+        Ok(plan) if d.what == DeletionScope::Own && plan.foreign > 0 => {
             return Ok(Err(refused(MandateRefusal::RoleMissing)));
         }
         Ok(plan) if plan.epochs.iter().eq(&d.epochs) => return Ok(Ok(Checked { mandate, plan })),
@@ -174,10 +185,13 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
 pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
     let (d, id) = (checked.mandate.deletion(), id_of(&checked.mandate));
     let last = cx.chat(&d.chat)?.and_then(|chat| chat.last).filter(|_| d.what.ends_epochs());
-    let ends_before = last.map_or(0, |(epoch, _)| epoch + 1);
+    let last = checked.plan.clears.map(|(until, _)| until.last_epoch).or(last.map(|(n, _)| n));
+    let ends_before = last.map_or(0, |epoch| epoch + 1);
     let epochs = match d.what {
         DeletionScope::Chat => end_chat(cx, &d.chat, Some(id)).map(|()| Vec::new())?,
-        DeletionScope::Clear => Vec::from_iter(remove::clear(cx, &d.chat, id)?),
+        DeletionScope::Clear => {
+            Vec::from_iter(remove::clear(cx, &d.chat, id, checked.plan.clears)?)
+        }
         _ => {
             hide(cx, &checked)?;
             let mut epochs = Vec::new();
@@ -237,7 +251,12 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
         remove::hide_from(cx, &d.chat, &d.account, *range)?;
     }
     let only_for = (d.what == DeletionScope::Me).then_some(d.account);
-    let messages = if only_for.is_some() { plan.hidden.clone() } else { d.ranges().collect() };
+    let messages = match only_for {
+        Some(_) => plan.hidden.clone(),
+        // After a restore, new messages may have some of the ids that the statement names.
+        None if d.pending => plan.messages.iter().map(|id| (*id, *id)).collect(),
+        None => d.ranges().collect(),
+    };
     events::record_removal(
         cx.kv,
         &d.chat,

@@ -3,7 +3,7 @@
 //! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
 //! They also retire the keys of its older epochs.
 
-use super::{admin_list, erasure, rekey};
+use super::{admin_list, erasure, pending, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
 use crate::deletion::admin_list::text_key;
@@ -27,7 +27,9 @@ const ENDED_EPOCHS_MAX: EpochNo = 64;
 /// Rows held in memory at a time. Each can have a mebibyte.
 const STEP: usize = 4;
 /// Tables whose keys begin with a chat, and whose rows go with it.
-const CHAT_TABLES: [u8; 10] = [
+const CHAT_TABLES: [u8; 12] = [
+    table::DEMOTED,
+    table::DEPARTED,
     table::EDIT,
     table::HIDDEN,
     table::IDEMPOTENCY,
@@ -57,6 +59,7 @@ pub fn remove_message(
     cx.count_removal(chat, row.epoch, Some(id))?;
     if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
         cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
+        pending::count_deleted(cx, chat, id)?;
     }
     Ok(Some(row))
 }
@@ -93,13 +96,21 @@ pub fn hide_from(
 }
 
 /// Removes everything but the profile. Returns the profile's epoch with its number of removals.
+///
+/// After a pending period, `until` is [`Plan::clears`](crate::deletion::plan::Plan::clears).
 pub fn clear(
     cx: &mut Context<'_>,
     chat: &ChatId,
     cause: DeletionId,
+    mut until: Option<(ClearedRow, u64)>,
 ) -> KvResult<Option<(EpochNo, u64)>> {
+    if until.is_none() {
+        until = close_all(cx, chat)?.map(|all| (all, 0));
+    }
+    let Some((cleared, deleted_later)) = until else { return Ok(None) };
+    hide_until(cx, chat, cleared, deleted_later)?;
     let profile = rows::record_head(cx.kv, chat, 0)?.map(|row| row.epoch);
-    let Some(cleared) = hide_all(cx, chat)? else { return Ok(None) };
+    let profile = profile.filter(|epoch| *epoch <= cleared.last_epoch);
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
     let before = cleared.last_epoch + 1;
@@ -134,7 +145,9 @@ pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) 
         epochs::abandon(cx, KeyRef { chat: *chat, key_id })?;
     }
     remove_message(cx, chat, 0)?;
-    hide_all(cx, chat)?;
+    if let Some(all) = close_all(cx, chat)? {
+        hide_until(cx, chat, all, 0)?;
+    }
     for (account, _) in read::members(cx.kv, chat, None, GARBAGE_ROWS_MAX)? {
         cx.kv.delete(&rows::member_key(chat, &account))?;
         cx.kv.delete(&rows::account_key(&account, chat))?;
@@ -150,25 +163,39 @@ pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) 
     end_epochs(cx, EndingEpochs { chat: *chat, before, except: None, cause })
 }
 
-/// Hides all messages and objects, ends the uploads, and closes the last epoch for good.
-fn hide_all(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
-    let Some(mut row) = cx.chat(chat)? else { return Ok(None) };
-    row.deleted = row.next.saturating_sub(1);
-    cx.put_chat(chat, &row)?;
+/// Ends the uploads, and closes the last epoch for good. Returns where the chat's content ends.
+pub(super) fn close_all(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
+    let Some(row) = cx.chat(chat)? else { return Ok(None) };
     if let Some((_, key_id)) = row.last {
         epochs::close(cx, KeyRef { chat: *chat, key_id })?;
     }
     objects::end_uploads(cx, chat)?;
     let last_epoch = row.last.map_or(0, |(epoch, _)| epoch);
-    let cleared = ClearedRow { next: row.next.max(1), last_epoch };
+    Ok(Some(ClearedRow { next: row.next.max(1), last_epoch }))
+}
+
+/// Hides the messages and objects before `until` for good.
+fn hide_until(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    until: ClearedRow,
+    deleted_later: u64,
+) -> KvResult<()> {
+    if let Some(row) = cx.chat(chat)? {
+        let deleted = row.deleted.max(until.next - 1 + deleted_later);
+        cx.put_chat(chat, &ChatRow { deleted, ..row })?;
+    }
+    // A later `clear` may have been carried out first.
+    let before = read::cleared(cx.kv, chat)?.unwrap_or(until);
+    let last_epoch = until.last_epoch.max(before.last_epoch);
+    let cleared = ClearedRow { next: until.next.max(before.next), last_epoch };
     rows::put(cx.kv, &rows::key(table::CLEARED, &[&chat.0]), &cleared)?;
     add_garbage(cx, &rows::record_key(chat, 1), &rows::record_key(chat, cleared.next))?;
     add_garbage(cx, &former_key(chat, 1), &former_key(chat, cleared.next))?;
     let [from, to] = [1, cleared.next].map(|id| text_key(table::REMOVED_TEXT, chat, (id, 0)));
     add_garbage(cx, &from, &to)?;
     let [first, last] = [0, last_epoch].map(|epoch| epoch_prefix(table::EPOCH_ITEM, chat, epoch));
-    add_garbage(cx, &first, &rows::prefix_end(&last))?;
-    Ok(Some(cleared))
+    add_garbage(cx, &first, &rows::prefix_end(&last))
 }
 
 fn add_garbage(cx: &mut Context<'_>, from: &[u8], to: &[u8]) -> KvResult<()> {

@@ -5,6 +5,7 @@
 use super::{check_signer, refused};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
+use crate::deletion::pending::pending_deletion;
 use crate::deletion::read::deletion;
 use crate::deletion::rows::DeletionId;
 use crate::limits::METADATA_MS_MAX;
@@ -29,6 +30,10 @@ pub(super) fn retry(
     let Some(row) = deletion(cx.kv, &new.chat, &DeletionId { account: new.account, hash })? else {
         return Ok(Reply::NotFound);
     };
+    if pending_deletion(cx.kv, &new.chat, hash)?.is_some() {
+        let why = "a pending deletion needs no retry, and a cancelled one needs a new deletion";
+        return Ok(Reply::refused("form", why, None));
+    }
     let Deletion { device, at_ms, nonce, .. } = *new;
     let is_same =
         |old: Mandate| *new == Deletion { device, at_ms, nonce, ..old.deletion().clone() };

@@ -145,7 +145,7 @@ fn restored_after(later: impl Fn(&mut Scene)) -> (Scene, Vec<Envelope>) {
     (backup, statements)
 }
 
-fn finish_restore(s: &mut Scene, statements: &[Envelope]) {
+pub(super) fn finish_restore(s: &mut Scene, statements: &[Envelope]) {
     reload(s);
     let deletions = RestoreStep::Deletions(statements.to_vec());
     let settle = RestoreStep::Settle {
@@ -171,6 +171,7 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
             (&Vec::from_iter(left.iter().map(|t| t.to_string()))[..], loss)
         );
         s.apply(Command::Backup(BackupStep::Disable));
+        s.end_pending();
         s.now += crate::limits::COLLECTION_MS_MAX;
         s.finish();
         assert_eq!(s.exposed().contains("goes"), left.contains(&"goes"));
@@ -194,8 +195,10 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
 
     let (s, _) = restored_after(|s| _ = s.delete(1, Me, &[1]));
     assert_eq!((s.texts(1).len(), s.texts(2).len()), (2, 3));
-    let (s, _) = restored_after(|s| _ = s.delete(1, Chat, &[]));
-    assert_eq!(loss_of(&s), ChatLoss { deleted_later: true, ..none() });
+    let (mut s, _) = restored_after(|s| _ = s.delete(1, Chat, &[]));
+    assert!(s.texts(1).is_empty());
+    s.end_pending();
+    assert_eq!(crate::read::chat(&s.shard.kv, &s.chat), Ok(None));
 }
 
 #[test]
@@ -362,6 +365,7 @@ fn restored_with_orphans(
     for step in first.into_iter().chain(more(chat)).chain(last) {
         assert_eq!(restore(&mut s, step), Reply::Done);
     }
+    s.end_pending();
     s.now += crate::limits::COLLECTION_MS_MAX;
     s.finish();
     (s, id)

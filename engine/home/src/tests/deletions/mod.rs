@@ -5,6 +5,7 @@ mod bounds;
 mod closing;
 mod keys;
 mod moves;
+mod pending;
 mod scene;
 mod statements;
 mod timers;

@@ -4,9 +4,10 @@ use crate::command::*;
 use crate::deletion::list::{Ciphertext, Opener, Survivors};
 use crate::deletion::read as deleted;
 use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow};
-use crate::deletion::{plan, status};
+use crate::deletion::{pending, plan, status};
 use crate::tests::fixtures::*;
 use crate::{apply, read, rows};
+use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
@@ -177,9 +178,24 @@ impl Scene {
         outcome(&command.clone(), self.step(DeletionStep::Record(command)))
     }
 
-    /// Deletes without a collection window.
+    /// Deletes without a collection window. If the deletion is pending, its day passes.
     pub fn delete(&mut self, by: u8, what: DeletionScope, messages: &[MessageId]) -> DeletionId {
-        self.submit(&self.statement(by, what, messages), true).unwrap()
+        let id = self.submit(&self.statement(by, what, messages), true).unwrap();
+        self.end_pending();
+        id
+    }
+
+    /// Lets time pass until no deletion is pending.
+    pub fn end_pending(&mut self) {
+        for _ in 0..1_000 {
+            let Some(due_ms) = pending::next_due_ms(&self.shard.kv, &self.chat).unwrap() else {
+                return;
+            };
+            assert!(due_ms <= self.now + PENDING_MS);
+            self.now = self.now.max(due_ms);
+            self.apply(Command::Sweep);
+        }
+        panic!("a deletion stays pending");
     }
 
     /// Edits one of account 1's messages.
@@ -369,6 +385,7 @@ fn statement(
         what,
         messages: messages.to_vec(),
         range: None,
+        pending: false,
         objects: Vec::new(),
         epochs: vec![0],
         at_ms: read::meta(&shard.kv).unwrap().time_ms,
@@ -379,7 +396,10 @@ fn statement(
 
 fn planned(shard: &Shard, d: Deletion) -> Deletion {
     match plan::plan(&shard.kv, &(&d).into()).unwrap() {
-        Ok(plan) => Deletion { epochs: Vec::from_iter(plan.epochs), ..d },
+        Ok(plan) => {
+            let pending = pending::must_wait(&shard.kv, &(&d).into(), &plan, d.at_ms).unwrap();
+            Deletion { epochs: Vec::from_iter(plan.epochs), pending, ..d }
+        }
         Err(_) => d,
     }
 }

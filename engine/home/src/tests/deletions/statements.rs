@@ -30,7 +30,7 @@ fn group() -> Scene {
     s
 }
 
-fn change_members(s: &mut Scene, change: ChatChange) {
+pub(super) fn change_members(s: &mut Scene, change: ChatChange) {
     let payload = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
         number: s.row().head.head.number + 1,
@@ -43,7 +43,7 @@ fn change_members(s: &mut Scene, change: ChatChange) {
     s.apply(Command::ChatStatement(says(1, &payload)));
 }
 
-fn rows_of(s: &Scene, table: u8) -> usize {
+pub(super) fn rows_of(s: &Scene, table: u8) -> usize {
     s.shard.kv.0.keys().filter(|key| key[0] == table).count()
 }
 

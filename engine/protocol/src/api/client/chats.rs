@@ -38,6 +38,8 @@ pub struct Chat {
     pub messages: u64,
     /// How many of them were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
+    /// When the next pending deletion begins to destroy content, Unix milliseconds.
+    pub pending_until_ms: Option<u64>,
     /// Key epochs opened so far.
     pub epochs: u32,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.

@@ -1,11 +1,13 @@
 //! Deletions: submit a signed statement, follow its progress, and get its proof.
 
 mod levels;
+mod pending;
 mod proof;
 #[cfg(test)]
 mod tests;
 
 pub use levels::{DeletionLevel, KeyStage, OldKey, OtherSplit, ShareStatus, level_of};
+pub use pending::*;
 pub use proof::{DeletionProof, DeletionProofError, ReportSignature};
 
 use super::statements::{ONE_STATEMENT_BODY_BYTES_MAX, PostStatement};
@@ -34,12 +36,21 @@ pub struct DeletionTarget {
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub objects: Vec<BlobId>,
+    /// Only for `anyone`, `clear` and `chat`: destroy nothing for 24 hours. The plan can require it.
+    #[serde(default)]
+    pub pending: bool,
 }
 
 impl DeletionTarget {
     /// Names messages, in any order. `clear` and `chat` name none.
     pub fn new(what: DeletionScope, messages: &[u64]) -> Self {
-        Self { what, messages: ascending(messages), range: None, objects: Vec::new() }
+        Self {
+            what,
+            messages: ascending(messages),
+            range: None,
+            objects: Vec::new(),
+            pending: false,
+        }
     }
 
     /// Names these objects, too.
@@ -83,6 +94,8 @@ pub struct DeletionPlan {
     pub epochs: Vec<u32>,
     /// Whether the caller may sign `anyone` for this target.
     pub is_admin: bool,
+    /// Whether the statement must have `"pending": true`.
+    pub pending: bool,
 }
 
 operation! {
@@ -126,6 +139,10 @@ pub struct Deletion {
     pub kept_by_others: bool,
     /// Until when admins can still read the deleted texts, Unix milliseconds. Absent afterwards.
     pub admins_until_ms: Option<u64>,
+    /// At the level `pending`: when the destruction begins, Unix milliseconds.
+    pub pending_until_ms: Option<u64>,
+    /// At the level `cancelled`: when that happened, Unix milliseconds.
+    pub cancelled_ms: Option<u64>,
     pub level: DeletionLevel,
     /// What the next level waits for, in words.
     pub waits_for: Vec<String>,
@@ -141,11 +158,19 @@ impl Deletion {
         Self {
             id: mandate.id(),
             account: d.account,
-            target: DeletionTarget { what: d.what, messages, range: d.range, objects },
+            target: DeletionTarget {
+                what: d.what,
+                messages,
+                range: d.range,
+                objects,
+                pending: d.pending,
+            },
             recorded_ms,
             repeated: false,
             kept_by_others: false,
             admins_until_ms: None,
+            pending_until_ms: None,
+            cancelled_ms: None,
             level: DeletionLevel::Hidden,
             waits_for: Vec::new(),
             keys: Vec::new(),
@@ -155,6 +180,13 @@ impl Deletion {
     /// Sets the keys, and computes the level and what it waits for.
     #[must_use]
     pub fn with_keys(self, keys: Vec<OldKey>) -> Self {
+        if self.cancelled_ms.is_some() {
+            return Self { level: DeletionLevel::Cancelled, ..self };
+        }
+        if self.pending_until_ms.is_some() {
+            let waits_for = vec!["the end of the 24 hours in which an admin can cancel it".into()];
+            return Self { level: DeletionLevel::Pending, waits_for, ..self };
+        }
         let level = if self.has_readers() { DeletionLevel::Hidden } else { level_of(&keys) };
         let mut waits_for = levels::obstacles(&keys, level);
         if self.kept_by_others {

@@ -39,6 +39,26 @@ pub enum Event {
         /// The chat's position after this event.
         position: String,
     },
+    /// A deletion is pending. The event `deleted` before this one names what it hides.
+    DeletionPending {
+        chat: String,
+        deletion: String,
+        /// The account that signed it.
+        account: String,
+        /// When the destruction begins unless an admin cancels it, Unix milliseconds.
+        until_ms: u64,
+        /// The chat's position after this event.
+        position: String,
+    },
+    /// An admin cancelled a pending deletion. Read the chat again.
+    DeletionCancelled {
+        chat: String,
+        deletion: String,
+        /// The account that cancelled it.
+        account: String,
+        /// The chat's position after this event.
+        position: String,
+    },
     /// There were too many edits or deletions to list. Read the chat again.
     Missed {
         chat: String,
@@ -71,6 +91,8 @@ impl Event {
             Self::Opened { .. } => "opened",
             Self::Message { .. } => "message",
             Self::Deleted { .. } => "deleted",
+            Self::DeletionPending { .. } => "deletion_pending",
+            Self::DeletionCancelled { .. } => "deletion_cancelled",
             Self::Missed { .. } => "missed",
             Self::Members { .. } => "members",
             Self::Unavailable { .. } => "unavailable",

@@ -144,7 +144,7 @@ async fn resume_intents((cx, shard): LedShard) -> WorkResult {
 
 /// Deletes expired rows.
 async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
-    if let Some(now) = cx.clock.undisputed() {
+    if let Some(now) = crate::deletion::sweep_time(&cx) {
         shard.propose_at(now, Command::Sweep).await?;
     }
     Ok(Next::After(SWEEP_ROWS_EVERY))

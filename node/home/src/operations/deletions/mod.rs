@@ -1,5 +1,6 @@
 //! Planning, recording and showing deletions. [`crate::deletion`] destroys their keys.
 
+mod pending;
 mod timers;
 
 use crate::access::{self, AuthorizedCaller};
@@ -14,6 +15,7 @@ use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
 use quorate_home::deletion::admin_list::admin_access;
+use quorate_home::deletion::pending::{must_wait, pending_deletion};
 use quorate_home::deletion::plan::{PlanError, Selection, plan};
 use quorate_home::deletion::read::{deletion, deletions, rekey};
 use quorate_home::deletion::rows::{DeletionId, DeletionRow};
@@ -35,23 +37,29 @@ impl LeaderOperation for PlanDeletion {
         ShardRef::Chat(self.chat)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (chat, DeletionTarget { what, messages, range, objects }) = (self.chat, self.body);
+        let (chat, DeletionTarget { what, messages, range, objects, .. }) = (self.chat, self.body);
         let (account, shard) = (leader.writer(chat).await?.account(), leader.shard.clone());
         let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
         let selection = Selection { chat, account, what, ranges, objects };
+        let now_ms = leader.clock.wall();
         let work = move || {
-            shard.view(|kv| Ok((plan(kv, &selection)?, read::member(kv, &chat, &account)?)))
+            shard.view(|kv| {
+                let (plan, now_ms) = (plan(kv, &selection)?, now_ms.max(read::meta(kv)?.time_ms));
+                let pending =
+                    plan.as_ref().map_or(Ok(false), |p| must_wait(kv, &selection, p, now_ms))?;
+                Ok((plan, pending, read::member(kv, &chat, &account)?))
+            })
         };
-        let (plan, member) = blocking(work).await??;
+        let (plan, pending, member) = blocking(work).await??;
         let plan = match plan {
             Ok(plan) => plan,
             Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat)),
             Err(why @ PlanError::TooLarge) => return Err(refused("too_large", why)),
         };
         // Only `own` reaches the messages that an admin wrote during an earlier membership.
-        let needs_own = |joined| !plan.has_foreign && plan.epochs.range(..joined).next().is_some();
+        let needs_own = |joined| plan.foreign == 0 && plan.epochs.range(..joined).next().is_some();
         let is_admin = member.is_some_and(|m| m.role >= Role::Admin && !needs_own(m.from_epoch));
-        Ok((leader.index, DeletionPlan { epochs: Vec::from_iter(plan.epochs), is_admin }))
+        Ok((leader.index, DeletionPlan { epochs: Vec::from_iter(plan.epochs), is_admin, pending }))
     }
 }
 
@@ -79,6 +87,12 @@ impl LeaderOperation for SubmitDeletion {
             (_, other) => return Err(rejected("deletion", other)),
         };
         follow_up(leader, &who, &mandate, now, repeated);
+        if mandate.deletion().pending
+            && mandate.deletion().what == DeletionScope::Clear
+            && !repeated
+        {
+            pending::move_profile(leader, &who, chat).await;
+        }
         // The deletion is committed, so a failure here must not be reported as "not done".
         let shown = show(leader, chat, who.account(), mandate.id()).await;
         let shown = shown.map_err(|e| OperationError::Unknown(e.to_string()))?;
@@ -252,7 +266,12 @@ fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProo
             *status = ShareStatus::Lost;
         }
     }
+    let (pending, meta) = cx
+        .shard(chat)
+        .view(|kv| Ok((pending_deletion(kv, chat, mandate.id())?, read::meta(kv)?)))?;
     let facts = Deletion {
+        pending_until_ms: pending.as_ref().and_then(|(_, row)| row.until_ms(&meta)),
+        cancelled_ms: pending.and_then(|(_, row)| row.cancellation).map(|(at_ms, _)| at_ms),
         kept_by_others: row.kept_by_others,
         admins_until_ms,
         ..Deletion::new(&mandate, row.at_ms)

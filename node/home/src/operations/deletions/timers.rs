@@ -9,10 +9,11 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
 use quorate_authz::membership::ChatAction;
 use quorate_core::types::{ChatId, DataKey, KeyId};
+use quorate_home::Command;
 use quorate_home::command::{Reply, TimerStep};
 use quorate_home::deletion::admin_list::{ListedText, TextId, admin_key, admin_key_id, next_text};
+use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::ObjectRef;
-use quorate_home::{Command, read};
 use quorate_protocol::api::timers::{
     ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
     SetChatTimer,
@@ -66,7 +67,7 @@ impl LeaderOperation for MarkSeen {
             chat,
             blob: *blob.ok_or_else(|| invalid("the statement names no object"))?,
         };
-        let row = leader.shard.view(|kv| read::object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
         let ttl_s = download::describe(&leader.objects, &who, &of, row).await?.seen_ttl_s;
         let ttl_s =
             ttl_s.ok_or_else(|| super::refused("no_timer", "the object has no seen_ttl_s"))?;

@@ -16,6 +16,7 @@ use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{BlobId, ChatId, EpochNo};
 use quorate_home::deletion::list::Ciphertext;
+use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read;
 use quorate_log::HexBytes;
@@ -168,7 +169,7 @@ fn seal(
 
 /// Returns an encrypted chunk. No scope check is needed, since operators can read the file anyway.
 async fn chunk(cx: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
-    let tag = shard.view(|kv| match read::object(kv, &of)? {
+    let tag = shard.view(|kv| match shown_object(kv, &of)? {
         Some(_) => read::tag(kv, &of, index),
         None => Ok(None),
     })?;

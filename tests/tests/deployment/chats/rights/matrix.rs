@@ -74,8 +74,10 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         "deletions" | "deletion" | "deletion_proof" | "retry_deletion" => {
             only_if(is_creator, "not_found")
         }
+        // Former admins may cancel, too, but this deletion was never pending.
+        "cancel_deletion" if actor.rank != Rank::Stranger => "statement_not_pending",
         _ if !is_member => "not_member",
-        "plan_deletion" | "delete for me" => OK,
+        "plan_deletion" | "delete for me" | "pending_deletions" => OK,
         "delete chat" => only_if(is_creator || kind == "dialogue", "statement_role_missing"),
         "show_chat" | "members" | "page" | "message" | "events" | "drill" => OK,
         "objects" | "object" | "content" | "upload" | "abandon" | "delete own" => OK,
@@ -285,6 +287,22 @@ impl Scene {
             },
             "deletion" => outcome(client.call(&GetDeletion { chat, deletion }).await),
             "deletion_proof" => outcome(client.call(&GetDeletionProof { chat, deletion }).await),
+            "pending_deletions" => outcome(client.pending_deletions(chat).await),
+            "cancel_deletion" => {
+                let named = quorate_protocol::api::PendingDeletion {
+                    id: deletion,
+                    account: self.creator.account,
+                    device: quorate_core::types::DeviceId([0; 32]),
+                    target: DeletionTarget::new(DeletionScope::Chat, &[]),
+                    signed_ms: 0,
+                    until_ms: None,
+                    cancelled: None,
+                };
+                let statement = (&actor.person.signer.cancellation(chat, &named)).into();
+                let body = PostStatement { statement };
+                let request = quorate_protocol::api::CancelDeletion { chat, deletion, body };
+                outcome(client.call(&request).await)
+            }
             "retry_deletion" => {
                 let proof = self.creator.client.call(&GetDeletionProof { chat, deletion }).await;
                 let old = Mandate::read(&(&proof.unwrap().statement).into()).unwrap();
@@ -336,8 +354,9 @@ impl Scene {
     /// Signs a correct statement, also for an actor whom the home would not tell the epochs.
     async fn sign(&self, actor: &Actor, what: DeletionScope, ids: &[u64]) -> Statement {
         let request = PlanDeletion { chat: self.chat, body: DeletionTarget::new(what, ids) };
-        let epochs = self.creator.client.call(&request).await.unwrap().epochs;
-        (&actor.person.signer.deletion(self.chat, &request.body, epochs).unwrap()).into()
+        let plan = self.creator.client.call(&request).await.unwrap();
+        let target = DeletionTarget { pending: plan.pending, ..request.body };
+        (&actor.person.signer.deletion(self.chat, &target, plan.epochs).unwrap()).into()
     }
 
     async fn delete_foreign(&self, actor: &Actor, what: DeletionScope) -> String {

@@ -9,10 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// How far a deletion has come. Each level includes those before it.
+/// How far a deletion has come. From `hidden` on, each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeletionLevel {
+    /// An admin cancelled it while it was pending. It hides and destroys nothing.
+    Cancelled,
+    /// The home does not show the content, but an admin can still cancel the deletion.
+    Pending,
     /// The home no longer shows the content.
     Hidden,
     /// The custodians that have not attested the destruction of the old keys cannot open them.
@@ -24,6 +28,8 @@ pub enum DeletionLevel {
 impl fmt::Display for DeletionLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Cancelled => "cancelled",
+            Self::Pending => "pending",
             Self::Hidden => "hidden",
             Self::Unreadable => "unreadable",
             Self::Purged => "purged",
@@ -61,6 +67,8 @@ pub enum ShareStatus {
     Pending,
     /// It lacks a share of the new key, so it destroys the old one only after a day.
     Deferred,
+    /// It got the statement of a pending deletion less than 24 hours ago.
+    Waiting,
     /// It destroys nothing until it is thawed.
     Frozen,
     /// Its officers have put the chat on legal hold.
@@ -225,6 +233,7 @@ fn share_awaited(
     Some(match status {
         ShareStatus::Pending => ("", " (no answer yet)"),
         ShareStatus::Deferred => ("", " (without a share of the new key, it takes a day)"),
+        ShareStatus::Waiting => ("", " (24 hours have not passed since it got the statement)"),
         ShareStatus::Frozen => ("", " (frozen)"),
         ShareStatus::Held => ("", " (held: the chat is on legal hold)"),
         ShareStatus::OverBudget => ("", " (the daily budget for erasures is used up)"),

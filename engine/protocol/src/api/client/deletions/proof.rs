@@ -116,7 +116,9 @@ impl DeletionProof {
         let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = self.deletion;
         let facts =
             Deletion { kept_by_others, admins_until_ms, ..Deletion::new(&mandate, recorded_ms) };
-        let mut verified = facts.with_keys(keys);
+        // These can only lower the level, so they need no signature.
+        let Deletion { pending_until_ms, cancelled_ms, .. } = self.deletion;
+        let mut verified = Deletion { pending_until_ms, cancelled_ms, ..facts }.with_keys(keys);
         if verified.level > DeletionLevel::Hidden && !missing.is_empty() {
             (verified.level, verified.waits_for) = (DeletionLevel::Hidden, Vec::from_iter(missing));
         }

@@ -92,6 +92,7 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
         what: DeletionScope::Anyone,
         messages: vec![7],
         range: None,
+        pending: false,
         objects: Vec::new(),
         epochs: vec![4],
         at_ms: SIGNED_MS,

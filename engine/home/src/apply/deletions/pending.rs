@@ -1,0 +1,268 @@
+//! Begins, cancels and ends the day in which a deletion is pending.
+//!
+//! The shard's log decides a race between a cancellation and the deadline. No key is retired before
+//! [`end`], so custodians are never asked to destroy anything for a cancelled deletion.
+
+use super::{Checked, carry_out, id_of, refused, remove, signer_context};
+use crate::apply::backup::{add_lost_epochs, retire_lost_epochs};
+use crate::apply::context::Context;
+use crate::command::{RecordDeletion, Reply};
+use crate::deletion::pending::{
+    EVERYTHING, PendingRow, WHOLE_CHAT_MAX, WithheldKind, demoted_key, departed_key, may_cancel,
+    must_wait, pending_deletion, pending_key,
+};
+use crate::deletion::plan::Plan;
+use crate::deletion::read::deletion;
+use crate::deletion::rows::{DeletionRow, deletion_key};
+use crate::deletion::timers::Timer;
+use crate::events::{self, ChatEvent, Removal};
+use crate::limits::METADATA_MS_MAX;
+use crate::objects::ObjectRef;
+use crate::read;
+use crate::rows::{self, ClearedRow, KvResult, table};
+use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
+use quorate_authz::deletion::{DeletionScope, ERASURE_LIFE_MS, Mandate};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::MembershipDelta;
+use quorate_authz::standing::Role;
+use quorate_core::types::{ChatId, MessageId, StatementHash};
+
+/// Carries a new deletion out, or makes it pending.
+pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
+    let (d, plan) = (checked.mandate.deletion(), &checked.plan);
+    if !d.pending && must_wait(cx.kv, &d.into(), plan, cx.now)? {
+        let why = "this deletion must be pending for 24 hours; sign it with \"pending\": true";
+        return Ok(Reply::refused("pending", why, None));
+    }
+    if d.pending && d.what.ends_epochs() {
+        let prefix = WithheldKind::Whole.key(&d.chat, &[]);
+        let earlier = rows::scan(cx.kv, &prefix, None, WHOLE_CHAT_MAX, |_, _| Ok(()))?;
+        if earlier.len() == WHOLE_CHAT_MAX {
+            let why = format!(
+                "{WHOLE_CHAT_MAX} deletions of the whole chat are pending; cancel one, or wait"
+            );
+            return Ok(Reply::refused("too_many_pending", why, None));
+        }
+    }
+    if d.what == DeletionScope::Anyone && plan.foreign > 0 {
+        let (time, hash) = (cx.now.to_be_bytes(), checked.mandate.id());
+        let key = rows::key(table::FOREIGN_DELETED, &[&d.chat.0, &time, &hash.0]);
+        rows::put(cx.kv, &key, &plan.foreign)?;
+        cx.forget_at(cx.now.saturating_add(PENDING_MS), &key)?;
+    }
+    if !d.pending {
+        return carry_out(cx, checked, now);
+    }
+    begin(cx, &checked.mandate, checked.plan)?;
+    Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+/// Hides what a statement names, as far as it exists, and removes nothing.
+pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Plan) -> KvResult<()> {
+    let (d, id) = (mandate.deletion(), id_of(mandate));
+    let (chat, due_ms) = (d.chat, cx.now.saturating_add(PENDING_MS));
+    // New messages must not use the keys that a `clear` is going to destroy.
+    let closed = if d.what.ends_epochs() { remove::close_all(cx, &chat)? } else { None };
+    let mut row = PendingRow {
+        account: d.account,
+        due_ms,
+        whole: if d.what == DeletionScope::Chat { Some(EVERYTHING) } else { closed },
+        messages: Vec::new(),
+        objects: Vec::new(),
+        out_of_reach: plan.out_of_reach,
+        cancellation: None,
+    };
+    for id in &d.messages {
+        // In a restore, custodians have checked only that the signer may read the named epochs.
+        let head = read::head(cx.kv, &chat, *id)?.filter(|head| d.covers(head.epoch));
+        row.messages.extend(head.map(|_| *id));
+    }
+    for &blob in &d.objects {
+        row.objects.extend(read::object(cx.kv, &ObjectRef { chat, blob })?.map(|_| blob));
+    }
+    for (key, value) in withheld_rows(&chat, &id.hash, &row) {
+        rows::put(cx.kv, &key, &value)?;
+    }
+    let recorded = DeletionRow {
+        statement: mandate.envelope().clone(),
+        at_ms: cx.now,
+        epochs: Vec::new(),
+        ends_before: 0,
+        kept_by_others: false,
+    };
+    let keys = [deletion_key(&chat, &id), pending_key(&chat, &id.hash)];
+    rows::put(cx.kv, &keys[0], &recorded)?;
+    rows::put(cx.kv, &keys[1], &row)?;
+    for key in &keys {
+        cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), key)?;
+    }
+    Timer::Pending(chat, id.hash).start(cx.kv, due_ms)?;
+    announce(cx, mandate.envelope())?;
+    // A restore may lack the chat. Only the keys that the lost home made for it are then at stake.
+    if cx.chat(&chat)?.is_none() {
+        return Ok(());
+    }
+    let mut messages = Vec::from_iter(runs(&row.messages));
+    messages.extend(closed.filter(|closed| closed.next > 1).map(|closed| (1, closed.next - 1)));
+    let removal = Removal { messages, objects: row.objects, only_for: None };
+    events::record_removal(cx.kv, &chat, removal)?;
+    events::record(cx.kv, &chat, &ChatEvent::DeletionPending(id.hash, d.account, due_ms))
+}
+
+/// Joins ascending ids to ranges without gaps.
+fn runs(ids: &[MessageId]) -> impl Iterator<Item = (MessageId, MessageId)> {
+    ids.chunk_by(|a, b| a + 1 == *b).map(|run| (run[0], run[run.len() - 1]))
+}
+
+fn whole_key(chat: &ChatId, hash: &StatementHash, whole: ClearedRow) -> Vec<u8> {
+    let item = [&whole.next.to_be_bytes()[..], &whole.last_epoch.to_be_bytes(), &hash.0];
+    WithheldKind::Whole.key(chat, &item.concat())
+}
+
+/// Returns the rows that hide a deletion's content. Each has its hash, so deletions can overlap.
+fn withheld_rows(chat: &ChatId, hash: &StatementHash, row: &PendingRow) -> Vec<(Vec<u8>, u64)> {
+    let key = |kind: WithheldKind, item: &[u8]| kind.key(chat, &[item, &hash.0[..]].concat());
+    let mut all = vec![(key(WithheldKind::Due, &row.due_ms.to_be_bytes()), 0)];
+    all.extend(row.whole.map(|whole| (whole_key(chat, hash, whole), 0)));
+    all.extend(row.objects.iter().map(|blob| (key(WithheldKind::Object, &blob.0), 0)));
+    for (first, last) in runs(&row.messages) {
+        all.extend((first..=last).map(|id| (key(WithheldKind::Message, &id.to_be_bytes()), last)));
+    }
+    all
+}
+
+/// Removes these rows, and the deletion's first timer.
+fn stop_hiding(cx: &mut Context<'_>, mandate: &Mandate, row: &PendingRow) -> KvResult<()> {
+    let (chat, hash) = (mandate.deletion().chat, mandate.id());
+    let keys = withheld_rows(&chat, &hash, row).into_iter().map(|(key, _)| key);
+    keys.chain(Timer::Pending(chat, hash).keys(row.due_ms)).try_for_each(|key| cx.kv.delete(&key))
+}
+
+/// Queues a statement for all custodians, including those that a move adds later.
+fn announce(cx: &mut Context<'_>, statement: &Envelope) -> KvResult<()> {
+    let last = cx.kv.scan(&[table::ANNOUNCED], &[table::ANNOUNCED + 1], 1, true)?.pop();
+    let last = last.map(|(key, _)| rows::tail(&key, 1).map(u64::from_be_bytes)).transpose()?;
+    // A leader's cursor stays valid when the entry time is set back, and when all rows expire.
+    let number = last.map_or(0, |last| last.saturating_add(1)).max(cx.now);
+    let key = rows::key(table::ANNOUNCED, &[&number.to_be_bytes()]);
+    rows::put(cx.kv, &key, statement)?;
+    cx.forget_at(cx.now.saturating_add(ERASURE_LIFE_MS), &key)
+}
+
+/// Checks and applies a cancellation.
+pub(super) fn cancel(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
+    let verified = Cancellation::read(&c.statement).and_then(|s| {
+        let shown = signer_context(cx, c, (s.account, s.device));
+        s.verify(&c.statement, &shown)?;
+        shown.require_recent(s.at_ms).map(|()| s)
+    });
+    let s = match verified {
+        Ok(s) => s,
+        Err(why) => return Ok(refused(why)),
+    };
+    let found = pending_deletion(cx.kv, &s.chat, s.cancels)?;
+    let signed_ms = found.as_ref().map_or(cx.now, |(mandate, _)| mandate.deletion().at_ms);
+    let (code, why) = if cx.chat(&s.chat)?.is_none() {
+        return Ok(Reply::NotFound);
+    } else if !may_cancel(cx.kv, &s.chat, &s.account, signed_ms)? {
+        ("role_missing", "only an admin of the chat can cancel a deletion; ask one")
+    } else if found.is_none() {
+        ("not_pending", "no such deletion is pending; once its 24 hours are over, it is final")
+    } else if s.at_ms <= signed_ms {
+        ("form", "a cancellation must be dated after its deletion; sign it again")
+    } else {
+        return apply_cancellation(cx, &s, &c.statement).map(|()| Reply::Done);
+    };
+    Ok(Reply::refused(code, why, None))
+}
+
+/// Shows a deletion's content again, if it is pending. The caller has checked the statement.
+pub(in crate::apply) fn apply_cancellation(
+    cx: &mut Context<'_>,
+    s: &Cancellation,
+    statement: &Envelope,
+) -> KvResult<()> {
+    let Some((mandate, row)) = pending_deletion(cx.kv, &s.chat, s.cancels)? else { return Ok(()) };
+    if row.cancellation.is_some() {
+        return Ok(());
+    }
+    stop_hiding(cx, &mandate, &row)?;
+    let cancellation = Some((cx.now, statement.clone()));
+    rows::put(cx.kv, &pending_key(&s.chat, &s.cancels), &PendingRow { cancellation, ..row })?;
+    announce(cx, statement)?;
+    if cx.chat(&s.chat)?.is_none() {
+        return Ok(());
+    }
+    events::record(cx.kv, &s.chat, &ChatEvent::DeletionCancelled(s.cancels, s.account))
+}
+
+/// Carries out a deletion whose timer has ended, on those of its targets that are left.
+pub(in crate::apply) fn end(
+    cx: &mut Context<'_>,
+    chat: ChatId,
+    hash: StatementHash,
+) -> KvResult<()> {
+    let Some((mandate, row)) = pending_deletion(cx.kv, &chat, hash)? else { return Ok(()) };
+    let Some(until_ms) = row.until_ms(&cx.meta) else { return Ok(()) };
+    if until_ms > cx.meta.sweep_ms {
+        return Timer::Pending(chat, hash).start(cx.kv, until_ms);
+    }
+    let (d, id) = (mandate.deletion(), id_of(&mandate));
+    let Some(mut recorded) = deletion(cx.kv, &chat, &id)? else { return Ok(()) };
+    let mut plan = Plan { out_of_reach: row.out_of_reach.clone(), ..Plan::default() };
+    if let Some(whole) = row.whole.filter(|_| d.what == DeletionScope::Clear) {
+        let deleted_later = rows::get(cx.kv, &whole_key(&chat, &hash, whole))?;
+        plan.clears = Some((whole, deleted_later.unwrap_or(0)));
+    }
+    stop_hiding(cx, &mandate, &row)?;
+    cx.kv.delete(&pending_key(&chat, &hash))?;
+    let lost = retire_lost_epochs(cx, &mandate)?;
+    if cx.chat(&chat)?.is_some() {
+        for id in row.messages {
+            plan.messages.extend(read::head(cx.kv, &chat, id)?.map(|_| id));
+        }
+        for &epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
+            if read::epoch(cx.kv, &chat, epoch)?.is_some() {
+                // Even if other deletions took all targets, a proof needs a key of each named epoch.
+                cx.count_removal(&chat, epoch, None)?;
+                plan.epochs.insert(epoch);
+            }
+        }
+        carry_out(cx, Checked { mandate: mandate.clone(), plan }, true)?;
+        if let Some(done) = deletion(cx.kv, &chat, &id)? {
+            recorded = DeletionRow { at_ms: recorded.at_ms, ..done };
+        }
+    } else {
+        // The chat has ended meanwhile, so this deletion is complete when all its keys are gone.
+        recorded.ends_before = read::cleared(cx.kv, &chat)?.map_or(0, |all| all.last_epoch + 1);
+    }
+    rows::put(cx.kv, &deletion_key(&chat, &id), &recorded)?;
+    add_lost_epochs(cx, &mandate, &lost)
+}
+
+/// Counts a deleted message for each pending `clear` that came before it was written.
+///
+/// Otherwise the end of a `clear` would have to read all later messages to count the deleted ones.
+pub(super) fn count_deleted(cx: &mut Context<'_>, chat: &ChatId, id: MessageId) -> KvResult<()> {
+    let [from, to] =
+        [0, id.saturating_add(1)].map(|next| WithheldKind::Whole.key(chat, &next.to_be_bytes()));
+    for (key, value) in cx.kv.scan(&from, &to, WHOLE_CHAT_MAX, false)? {
+        rows::put(cx.kv, &key, &(rows::decode::<u64>(&key, &value)? + 1))?;
+    }
+    Ok(())
+}
+
+/// Notes who leaves a chat or stops being an admin. Call it before storing `delta`.
+pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelta) -> KvResult<()> {
+    let chat = &delta.head.chat;
+    for (account, next) in &delta.members {
+        let role = read::member(cx.kv, chat, account)?.map(|member| member.role);
+        if role >= Some(Role::Admin) && next.as_ref().map(|member| member.role) < role {
+            rows::put(cx.kv, &demoted_key(chat, account), &cx.now)?;
+        }
+        if next.is_none() {
+            rows::put(cx.kv, &departed_key(chat), &cx.now)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! Which deletions are pending, what they hide, and what a cancellation brings back.
+
+use super::backups::finish_restore;
+use super::scene::Scene;
+use super::statements::{change_members, rows_of};
+use crate::command::{Command, DeletionStep, RecordDeletion, Reply, TimerStep};
+use crate::deletion::pending::{announced, deleted_count, next_due_ms};
+use crate::deletion::rows::DeletionId;
+use crate::read;
+use crate::rows::table;
+use crate::tests::fixtures::*;
+use quorate_authz::deletion::Deletion;
+use quorate_authz::deletion::DeletionScope::{self, Anyone, Chat, Clear, Former, Own};
+use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::{ChatChange, ChatKind, ChatRefusal};
+use quorate_authz::standing::Role;
+use quorate_core::types::HomeId;
+use quorate_protocol::api::DeletionLevel::Purged;
+
+/// A group of its creator 1, admin 2 and member 3, in which 3 has written "1", "2" and so on.
+fn group(messages: u64) -> Scene {
+    let mut s = Scene::new(ChatKind::Group);
+    for (n, role) in [(2, Role::Admin), (3, Role::Member)] {
+        change_members(&mut s, ChatChange::Add { account: account(n), role, from_epoch: 0 });
+    }
+    (1..=messages).for_each(|id| _ = s.write(3, &id.to_string()));
+    s
+}
+
+/// Submits a deletion that is pending, whether or not it has to be.
+fn begin(s: &mut Scene, what: DeletionScope, messages: &[u64]) -> DeletionId {
+    s.submit(&Deletion { pending: true, ..s.statement(1, what, messages) }, true).unwrap()
+}
+
+/// Has account `by` submit a cancellation that the key of account `key` has signed.
+fn cancel_with(s: &mut Scene, (by, key): (u8, u8), id: DeletionId) -> Result<(), String> {
+    s.now += 1;
+    let (deployment, home, account) = (DEPLOYMENT, HomeId::new("ae").unwrap(), account(by));
+    let statement = Cancellation {
+        deployment,
+        home: home.clone(),
+        chat: s.chat,
+        account,
+        device: device_id(&public(by)),
+        cancels: id.hash,
+        at_ms: s.now,
+    };
+    let (statement, device) = (statement.sign(&signer(key)), public(by));
+    let command = RecordDeletion { deployment, home, statement, account, device, now: false };
+    match s.step(DeletionStep::Cancel(command)) {
+        Reply::Done => Ok(()),
+        Reply::Refused(why) => Err(why.code),
+        other => Err(format!("{other:?}")),
+    }
+}
+
+fn cancel(s: &mut Scene, by: u8, id: DeletionId) -> Result<(), String> {
+    cancel_with(s, (by, by), id)
+}
+
+fn pass(s: &mut Scene, ms: u64) {
+    s.now += ms;
+    (0..4).for_each(|_| _ = s.apply(Command::Sweep));
+    s.finish();
+}
+
+fn is_pending(s: &Scene) -> bool {
+    next_due_ms(&s.shard.kv, &s.chat).unwrap().is_some()
+}
+
+#[test]
+fn content_is_hidden_at_once_and_either_returns_or_is_destroyed_after_a_day() {
+    for (what, messages, left) in
+        [(Anyone, &[1, 2][..], &["profile"][..]), (Clear, &[], &["profile"]), (Chat, &[], &[])]
+    {
+        let mut s = group(2);
+        let statement = Deletion { pending: true, ..s.statement(1, what, messages) };
+        let id = s.submit(&statement, true).unwrap();
+        pass(&mut s, PENDING_MS - 2);
+        assert_eq!(s.texts(3), left);
+        assert_eq!(read::page(&s.shard.kv, &s.chat, 0, 9).unwrap().len(), left.len(), "an order");
+        assert_eq!(rows_of(&s, table::RETIRED), 0);
+
+        let mut cancelled = s.clone();
+        assert_eq!(
+            [cancel(&mut cancelled, 2, id), cancel(&mut cancelled, 1, id)],
+            [Ok(()), Ok(())]
+        );
+        cancelled.submit(&statement, true).unwrap();
+        pass(&mut cancelled, 2 * PENDING_MS);
+        assert_eq!(cancelled.texts(3), ["profile", "1", "2"], "{what:?}, also after a replay");
+
+        pass(&mut s, 2);
+        assert_eq!(Vec::from_iter(s.exposed()), left);
+        assert_eq!((s.level(&id), cancel(&mut s, 2, id).is_ok()), (Purged, false));
+        assert_eq!([&s, &cancelled].map(|s| rows_of(s, table::WITHHELD)), [0, 0]);
+    }
+}
+
+#[test]
+fn admins_together_delete_a_hundred_foreign_messages_a_day_at_once() {
+    let mut s = group(104);
+    let own = s.write(1, "own");
+    for id in 1..=100 {
+        assert!(!s.statement(1, Anyone, &[id]).pending);
+        s.delete(1 + id as u8 % 2, Anyone, &[id]);
+    }
+    let next = s.statement(2, Anyone, &[101]);
+    assert_eq!(s.submit(&Deletion { pending: false, ..next }, true).unwrap_err(), "pending");
+    for (by, what, id) in [(1, Anyone, own), (3, Own, 101)] {
+        s.submit(&s.statement(by, what, &[id]), true).unwrap();
+    }
+    assert!(!is_pending(&s));
+    s.now += PENDING_MS - 1;
+    s.apply(Command::Sweep);
+    assert!(s.statement(1, Anyone, &[102]).pending);
+    pass(&mut s, 1);
+    assert!(!s.statement(1, Anyone, &[102]).pending);
+    let s = group(101);
+    assert!(s.statement(1, Anyone, &Vec::from_iter(1..=101)).pending);
+}
+
+#[test]
+fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() {
+    let mut s = group(1);
+    for n in [2, 3] {
+        change_members(&mut s, ChatChange::Remove { account: account(n) });
+    }
+    let mut later = s.clone();
+    let at_once = Deletion { pending: false, ..s.statement(1, Chat, &[]) };
+    assert_eq!(s.submit(&at_once, true).unwrap_err(), "pending");
+    let id = begin(&mut s, Chat, &[]);
+    let write = s.write_command(1, "during the day");
+    assert_eq!(s.apply(write), Reply::Forbidden(ChatRefusal::BeingDeleted));
+    assert_eq!(cancel(&mut s, 3, id), Err("role_missing".into()));
+    assert_eq!(cancel_with(&mut s, (2, 3), id), Err("signature".into()));
+    assert_eq!(cancel(&mut s, 2, id), Ok(()));
+    assert_eq!(s.texts(1), ["profile", "1"]);
+
+    pass(&mut later, PENDING_MS + 1);
+    assert!(!later.statement(1, Chat, &[]).pending, "the creator has been alone for a day");
+    let id = begin(&mut later, Chat, &[]);
+    assert_eq!(cancel(&mut later, 2, id), Err("role_missing".into()));
+}
+
+#[test]
+fn a_cancellation_brings_back_nothing_that_was_deleted_or_expired_meanwhile() {
+    let mut s = group(4);
+    s.apply(Command::Timer(TimerStep::SetTtl { chat: s.chat, by: account(1), ttl_s: Some(60) }));
+    s.expires_ms = Some(s.now + 120_000);
+    s.next_epoch();
+    s.write(3, "expires");
+    s.expires_ms = None;
+    let (clear, other) = (begin(&mut s, Clear, &[]), begin(&mut s, Anyone, &[3]));
+    // The epoch gets a new key, which must open the hidden messages, too.
+    s.submit(&s.statement(2, Anyone, &[1]), true).unwrap();
+    pass(&mut s, 60_000);
+    assert!(!s.exposed().contains("1"));
+    cancel(&mut s, 2, clear).unwrap();
+    assert_eq!(s.texts(3), ["profile", "2", "4"]);
+    pass(&mut s, PENDING_MS);
+    assert_eq!((s.level(&other), s.texts(3).len()), (Purged, 3));
+}
+
+#[test]
+fn a_clear_spares_what_is_written_during_its_day() {
+    let mut s = group(2);
+    s.write(1, "old");
+    let id = begin(&mut s, Clear, &[]);
+    let edit = s.edit(&s.statement(1, Former, &[3]), (3, 0), "moved to a later epoch");
+    assert_eq!(edit.unwrap_err(), "NotFound");
+    let [_, spam] = ["new", "spam"].map(|text| s.write(3, text));
+    s.submit(&s.statement(2, Anyone, &[spam]), true).unwrap();
+    assert_eq!(deleted_count(&s.shard.kv, &s.row()), Ok(4));
+    pass(&mut s, PENDING_MS);
+    assert_eq!((s.level(&id), s.row().deleted), (Purged, 4));
+    assert_eq!(s.texts(3), ["profile", "new"]);
+    assert!(s.exposed().iter().eq(["new", "profile"]));
+}
+
+#[test]
+fn a_restore_repeats_a_cancellation_and_gives_a_pending_deletion_a_new_day() {
+    for (what, messages) in [(Anyone, &[1, 3][..]), (Clear, &[]), (Chat, &[])] {
+        let before = group(2);
+        let mut lost = before.clone();
+        lost.write(3, "in no backup");
+        let id = begin(&mut lost, what, messages);
+        let during = lost.clone();
+        cancel(&mut lost, 2, id).unwrap();
+        let statements = announced(&lost.shard.kv, &mut Vec::new()).unwrap();
+        for backup in [&before, &during] {
+            let restored = |count: usize| {
+                let mut s = backup.clone();
+                s.now += 2 * PENDING_MS;
+                finish_restore(&mut s, &statements[..count]);
+                pass(&mut s, PENDING_MS - 2);
+                s
+            };
+            let mut s = restored(2);
+            pass(&mut s, PENDING_MS);
+            assert_eq!(s.texts(3)[..3], ["profile", "1", "2"], "{what:?}");
+
+            // The cancellation has not reached the custodians.
+            let mut s = restored(1);
+            let mut uncancelled = s.clone();
+            assert!(is_pending(&s) && !s.texts(3).contains(&"1".to_owned()));
+            cancel(&mut s, 2, id).unwrap();
+            assert_eq!(s.texts(3)[..3], ["profile", "1", "2"], "{what:?}");
+
+            if what != Chat {
+                uncancelled.write(3, "may get a named id");
+            }
+            pass(&mut uncancelled, 2);
+            let texts = uncancelled.texts(3);
+            assert!(!is_pending(&uncancelled) && !texts.contains(&"1".to_owned()));
+            assert_eq!(texts.contains(&"may get a named id".to_owned()), what != Chat);
+        }
+    }
+}

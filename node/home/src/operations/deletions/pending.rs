@@ -1,0 +1,125 @@
+//! Listing and cancelling pending deletions.
+
+use super::{refused, signer};
+use crate::access::{self, Author, AuthorizedCaller};
+use crate::error::{OperationError, invalid, no_chat, rejected};
+use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::{open_records, write_records};
+use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::pending::Cancellation;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::GrantAction;
+use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
+use quorate_home::deletion::pending::{
+    PendingRow, may_cancel, oldest_signed_ms, pending_deletion, pending_deletions,
+};
+use quorate_home::rows::Meta;
+use quorate_home::{Command, read};
+use quorate_protocol::api::{
+    CancelDeletion, CancelledBy, Deletion, ListPendingDeletions, PendingDeletion,
+    PendingDeletionList,
+};
+use std::time::Duration;
+
+/// The content is hidden already, so the answer must not wait long for custodians.
+const MOVE_PROFILE_MAX: Duration = Duration::from_secs(4);
+
+impl LeaderOperation for ListPendingDeletions {
+    type Reply = PendingDeletionList;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, after, limit) = (self.chat, self.query.after, self.query.limit.0);
+        let account = signer(leader, &chat).await?;
+        // An admin whom a thief has removed must see what there is to cancel.
+        let is_removed_admin = leader.shard.view(|kv| {
+            let Some(signed_ms) = oldest_signed_ms(kv, &chat)? else { return Ok(false) };
+            Ok(read::member(kv, &chat, &account)?.is_none()
+                && may_cancel(kv, &chat, &account, signed_ms)?)
+        })?;
+        if !is_removed_admin {
+            leader.reader(chat).await?;
+        }
+        let (found, meta) = leader.shard.view(|kv| {
+            Ok((pending_deletions(kv, &chat, after.as_ref(), limit)?, read::meta(kv)?))
+        })?;
+        let deletions = Vec::from_iter(found.into_iter().map(|found| to_api(found, &meta)));
+        let next = deletions.get(limit - 1).map(|last| last.id);
+        Ok((leader.index, PendingDeletionList { deletions, next }))
+    }
+}
+
+impl LeaderOperation for CancelDeletion {
+    type Reply = PendingDeletion;
+    const WRITES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, hash, statement) =
+            (self.chat, self.deletion, Envelope::from(&self.body.statement));
+        // The caller may have been removed, so the shard checks its right.
+        let who = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
+        access::require_chat(&who.grant, &chat)?;
+        let named = Cancellation::read(&statement).map_err(|why| refused(why.code(), why))?;
+        if (named.chat, named.cancels) != (chat, hash) {
+            return Err(invalid("the statement cancels another deletion"));
+        }
+        // Others learn nothing about the chat. Without ReadIndex, a new deletion could be missing.
+        leader.shard.read_index().await?;
+        let account = who.account();
+        if !leader.shard.view(|kv| may_cancel(kv, &chat, &account, 0))? {
+            leader.writer(chat).await?;
+        }
+        let (deployment, home) = (leader.config.deployment, leader.config.home.clone());
+        let command =
+            RecordDeletion { deployment, home, statement, account, device: who.public, now: false };
+        let step = Command::Deletion(DeletionStep::Cancel(command));
+        let index = match leader.shard.propose_checked(step).await? {
+            (index, Reply::Done) => index,
+            (_, Reply::NotFound) => return Err(no_chat(&chat)),
+            (_, other) => return Err(rejected("cancellation", other)),
+        };
+        let shown =
+            leader.shard.view(|kv| Ok((pending_deletion(kv, &chat, hash)?, read::meta(kv)?)));
+        match shown {
+            Ok((Some(found), meta)) => Ok((index, to_api(found, &meta))),
+            _ => Err(OperationError::Unknown("cannot read the cancelled deletion".into())),
+        }
+    }
+}
+
+fn to_api((mandate, row): (Mandate, PendingRow), meta: &Meta) -> PendingDeletion {
+    let (d, Deletion { id, account, target, .. }) =
+        (mandate.deletion(), Deletion::new(&mandate, 0));
+    let until_ms = row.until_ms(meta);
+    let cancelled = row.cancellation.and_then(|(at_ms, statement)| {
+        let account = Cancellation::read(&statement).ok()?.account;
+        Some(CancelledBy { account, at_ms, statement: (&statement).into() })
+    });
+    PendingDeletion {
+        id,
+        account,
+        device: d.device,
+        target,
+        signed_ms: d.at_ms,
+        until_ms,
+        cancelled,
+    }
+}
+
+/// Moves the profile out of the epochs that a pending `clear` is going to end.
+///
+/// A day later the caller's grant has expired. If this fails, the profile's epoch gets a new key
+/// when a member next opens the chat.
+pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, chat: ChatId) {
+    let work = async {
+        let profile = open_records::message(leader, who, chat, 0).await?;
+        let admin = Author::Person(who.clone());
+        write_records::reseal_profile(leader, &admin, chat, profile).await
+    };
+    if !matches!(tokio::time::timeout(MOVE_PROFILE_MAX, work).await, Ok(Ok(_))) {
+        tracing::info!(%chat, "the profile stays in an epoch that a pending deletion clears");
+    }
+}

@@ -1,0 +1,161 @@
+//! One stolen phone cannot end a chat: large deletions are pending for a day.
+
+use super::commands::User;
+use crate::simulated::{self, skip, sleep};
+use crate::world::{CUSTODIANS, HOME, World, message, node, topology};
+use quorate_protocol::api::events::Event;
+use serde_json::json;
+use std::time::Duration;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const A_WHILE: Duration = Duration::from_secs(20);
+
+/// Returns a group of the tester, with the admin anna and the member boris, who wrote "a" and "b".
+fn group(world: &World) -> String {
+    let chat = world.chat("team");
+    for name in ["anna", "boris"] {
+        world.quorate(&["login", "--name", name]);
+        world.quorate_ok(&["chat", "add", &chat, name, "--from-epoch", "0"]);
+    }
+    let [tester, _, boris] = users(world, &chat);
+    tester.exits(0, "chat role CHAT anna admin");
+    boris.send("a b");
+    chat
+}
+
+fn users<'a>(world: &'a World, chat: &'a str) -> [User<'a>; 3] {
+    ["tester", "anna", "boris"].map(|name| User { world, name, chat })
+}
+
+/// Runs a command on a new device of the tester, and revokes that device. Returns the deletion.
+fn as_thief(tester: User<'_>, line: &str) -> String {
+    let (world, phone) = (tester.world, tester.world.scratch().join("phone"));
+    tester.exits(0, &format!("device add --to {}", phone.display()));
+    sleep(Duration::from_secs(2));
+    let (dir, line) = (world.dir().display(), line.replace("CHAT", tester.chat));
+    let line = format!("--deployment {dir} --keystore {} {line}", phone.display());
+    let ran = simulated::quorate(&Vec::from_iter(line.split(' ')));
+    assert!(ran.code == Some(3) && ran.out.contains("pending:    until"), "{ran:?}");
+    let listed = &tester.json("deletion pending CHAT")["deletions"][0];
+    tester.exits(0, &format!("device revoke {}", listed["device"].as_str().unwrap()));
+    listed["id"].as_str().unwrap().to_owned()
+}
+
+fn lose_and_restore_home(world: &World, backup: &str) {
+    sleep(A_WHILE);
+    simulated::kill(&node(HOME, 1));
+    let config = &world.d.layout.home().nodes[0].config;
+    std::fs::remove_dir_all(config.with_file_name("data")).unwrap();
+    simulated::start_all();
+    sleep(A_WHILE);
+    let key = world.dir().join(HOME).join("identity.key").display().to_string();
+    let ran = world.quorate(&["home", "restore", backup, "--identity-key", &key, "--yes"]);
+    assert!(matches!(ran.code, Some(0 | 6)), "{ran:?}");
+}
+
+#[test]
+fn a_stolen_phone_ends_no_chat_even_if_the_home_is_lost_twice() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());
+    let [tester, anna, boris] = users(&world, &chat);
+    let file = world.scratch().join("file");
+    std::fs::write(&file, "the plan").unwrap();
+    let object = boris.id(&format!("object put CHAT {} --quiet", file.display()));
+    let get = format!("object get CHAT {object} --out {}.copy --force", file.display());
+    world.quorate_ok(&["home", "backup", &backup]);
+
+    let id = as_thief(tester, "chat delete CHAT --yes --wait unreadable");
+    assert_eq!(boris.history(9), "");
+    assert_eq!(boris.json("object list CHAT")["objects"], json!([]));
+    assert_eq!(boris.json("chat show CHAT")["profile"], json!(null));
+    boris.exits(5, &get);
+    assert!(boris.exits(7, "message send CHAT c").err.contains("deletion cancel"));
+    assert!(boris.exits(0, "chat show CHAT").out.contains("a deletion destroys content at"));
+    assert!(boris.exits(7, "deletion cancel CHAT").err.contains("only an admin"));
+
+    skip(23 * HOUR);
+    lose_and_restore_home(&world, &backup);
+    world.quorate_ok(&["home", "backup", &backup]);
+    skip(23 * HOUR);
+    assert_eq!(boris.history(9), "");
+    assert!(anna.exits(0, "deletion cancel CHAT").out.contains(&id));
+    assert_eq!(boris.history(9), "a b");
+
+    // The newest backup has the deletion, and only the custodians have its cancellation.
+    lose_and_restore_home(&world, &backup);
+    skip(50 * HOUR);
+    assert_eq!(boris.history(9), "a b");
+    boris.exits(0, &get);
+    assert!(boris.exits(0, "deletion pending CHAT").out.contains("cancelled at"));
+    assert!(tester.exits(5, &format!("deletion show CHAT {id}")).out.contains("Did not delete"));
+    anna.exits(5, "deletion cancel CHAT");
+}
+
+#[test]
+fn each_custodian_destroys_its_share_a_day_after_it_got_the_statement() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (cleared, ended) = (group(&world), group(&world));
+    let ([tester, _, boris], [creator, admin, _]) =
+        (users(&world, &cleared), users(&world, &ended));
+    let clear = format!("deletion show CHAT {}", tester.id("chat clear CHAT --yes"));
+    boris.send("later");
+    sleep(A_WHILE);
+    simulated::stop(&node("sg", 1));
+    let id = as_thief(creator, "chat delete CHAT --yes --wait unreadable");
+    let end = format!("deletion show CHAT {id}");
+    skip(12 * HOUR);
+    simulated::start_all();
+    sleep(3 * A_WHILE);
+    skip(11 * HOUR);
+    assert_eq!([&tester.json(&clear)["level"], &creator.json(&end)["level"]], ["pending"; 2]);
+
+    skip(HOUR);
+    tester.exits(0, &format!("{clear} --wait unreadable"));
+    assert_eq!(boris.history(9), "later");
+    assert_eq!(boris.json("chat show CHAT")["profile"]["text"], "team");
+    assert!(tester.exits(5, "deletion cancel CHAT").err.contains("no deletion is pending"));
+    creator.exits(0, &format!("{end} --wait unreadable"));
+    assert_eq!(admin.json("chat list")["chats"].as_array().unwrap().len(), 1);
+    let share_of_sg = || creator.json(&end)["keys"][0]["shares"]["sg"]["state"].clone();
+    sleep(A_WHILE);
+    assert_eq!(share_of_sg(), "waiting");
+    skip(13 * HOUR);
+    sleep(A_WHILE);
+    assert_eq!(share_of_sg(), "destroyed");
+}
+
+#[test]
+fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = group(&world);
+    let ([tester, anna, boris], client) = (users(&world, &chat), world.client());
+    let batch = Vec::from_iter((3..=104).map(|id| message(&id.to_string())));
+    world.wait(client.append(&chat, batch)).unwrap();
+    assert_eq!(anna.json("message delete CHAT 1-100")["level"], "hidden");
+    let mut events = client.watch(vec![chat.parse().unwrap()]);
+    assert!(matches!(world.wait(events.next()), Ok(Event::Opened { .. })));
+    let [first, second] =
+        ["101-103", "104"].map(|ids| anna.id(&format!("message delete CHAT {ids}")));
+    assert_eq!(boris.history(200), "");
+    // The author does not have to wait, and a freeze does not prevent a cancellation.
+    assert_eq!(tester.json("message delete CHAT 102")["level"], "hidden");
+    for custodian in CUSTODIANS {
+        world.quorate_ok(&["custodian", "freeze", custodian, "--reason", "a theft"]);
+    }
+    tester.exits(0, &format!("deletion cancel CHAT {first}"));
+    let names = [(); 6].map(|()| {
+        let all = std::iter::repeat_with(|| world.wait(events.next()).unwrap().name());
+        all.into_iter().find(|name| *name != "unavailable").unwrap()
+    });
+    let (hidden, pending) = ("deleted", "deletion_pending");
+    assert_eq!(names, [hidden, pending, hidden, pending, hidden, "deletion_cancelled"]);
+    drop(events);
+    CUSTODIANS.iter().for_each(|custodian| drop(world.decide(custodian, &["thaw"])));
+    sleep(3 * A_WHILE);
+    assert_eq!(boris.history(200), "101 103");
+
+    // Nobody opens the chat, so the home needs the statement's mandate to replace the key.
+    skip(25 * HOUR);
+    anna.exits(0, &format!("deletion show CHAT {second} --wait unreadable"));
+    assert_eq!(boris.history(200), "101 103");
+}
