@@ -34,9 +34,9 @@ pub use state::rows::{
 };
 pub use state::{
     accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::kept_deletions::*,
-    erasure::pending::*, erasure::*, held_retirements::*, inherited_freezes::*, inventory::*,
-    key_access::*, memberships::*, moves::*, standings::*, takeovers::*, view::*, waiting::*,
-    witness::*,
+    erasure::pending::*, erasure::remaining::*, erasure::*, held_retirements::*,
+    inherited_freezes::*, inventory::*, key_access::*, memberships::*, moves::*, standings::*,
+    takeovers::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 /// How long a custodian keeps a share when it holds no share of the successor key.
 pub const ERASE_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
 
+/// Keys in [`RemainingKeys::of_epoch`].
+pub const REMAINING_KEYS_MAX: usize = 16;
+
 /// Asks a custodian to destroy its shares of some keys of one chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseRequest {
@@ -103,6 +106,20 @@ impl KeptReason {
     }
 }
 
+/// The keys that a custodian still holds beside a destroyed one.
+///
+/// Without them, a home could prove a deletion with a key that does not open the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemainingKeys {
+    /// The oldest keys of the same epoch, ascending.
+    pub of_epoch: Vec<KeyId>,
+    /// Whether `of_epoch` may lack newer keys.
+    pub has_more: bool,
+    /// The chat's two lowest epochs that have a key. `None` if it had too many keys to search.
+    pub first_epochs: Option<Vec<EpochNo>>,
+}
+
 /// A custodian's signed statement that it has no share of a key, and will never accept one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -122,6 +139,8 @@ pub struct Attestation {
     pub time_ms: WallMs,
     /// Whether all its nodes have destroyed every key version that could open a copy of the share.
     pub purged: bool,
+    /// What it held when it signed. After an erasure, it accepts no older key of the epoch.
+    pub remaining: RemainingKeys,
     /// Ed25519 by the custodian's log key.
     pub signature: HexBytes<64>,
 }
@@ -139,11 +158,12 @@ impl Attestation {
             entry,
             time_ms,
             purged,
+            remaining,
             signature: _,
         } = self;
         let fields = (
             deployment, custodian, chat, epoch, key_id, policy, earlier, dealt_into, entry,
-            time_ms, purged,
+            time_ms, purged, remaining,
         );
         signed(labels::SIGN_ERASURE, &fields)
     }

@@ -294,7 +294,7 @@ pub enum StoreOutcome {
     AlreadyStored,
     /// A different share is stored under this key id. Shares are never overwritten.
     Conflict,
-    /// The key id was shredded or abandoned, and is refused for ever.
+    /// The key id is refused for ever: it was destroyed, or is older than an erased key of its epoch.
     Tombstoned,
     /// The share cannot be decrypted, or does not match its commitment.
     BadShare,

@@ -193,6 +193,7 @@ fn attestation() -> Attestation {
         entry: 300,
         time_ms: 1_800_000_000_000,
         purged: true,
+        remaining: Default::default(),
         signature: quorate_log::HexBytes([7; 64]),
     }
 }

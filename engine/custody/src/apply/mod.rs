@@ -25,6 +25,7 @@ use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
 use crate::state::epochs;
 use crate::state::erasure::budget::HomeErasures;
+use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
@@ -287,6 +288,9 @@ impl Run<'_> {
             self.unschedule(key_id, row)?;
             self.kv.delete(&rows::accepted_erasure_key(key_id))?;
             *self.keys_of_homes.entry(row.home.clone()).or_default() -= 1;
+            if cause == TombstoneCause::Erased {
+                record_erasure(self.kv, (&row.chat, row.epoch), key_id, row.stored_ms)?;
+            }
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {

@@ -3,6 +3,7 @@
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
+use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
 use crate::state::{epochs, view};
 use quorate_authz::orders::StoredEpoch;
@@ -117,6 +118,10 @@ impl Run<'_> {
         }
         // Entry time never decreases, so an expired share stays refused without a tombstone.
         if item.expires_ms.is_some_and(|at| at <= draft.time_ms()) {
+            return Ok(StoreOutcome::Tombstoned);
+        }
+        // An attestation has listed the keys that remain of this epoch.
+        if precedes_erasure(self.kv, (&item.chat, item.epoch), &item.key_id)? {
             return Ok(StoreOutcome::Tombstoned);
         }
         if !approved.contains(&item.policy) {

@@ -8,7 +8,9 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
-use quorate_custody::{Command, Effect, KeepDeletions, answer_erase, prepare_erase, purged_before};
+use quorate_custody::{
+    Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, prepare_erase, purged_before,
+};
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use quorate_protocol::peer::CustodianReply;
@@ -26,8 +28,8 @@ impl Custodian {
         request: EraseRequest,
     ) -> RequestResult<CustodianReply> {
         let term = self.require_leader()?.term;
-        let cause = request.cause.clone();
-        let outcomes = self.decide_erasure(who, request).await?;
+        let (chat, cause) = (request.chat, request.cause.clone());
+        let mut outcomes = self.decide_erasure(who, request).await?;
         // The home has not handed the statement over, so its 24 hours begin with this request.
         if let EraseCause::Statement(statement) = cause
             && outcomes.contains(&EraseOutcome::Kept(KeptReason::Pending { until_ms: None }))
@@ -42,6 +44,7 @@ impl Custodian {
         // No share that was released earlier may leave after the attestation.
         self.0.gate.confirmed(term).await;
         let purged_before = self.purged_on_all_nodes(oldest).await?;
+        self.view(|kv| add_remaining_keys(kv, &chat, &mut outcomes))?;
         let sign = |outcome| match outcome {
             EraseOutcome::Destroyed(a) => EraseOutcome::Destroyed(
                 Attestation { purged: a.entry < purged_before, ..a }

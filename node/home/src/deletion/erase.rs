@@ -164,10 +164,9 @@ impl Eraser<'_> {
             if let EraseOutcome::Kept(why) = outcome {
                 refusal = refusal.or(why.is_refusal().then_some(*why));
             }
-            if self.shard.view(|kv| answer(kv, &id.key_id, &self.custodian))?.as_ref()
-                != Some(outcome)
-            {
-                self.count(outcome);
+            let known = self.shard.view(|kv| answer(kv, &id.key_id, &self.custodian))?;
+            if known.as_ref() != Some(outcome) {
+                self.count(known.as_ref(), outcome);
                 answers.push((*id, outcome.clone()));
             }
         }
@@ -178,7 +177,13 @@ impl Eraser<'_> {
         replies.into_iter().try_for_each(|reply| reply.map(drop)).map(|()| refusal)
     }
 
-    fn count(&self, outcome: &EraseOutcome) {
+    fn count(&self, known: Option<&EraseOutcome>, outcome: &EraseOutcome) {
+        // An attestation also changes with the keys that the custodian still holds.
+        if let (Some(EraseOutcome::Destroyed(old)), EraseOutcome::Destroyed(new)) = (known, outcome)
+            && (old.entry, old.purged) == (new.entry, new.purged)
+        {
+            return;
+        }
         let outcome = match outcome {
             EraseOutcome::Destroyed(attested) if attested.purged => "purged",
             EraseOutcome::Destroyed(_) => "destroyed",

@@ -11,10 +11,11 @@ use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::Mandate;
 use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, EpochNo, KeyId, Mono};
+use quorate_core::types::{ChatId, EpochNo, KeyId, Mono, WallMs};
 use quorate_home::command::{DeletionStep, EpochAck, Reply};
 use quorate_home::deletion::Opener;
 use quorate_home::deletion::admin_list::UnsealedKeys;
@@ -196,8 +197,10 @@ impl RekeyJob<'_> {
         }
         // The key's id must be older than any deletion that its list misses. Otherwise custodians
         // would refuse to destroy it if the device of that deletion is revoked meanwhile.
-        let now_ms = cx.clock.wall();
-        let (survivors, unsealed) = self.survivors(opener).await?;
+        // It must not be older than a deletion that its list covers, or that proof would fail.
+        let wall_ms = cx.clock.wall();
+        let (survivors, unsealed, listed_ms) = self.survivors(opener).await?;
+        let now_ms = listed_ms.clamp(wall_ms, wall_ms + STATEMENT_AHEAD_MS_MAX);
         let (deployment, expires_ms) = (cx.config.deployment, self.row.expires_ms);
         let target =
             EpochTarget { now_ms, deployment, chat: old.chat, epoch, previous: None, expires_ms };
@@ -218,12 +221,14 @@ impl RekeyJob<'_> {
         self.switch().await
     }
 
-    async fn survivors(&self, mut opener: Opener) -> Result<(Survivors, UnsealedKeys)> {
+    /// Also returns the time of the newest log entry that the list reflects.
+    async fn survivors(&self, mut opener: Opener) -> Result<(Survivors, UnsealedKeys, WallMs)> {
         let (shard, epoch) = (self.shard.clone(), self.epoch);
         let collect = move || {
             shard.view(|kv| {
                 let Some(survivors) = Survivors::collect(kv, &mut opener)? else { return Ok(None) };
-                Ok(Some((survivors, UnsealedKeys::collect(kv, &mut opener, epoch)?)))
+                let unsealed = UnsealedKeys::collect(kv, &mut opener, epoch)?;
+                Ok(Some((survivors, unsealed, read::meta(kv)?.time_ms)))
             })
         };
         let _permit = LIST_MAKERS.acquire().await;

@@ -249,12 +249,14 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     for (field, value, code) in [
         ("/statement", json!(foreign), 1),
         ("/deletion/recorded_ms", json!(1), 1),
-        ("/attestations/0/purged", json!(true), 1),
+        ("/attestations/0/purged", json!(true), 0),
         ("/attestations", json!([]), 3),
     ] {
         let mut forged = genuine.clone();
         *forged.pointer_mut(field).unwrap() = value;
         std::fs::write(&proof, forged.to_string()).unwrap();
         assert_eq!(verify(&proof, "unreadable"), Some(code), "{field}");
+        let shown = run("quorate", &["--deployment", dir, "deletion", "verify", proof.as_str()]);
+        assert_eq!(shown.out.contains("left out an attestation of ch"), code == 0, "{shown:?}");
     }
 }

@@ -5,14 +5,15 @@ use super::taken::{Dealt, Hostile, draw, home, share};
 use crate::audits::audit::{auditor, text, value};
 use crate::custody::officers::Officers;
 use crate::failures::old_disks::{head, image, not_ready, put_back};
-use crate::world::{CUSTODIANS, World, eventually, node, offline, topology};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
 use anyhow::ensure;
 use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, MandateRefusal};
 use quorate_authz::grant::{ADMIN_EPOCH, GrantRefusal};
 use quorate_authz::membership::chat_id;
 use quorate_core::types::{ChatId, KeyId};
 use quorate_custodian_node::GROUP;
-use quorate_net::pki::Descriptor;
+use quorate_net::pki::{CertSource, Descriptor};
+use quorate_protocol::api::{DeletionProof, DeletionTarget};
 use quorate_protocol::erasure::*;
 use quorate_protocol::peer::*;
 use std::time::Duration;
@@ -269,4 +270,38 @@ fn restore_after_deletion(world: &mut World, chat: &str) {
     let [size, root] = head(world, "ch");
     world.decide("ch", &["accept-checkpoint", "ch", &size, &root]);
     assert!(attested(world).time_ms > first.time_ms);
+}
+
+#[test]
+fn a_home_cannot_prove_a_deletion_with_the_key_of_an_earlier_one() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = world.chat("notes");
+    world.send(&chat, &["typo".into(), "the secret".into()]);
+    let delete = ["--json", "message", "delete", &chat, "1", "--now", "--wait", "unreadable"];
+    let first = value(world.quorate(&delete), 0);
+    assert!(first["reported_by_home"][0].as_str().unwrap().contains("new keys"), "{first}");
+    let file = world.scratch().join("proof.json");
+    let id = first["id"].as_str().unwrap();
+    world.quorate_ok(&["deletion", "show", &chat, id, "--proof", text(&file)]);
+    let mut proof: DeletionProof = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+
+    let h = Hostile::new(&world);
+    let dir = world.dir().join(HOME).join("node-1");
+    let certs = CertSource::load("peer", &dir.join("node.crt"), &dir.join("node.key")).unwrap();
+    let verify = |proof: &mut DeletionProof| {
+        let bytes = proof.report_bytes(&h.deployment);
+        proof.home_signature.signature = hex::encode(certs.attest(&bytes).unwrap().signature);
+        std::fs::write(&file, serde_json::to_vec(proof).unwrap()).unwrap();
+        world.quorate(&["deletion", "verify", text(&file)])
+    };
+    let control = verify(&mut proof);
+    assert!(control.code == Some(0) && control.out.contains("the home reports"), "{control:?}");
+
+    // The home gets the statement for message 2, does nothing, and reports the first key again.
+    let target = DeletionTarget::new(DeletionScope::Anyone, &[2]);
+    let statement = world.person().deletion(chat.parse().unwrap(), &target, vec![0]).unwrap();
+    (proof.statement, proof.deletion.recorded_ms) = ((&statement).into(), quorate_client::now_ms());
+    let refused = verify(&mut proof);
+    assert!(refused.code == Some(3) && refused.out.contains("still holds key"), "{refused:?}");
+    assert!(world.quorate_ok(&["message", "get", &chat, "2"]).contains("the secret"));
 }

@@ -2,7 +2,7 @@
 
 use crate::output::{table, time};
 use quorate_authz::deletion::DeletionScope;
-use quorate_protocol::api::{Deletion, DeletionLevel, DeletionTarget, OldKey};
+use quorate_protocol::api::{Deletion, DeletionLevel, DeletionTarget, IgnoredAttestation, OldKey};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -79,6 +79,12 @@ pub(super) fn describe(deletion: &Deletion) -> String {
     if let Some(until_ms) = deletion.pending_until_ms {
         let until = time(until_ms);
         text += &format!("\npending:    until {until}, an admin can run `quorate deletion cancel`");
+    }
+    for claim in &deletion.reported_by_home {
+        text += &format!("\nunproven:   the home reports that {claim}");
+    }
+    for IgnoredAttestation { custodian, reason } in &deletion.ignored {
+        text += &format!("\nwarning:    left out an attestation of {custodian}: {reason}");
     }
     if let Some(until_ms) = deletion.admins_until_ms {
         text += &format!("\nadmins:     can read it until {}", time(until_ms));

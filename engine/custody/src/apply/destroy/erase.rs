@@ -7,6 +7,7 @@ use crate::state::budget::ERASE_REFUSAL_BUDGET;
 use crate::state::chains;
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::pending::{AcceptedErasure, accepted};
+use crate::state::erasure::remaining::record_erasure;
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
 use crate::state::moves;
 use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
@@ -83,6 +84,7 @@ impl Run<'_> {
             }
             EraseStep::Forbid => {
                 self.destroy(draft, &id, None, TombstoneCause::Erased)?;
+                record_erasure(self.kv, (&c.chat, key.epoch), &id, now_ms)?;
                 draft.key(&c.chat, id, KeyOutcome::NotHeld, None);
             }
             EraseStep::Wait(row) => {

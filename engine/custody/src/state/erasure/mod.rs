@@ -7,6 +7,7 @@ pub(crate) mod frozen_periods;
 pub(crate) mod kept_deletions;
 pub(crate) mod pending;
 pub(crate) mod pending_deletions;
+pub(crate) mod remaining;
 
 use crate::command::{Erase, KeyKind};
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
@@ -174,7 +175,7 @@ impl<'a> ErasePlan<'a> {
         })
     }
 
-    /// Builds an attestation. The leader sets `purged` and signs it.
+    /// Builds an attestation. The leader sets `purged` and `remaining`, and signs it.
     fn attest(&self, key: &EraseKey, stone: &Tombstone) -> EraseStep {
         let (chat, epoch) = (self.command.chat, key.epoch);
         if stone.held.as_ref().is_some_and(|share| (share.chat, share.epoch) != (chat, epoch)) {
@@ -191,6 +192,7 @@ impl<'a> ErasePlan<'a> {
             entry: stone.entry,
             time_ms: stone.time_ms,
             purged: false,
+            remaining: Default::default(),
             signature: HexBytes([0; 64]),
         }))
     }

@@ -282,3 +282,29 @@ fn a_custodian_that_a_move_replaces_waits_for_no_successor() {
         assert_eq!(kept(&mut b, erase(&good(), 1, Some(9))), DELAYED);
     }
 }
+
+#[test]
+fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
+    let made = |at_ms: u64| KeyId((u128::from(at_ms) << 80).to_be_bytes());
+    let of = |epoch, at_ms| StoreItem { epoch, key_id: made(at_ms), ..item(1, 1, 1) };
+    let mut b = Bench::ready();
+    b.effect(store(1, vec![of(EPOCH, T0 - 5), of(EPOCH, T0 - 3), of(EPOCH + 2, T0)]));
+    let mut request = erase(&good(), 1, None);
+    request.keys =
+        vec![EraseKey { epoch: EPOCH, key_id: made(T0 - 5), successor: Some(made(T0 - 3)) }];
+    let Effect::SharesErased(mut outcomes) = b.effect(Command::Erase(request)) else { panic!() };
+    let mut remaining = |b: &Bench| {
+        add_remaining_keys(&b.kv, &chat(1), &mut outcomes).unwrap();
+        let EraseOutcome::Destroyed(attestation) = &outcomes[0] else { panic!() };
+        attestation.remaining.clone()
+    };
+    assert_eq!(remaining(&b).of_epoch, [made(T0 - 3)]);
+    assert_eq!(remaining(&b).first_epochs, Some(vec![EPOCH, EPOCH + 2]));
+
+    let late = vec![of(EPOCH, T0 - 6), of(EPOCH, T0 - 4), of(EPOCH + 1, T0 - 7)];
+    let expected = vec![StoreOutcome::Tombstoned, StoreOutcome::Stored, StoreOutcome::Stored];
+    assert_eq!(b.effect(store(1, late)), Effect::Stored(expected));
+    assert!(!remaining(&b).has_more);
+    b.effect(store(1, (1..20).map(|n| of(EPOCH, T0 + n)).collect()));
+    assert!(remaining(&b).has_more && remaining(&b).of_epoch[0] == made(T0 - 4));
+}

@@ -258,6 +258,7 @@ impl Scene {
             entry: 0,
             time_ms: self.now,
             purged: true,
+            remaining: Default::default(),
             signature: HexBytes([0; 64]),
         };
         let answers = vec![(id, EraseOutcome::Destroyed(attested))];

@@ -8,7 +8,7 @@ mod tests;
 
 pub use levels::{DeletionLevel, KeyStage, OldKey, OtherSplit, ShareStatus, level_of};
 pub use pending::*;
-pub use proof::{DeletionProof, DeletionProofError, ReportSignature};
+pub use proof::{DeletionProof, DeletionProofError, IgnoredAttestation, ReportSignature};
 
 use super::statements::{ONE_STATEMENT_BODY_BYTES_MAX, PostStatement};
 use crate::api::registry;
@@ -148,6 +148,12 @@ pub struct Deletion {
     pub waits_for: Vec<String>,
     /// The keys that have to be destroyed. Empty in lists.
     pub keys: Vec<OldKey>,
+    /// After a verification: what the level rests on although custodians cannot confirm it.
+    #[serde(default)]
+    pub reported_by_home: Vec<String>,
+    /// After a verification: the custodians with an attestation that did not count.
+    #[serde(default)]
+    pub ignored: Vec<IgnoredAttestation>,
 }
 
 impl Deletion {
@@ -174,6 +180,8 @@ impl Deletion {
             level: DeletionLevel::Hidden,
             waits_for: Vec::new(),
             keys: Vec::new(),
+            reported_by_home: Vec::new(),
+            ignored: Vec::new(),
         }
     }
 

@@ -135,7 +135,7 @@ impl OldKey {
         self.statuses().map(|(c, _)| c.clone()).collect()
     }
 
-    fn opens(&self, set: &BTreeSet<CustodianId>) -> bool {
+    pub(super) fn opens(&self, set: &BTreeSet<CustodianId>) -> bool {
         self.policy.satisfied_by(set)
             || self.other_splits.iter().any(|s| s.policy.satisfied_by(&(set & &s.holders)))
     }

@@ -7,12 +7,13 @@ use super::{Deletion, DeletionLevel, OldKey, ShareStatus};
 use crate::api::registry;
 use crate::erasure::Attestation;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::identity::device_id;
 use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_DELETION_REPORT};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, KeyId, PublicKey};
+use quorate_core::types::{CustodianId, DeploymentId, EpochNo, KeyId, PublicKey};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -46,10 +47,21 @@ pub struct ReportSignature {
 pub enum DeletionProofError {
     #[error("the statement is malformed, or its device did not sign it for this deployment")]
     Statement,
-    #[error("an attestation of {0} is not signed with the key in that custodian's descriptor")]
-    Signature(CustodianId),
-    #[error("{0} attests another chat, epoch or policy for key {1} than the home reports")]
-    OtherKey(CustodianId, KeyId),
+}
+
+/// A custodian with an attestation that a verification left out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct IgnoredAttestation {
+    #[schema(value_type = String)]
+    pub custodian: CustodianId,
+    /// Why, in words.
+    pub reason: String,
+}
+
+impl From<(CustodianId, String)> for IgnoredAttestation {
+    fn from((custodian, reason): (CustodianId, String)) -> Self {
+        Self { custodian, reason }
+    }
 }
 
 impl DeletionProof {
@@ -73,55 +85,37 @@ impl DeletionProof {
         policies: &[Policy],
     ) -> Result<Deletion, DeletionProofError> {
         let mandate = self.mandate(deployment).ok_or(DeletionProofError::Statement)?;
-        let signed = mandate.deletion();
-        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        let keys = BTreeMap::from_iter(self.deletion.keys.iter().map(|key| (key.key_id, key)));
+        let check = ProofCheck { report: &self.deletion, mandate: &mandate, keys, policies };
+        // A home can omit any attestation, so ignoring one gives it no new power.
+        let (mut usable, mut ignored) = (Vec::new(), BTreeMap::new());
         for a in &self.attestations {
             // A custodian whose descriptor is missing counts as one that has not attested.
             let Some(log_key) = log_keys.get(&a.custodian) else { continue };
-            let invalid = |_| DeletionProofError::Signature(a.custodian.clone());
-            a.verify(deployment, log_key).map_err(invalid)?;
-            by_key.entry(a.key_id).or_default().push(a);
-        }
-        let (mut keys, mut missing, mut held) = (Vec::new(), BTreeSet::new(), Vec::new());
-        for key in &self.deletion.keys {
-            let attestations = by_key.remove(&key.key_id).unwrap_or_default();
-            let reported =
-                |id| key.policy.id() == id || key.other_splits.iter().any(|s| s.policy.id() == id);
-            let differs = |a: &&&Attestation| {
-                (a.chat, a.epoch) != (signed.chat, key.epoch)
-                    || a.policy.is_some_and(|id| !reported(id))
+            let fault = match a.verify(deployment, log_key) {
+                Ok(()) => check.fault_of(a),
+                Err(_) => Some("it is not signed with the key in the descriptor".to_owned()),
             };
-            if let Some(a) = attestations.iter().find(differs) {
-                return Err(DeletionProofError::OtherKey(a.custodian.clone(), key.key_id));
+            match fault {
+                Some(reason) => _ = ignored.insert(a.custodian.clone(), reason),
+                None => usable.push(a),
             }
-            let mut others =
-                attestations.iter().flat_map(|a| a.earlier.iter().chain(&a.dealt_into));
-            if !others.all(|id| reported(*id)) {
-                missing.insert(format!("the custodians of another split of epoch {}", key.epoch));
+        }
+        let mut verified = check.judge(&usable);
+        // One custodian must not be able to add holders by claiming a move.
+        for custodian in log_keys.keys() {
+            if verified.level > DeletionLevel::Hidden {
+                break;
             }
-            // Custodians also attest a key id that they never had, which a home could invent.
-            let holders = attestations.iter().copied().filter(|a| a.policy.is_some());
-            if !is_credible(&key.policy, holders.clone(), policies) {
-                missing.insert(format!("the policy of epoch {} in your policy.toml", key.epoch));
+            let others = usable.iter().copied().filter(|a| a.custodian != *custodian);
+            let without = check.judge(&Vec::from_iter(others));
+            if without.level > DeletionLevel::Hidden {
+                let reason = "it names a move of the key that the others do not confirm";
+                ignored.insert(custodian.clone(), reason.to_owned());
+                verified = without;
             }
-            held.extend(holders.filter(|a| signed.covers(a.epoch)));
-            keys.push(as_attested(key, &attestations));
         }
-        let named = signed.epochs.iter().filter(|_| !signed.what.ends_epochs());
-        let unattested = named.filter(|epoch| held.iter().all(|a| a.epoch != **epoch));
-        missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
-        if held.iter().all(|a| a.time_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) < signed.at_ms) {
-            missing.insert("an attestation from after the statement".to_owned());
-        }
-        let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = self.deletion;
-        let facts =
-            Deletion { kept_by_others, admins_until_ms, ..Deletion::new(&mandate, recorded_ms) };
-        // These can only lower the level, so they need no signature.
-        let Deletion { pending_until_ms, cancelled_ms, .. } = self.deletion;
-        let mut verified = Deletion { pending_until_ms, cancelled_ms, ..facts }.with_keys(keys);
-        if verified.level > DeletionLevel::Hidden && !missing.is_empty() {
-            (verified.level, verified.waits_for) = (DeletionLevel::Hidden, Vec::from_iter(missing));
-        }
+        verified.ignored.extend(ignored.into_iter().map(IgnoredAttestation::from));
         Ok(verified)
     }
 
@@ -130,6 +124,180 @@ impl DeletionProof {
         let signers = mandate.envelope().signers(SIGN_DELETION, deployment).ok()?;
         let device = mandate.deletion().device;
         signers.iter().any(|key| device_id(&PublicKey(*key)) == device).then_some(mandate)
+    }
+}
+
+/// Compares a home's report with attestations whose signatures are valid.
+struct ProofCheck<'a> {
+    report: &'a Deletion,
+    mandate: &'a Mandate,
+    keys: BTreeMap<KeyId, &'a OldKey>,
+    policies: &'a [Policy],
+}
+
+impl ProofCheck<'_> {
+    /// Returns how an attestation contradicts the report.
+    fn fault_of(&self, a: &Attestation) -> Option<String> {
+        let (key, epoch) = (self.keys.get(&a.key_id)?, a.epoch);
+        if (a.chat, epoch) != (self.mandate.deletion().chat, key.epoch) {
+            return Some(format!("it has another chat or epoch for key {}", a.key_id));
+        }
+        let is_reported =
+            |id| key.policy.id() == id || key.other_splits.iter().any(|s| s.policy.id() == id);
+        let fits = a.policy.iter().chain(&a.earlier).chain(&a.dealt_into).copied().all(is_reported);
+        (!fits).then(|| format!("it names a policy of epoch {epoch} that the home does not report"))
+    }
+
+    /// Describes a key from before the deletion that the custodian holds and the report lacks.
+    fn unreported_key(&self, a: &Attestation) -> Option<String> {
+        let epoch = self.keys.get(&a.key_id)?.epoch;
+        // An epoch has several admin keys for different texts, and all of them expire.
+        if epoch & ADMIN_EPOCH != 0 {
+            return None;
+        }
+        let held = &a.remaining.of_epoch;
+        let is_listed = |id: &KeyId| self.keys.get(id).is_some_and(|key| key.epoch == epoch);
+        if let Some(id) = held.iter().find(|id| !self.is_new(id) && !is_listed(id)) {
+            return Some(format!(
+                "it still holds key {id} of epoch {epoch}, which is older than the deletion and missing from the home's report"
+            ));
+        }
+        let may_hide_old = a.remaining.has_more && !held.last().is_some_and(|id| self.is_new(id));
+        may_hide_old.then(|| format!("it holds more old keys of epoch {epoch} than it can list"))
+    }
+
+    /// Whether a key was made after the deletion. The signer's clock may be ahead of the home's.
+    fn is_new(&self, id: &KeyId) -> bool {
+        let (signed, recorded_ms) = (self.mandate.deletion(), self.report.recorded_ms);
+        let earliest_ms = signed.begins_ms().saturating_sub(STATEMENT_AHEAD_MS_MAX);
+        id.made_ms() >= recorded_ms.min(signed.at_ms).max(earliest_ms)
+    }
+
+    fn follows_statement(&self, a: &Attestation) -> bool {
+        a.time_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) >= self.mandate.deletion().begins_ms()
+    }
+
+    /// Computes the level that these attestations support, given the keys that remain.
+    fn judge(&self, all: &[&Attestation]) -> Deletion {
+        let (signed, claimed) = (self.mandate.deletion(), self.judge_reported_keys(all));
+        let with_reason =
+            |a: &&Attestation| Some(((a.epoch, a.custodian.clone()), self.unreported_key(a)?));
+        let mut holders = BTreeMap::from_iter(all.iter().filter_map(with_reason));
+        if claimed.level == DeletionLevel::Hidden || holders.is_empty() {
+            return claimed;
+        }
+        let is_unreplaced = |key: &&OldKey| {
+            let of_epoch = holders.keys().filter(|(epoch, _)| *epoch == key.epoch);
+            key.opens(&of_epoch.map(|(_, c)| c.clone()).chain(key.remaining()).collect())
+        };
+        let mut earlier =
+            BTreeSet::from_iter(claimed.keys.iter().filter(is_unreplaced).map(|key| key.epoch));
+        // A statement also names the epochs of former revisions, whose keys an edit has replaced
+        // already. The content's own epoch needs a new key. A profile's may precede its editor.
+        let may_be_own =
+            |epoch| signed.covers(epoch) || (signed.messages == [0] && epoch < ADMIN_EPOCH);
+        let is_replaced = |key: &OldKey| may_be_own(key.epoch) && !earlier.contains(&key.epoch);
+        if signed.what.ends_epochs() || !claimed.keys.iter().any(is_replaced) {
+            earlier.clear();
+        }
+        holders.retain(|(epoch, _), _| !earlier.contains(epoch));
+        let counts = |a: &&Attestation| !holders.contains_key(&(a.epoch, a.custodian.clone()));
+        let mut verified =
+            self.judge_reported_keys(&Vec::from_iter(all.iter().copied().filter(counts)));
+        verified.reported_by_home.extend(earlier.iter().map(|epoch| {
+            format!("the key of epoch {epoch} does not open it, although that key is older than the deletion")
+        }));
+        let reasons = BTreeMap::from_iter(holders.into_iter().map(|((_, c), reason)| (c, reason)));
+        verified.ignored = reasons.into_iter().map(IgnoredAttestation::from).collect();
+        verified
+    }
+
+    fn judge_reported_keys(&self, all: &[&Attestation]) -> Deletion {
+        let signed = self.mandate.deletion();
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        all.iter().for_each(|a| by_key.entry(a.key_id).or_default().push(*a));
+        let (mut keys, mut missing, mut held) = (Vec::new(), BTreeSet::new(), Vec::new());
+        for key in &self.report.keys {
+            let attestations = by_key.remove(&key.key_id).unwrap_or_default();
+            // Custodians also attest a key id that they never had, which a home could invent.
+            let holders = attestations.iter().copied().filter(|a| a.policy.is_some());
+            if !is_credible(&key.policy, holders.clone(), self.policies) {
+                missing.insert(format!("the policy of epoch {} in your policy.toml", key.epoch));
+            }
+            held.extend(holders.filter(|a| signed.covers(a.epoch)));
+            keys.push(as_attested(key, &attestations));
+        }
+        let named = signed.epochs.iter().filter(|_| !signed.what.ends_epochs());
+        let unattested = named.filter(|epoch| held.iter().all(|a| a.epoch != **epoch));
+        missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
+        if !held.iter().any(|a| self.follows_statement(a)) {
+            missing.insert("an attestation from after the statement".to_owned());
+        }
+        let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = *self.report;
+        let facts = Deletion {
+            kept_by_others,
+            admins_until_ms,
+            ..Deletion::new(self.mandate, recorded_ms)
+        };
+        // These can only lower the level, so they need no signature.
+        let Deletion { pending_until_ms, cancelled_ms, .. } = *self.report;
+        let mut verified = Deletion { pending_until_ms, cancelled_ms, ..facts }.with_keys(keys);
+        if verified.level > DeletionLevel::Hidden && !missing.is_empty() {
+            (verified.level, verified.waits_for) = (DeletionLevel::Hidden, Vec::from_iter(missing));
+        }
+        if verified.level > DeletionLevel::Hidden && signed.what.ends_epochs() {
+            self.judge_other_epochs(all, &mut verified);
+        }
+        if verified.level > DeletionLevel::Hidden && signed.what != DeletionScope::Chat {
+            verified.reported_by_home.push(match signed.what {
+                DeletionScope::Clear => "the profile's new key opens nothing else".to_owned(),
+                _ => "only the named epochs had the content, and their new keys do not open it"
+                    .to_owned(),
+            });
+        }
+        verified
+    }
+
+    /// Lowers the level of a cleared or deleted chat if custodians hold keys of other epochs.
+    fn judge_other_epochs(&self, all: &[&Attestation], verified: &mut Deletion) {
+        let signed = self.mandate.deletion();
+        // A cleared chat keeps the epoch of its profile, with a new key.
+        let kept_max = usize::from(signed.what == DeletionScope::Clear);
+        let is_reported = |epoch: &EpochNo| self.keys.values().any(|key| key.epoch == *epoch);
+        let (mut recent, mut empty, mut unsure) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for a in all.iter().filter(|a| a.chat == signed.chat && self.follows_statement(a)) {
+            recent.insert(a.custodian.clone());
+            let Some(epochs) = &a.remaining.first_epochs else {
+                unsure.insert(a.custodian.clone());
+                continue;
+            };
+            let mut kept = epochs.iter().filter(|epoch| signed.covers(**epoch));
+            if kept.clone().count() <= kept_max && kept.all(is_reported) {
+                empty.insert(a.custodian.clone());
+            }
+        }
+        let blocks = |set: &BTreeSet<CustodianId>| {
+            verified.keys.iter().any(|key| !key.opens(&(&key.custodians() - set)))
+        };
+        let cleared = &empty | &unsure;
+        let (is_proven, is_blocked) = (blocks(&empty), blocks(&cleared));
+        let holders = Vec::from_iter(recent.difference(&cleared).map(CustodianId::as_str));
+        let names =
+            if holders.is_empty() { "enough custodians".into() } else { holders.join(", ") };
+        let awaited = format!("{names} to attest that no other key of the deleted epochs is left");
+        if !is_blocked {
+            (verified.level, verified.waits_for) = (DeletionLevel::Hidden, vec![awaited]);
+            return;
+        }
+        if !holders.is_empty() {
+            verified.level = DeletionLevel::Unreadable;
+            verified.waits_for.push(awaited);
+        }
+        if !is_proven {
+            let claim = "no other epoch has a key; custodians cannot search a chat with so many";
+            verified.reported_by_home.push(claim.to_owned());
+        }
     }
 }
 

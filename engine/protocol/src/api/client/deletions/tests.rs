@@ -1,5 +1,5 @@
 use super::*;
-use crate::erasure::Attestation;
+use crate::erasure::{Attestation, RemainingKeys};
 use quorate_authz::deletion::{self, Mandate};
 use quorate_authz::identity::device_id;
 use quorate_core::crypto::sign::SigningKey;
@@ -82,6 +82,14 @@ fn signing_key(n: u8) -> SigningKey {
 
 /// Makes a proof under the policy 2 of 3, in which the home claims that all shares are purged.
 fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
+    proof_of(DeletionScope::Anyone, attesting, change)
+}
+
+fn proof_of(
+    what: DeletionScope,
+    attesting: u8,
+    change: impl Fn(&mut Attestation),
+) -> DeletionProof {
     let device = signing_key(99);
     let statement = deletion::Deletion {
         deployment: DEPLOYMENT,
@@ -89,12 +97,12 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
         chat: CHAT,
         account: AccountId([5; 32]),
         device: device_id(&PublicKey(device.public())),
-        what: DeletionScope::Anyone,
-        messages: vec![7],
+        what,
+        messages: if what.ends_epochs() { Vec::new() } else { vec![7] },
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: vec![4],
+        epochs: if what == DeletionScope::Chat { Vec::new() } else { vec![4] },
         at_ms: SIGNED_MS,
         nonce: Nonce([6; 16]),
     };
@@ -113,6 +121,7 @@ fn proof(attesting: u8, change: impl Fn(&mut Attestation)) -> DeletionProof {
             entry: 8,
             time_ms: SIGNED_MS + u64::from(n),
             purged: false,
+            remaining: RemainingKeys { first_epochs: Some(Vec::new()), ..Default::default() },
             signature: HexBytes([0; 64]),
         };
         change(&mut attestation);
@@ -163,8 +172,7 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
     assert_eq!(level(&proof(3, |a| a.key_id = KeyId([0; 16]))), hidden);
     let unreported = proof(3, |a| a.earlier = vec![quorate_core::types::PolicyId([1; 32])]);
     assert_eq!(level(&unreported), hidden, "shares from before a move");
-    let other_chat = level(&proof(3, |a| a.chat = ChatId([0; 32])));
-    assert!(matches!(other_chat, Err(DeletionProofError::OtherKey(..))));
+    assert_eq!(level(&proof(3, |a| a.chat = ChatId([0; 32]))), hidden);
 
     let mut other_epoch = proof(3, |a| a.epoch = 5);
     other_epoch.deletion.keys[0].epoch = 5;
@@ -173,8 +181,8 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
     repeated.attestations.extend_from_within(..);
     assert_eq!(level(&repeated), hidden);
     let mut forged = proof(3, |_| {});
-    forged.attestations[1].purged = true;
-    assert_eq!(level(&forged), Err(DeletionProofError::Signature(custodian(1))));
+    forged.attestations[1..].iter_mut().for_each(|a| a.purged = true);
+    assert_eq!(level(&forged), hidden);
     forged.statement.payload = forged.statement.payload.replace("[7]", "[8]");
     assert_eq!(level(&forged), Err(DeletionProofError::Statement));
 
@@ -205,5 +213,125 @@ fn a_proof_must_block_each_policy_that_the_key_moved_into() {
     let mut unreported = dealt(2);
     assert_eq!(verify(&unreported).unwrap().level, Hidden);
     unreported.attestations[0].dealt_into.clear();
-    assert!(matches!(verify(&unreported), Err(DeletionProofError::Signature(_))));
+    unreported.attestations[1].dealt_into.clear();
+    assert_eq!(verify(&unreported).unwrap().level, Hidden);
+}
+
+fn key_made_at(at_ms: u64) -> KeyId {
+    KeyId::generate(at_ms, &mut rand_chacha::ChaCha20Rng::seed_from_u64(1))
+}
+
+#[test]
+fn a_proof_fails_while_custodians_hold_an_unreported_key_from_before_the_deletion() {
+    use DeletionLevel::{Hidden, Unreadable};
+    let holding = |made_ms, has_more, recorded_ms| {
+        let mut proof = proof(3, |a| {
+            (a.remaining.of_epoch, a.remaining.has_more) = (vec![key_made_at(made_ms)], has_more)
+        });
+        proof.deletion.recorded_ms = recorded_ms;
+        verify(&proof).unwrap()
+    };
+    let false_proof = holding(SIGNED_MS - 1, false, SIGNED_MS);
+    assert_eq!((false_proof.level, false_proof.ignored.len()), (Hidden, 3));
+    assert!(false_proof.ignored[0].reason.contains("still holds key"));
+    let honest = holding(SIGNED_MS, true, SIGNED_MS);
+    assert_eq!((honest.level, honest.reported_by_home.len()), (Unreadable, 1));
+    let device_ahead = holding(SIGNED_MS - 50_000, false, SIGNED_MS - 60_000);
+    assert_eq!(device_ahead.level, Unreadable);
+    assert_eq!(holding(SIGNED_MS - 600_000, false, 0).level, Hidden, "a backdated report");
+    assert_eq!(verify(&proof(3, |a| a.remaining.has_more = true)).unwrap().level, Hidden);
+}
+
+#[test]
+fn a_proof_of_a_whole_chat_fails_while_custodians_hold_another_epoch() {
+    use DeletionLevel::{Hidden, Purged, Unreadable};
+    use DeletionScope::{Chat, Clear};
+    for (what, epochs, level, claims) in [
+        (Chat, Some(vec![]), Purged, 0),
+        (Chat, Some(vec![9]), Hidden, 0),
+        (Chat, Some(vec![4]), Hidden, 0),
+        (Chat, None, Purged, 1),
+        (Clear, Some(vec![4, 5]), Purged, 1),
+        (Clear, Some(vec![3, 4]), Hidden, 0),
+        (Clear, Some(vec![3, 5]), Hidden, 0),
+    ] {
+        let proof =
+            proof_of(what, 3, |a| (a.purged, a.remaining.first_epochs) = (true, epochs.clone()));
+        let verified = verify(&proof).unwrap();
+        assert_eq!(
+            (verified.level, verified.reported_by_home.len()),
+            (level, claims),
+            "{epochs:?}"
+        );
+    }
+    let one_holds = proof_of(Chat, 3, |a| {
+        a.purged = true;
+        a.remaining.first_epochs = Some(Vec::from_iter((a.custodian == custodian(1)).then_some(9)));
+    });
+    let verified = verify(&one_holds).unwrap();
+    assert!(verified.level == Unreadable && verified.waits_for[0].starts_with("c1 to attest"));
+}
+
+#[test]
+fn one_bad_attestation_is_left_out_and_named() {
+    let other_policy = old_key(gate(2, 4..7, &[])).policy;
+    let (known, unknown) = (other_policy.id(), quorate_core::types::PolicyId([1; 32]));
+    let faults: [&dyn Fn(&mut Attestation); 7] = [
+        &|a| a.chat = ChatId([0; 32]),
+        &|a| a.epoch = 5,
+        &|a| a.policy = Some(unknown),
+        &|a| a.earlier = vec![unknown],
+        &|a| a.dealt_into = vec![unknown],
+        &|a| a.dealt_into = vec![known],
+        &|a| a.remaining.of_epoch = vec![key_made_at(1)],
+    ];
+    let of_c1 = |fault: &&dyn Fn(&mut Attestation)| {
+        proof(3, |a| {
+            if a.custodian == custodian(1) {
+                fault(a);
+            }
+        })
+    };
+    let mut unsigned = proof(3, |_| {});
+    unsigned.attestations[1].purged = true;
+    for (n, mut proof) in faults.iter().map(of_c1).chain([unsigned]).enumerate() {
+        let split = OtherSplit { policy: other_policy.clone(), holders: set(0) };
+        proof.deletion.keys[0].other_splits.push(split);
+        let verified = verify(&proof).unwrap();
+        let named = Vec::from_iter(verified.ignored.iter().map(|i| i.custodian.as_str()));
+        assert_eq!((verified.level, named), (DeletionLevel::Unreadable, vec!["c1"]), "{n}");
+    }
+}
+
+#[test]
+fn an_old_key_in_a_further_epoch_is_shown_as_the_homes_claim() {
+    let mut both = proof(3, |_| {});
+    let former = proof(3, |a| {
+        (a.epoch, a.key_id, a.remaining.of_epoch) = (3, KeyId([4; 16]), vec![key_made_at(1)])
+    });
+    let key = OldKey { epoch: 3, key_id: KeyId([4; 16]), ..former.deletion.keys[0].clone() };
+    both.deletion.keys.push(key);
+    both.attestations.extend(former.attestations);
+    let verified = verify(&both).unwrap();
+    assert_eq!((verified.level, verified.ignored.len()), (DeletionLevel::Unreadable, 0));
+    assert!(verified.reported_by_home[1].starts_with("the key of epoch 3"));
+}
+
+#[test]
+fn attestations_and_keys_from_its_pending_day_do_not_prove_a_deletion() {
+    const DAY_MS: u64 = deletion::pending::PENDING_MS;
+    for (attested_ms, made_ms, level) in [
+        (DAY_MS / 2, DAY_MS, DeletionLevel::Hidden),
+        (DAY_MS, DAY_MS / 2, DeletionLevel::Hidden),
+        (DAY_MS, DAY_MS, DeletionLevel::Unreadable),
+    ] {
+        let mut proof = proof(3, |a| {
+            a.time_ms += attested_ms;
+            a.remaining.of_epoch = vec![key_made_at(SIGNED_MS + made_ms)];
+        });
+        let at_once = Mandate::read(&(&proof.statement).into()).unwrap().deletion().clone();
+        let pending = deletion::Deletion { pending: true, ..at_once };
+        proof.statement = (&pending.sign(&signing_key(99)).unwrap()).into();
+        assert_eq!(verify(&proof).unwrap().level, level);
+    }
 }
