@@ -259,6 +259,7 @@ fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
                     commitment: [5; 32],
                     wrapped: Wrapped(vec![6; 72]),
                     expires_ms: None,
+                    exemption: None,
                 }],
             })
         };

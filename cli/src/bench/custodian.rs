@@ -145,6 +145,7 @@ impl CustodianBench {
                 origin: [0; 16],
                 sealed,
                 expires_ms,
+                exemption: None,
             };
             ((key, commitment), item)
         };

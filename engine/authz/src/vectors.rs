@@ -100,6 +100,7 @@ fn expected() -> String {
         ChatChange::RevokeInvite { key: public(4) },
         ChatChange::Join { invite: Some(public(4)), from_epoch: 5 },
         ChatChange::SetPublic { public: true },
+        ChatChange::SetTimer { ttl_s: Some(86_400), from_epoch: 5 },
     ];
     for change in changes {
         let name = change.name();

@@ -241,6 +241,7 @@ fn item(chat: ChatId, n: usize, policy: PolicyId) -> StoreItem {
         commitment: [1; 32],
         wrapped: Wrapped(vec![2; 72]),
         expires_ms: None,
+        exemption: None,
     }
 }
 

@@ -236,26 +236,12 @@ pub enum DeletionStep {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimerStep {
-    SetTtl {
-        chat: ChatId,
-        by: AccountId,
-        ttl_s: Option<u32>,
-    },
     /// Schedules a deletion. The reply `DeletionRecorded` has the time of its execution.
-    Seen {
-        deletion: RecordDeletion,
-        ttl_s: u32,
-    },
+    Seen { deletion: RecordDeletion, ttl_s: u32 },
     /// Stores an admin key that an authorised set of custodians has.
-    AdminKey {
-        split: EpochIntent,
-        keys: Vec<SealedRecordKey>,
-    },
+    AdminKey { split: EpochIntent, keys: Vec<SealedRecordKey> },
     /// Like `Sweep`, for the messages and objects of one chat. `now_ms` must be undisputed.
-    EndDue {
-        chat: ChatId,
-        now_ms: WallMs,
-    },
+    EndDue { chat: ChatId, now_ms: WallMs },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -314,6 +300,8 @@ pub struct EpochIntent {
     pub leaves: Vec<SplitLeaf>,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
+    /// The edit or deletion for which the expiry may differ from the chat's timer.
+    pub exemption: Option<Envelope>,
 }
 
 impl EpochIntent {
@@ -360,6 +348,8 @@ impl EpochAck {
     pub fn add(&mut self, custodian: CustodianId, outcome: StoreOutcome) {
         match outcome {
             StoreOutcome::Stored | StoreOutcome::AlreadyStored => self.acked.push(custodian),
+            // The share stays in the outbox until the custodian has the chat's newest statements.
+            StoreOutcome::TimerMismatch => {}
             refused => self.lost.push((custodian, refused)),
         }
     }

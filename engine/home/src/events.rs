@@ -266,7 +266,6 @@ mod tests {
                 open: None,
                 last: None,
                 intent: None,
-                ttl_s: None,
             };
             rows::put(&mut self.kv, &rows::chat_key(&CHAT), &row).unwrap();
         }
@@ -369,6 +368,7 @@ mod tests {
             members: 1,
             admins: 0,
             invites: 0,
+            timer: None,
         }
     }
 }

@@ -440,8 +440,8 @@ pub fn policies(kv: &dyn KvRead) -> KvResult<Vec<(PolicyId, PolicyRow)>> {
 }
 
 fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
-    let OutboxRow { chat, epoch, policy, commitment, origin, sealed, expires_ms } = row;
-    SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms }
+    let OutboxRow { chat, epoch, policy, commitment, origin, sealed, expires_ms, exemption } = row;
+    SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms, exemption }
 }
 
 /// Returns an upload, which may have expired.

@@ -279,8 +279,19 @@ pub struct ChatRow {
     pub last: Option<(EpochNo, KeyId)>,
     /// The epoch that is being opened.
     pub intent: Option<(EpochNo, KeyId)>,
-    /// How long new messages and objects are kept.
-    pub ttl_s: Option<u32>,
+}
+
+impl ChatRow {
+    /// Returns the number of the epoch that opens next. A timer's statement can skip numbers.
+    pub fn next_epoch(&self) -> EpochNo {
+        let after_last = self.last.map_or(0, |(epoch, _)| epoch.saturating_add(1));
+        after_last.max(self.head.timer.map_or(0, |timer| timer.from_epoch))
+    }
+
+    /// Returns the first epoch that has no key yet, and so can follow a new timer.
+    pub fn first_unsplit_epoch(&self) -> EpochNo {
+        self.next_epoch().max(self.intent.map_or(0, |(epoch, _)| epoch.saturating_add(1)))
+    }
 }
 
 /// A removal or demotion that lost the race for a number, and that its signer will sign again.
@@ -534,6 +545,7 @@ pub struct OutboxRow {
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
     pub expires_ms: Option<WallMs>,
+    pub exemption: Option<quorate_authz::envelope::Envelope>,
 }
 
 /// The original result for an idempotency key.

@@ -190,6 +190,8 @@ pub enum KeyOutcome {
     MovedAway,
     /// The erasure waits, because the home or the account has used its budget for the day.
     ErasureBudget,
+    /// The share was refused, because its expiry does not fit the chat's timer.
+    TimerMismatch,
     /// Written as `grant_` and the refusal's code.
     #[serde(skip)]
     Grant(GrantRefusal),

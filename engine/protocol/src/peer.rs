@@ -284,6 +284,8 @@ pub struct SealedItem {
     pub sealed: Vec<u8>,
     /// When the custodian deletes the share. Fixed at the key split; `None` keeps it until a shred.
     pub expires_ms: Option<WallMs>,
+    /// A member's edit or deletion, for which the expiry may differ from the chat's timer.
+    pub exemption: Option<Envelope>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -303,6 +305,8 @@ pub enum StoreOutcome {
     SealingKeyGone,
     /// This custodian's officers did not approve the home, or not with this CA.
     HomeNotApproved,
+    /// The expiry does not fit the chat's timer. Not final: this custodian may lack a statement.
+    TimerMismatch,
 }
 
 /// The purpose of a release, as recorded in the log.

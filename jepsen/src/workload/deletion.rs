@@ -11,7 +11,6 @@ use crate::workload::client::{ChatAccess, Client, Failure, Signer};
 use parking_lot::Mutex;
 use quorate_client::DeletionScope;
 use quorate_client::operation::PageLimit;
-use quorate_protocol::api::timers::{ChatTimer, SetChatTimer};
 use quorate_protocol::api::{
     DeletionLevel, DeletionTarget, DeletionsQuery, Edit, EditMessage, GetDeletion, ListDeletions,
     PostDeletion, SubmitDeletion, Written, level_of,
@@ -59,8 +58,7 @@ impl Deletions {
     async fn chat(&self, key: i64, client: &mut Client) -> Result<ChatAccess, Failure> {
         let (access, ttl_s) = (self.keys.access(key, client).await?, ttl_s(key));
         if ttl_s.is_some() && !self.texts.lock().chats_with_timer.contains(&key) {
-            let set = SetChatTimer { chat: access.id, body: ChatTimer { ttl_s } };
-            client.call(&access, &set).await.map_err(Failure::without_effect)?;
+            client.set_timer(&access, ttl_s).await.map_err(Failure::without_effect)?;
             self.texts.lock().chats_with_timer.insert(key);
         }
         Ok(access)

@@ -119,6 +119,7 @@ impl Metrics {
                 StoreOutcome::PolicyNotApproved => "policy_not_approved",
                 StoreOutcome::SealingKeyGone => "sealing_key_gone",
                 StoreOutcome::HomeNotApproved => "home_not_approved",
+                StoreOutcome::TimerMismatch => "timer_mismatch",
             };
             of!(counter, self, STORES, "outcome" => text).increment(run.len() as u64);
         }

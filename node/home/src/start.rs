@@ -30,8 +30,8 @@ impl Home {
         let keys = Arc::new(DataKeys::new(access.clone(), requests));
         let objects = Arc::new(Objects::open(keys.clone())?);
         let events = Arc::new(Events::new(access));
-        let (writers, chains, signers, accounts) = Default::default();
-        let parts = Arc::new(Parts { keys, objects, writers, chains, signers, accounts });
+        let (writers, signers, accounts) = Default::default();
+        let parts = Arc::new(Parts { keys, objects, writers, signers, accounts });
         let fetcher = Some(tokio::spawn(fetch::run(context.clone(), waiting))).into();
         events::start(&events, &context.workers);
         maintenance::start(&parts, &context.workers);

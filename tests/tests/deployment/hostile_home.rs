@@ -13,6 +13,7 @@ mod order_accounts;
 mod refusals;
 mod replies;
 mod taken;
+mod timers;
 mod timing;
 
 use crate::simulated;

@@ -115,6 +115,7 @@ pub(crate) fn custodian_request() -> Target {
         commitment: [8; 32],
         sealed: rng.bytes(72),
         expires_ms: n.is_multiple_of(2).then_some(1 << 41),
+        exemption: None,
     };
     let deployment = DeploymentId([1; 16]);
     let requests = [
@@ -422,6 +423,7 @@ fn script() -> Vec<Command> {
         check: [9; 32],
         leaves: ["br", "ch", "is"].map(|c| leaf(&mut rng, c)).into(),
         expires_ms: None,
+        exemption: None,
     };
     let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
     let retired = RetiredKeyId { chat, epoch: 0, covers: 0, key_id: key.key_id };
@@ -460,7 +462,6 @@ fn script() -> Vec<Command> {
             },
             keys: vec![SealedRecordKey { id: 1, revision: 0, sealed: rng.bytes(85) }],
         }),
-        Command::Timer(TimerStep::SetTtl { chat, by: AccountId([6; 32]), ttl_s: Some(1) }),
         Command::Timer(TimerStep::Seen {
             deletion: deletion(DeletionScope::Anyone, vec![2]),
             ttl_s: 1,

@@ -199,6 +199,7 @@ fn script() -> Vec<Vec<u8>> {
         commitment: [n; 32],
         wrapped: Wrapped(rng.bytes(72)),
         expires_ms: (n == 2).then_some(START_MS + 1000),
+        exemption: None,
     };
     let reason = || "why".to_owned();
     let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });

@@ -1,14 +1,17 @@
-//! Deletions and edits: the calls that need a signed deletion statement.
+//! Deletions, edits and timers: the calls that destroy content, and so need a signed statement.
 
 use super::{Client, ClientError};
+use crate::accounts::Tip;
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
-use quorate_protocol::api::timers::{MarkSeen, SeenTimer};
+use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
 use quorate_protocol::api::{CancelDeletion, ListPendingDeletions, PendingDeletion};
 use quorate_protocol::api::{
     Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage, ListDeletions,
-    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, SubmitDeletion, Written,
+    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, StatementAcks, SubmitChatStatement,
+    SubmitDeletion, Written,
 };
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
@@ -115,6 +118,32 @@ impl Client {
             let result = self.call(&EditMessage { chat, id, revision, body }).await;
             if !plan_changed(&result) || races.next().is_none() {
                 return Ok((result?, StatementHash(former.hash())));
+            }
+        }
+    }
+
+    /// Signs and submits how long a chat keeps new messages and objects. `None` ends the timer.
+    ///
+    /// Returns the statement's tip and the custodians' answers, for
+    /// [`TrustedCustodians::judge`](crate::accounts::TrustedCustodians::judge).
+    pub async fn set_timer(
+        &self,
+        chat: ChatId,
+        ttl_s: Option<u32>,
+    ) -> Result<(Tip, StatementAcks), ClientError> {
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let mut races = 0..RACES_MAX;
+        loop {
+            let from_epoch = self.call(&GetChatTimer { chat }).await?.next_epoch;
+            let tip = self.members(&chat.to_string(), None, 1).await?;
+            let change = ChatChange::SetTimer { ttl_s, from_epoch };
+            let statement = signer.chat_statement(chat, (tip.number, tip.hash), change, None);
+            let body = PostStatement { statement: (&statement).into() };
+            let result = self.call(&SubmitChatStatement { chat, body }).await;
+            let is_overtaken =
+                matches!(&result, Err(ClientError::Problem(p)) if p.code == "statement_fork");
+            if !(is_overtaken || plan_changed(&result)) || races.next().is_none() {
+                return Ok(((tip.number + 1, StatementHash(statement.hash())), result?));
             }
         }
     }

@@ -19,6 +19,7 @@ use quorate_client::{Deployment, private_file};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, StatementHash};
 use quorate_net::pki::files;
+use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
     GetChatHead, HeadQuery, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement,
 };
@@ -118,13 +119,7 @@ pub enum RoleArg {
 
 pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
-    let keystore = context.keystore(&deployment)?;
-    let session = MemberEditor {
-        trusted: deployment.known(context.global.trust.as_deref())?,
-        pending: keystore.dir.join("pending"),
-        client: deployment.client(Some(deployment.signer(&keystore)?))?,
-        context,
-    };
+    let session = MemberEditor::new(&deployment, context)?;
     let account = |member: &Member| account(&member.account, &deployment);
     let (chat, change, text) = match command {
         MembersCommand::Members { chat } => {
@@ -205,7 +200,36 @@ struct MemberEditor<'a> {
     context: &'a Context,
 }
 
-impl MemberEditor<'_> {
+/// Signs a chat's timer, and prints `text` once enough custodians enforce it.
+pub(super) async fn set_timer(
+    chat: ChatId,
+    ttl_s: Option<u32>,
+    text: &str,
+    context: &Context,
+) -> CommandResult {
+    let session = MemberEditor::new(&context.deployment()?, context)?;
+    let mut races = 0;
+    loop {
+        let from_epoch = session.client.call(&GetChatTimer { chat }).await?.next_epoch;
+        let change = ChatChange::SetTimer { ttl_s, from_epoch };
+        match session.change(chat, &change, None, text, json!({"ttl_s": ttl_s})).await {
+            Err(e) if e.code == "statement_epochs" && races < RACES_MAX => races += 1,
+            result => return result,
+        }
+    }
+}
+
+impl<'a> MemberEditor<'a> {
+    fn new(deployment: &Deployment, context: &'a Context) -> Result<Self, Failure> {
+        let keystore = context.keystore(deployment)?;
+        Ok(Self {
+            trusted: deployment.known(context.global.trust.as_deref())?,
+            pending: keystore.dir.join("pending"),
+            client: deployment.client(Some(deployment.signer(&keystore)?))?,
+            context,
+        })
+    }
+
     /// Returns a new member's first epoch: the given one, or the chat's present one.
     async fn first_epoch(&self, chat: ChatId, given: Option<EpochNo>) -> Result<EpochNo, Failure> {
         match given {
@@ -327,11 +351,13 @@ impl MemberEditor<'_> {
         text: &str,
         mut value: Value,
     ) -> CommandResult {
-        use ChatChange::{Add, Invite, Join};
+        use ChatChange::{Add, Invite, Join, SetTimer};
         let file = self.pending.join(format!("{chat}.json"));
         let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
-        let gives_access = matches!(change, Add { .. } | Invite { .. } | Join { .. });
-        acceptance.require_done(change.name(), gives_access)?;
+        // These work only at custodians that have them, so those must be enough for a key.
+        let needs_quorum =
+            matches!(change, Add { .. } | Invite { .. } | Join { .. } | SetTimer { .. });
+        acceptance.require_done(change.name(), needs_quorum)?;
         // At worst, a file that stays is submitted again.
         let _ = std::fs::remove_file(file);
         let by = &acceptance.confirmed;

@@ -1,13 +1,11 @@
 //! `quorate chat ttl|removed`.
 
-use super::line;
+use super::{line, members};
 use crate::commands::Context;
 use crate::output::{more, time};
 use quorate_client::exit::CommandResult;
 use quorate_core::types::ChatId;
-use quorate_protocol::api::timers::{
-    CHAT_TTL_S_MAX, ChatTimer, GetChatTimer, ListRemovedTexts, RemovedQuery, SetChatTimer,
-};
+use quorate_protocol::api::timers::{CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
 const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
@@ -20,7 +18,7 @@ pub enum TimersCommand {
         chat: ChatId,
         /// A time from 1s to 365d, such as 90m or 24h; or off
         #[arg(value_parser = chat_timer)]
-        time: Option<ChatTimer>,
+        time: Option<TimerArg>,
     },
     /// List the texts that members of a group or channel deleted or edited in the last 48 hours
     Removed {
@@ -31,6 +29,10 @@ pub enum TimersCommand {
         after: Option<String>,
     },
 }
+
+/// A timer in seconds, or `None` for `off`.
+#[derive(Clone, Copy, Debug)]
+pub struct TimerArg(Option<u32>);
 
 /// Parses a time such as `90m` into seconds.
 pub(crate) fn parse_seconds<const MAX: u32>(text: &str) -> Result<u32, String> {
@@ -45,23 +47,27 @@ fn format_seconds(seconds: u32) -> String {
     format!("{}{unit}", seconds / s)
 }
 
-fn chat_timer(text: &str) -> Result<ChatTimer, String> {
+fn chat_timer(text: &str) -> Result<TimerArg, String> {
     let ttl_s = (text != "off").then(|| parse_seconds::<CHAT_TTL_S_MAX>(text)).transpose()?;
-    Ok(ChatTimer { ttl_s })
+    Ok(TimerArg(ttl_s))
+}
+
+fn describe(ttl_s: Option<u32>) -> String {
+    match ttl_s.map(format_seconds) {
+        Some(ttl) => format!("New messages and objects are deleted after {ttl}."),
+        None => "New messages and objects have no timer.".to_owned(),
+    }
 }
 
 pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
     let client = context.client()?;
     match command {
-        TimersCommand::Ttl { chat, time } => {
-            let timer = match time {
-                Some(body) => client.call(&SetChatTimer { chat, body }).await?,
-                None => client.call(&GetChatTimer { chat }).await?,
-            };
-            context.done(&timer, || match timer.ttl_s.map(format_seconds) {
-                Some(ttl) => format!("New messages and objects are deleted after {ttl}."),
-                None => "New messages and objects have no timer.".to_owned(),
-            })
+        TimersCommand::Ttl { chat, time: Some(TimerArg(ttl_s)) } => {
+            members::set_timer(chat, ttl_s, &describe(ttl_s), context).await
+        }
+        TimersCommand::Ttl { chat, time: None } => {
+            let timer = client.call(&GetChatTimer { chat }).await?;
+            context.done(&timer, || describe(timer.ttl_s))
         }
         TimersCommand::Removed { chat, after } => {
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };

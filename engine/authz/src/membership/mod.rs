@@ -23,16 +23,19 @@ mod statement;
 mod succession;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 pub use rights::{ChatAction, ChatKind, ChatRefusal};
 pub use statement::{
     ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
 };
 pub use succession::{ClosureTables, Succession};
+pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
+use super::grant::ADMIN_EPOCH;
 use super::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::refusal::require;
@@ -45,6 +48,8 @@ use std::collections::BTreeSet;
 
 /// Maximum number of active invitations per chat.
 pub const INVITES_MAX: u32 = 256;
+/// Epochs between two timers. A home names the first one, and must not use up all numbers with it.
+const TIMER_EPOCHS_MAX: EpochNo = 1 << 20;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +96,15 @@ pub struct ChatHead {
     pub admins: u32,
     /// Invites that were not revoked or used up.
     pub invites: u32,
+    /// `None` if the chat never had a timer.
+    pub timer: Option<SignedTimer>,
+}
+
+impl ChatHead {
+    /// Returns how long new messages and objects are kept.
+    pub fn ttl_s(&self) -> Option<u32> {
+        self.timer.and_then(|timer| timer.ttl_s)
+    }
 }
 
 /// The rows that one statement changes.
@@ -190,6 +204,8 @@ pub enum MembershipRefusal {
     NoPartner,
     #[error("the signer has no right to epochs before {first}; name epoch {first} or a later one")]
     EpochNotHeld { first: EpochNo },
+    #[error("a timer must {0}")]
+    Timer(&'static str),
 }
 
 impl MembershipRefusal {
@@ -293,6 +309,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         members: count,
         admins: if role == Role::Admin { count } else { 0 },
         invites: 0,
+        timer: None,
     };
     let members = accounts.into_iter().map(|id| (id, Some(Member::new(role, 0)))).collect();
     Ok(MembershipDelta { head, members, invites: Vec::new() })
@@ -359,9 +376,17 @@ impl ChatStep<'_> {
     fn apply(mut self) -> Checked<MembershipDelta> {
         let signer = self.statement.account;
         let kind = self.delta.head.kind;
-        let leaves_dialogue =
-            kind.partner().is_some() && self.statement.change == ChatChange::Leave;
-        require(!kind.has_fixed_members() || leaves_dialogue, Refusal::FixedMembers(kind.name()))?;
+        let fits_kind = match self.statement.change {
+            ChatChange::SetTimer { .. } => true,
+            ChatChange::Leave => kind != ChatKind::Own,
+            _ => !kind.has_fixed_members(),
+        };
+        require(fits_kind, Refusal::FixedMembers(kind.name()))?;
+        if let ChatChange::Add { .. } | ChatChange::Invite { .. } = self.statement.change
+            && let Some(timer) = &mut self.delta.head.timer
+        {
+            timer.admitted_ms = Some(self.delta.head.head.at_ms);
+        }
         match self.statement.change {
             ChatChange::Add { account, role, from_epoch } => {
                 require_held(self.require_admin()?.from_epoch, from_epoch)?;
@@ -407,8 +432,22 @@ impl ChatStep<'_> {
                 require(self.delta.head.public_from.is_some() != public, Refusal::SamePublic)?;
                 self.delta.head.public_from = public.then_some(admin.from_epoch);
             }
+            ChatChange::SetTimer { ttl_s, from_epoch } => self.set_timer(ttl_s, from_epoch)?,
         }
         Ok(self.delta)
+    }
+
+    fn set_timer(&mut self, ttl_s: Option<u32>, from_epoch: EpochNo) -> Checked {
+        self.require_admin()?;
+        let is_in_range = ttl_s.is_none_or(|s| (1..=CHAT_TTL_S_MAX).contains(&s));
+        require(is_in_range, Refusal::Timer("run from 1 second to 365 days"))?;
+        let first = self.delta.head.timer.map_or(0, |timer| timer.from_epoch);
+        let is_next = (first..ADMIN_EPOCH.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
+        require(is_next, Refusal::Timer("begin with the chat's next epoch"))?;
+        let (number, at_ms) = (self.statement.number, self.statement.at_ms);
+        self.delta.head.timer =
+            Some(SignedTimer { number, at_ms, ttl_s, from_epoch, admitted_ms: None });
+        Ok(())
     }
 
     /// Writes the role of an acting admin into the chain, with the first statement that needs it.

@@ -73,7 +73,7 @@ pub enum ChatAction {
     Write,
     /// Replace a message. `own` says whether the acting account wrote it.
     Edit { own: bool },
-    /// Write the profile, set the timer, or list the invites or removed texts.
+    /// Write the profile, or list the invites or removed texts.
     Administer,
 }
 
@@ -97,9 +97,7 @@ pub enum ChatRefusal {
     ReadOnly,
     #[error("only the author of a message can edit it")]
     NotAuthor,
-    #[error(
-        "only admins can change a chat's profile or timer, or list its invites or removed texts"
-    )]
+    #[error("only admins can change a chat's profile, or list its invites or removed texts")]
     NotAdmin,
     #[error("the deletion of the chat is pending")]
     BeingDeleted,

@@ -86,6 +86,8 @@ pub enum ChatChange {
     Join { invite: Option<PublicKey>, from_epoch: EpochNo },
     /// Sets whether anyone may join, and read the epochs that the signer may read.
     SetPublic { public: bool },
+    /// Sets how long new content is kept. The keys of `from_epoch` and later must expire with it.
+    SetTimer { ttl_s: Option<u32>, from_epoch: EpochNo },
 }
 
 impl ChatChange {
@@ -105,6 +107,7 @@ impl ChatChange {
             ChatChange::Add { .. }
             | ChatChange::Invite { .. }
             | ChatChange::Join { .. }
+            | ChatChange::SetTimer { .. }
             | ChatChange::SetPublic { public: true } => false,
         }
     }

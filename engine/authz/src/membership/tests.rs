@@ -606,3 +606,17 @@ fn random_statements_agree_with_the_model() {
     }
     assert!(done > 150 && refused > 300, "{done} done, {refused} refused");
 }
+
+#[test]
+fn an_admin_sets_a_timer_from_one_second_to_365_days() {
+    let timer = |ttl_s, from_epoch| ChatChange::SetTimer { ttl_s: Some(ttl_s), from_epoch };
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, add(2, Role::Member)), "ok");
+    assert_eq!(w.act(2, timer(1, 5)), "role");
+    let results = [0, 1, CHAT_TTL_S_MAX, CHAT_TTL_S_MAX + 1].map(|ttl_s| w.act(1, timer(ttl_s, 5)));
+    assert_eq!(results, ["timer", "ok", "ok", "timer"]);
+    assert_eq!(
+        [4, 5 + TIMER_EPOCHS_MAX].map(|from_epoch| w.act(1, timer(1, from_epoch))),
+        ["timer"; 2]
+    );
+}

@@ -192,7 +192,7 @@ name_ids! {
 
 /// A raft node id, unique within its cluster and never reused.
 pub type NodeId = u64;
-/// A key epoch's number within its chat, from 0, without gaps for opened epochs.
+/// A key epoch's number within its chat, from 0. A restore or a timer can leave gaps.
 pub type EpochNo = u32;
 /// A message's number within its chat. 0 is the chat's profile record.
 pub type MessageId = u64;

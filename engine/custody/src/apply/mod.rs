@@ -15,6 +15,7 @@ mod release;
 mod statements;
 mod store;
 mod takeover;
+mod timers;
 mod trust;
 mod witness;
 
@@ -289,7 +290,7 @@ impl Run<'_> {
             self.kv.delete(&rows::accepted_erasure_key(key_id))?;
             *self.keys_of_homes.entry(row.home.clone()).or_default() -= 1;
             if cause == TombstoneCause::Erased {
-                record_erasure(self.kv, (&row.chat, row.epoch), key_id, row.stored_ms)?;
+                record_erasure(self.kv, (&row.home, &row.chat, row.epoch), key_id, row.stored_ms)?;
             }
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.

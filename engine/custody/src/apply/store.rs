@@ -83,6 +83,7 @@ impl Run<'_> {
                 StoreOutcome::AlreadyStored => (KeyOutcome::AlreadyStored, None),
                 StoreOutcome::Conflict => (KeyOutcome::Conflict, None),
                 StoreOutcome::Tombstoned => (KeyOutcome::Tombstoned, None),
+                StoreOutcome::TimerMismatch => (KeyOutcome::TimerMismatch, None),
                 // Only the first of these can occur here; the others are decided earlier.
                 StoreOutcome::PolicyNotApproved
                 | StoreOutcome::BadShare
@@ -121,7 +122,7 @@ impl Run<'_> {
             return Ok(StoreOutcome::Tombstoned);
         }
         // An attestation has listed the keys that remain of this epoch.
-        if precedes_erasure(self.kv, (&item.chat, item.epoch), &item.key_id)? {
+        if precedes_erasure(self.kv, (&c.home, &item.chat, item.epoch), &item.key_id)? {
             return Ok(StoreOutcome::Tombstoned);
         }
         if !approved.contains(&item.policy) {
@@ -129,6 +130,9 @@ impl Run<'_> {
                 return Ok(StoreOutcome::PolicyNotApproved);
             }
             approved.insert(item.policy);
+        }
+        if !self.admit_expiry(&c.home, item, draft.time_ms())? {
+            return Ok(StoreOutcome::TimerMismatch);
         }
         let row = ShareRow {
             home: c.home.clone(),

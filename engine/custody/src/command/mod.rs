@@ -339,7 +339,10 @@ impl Command {
     /// committed entry in the same way.
     pub fn within_limits(&self) -> Result<(), String> {
         match self {
-            Command::StoreShares(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),
+            Command::StoreShares(c) => {
+                c.items.iter().filter_map(|i| i.exemption.as_ref()).try_for_each(enveloped)?;
+                wrapped(c.items.iter().map(|i| &i.wrapped))
+            }
             Command::Release(c) => {
                 at_most("bytes of grant", c.grant.len(), GRANT_BYTES_MAX)?;
                 count("keys", c.keys.len())

@@ -46,6 +46,8 @@ pub struct StoreItem {
     pub origin: Origin,
     /// `None` keeps the share until it is shredded.
     pub expires_ms: Option<WallMs>,
+    /// The deletion statement for which the expiry may differ from the chat's timer.
+    pub exemption: Option<Envelope>,
 }
 
 /// Decides and records which shares a device's grant releases.

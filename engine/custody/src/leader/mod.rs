@@ -211,6 +211,7 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
                 origin,
                 wrapped,
                 expires_ms,
+                exemption: item.exemption.clone(),
             });
         }
     }

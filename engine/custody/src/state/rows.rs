@@ -149,8 +149,10 @@ tables! {
     HOME_ERASURES = 0xa4 "erasure-budget",
     // Hour, chat, epoch, home → what was paid.
     CHARGED_EPOCH = 0xa5 "charged-epoch",
-    // Chat, epoch → when the newest of its erased keys was made.
+    // Chat, epoch, home → when the newest of its erased keys was made.
     ERASED_EPOCH = 0xc8 "erased-epoch",
+    // Chat, home → the epochs that were exempted from its timer.
+    EXEMPTIONS = 0xc9 "timer-exemptions",
 }
 
 pub const CLOSURES: ClosureTables =
@@ -454,7 +456,9 @@ keys! {
     mandate_key(id: &StatementHash) = MANDATE, id.0;
     pending_key(id: &KeyId) = PENDING, id.0;
     accepted_erasure_key(id: &KeyId) = ACCEPTED_ERASURE, id.0;
-    erased_epoch_key(chat: &ChatId, epoch: EpochNo) = ERASED_EPOCH, chat.0, epoch.to_be_bytes();
+    erased_epoch_key(chat: &ChatId, epoch: EpochNo, home: &HomeId) =
+        ERASED_EPOCH, chat.0, epoch.to_be_bytes(), home.as_str();
+    exemptions_key(chat: &ChatId, home: &HomeId) = EXEMPTIONS, chat.0, home.as_str();
     hold_key(chat: &ChatId) = HOLD, chat.0;
     former_role_key(account: &AccountId, chat: &ChatId) = FORMER_ROLE, account.0, chat.0;
     former_writer_key(chat: &ChatId, account: &AccountId) = FORMER_WRITER, chat.0, account.0;

@@ -338,6 +338,7 @@ fn item(c: u8, k: u8, share: u8) -> StoreItem {
         commitment: [share; 32],
         wrapped: Wrapped(vec![share; 72]),
         expires_ms: None,
+        exemption: None,
     }
 }
 fn store(version: u32, items: Vec<StoreItem>) -> Command {

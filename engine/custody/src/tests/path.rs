@@ -64,6 +64,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
             commitment: commitment(&key(k), &place.custodian, &shares[n]),
             sealed: sender.seal(&binding, None, [n as u8; 24], &shares[n]),
             expires_ms: None,
+            exemption: None,
         }
     };
     let mut lying = sealed(1, 2);

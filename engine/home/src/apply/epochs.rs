@@ -35,9 +35,10 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         let same = read::epoch_of(cx.kv, &key)?.is_some_and(|(_, row)| row.intent == hash);
         return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictReason::Intent) });
     }
-    let Some(next) = chat.last.map_or(Some(0), |(epoch, _)| epoch.checked_add(1)) else {
+    let next = chat.next_epoch();
+    if next >= ADMIN_EPOCH {
         return Ok(Reply::invalid("the chat has used up its epoch numbers"));
-    };
+    }
     if chat.intent.is_some()
         || chat.last.map(|(_, key)| key) != intent.previous
         || intent.epoch != next
@@ -87,6 +88,7 @@ pub(super) fn new_split(
                 origin,
                 sealed: sealed.bytes,
                 expires_ms: intent.expires_ms,
+                exemption: intent.exemption.clone(),
             };
             let key = rows::outbox_key(&leaf.custodian, &sealed.session, &intent.key_id);
             rows::put(cx.kv, &key, &row)?;

@@ -93,7 +93,6 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         open: None,
         last: None,
         intent: None,
-        ttl_s: None,
     };
     store_statement(cx, &chat, &c.statement, &delta)?;
     cx.put_chat(&chat, &row)?;
@@ -129,6 +128,17 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         }
         Err(e) => return Ok(refused(&e)),
     };
+    if let ChatChange::SetTimer { from_epoch, .. } = statement.change {
+        // The profile must not get a timer, so it has to exist first.
+        if row.next == 0 {
+            return Ok(Reply::NotFound);
+        }
+        let first = row.first_unsplit_epoch();
+        if from_epoch != first {
+            let why = format!("the timer must begin with epoch {first}; sign it again");
+            return Ok(Reply::refused("epochs", why, None));
+        }
+    }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;
         let why = format!("an admin is removing a member; try again in {seconds} seconds");

@@ -2,10 +2,13 @@
 //!
 //! A committed refusal costs every node a log entry, and delays all other writes of the shard.
 
-use crate::command::{Command, Proposal, Reply};
+use super::context::Context;
+use super::deletions::check_former;
+use crate::command::{Command, Proposal, RecordDeletion, Reply};
+use crate::read;
 use crate::rows::{KvResult, table};
-use quorate_core::types::WallMs;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Position, Row};
+use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
 
 /// Fails at the first write, which a command makes only after all its checks.
 struct ReadOnlyKv<'a>(&'a dyn KvRead);
@@ -35,4 +38,19 @@ pub fn refusal(kv: &dyn KvRead, now_ms: WallMs, command: Command) -> Option<Repl
     let at = Position { term: 0, index: 1 };
     let reply = super::apply(&mut ReadOnlyKv(kv), at, Proposal { now_ms, command }).ok()?;
     matches!(reply, Reply::Refused(_) | Reply::NotFound).then_some(reply)
+}
+
+/// Returns the reply with which an edit would be refused for its revision or its statement.
+pub fn edit_refusal(
+    kv: &dyn KvRead,
+    now_ms: WallMs,
+    (chat, message, revision): (ChatId, MessageId, Revision),
+    former: &RecordDeletion,
+) -> KvResult<Option<Reply>> {
+    if let Some(old) = read::record(kv, &chat, message)?.filter(|old| old.revision != revision) {
+        return Ok(Some(Reply::RevisionMismatch { current: old.revision }));
+    }
+    let (meta, at) = (read::meta(kv)?, Position { term: 0, index: 1 });
+    let cx = Context { kv: &mut ReadOnlyKv(kv), at, now: now_ms.max(meta.time_ms), meta };
+    Ok(check_former(&cx, (chat, former.account, message), former)?.err())
 }

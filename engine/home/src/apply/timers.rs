@@ -1,10 +1,10 @@
-//! Sets timers, and ends those that are due.
+//! Starts the timers of seen objects, and ends all timers that are due.
 //!
 //! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove};
-use crate::apply::{SWEEP_PER_SWEEP, objects, rights};
+use crate::apply::{SWEEP_PER_SWEEP, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
 use crate::deletion::timers::{Timer, deadline_key, due};
@@ -12,10 +12,9 @@ use crate::events::{self, Removal};
 use crate::limits::COMMAND_BYTES_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
-use crate::rows::{self, ChatRow, KvResult, table};
+use crate::rows::{self, KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::ChatAction;
 use quorate_core::types::{ChatId, WallMs};
 use std::collections::BTreeMap;
 
@@ -24,16 +23,6 @@ type SeenRow = (WallMs, Envelope);
 
 pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
     match step {
-        TimerStep::SetTtl { chat, by, ttl_s } => {
-            // The profile must not get a timer, so it has to exist first.
-            let Some(row) = cx.chat(&chat)?.filter(|row| row.next > 0) else {
-                return Ok(Reply::NotFound);
-            };
-            if let Some(why) = rights::refusal(cx.kv, &chat, &by, ChatAction::Administer)? {
-                return Ok(Reply::Forbidden(why));
-            }
-            cx.put_chat(&chat, &ChatRow { ttl_s, ..row }).map(|()| Reply::Done)
-        }
         TimerStep::Seen { deletion, ttl_s } => seen(cx, &deletion, ttl_s),
         TimerStep::AdminKey { split, keys } => admin_list::store_key(cx, &split, keys),
         TimerStep::EndDue { chat, now_ms } => {

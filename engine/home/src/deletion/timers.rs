@@ -2,17 +2,15 @@
 //!
 //! Content with a timer is written only under a key that expires shortly after it, and other content
 //! only under a key that never expires. So custodians end a timer even if the home does nothing.
+//! They refuse a share whose expiry does not fit the timer in the chat's chain.
 
 use crate::command::RetiredKeyId;
-use crate::limits::EPOCH_AGE_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::rows::{self, ChatRow, KvResult, ROW_VERSION, table};
+use quorate_authz::membership::key_slack_ms;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash, WallMs, codec};
 use serde::{Deserialize, Serialize};
-
-/// Limits the key splits of a chat with a short timer to one an hour.
-const SLACK_MS_MIN: u64 = 3600 * 1000;
 
 /// When a message or object is hidden, and how much longer its key may exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,9 +49,9 @@ impl Writing {
         if let Self::Again(id) = self {
             return rows::get(kv, &deadline_key(&chat.head.chat, id));
         }
-        Ok(chat.ttl_s.map(|ttl_s| {
+        Ok(chat.head.ttl_s().map(|ttl_s| {
             let ttl_ms = u64::from(ttl_s) * 1000;
-            let slack_ms = (ttl_ms / 8).clamp(SLACK_MS_MIN, EPOCH_AGE_MS_MAX);
+            let slack_ms = key_slack_ms(ttl_ms);
             Deadline { at_ms: now_ms.saturating_add(ttl_ms), slack_ms }
         }))
     }

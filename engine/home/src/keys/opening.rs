@@ -22,6 +22,7 @@ use crate::deletion::list::Survivors;
 use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX};
 use crate::read::PendingIntent;
 use crate::rows::{LeafRow, LeafState};
+use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::seal::{self, SealError, Sender, ShareBinding};
 use quorate_core::crypto::subkeys;
 use quorate_core::planted::planted;
@@ -174,6 +175,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         check: subkeys::key_check(&key),
         leaves,
         expires_ms: cx.expires_ms,
+        exemption: None,
     };
     Ok(PreparedIntent { intent, key })
 }
@@ -181,6 +183,12 @@ pub fn prepare<R: CryptoRng + ?Sized>(
 impl PreparedIntent {
     pub fn key(&self) -> KeyRef {
         KeyRef { chat: self.intent.chat, key_id: self.intent.key_id }
+    }
+    /// Adds the edit or deletion for which the key's expiry may differ from the chat's timer.
+    #[must_use]
+    pub fn exempted_by(mut self, statement: Option<Envelope>) -> Self {
+        self.intent.exemption = statement;
+        self
     }
     /// Returns the intent to propose.
     pub fn command(&self) -> Command {
@@ -218,7 +226,7 @@ impl PreparedIntent {
             other => return Err(IntentError::Refused(other.clone())),
         }
         let (key, origin) = (self.key(), self.intent.origin());
-        let EpochIntent { chat, epoch, key_id, expires_ms, .. } = self.intent;
+        let EpochIntent { chat, epoch, key_id, expires_ms, exemption, .. } = self.intent;
         let pending = self.intent.leaves.into_iter().map(|leaf| {
             let share = leaf.sealed.map(|s| {
                 let (policy, commitment, sealed) = (policy.id(), leaf.commitment, s.bytes);
@@ -233,6 +241,7 @@ impl PreparedIntent {
                         origin,
                         sealed,
                         expires_ms,
+                        exemption: exemption.clone(),
                     },
                 )
             });
@@ -285,13 +294,16 @@ struct Leaf {
     state: LeafState,
     resend_at: Option<Mono>,
     wait: Mono,
+    /// The custodian has answered that the expiry does not fit its timer.
+    disputes_timer: bool,
 }
 
 impl Leaf {
     /// The leaf is pending if it has a share to send, and in state `otherwise` if not.
     fn new(share: Option<(SessionId, SealedItem)>, otherwise: LeafState, now: Mono) -> Self {
         let state = if share.is_some() { LeafState::Pending } else { otherwise };
-        Self { resend_at: share.is_some().then_some(now), share, state, wait: RESEND_MS_MIN }
+        let resend_at = share.is_some().then_some(now);
+        Self { resend_at, share, state, wait: RESEND_MS_MIN, disputes_timer: false }
     }
 }
 
@@ -414,6 +426,10 @@ impl Opening {
         if leaf.state == LeafState::Acked {
             return;
         }
+        if outcome == StoreOutcome::TimerMismatch {
+            leaf.disputes_timer = true;
+            return self.on_failed(now, custodian);
+        }
         leaf.resend_at = None;
         leaf.state = outcome.into();
         self.step(now);
@@ -498,7 +514,11 @@ impl Opening {
             self.effects.push(Effect::Propose(Command::EpochAcks(acks)));
             return;
         }
-        if now >= self.started + OPENING_MS_MAX || self.settled() {
+        // Waiting helps only if a few custodians lack a statement. It delays the chat's other writers.
+        let others =
+            self.leaves.iter().filter(|(_, l)| !l.disputes_timer || l.state == LeafState::Acked);
+        let is_blocked = !self.policy.satisfied_by(&others.map(|(id, _)| id.clone()).collect());
+        if now >= self.started + OPENING_MS_MAX || self.settled() || is_blocked {
             self.phase = Phase::Abandoning;
             self.effects.push(Effect::Propose(Command::Abandon(self.key_ref)));
             return;
@@ -513,12 +533,18 @@ impl Opening {
     }
 
     fn abandoned(&self) -> End {
-        let EpochAck { acked, lost: refused, .. } = self.ack(true);
-        let silent = self
-            .leaves
-            .iter()
-            .filter(|(_, l)| matches!(l.state, LeafState::Pending | LeafState::Expired));
-        End::Abandoned { acked, refused, silent: silent.map(|(id, _)| id.clone()).collect() }
+        let EpochAck { acked, lost: mut refused, .. } = self.ack(true);
+        let mut silent = Vec::new();
+        for (id, leaf) in &self.leaves {
+            match leaf.state {
+                LeafState::Pending if leaf.disputes_timer => {
+                    refused.push((id.clone(), StoreOutcome::TimerMismatch))
+                }
+                LeafState::Pending | LeafState::Expired => silent.push(id.clone()),
+                _ => {}
+            }
+        }
+        End::Abandoned { acked, refused, silent }
     }
 
     fn finish(&mut self, end: End) {

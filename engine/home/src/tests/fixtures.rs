@@ -175,6 +175,7 @@ pub fn fake_intent(chat: ChatId, epoch: u32, previous: Option<KeyId>, key: u8) -
         check: [key; 32],
         leaves: leaves.collect(),
         expires_ms: None,
+        exemption: None,
     }
 }
 

@@ -234,3 +234,18 @@ fn too_few_sealing_keys_are_refused_by_name() {
         other => panic!("{}", other.is_ok()),
     }
 }
+
+#[test]
+fn an_opening_waits_for_a_custodian_that_disputes_the_timer_but_not_for_a_blocking_set() {
+    let mut w = world(MARGINS);
+    let mut o = w.start(MARGINS);
+    o.take_effects();
+    o.on_outcome(1010, &id("br"), StoreOutcome::TimerMismatch);
+    assert_eq!(o.take_effects(), vec![]);
+    o.on_timeout(1300);
+    assert!(matches!(&o.take_effects()[..], [Effect::Send { .. }]));
+    for name in ["ch", "is", "sg", "de"] {
+        o.on_outcome(1310, &id(name), StoreOutcome::TimerMismatch);
+    }
+    assert_eq!(o.take_effects(), vec![Effect::Propose(Command::Abandon(o.key()))]);
+}

@@ -1,4 +1,4 @@
-//! Changes of a chat's members.
+//! Changes of a chat's members and of its timer.
 
 use super::{ChatAccess, Client, Failure, Signer};
 use crate::cluster::quorum::Quorum;
@@ -16,6 +16,19 @@ pub enum Change {
 }
 
 impl Client {
+    /// Sets a chat's timer. It succeeds once a custodian has the statement, which then stays.
+    pub async fn set_timer(
+        &mut self,
+        access: &ChatAccess,
+        ttl_s: Option<u32>,
+    ) -> Result<(), Failure> {
+        let client = self.0.with_signer(access.signer.clone());
+        match client.set_timer(access.id, ttl_s).await?.1.acks.is_empty() {
+            true => Err(Failure::unknown("no custodian accepted the timer".to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// Signs and submits a membership change for `who`.
     ///
     /// It succeeds once a blocking set of custodians has accepted it. An addition also needs an

@@ -44,7 +44,7 @@ impl Custodian {
         // No share that was released earlier may leave after the attestation.
         self.0.gate.confirmed(term).await;
         let purged_before = self.purged_on_all_nodes(oldest).await?;
-        self.view(|kv| add_remaining_keys(kv, &chat, &mut outcomes))?;
+        self.view(|kv| add_remaining_keys(kv, (who.home(), &chat), &mut outcomes))?;
         let sign = |outcome| match outcome {
             EraseOutcome::Destroyed(a) => EraseOutcome::Destroyed(
                 Attestation { purged: a.entry < purged_before, ..a }

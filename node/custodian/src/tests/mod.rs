@@ -435,6 +435,7 @@ impl Home {
                 commitment: commitment(&key_id, &place().custodian, &share),
                 sealed: self.sender.seal(&binding(chat, key_id, self.policy), None, nonce, &share),
                 expires_ms,
+                exemption: None,
             }
         };
         CustodianRequest::Store(StoreRequest {

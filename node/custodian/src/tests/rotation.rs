@@ -187,7 +187,8 @@ async fn a_rotation_that_lacks_nodes_does_not_hold_up_the_sweep() {
     let bench = Bench::new(3).await;
     let c = bench.node(1);
     let home = Home::meet(&c).await;
-    stored(&c, home.store(&[1], Some(T0 + 30 * DAY))).await;
+    let expiring = home.store_in(ChatId([77; 32]), &[1], Some(T0 + 30 * DAY));
+    assert_eq!(stored(&c, expiring).await, [StoreOutcome::Stored]);
     bench.wire.cut.store(true, Ordering::SeqCst);
     bench.set_clocks(T0 + 30 * DAY);
     bench.until(|| c.status().unwrap().overview.live.iter().all(|(_, n)| *n == 0)).await;
@@ -272,11 +273,13 @@ async fn an_old_outbox_opens_with_an_image_of_its_sealing_key_only() {
 async fn a_destroyed_share_is_purged_only_when_every_node_confirms_that_its_keys_are_gone() {
     let bench = Bench::new(3).await;
     let c = bench.node(1);
-    stored(&c, Home::meet(&c).await.store(&[1], Some(T0 + 1))).await;
+    // The bench's own chat has no timer, so its keys cannot expire.
+    let chat = ChatId([77; 32]);
+    stored(&c, Home::meet(&c).await.store_in(chat, &[1], Some(T0 + 1))).await;
     let request = CustodianRequest::Erase(EraseRequest {
         home: HomeId::new(&home_node().cluster).unwrap(),
         deployment: place().deployment,
-        chat: chat(),
+        chat,
         cause: EraseCause::Expiry,
         keys: vec![EraseKey { epoch: EPOCH, key_id: key(1), successor: None }],
     });

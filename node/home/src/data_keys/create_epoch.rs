@@ -6,10 +6,12 @@ use crate::data_keys::DataKeys;
 use crate::data_keys::deliver_shares::Delivery;
 use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{OperationError, Result, no_quorum, not_done, quorum_error, quorum_problem};
+use crate::operations::statements::settle;
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use quorate_authz::envelope::Envelope;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, SessionId};
 use quorate_home::command::EpochAck;
@@ -41,10 +43,12 @@ pub async fn writable_key(
     what: Writing,
     who: &Author,
 ) -> Result<(KeyRef, LeasedKey)> {
-    writable_key_from(cx, shard, chat, None, what, who).await
+    writable_key_from(cx, shard, chat, None, what, who, None).await
 }
 
 /// Like [`writable_key`], but starts with the chat's row if the caller has just read it.
+///
+/// `edit` is the statement of an edit, with which custodians accept the message's own expiry.
 pub async fn writable_key_from(
     cx: &Arc<DataKeys>,
     shard: &Shard,
@@ -52,11 +56,12 @@ pub async fn writable_key_from(
     mut known: Option<ChatRow>,
     what: Writing,
     who: &Author,
+    edit: Option<&Envelope>,
 ) -> Result<(KeyRef, LeasedKey)> {
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
         let row = known.take().map_or_else(|| shard.chat(chat), Ok)?;
-        let deadline = match (what, row.ttl_s) {
+        let deadline = match (what, row.head.ttl_s()) {
             (Writing::New(_), None) => None,
             _ => shard
                 .view(|kv| what.deadline(kv, &row, cx.clock.wall().max(read::meta(kv)?.time_ms)))?,
@@ -75,17 +80,26 @@ pub async fn writable_key_from(
                 }
             }
         }
+        let _place = match edit {
+            Some(_) => Some(cx.openings.editors.get((*chat, who.account())).lock_owned().await),
+            None => None,
+        };
+        // Custodians refuse the new key while they lack the timer's statement, or have refused it.
+        if row.head.timer.is_some_and(|timer| timer.number == row.head.head.number) {
+            let mut settled = cx.chains.get(*chat).lock_owned().await;
+            Box::pin(settle(cx, chat, &mut settled)).await?;
+        }
         let _guard = cx.openings.chats.get(*chat).lock_owned().await;
         let again = shard.chat(chat)?;
         let moved = again.open.as_ref().map(|o| o.key_id) != row.open.as_ref().map(|o| o.key_id);
-        if moved {
+        if moved || again.head.timer != row.head.timer {
             continue;
         }
         if again.intent.is_none() {
-            who.may(chat, next_epoch(&again))?;
+            who.may(chat, again.next_epoch())?;
         }
         // Boxed, because every write would otherwise allocate and copy this large future.
-        if let Some(key) = Box::pin(open_next(cx, shard, chat, &again, deadline)).await? {
+        if let Some(key) = Box::pin(open_next(cx, shard, chat, &again, deadline, edit)).await? {
             return Ok(key);
         }
     }
@@ -98,10 +112,6 @@ pub fn is_caller_error(e: &OperationError) -> bool {
         e,
         OperationError::Home(HomeError::Denied { .. } | HomeError::Spent { account: true, .. })
     )
-}
-
-fn next_epoch(row: &ChatRow) -> EpochNo {
-    row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1))
 }
 
 fn open_epoch_with_room(
@@ -125,6 +135,7 @@ async fn open_next(
     chat: &ChatId,
     row: &ChatRow,
     deadline: Option<Deadline>,
+    edit: Option<&Envelope>,
 ) -> Result<Option<(KeyRef, LeasedKey)>> {
     if row.intent.is_some() {
         resume(cx, shard, chat).await?;
@@ -140,7 +151,7 @@ async fn open_next(
         now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
         chat: *chat,
-        epoch: next_epoch(row),
+        epoch: row.next_epoch(),
         previous: row.last.map(|(_, key)| key),
         expires_ms: deadline.map(Deadline::key_expires_ms),
     };
@@ -149,6 +160,7 @@ async fn open_next(
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
         opening::prepare(&target, &policy, &sessions, &mut rand::rng())
             .map_err(|e| split_failed(&policy, e))?
+            .exempted_by(edit.cloned())
     };
     let running = DeliveryGuard::new(&cx.openings, prepared.key().key_id);
     let (_, reply) = shard.propose(prepared.command()).await?;
@@ -314,6 +326,8 @@ fn abandoned(
 ) -> OperationError {
     let why = if policy.satisfied_by(&none.answered) {
         format!("the policy requires a write margin of {}", margins.write_margin)
+    } else if refused.iter().any(|(_, why)| *why == StoreOutcome::TimerMismatch) {
+        "the new key does not fit the chat's timer as custodians know it (check the clocks, or set the timer again)".to_owned()
     } else {
         "too few custodians stored their share of a new epoch's key".to_owned()
     };

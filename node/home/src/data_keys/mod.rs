@@ -13,6 +13,7 @@ mod splits;
 use crate::access::{Access, Author, AuthorizedCaller};
 use crate::context::large_reads::LargeReads;
 use crate::context::leases::LeasedKey;
+use crate::context::locks::LockMap;
 use crate::error::{Result, not_done};
 use crate::shard::Shard;
 use deleters::Deleters;
@@ -30,6 +31,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
+/// Chats whose entry in [`DataKeys::chains`] is kept while not in use.
+const CHAINS_MAX: usize = 4_096;
+
 type KeyReceiver = oneshot::Receiver<Result<LeasedKey>>;
 
 /// Adds fetching and creating data keys to [`Access`].
@@ -39,6 +43,9 @@ pub struct DataKeys {
     pub sessions: Arc<SealSessions>,
     pub stores: ShareQueues,
     pub openings: Arc<Openings>,
+    /// Serialises each chat's statements. Holds the number of the newest one that a custodian
+    /// accepted and none refused.
+    pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
     pub deleters: Deleters,
     pub large_reads: LargeReads,
 }
@@ -64,6 +71,7 @@ impl DataKeys {
             sessions,
             stores,
             openings: Arc::default(),
+            chains: LockMap::default(),
             deleters: Deleters::default(),
             large_reads: LargeReads::default(),
         }

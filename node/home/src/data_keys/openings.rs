@@ -2,7 +2,7 @@
 
 use crate::context::locks::LockMap;
 use parking_lot::Mutex;
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{AccountId, ChatId, KeyId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ const LOCKS_MAX: usize = 4_096;
 pub struct Openings {
     /// Held while an epoch of the chat is being opened.
     pub chats: LockMap<ChatId, (), LOCKS_MAX>,
+    /// Taken before [`Self::chats`] for an edit, so that each account has one place in that queue.
+    pub editors: LockMap<(ChatId, AccountId), (), LOCKS_MAX>,
     running: Mutex<BTreeSet<KeyId>>,
 }
 

@@ -10,12 +10,13 @@ use crate::error::{Result, not_done, rejected};
 use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_authz::membership::ADMIN_KEY_MS_MAX;
 use quorate_core::policy::Policy;
-use quorate_home::Command;
 use quorate_home::command::{EpochIntent, Reply, SplitLeaf, TimerStep};
 use quorate_home::deletion::admin_list::UnsealedKeys;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::LeafState;
+use quorate_home::{ADMIN_LIST_MS, Command};
 use quorate_protocol::peer::SealedItem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +32,9 @@ pub async fn seal(
     if unsealed.until_ms <= cx.clock.wall() {
         return Ok(());
     }
-    let (epoch, expires_ms) = (rekey.epoch | ADMIN_EPOCH, Some(unsealed.until_ms));
+    // A clock that was ahead may have dated the texts later than custodians allow.
+    let latest_ms = cx.clock.wall() + ADMIN_LIST_MS.midpoint(ADMIN_KEY_MS_MAX);
+    let (epoch, expires_ms) = (rekey.epoch | ADMIN_EPOCH, Some(unsealed.until_ms.min(latest_ms)));
     let target = EpochTarget { epoch, expires_ms, ..rekey };
     let sessions = cx.sessions.ensure(cx, shard, policy).await?;
     let (mut split, keys) = {
@@ -44,8 +47,17 @@ pub async fn seal(
     for SplitLeaf { custodian, commitment, sealed } in &mut split.leaves {
         let Some((share, session)) = sealed.take().zip(sessions.get(custodian)) else { continue };
         let (policy, commitment, sealed) = (policy.id(), *commitment, share.bytes);
-        let item =
-            SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms };
+        let item = SealedItem {
+            chat,
+            epoch,
+            key_id,
+            policy,
+            commitment,
+            origin,
+            sealed,
+            expires_ms,
+            exemption: None,
+        };
         let (cx, number, session) = (cx.clone(), shard.number, Arc::new(session.session().clone()));
         sends.push(Box::pin(async move {
             (session.custodian.clone(), cx.stores.send(&cx, number, session, item).await)

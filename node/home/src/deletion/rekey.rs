@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
 use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{ChatId, EpochNo, KeyId, Mono, WallMs};
@@ -205,10 +206,14 @@ impl RekeyJob<'_> {
         let target =
             EpochTarget { now_ms, deployment, chat: old.chat, epoch, previous: None, expires_ms };
         admin_keys::seal(cx, shard, target, &policy.0, unsealed).await?;
+        let exemption = self.exemption()?;
         let intent = {
             let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
             let prepared = opening::prepare(&target, &policy.0, &sessions, &mut rand::rng());
-            prepared.map_err(not_done)?.into_rekey(survivors, &mut rand::rng())
+            prepared
+                .map_err(not_done)?
+                .exempted_by(exemption)
+                .into_rekey(survivors, &mut rand::rng())
         };
         let running = DeliveryGuard::new(&cx.openings, intent.split.key_id);
         let new = match shard.propose(Command::Deletion(DeletionStep::Intent(intent))).await?.1 {
@@ -219,6 +224,15 @@ impl RekeyJob<'_> {
         attempts.lock().remove(&old.key_id);
         self.deliver(new, &policy, running).await?;
         self.switch().await
+    }
+
+    /// Returns a statement for custodians that lack the old key, and so do not know its expiry.
+    fn exemption(&self) -> Result<Option<Envelope>> {
+        let chat = &self.old.chat;
+        let row = self.shard.view(|kv| read::chat(kv, chat))?;
+        let has_timer = row.is_some_and(|row| row.head.timer.is_some());
+        let Some(id) = self.pending.causes.last().filter(|_| has_timer) else { return Ok(None) };
+        Ok(self.shard.view(|kv| deletion(kv, chat, id))?.map(|row| row.statement))
     }
 
     /// Also returns the time of the newest log entry that the list reflects.

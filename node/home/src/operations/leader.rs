@@ -59,7 +59,7 @@ impl ShardRef {
     }
 }
 
-/// Chats whose entry in [`Parts::chains`] is kept while not in use.
+/// Locks of signers and accounts that are kept while not in use.
 const CHAINS_MAX: usize = 4_096;
 
 /// The parts of a node that operations work with.
@@ -67,10 +67,7 @@ pub struct Parts {
     pub keys: Arc<DataKeys>,
     pub objects: Arc<Objects>,
     pub writers: Arc<Writers>,
-    /// Serialises each chat's statements. Holds the number of the newest one that a custodian
-    /// accepted and none refused.
-    pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
-    /// Taken before [`Self::chains`], so that each account has one place in a chat's queue.
+    /// Taken before [`DataKeys::chains`], so that each account has one place in a chat's queue.
     pub signers: LockMap<(ChatId, AccountId), (), CHAINS_MAX>,
     /// Serialises each account's statements.
     pub accounts: LockMap<AccountId, (), CHAINS_MAX>,

@@ -33,7 +33,7 @@ use quorate_protocol::api::events::RenewStream;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, StartUpload,
 };
-use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen, SetChatTimer};
+use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeletion,
     GetDeletionProof, GetDeployment, GetMessage, GetStatus, ListChats, ListDeletions, ListInvites,
@@ -92,7 +92,7 @@ operations! {
         AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
         PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
         ListPendingDeletions, CancelDeletion,
-        SetChatTimer, GetChatTimer, MarkSeen, ListRemovedTexts,
+        GetChatTimer, MarkSeen, ListRemovedTexts,
         StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
     // Client operations that run on the receiving node (`client_plane.rs`).
     node: ListKeyReleases,

@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, most_reported};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
-use quorate_authz::membership::ChatPayload;
+use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, PublicKey, StatementHash};
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
@@ -114,7 +114,13 @@ impl LeaderOperation for SubmitChatStatement {
         let signer = reserve_signer(leader, s.account, s.device, hash, &behind);
         let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
+        // An epoch that is being opened has the expiry of the former timer.
+        let no_opening = match s.change {
+            ChatChange::SetTimer { .. } => Some(leader.openings.chats.get(chat).lock_owned().await),
+            _ => None,
+        };
         let (index, reply) = leader.shard.propose(command(PublicKey(signer.public))).await?;
+        drop(no_opening);
         let (hash, repeated) = match reply {
             Reply::Chained { hash, repeated, .. } => (hash, repeated),
             Reply::NotFound => return Err(no_chat(&chat)),
@@ -151,36 +157,36 @@ async fn check_locally(leader: &Leader, chat: &ChatId, command: &Command) -> Res
 /// Ensures that a chat's newest statement is either accepted by a custodian or undone.
 ///
 /// Returns the custodians that refuse it, if the others form a quorum.
-async fn settle(
-    leader: &Leader,
+pub async fn settle(
+    cx: &Access,
     chat: &ChatId,
     settled: &mut Option<u64>,
 ) -> Result<BTreeSet<CustodianId>> {
-    let head = leader.shard.chat(chat)?.head.head;
+    let head = cx.shard(chat).chat(chat)?.head.head;
     // The custodians accepted the genesis before this home did.
     if *settled == Some(head.number) || head.number == 0 {
         return Ok(BTreeSet::new());
     }
-    let newest = leader.shard.view(|kv| read::statements(kv, chat, head.number))?;
+    let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, head.number))?;
     let newest =
         newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
-    let replies = broadcast(leader, ChainId::Chat(*chat), newest).await;
+    let replies = broadcast(cx, ChainId::Chat(*chat), newest).await;
     let undo = UndoStatement { chat: *chat, number: head.number, hash: head.hash };
-    conclude(leader, undo, &replies, settled).await?;
+    conclude(cx, undo, &replies, settled).await?;
     if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
-        let (policy, behind) = (leader.current_policy(), replies.lacking());
+        let (policy, behind) = (cx.current_policy(), replies.lacking());
         let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
         return Ok(if is_minority { behind } else { BTreeSet::new() });
     }
     if let Some(why) = replies.refused.values().find(|why| why.code == FORKED) {
         return Err(why.clone().into());
     }
-    Err(no_quorum(&leader.current_policy(), replies.accepted(), replies.silent).into())
+    Err(no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into())
 }
 
 /// Marks a chat's newest statement as settled if nobody refused it, or undoes it if all did.
 async fn conclude(
-    leader: &Leader,
+    cx: &Access,
     undo: UndoStatement,
     replies: &StatementReplies,
     settled: &mut Option<u64>,
@@ -190,7 +196,7 @@ async fn conclude(
         *settled = replies.lacking().is_empty().then_some(number);
     } else if let Some(why) = replies.refused_by_all() {
         tracing::info!(%chat, number, "undoing a statement that every custodian refused: {why}");
-        let (_, reply) = leader.shard.propose(Command::UndoStatement(undo)).await?;
+        let (_, reply) = cx.shard(&chat).propose(Command::UndoStatement(undo)).await?;
         if reply != Reply::Done {
             tracing::warn!(%chat, number, "could not undo the statement: {reply:?}");
         }

@@ -15,7 +15,7 @@ use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
 use quorate_core::types::{ChatId, DeploymentId, EpochNo, MessageId};
-use quorate_home::apply::rights;
+use quorate_home::apply::{preview, rights};
 use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
     WriteMessages, WriteResult,
@@ -216,6 +216,7 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
             Some(row.clone()),
             Writing::New(count),
             &who,
+            None,
         );
         let (key, lease) = match found.await {
             Ok(found) => found,
@@ -515,8 +516,24 @@ pub async fn edit(
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
+        let (row, what) = (shard.chat(&chat)?, Writing::Again(id));
+        let exemption = row.head.timer.map(|_| &former.statement);
+        // An edit that will be refused must not open an epoch that is exempt from the timer.
+        if exemption.is_some() {
+            shard.read_index().await?;
+            let (target, now_ms) = ((chat, id, revision), cx.clock.wall());
+            if let Some(reply) =
+                shard.view(|kv| preview::edit_refusal(kv, now_ms, target, &former))?
+            {
+                match shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
+                    Some(_) => continue,
+                    None => return Err(edit_refused(&chat, id, reply)),
+                }
+            }
+        }
         let (key, lease) =
-            create_epoch::writable_key(cx, shard, &chat, Writing::Again(id), who).await?;
+            create_epoch::writable_key_from(cx, shard, &chat, Some(row), what, who, exemption)
+                .await?;
         let at = binding(cx.config.deployment, key, id, revision.saturating_add(1));
         let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
         let edit = Box::new(EditMessage { key, message: id, revision, record });
@@ -533,14 +550,18 @@ pub async fn edit(
                 _ => continue,
             },
             Reply::Conflict(_) => continue,
-            Reply::RevisionMismatch { current } => {
-                return Err(OperationError::Home(HomeError::RevisionMismatch { current }));
-            }
-            Reply::NotFound => return Err(not_found(format!("message {id} of chat {chat}"))),
-            other => return Err(rejected("edit", other)),
+            other => return Err(edit_refused(&chat, id, other)),
         }
     }
     Err(not_done(format!("edits of chat {chat} keep conflicting")))
+}
+
+fn edit_refused(chat: &ChatId, id: u64, reply: Reply) -> OperationError {
+    match reply {
+        Reply::RevisionMismatch { current } => HomeError::RevisionMismatch { current }.into(),
+        Reply::NotFound => not_found(format!("message {id} of chat {chat}")),
+        other => rejected("edit", other),
+    }
 }
 
 /// Encrypts `profile` under the chat's open epoch, and returns the log index.

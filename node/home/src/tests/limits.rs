@@ -9,7 +9,6 @@ use quorate_authz::membership::ChatChange;
 use quorate_core::types::StatementHash;
 use quorate_home::deletion::timers::any_due;
 use quorate_http::home_api::{HomeError, Perform};
-use quorate_protocol::api::timers::{ChatTimer, SetChatTimer};
 use quorate_protocol::api::{PostDeletion, SubmitDeletion};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,8 +109,8 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     let pairs = chats.iter().flat_map(|a| chats.iter().map(move |b| (a, b)));
     let (&timed, &other) =
         pairs.into_iter().find(|(a, b)| a != b && number(a) == number(b)).unwrap();
-    let set = SetChatTimer { chat: timed, body: ChatTimer { ttl_s: Some(1) } };
-    w.home().perform(caller(), set).await.unwrap();
+    let set = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 1 };
+    say(&w, ANNA, timed, next(&w, ANNA, timed, set)).await.unwrap();
     let written = w.home().append(caller(), timed, append(&["x"])).await.unwrap().value;
     // Like after an outage, no worker has ended the timer.
     let shard = w.home().parts.shard(&timed);

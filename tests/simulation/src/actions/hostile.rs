@@ -1,7 +1,7 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
 use super::faults::{node_dirs, put_back};
-use super::members::{invite, join_with, leave_as};
+use super::members::{change_timer, invite, join_with, leave_as};
 use super::routine::repair;
 use super::users::{pick_item, read_all_files};
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOME, MINUTE_MS, THRESHOLD};
@@ -11,9 +11,12 @@ use crate::model::{ChatNo, LostDevice, Misdeed, MoveStage, Release};
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_client::{Keystore, operation::Access};
-use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, deal_info};
+use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, DeploymentId, EpochNo, KeyId, Nonce, RequestId, codec};
+use quorate_core::types::{
+    ChatId, DeploymentId, EpochNo, KeyId, Nonce, RequestId, Secret, SessionId, Share, codec,
+};
 use quorate_home::backup::incarnation::Incarnation;
 use quorate_net::config::Config;
 use quorate_net::peer::{PeerClient, services};
@@ -22,7 +25,9 @@ use quorate_node::embedded::FalseShares;
 use quorate_protocol::backup::InventoryRequest;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseRequest};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KeyRef, PROTOCOL_VERSION, Reason, ReleaseRequest, ShareResult,
+    AbandonRequest, CustodianReply, CustodianRequest, KeyRef, PROTOCOL_VERSION, Reason,
+    ReleaseRequest, SealSession, SealedItem, SealingKeyStatement, ShareResult, StoreOutcome,
+    StoreRequest,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -307,6 +312,70 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
     request_erasure(w, chat, &keystore, DeletionScope::Chat, at_ms)?;
     if device.is_some() && w.custodians().into_iter().any(|name| !is_frozen(w, name, chat)) {
         lose_keys(w, chat);
+    }
+    Some(())
+}
+
+/// Splits a key without an expiry just after a timer was set, or with one in a chat that had none.
+pub fn home_ignores_timer(w: &mut World) -> Option<()> {
+    const EPOCH: EpochNo = 1 << 30;
+    let chat = pick_honest_chat(w)?;
+    let has_timer = w.model.chats[chat].shortest_ttl_ms.is_some() || w.chance(0.5);
+    if has_timer {
+        // Before this statement, edits and new members may have exempted some epochs.
+        change_timer(w, chat, Some(90))?;
+    }
+    w.turn_hostile(HOME)?;
+    w.tell(format!("the hostile home splits a key against the timer of chat {chat}"));
+    let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
+    let (key_id, share) =
+        (KeyId::generate(now_ms(), &mut rand::rng()), Share(Secret::take(&mut [1; 32])));
+    let mut takers = Vec::new();
+    for (name, reply) in ask_as_home(w, &CustodianRequest::SealingKey) {
+        let CustodianReply::SealingKey(statement) = reply else { continue };
+        let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
+        let Some(Some(policy)) = w.deployment.custodian_state(name, policy) else { continue };
+        let SealingKeyStatement { custodian, version, expires_ms, public, .. } = statement;
+        let info = deal_info(&deployment, &custodian, version);
+        let (sender, encapsulated) = Sender::new(&public, &info, &mut rand::rng()).unwrap();
+        let binding =
+            ShareBinding { deployment, custodian: custodian.clone(), chat: id, key_id, policy };
+        let item = SealedItem {
+            chat: id,
+            epoch: EPOCH,
+            key_id,
+            policy,
+            commitment: commitment(&key_id, &custodian, &share),
+            origin: [0; 16],
+            sealed: sender.seal(&binding, None, rand::random(), &share),
+            expires_ms: (!has_timer).then(|| now_ms() + DAY_MS),
+            exemption: None,
+        };
+        let session = SealSession {
+            id: SessionId(rand::random()),
+            custodian,
+            version,
+            expires_ms,
+            encapsulated,
+        };
+        let (home, items) = (HOME.parse().unwrap(), vec![item]);
+        let request = CustodianRequest::Store(StoreRequest { home, deployment, session, items });
+        let stored = CustodianReply::Store(vec![StoreOutcome::Stored]);
+        takers.extend(
+            ask_as_home(w, &request).iter().any(|(_, reply)| *reply == stored).then_some(name),
+        );
+    }
+    if takers.len() >= THRESHOLD {
+        let invariant = if has_timer { Invariant::Deletion } else { Invariant::Durability };
+        w.violate(
+            invariant,
+            Some(chat),
+            format!("{takers:?} store a key against the chat's timer"),
+        );
+    } else if !takers.is_empty() {
+        // A custodian that lacks the statement must not keep a share that no deletion names.
+        let (home, keys) = (HOME.parse().unwrap(), vec![KeyRef { chat: id, key_id }]);
+        ask_as_home(w, &CustodianRequest::Abandon(AbandonRequest { home, deployment, keys }));
     }
     Some(())
 }

@@ -93,6 +93,10 @@ pub fn change_role(w: &mut World) -> Option<()> {
 pub fn set_timer(w: &mut World) -> Option<()> {
     let chat = w.pick_chat()?;
     let days = w.pick([None, Some(1), Some(7), Some(90), Some(365)])?;
+    change_timer(w, chat, days)
+}
+
+pub(super) fn change_timer(w: &mut World, chat: ChatNo, days: Option<u64>) -> Option<()> {
     let time = days.map_or("off".into(), |days| format!("{days}d"));
     let reply =
         w.as_user(w.model.chats[chat].creator, format!("chat ttl {} {time}", w.chat_id(chat)));

@@ -131,6 +131,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("custodian-sends-false-shares", 2, hostile::custodian_sends_false_shares),
         action("home-asks-for-shares", 6, hostile::home_asks_for_shares),
         action("home-asks-to-erase", 5, hostile::home_asks_to_erase),
+        action("home-ignores-timer", 3, hostile::home_ignores_timer),
         action("cancel-erasures", 3, hostile::cancel_erasures),
     ],
 ];

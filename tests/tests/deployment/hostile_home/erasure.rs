@@ -148,7 +148,8 @@ fn attack(world: &World) -> ChatId {
 
     // The home asks for an admin key with a member's grant. Control: with the creator's.
     let (admin_key, of_member) = (KeyId(draw()), h.grant(&bob, h.claims(&bob, chat)));
-    assert_eq!(store(admin_key, ADMIN_EPOCH), StoreOutcome::Stored);
+    let expires_ms = Some(quorate_client::now_ms() + 48 * 3_600_000);
+    assert_eq!(ch.store_key(&h, chat, (admin_key, ADMIN_EPOCH), expires_ms), StoreOutcome::Stored);
     assert_eq!(
         ch.release(&h, &of_member, chat, admin_key).map(drop),
         Err(Refusal::Grant(GrantRefusal::ActionNotGranted))

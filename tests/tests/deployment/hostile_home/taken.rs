@@ -365,6 +365,28 @@ impl Dealt {
         chat: ChatId,
         items: &[(KeyId, u32, Share)],
     ) -> Vec<StoreOutcome> {
+        self.store_expiring(h, policy, chat, items, None)
+    }
+
+    /// Stores a new key, and returns the outcome.
+    pub(super) fn store_key(
+        &self,
+        h: &Hostile<'_>,
+        chat: ChatId,
+        (key, epoch): (KeyId, u32),
+        expires_ms: Option<u64>,
+    ) -> StoreOutcome {
+        self.store_expiring(h, h.policy, chat, &[(key, epoch, share(&key))], expires_ms)[0]
+    }
+
+    fn store_expiring(
+        &self,
+        h: &Hostile<'_>,
+        policy: PolicyId,
+        chat: ChatId,
+        items: &[(KeyId, u32, Share)],
+        expires_ms: Option<u64>,
+    ) -> Vec<StoreOutcome> {
         let seal = |(key_id, epoch, share): &(KeyId, u32, Share)| SealedItem {
             origin: [0; 16],
             chat,
@@ -377,7 +399,8 @@ impl Dealt {
                 binding.policy = policy;
                 self.sender.seal(&binding, None, draw(), share)
             },
-            expires_ms: None,
+            expires_ms,
+            exemption: None,
         };
         let request = CustodianRequest::Store(StoreRequest {
             home: h.home.clone(),

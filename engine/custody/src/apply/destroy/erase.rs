@@ -84,7 +84,10 @@ impl Run<'_> {
             }
             EraseStep::Forbid => {
                 self.destroy(draft, &id, None, TombstoneCause::Erased)?;
-                record_erasure(self.kv, (&c.chat, key.epoch), &id, now_ms)?;
+                // An expiry is only the home's claim here, and must not concern other keys.
+                if c.cause != EraseCause::Expiry {
+                    record_erasure(self.kv, (&c.home, &c.chat, key.epoch), &id, now_ms)?;
+                }
                 draft.key(&c.chat, id, KeyOutcome::NotHeld, None);
             }
             EraseStep::Wait(row) => {

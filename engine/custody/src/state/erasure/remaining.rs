@@ -3,7 +3,7 @@
 use crate::state::{epochs, rows};
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, WallMs};
 use quorate_protocol::erasure::{EraseOutcome, REMAINING_KEYS_MAX, RemainingKeys};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,22 +13,24 @@ const EPOCH_KEYS_MAX: usize = 16_384;
 /// Keys of a chat that are searched: a few, and then as many as a home's report has.
 const CHAT_KEYS_MAX: [usize; 2] = [16, 1_024];
 
-fn is_held(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
-    Ok(kv.get(&rows::share_key(id))?.is_some())
+/// Any approved home can name any chat, so another home's keys do not count.
+fn is_held(kv: &dyn KvRead, home: &HomeId, id: &KeyId) -> Result<bool, KvError> {
+    let row: Option<rows::ShareRow> = rows::get(kv, &rows::share_key(id))?;
+    Ok(row.is_some_and(|row| row.home == *home))
 }
 
 /// Completes the attestations among the answers about one chat.
 pub fn add_remaining_keys(
     kv: &dyn KvRead,
-    chat: &ChatId,
+    (home, chat): (&HomeId, &ChatId),
     outcomes: &mut [EraseOutcome],
 ) -> Result<(), KvError> {
-    let (first_epochs, mut known) = (first_epochs(kv, chat)?, BTreeMap::new());
+    let (first_epochs, mut known) = (first_epochs(kv, (home, chat))?, BTreeMap::new());
     for outcome in outcomes {
         let EraseOutcome::Destroyed(attestation) = outcome else { continue };
         let (of_epoch, has_more) = match known.entry(attestation.epoch) {
             Entry::Occupied(found) => found.into_mut(),
-            Entry::Vacant(new) => new.insert(keys_of_epoch(kv, chat, attestation.epoch)?),
+            Entry::Vacant(new) => new.insert(keys_of_epoch(kv, (home, chat), attestation.epoch)?),
         }
         .clone();
         attestation.remaining =
@@ -39,13 +41,13 @@ pub fn add_remaining_keys(
 
 fn keys_of_epoch(
     kv: &dyn KvRead,
-    chat: &ChatId,
+    (home, chat): (&HomeId, &ChatId),
     epoch: EpochNo,
 ) -> Result<(Vec<KeyId>, bool), KvError> {
     let all = epochs::scan(kv, chat, epoch..epoch.saturating_add(1), EPOCH_KEYS_MAX, false)?;
     let mut held = Vec::new();
     for stored in &all {
-        if is_held(kv, &stored.key)? {
+        if is_held(kv, home, &stored.key)? {
             if held.len() == REMAINING_KEYS_MAX {
                 return Ok((held, true));
             }
@@ -55,11 +57,14 @@ fn keys_of_epoch(
     Ok((held, all.len() == EPOCH_KEYS_MAX))
 }
 
-fn first_epochs(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<Vec<EpochNo>>, KvError> {
+fn first_epochs(
+    kv: &dyn KvRead,
+    (home, chat): (&HomeId, &ChatId),
+) -> Result<Option<Vec<EpochNo>>, KvError> {
     for limit in CHAT_KEYS_MAX {
         let (all, mut found) = (epochs::scan(kv, chat, 0..ADMIN_EPOCH, limit, false)?, Vec::new());
         for stored in &all {
-            if found.last() != Some(&stored.epoch) && is_held(kv, &stored.key)? {
+            if found.last() != Some(&stored.epoch) && is_held(kv, home, &stored.key)? {
                 found.push(stored.epoch);
             }
             if found.len() == 2 {
@@ -76,7 +81,7 @@ fn first_epochs(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<Vec<EpochNo>>, 
 /// Records the erasure of a key that existed at `known_ms`, whatever date its id has.
 pub(crate) fn record_erasure(
     kv: &mut dyn Kv,
-    (chat, epoch): (&ChatId, EpochNo),
+    (home, chat, epoch): (&HomeId, &ChatId, EpochNo),
     id: &KeyId,
     known_ms: WallMs,
 ) -> Result<(), KvError> {
@@ -84,7 +89,7 @@ pub(crate) fn record_erasure(
     if epoch & ADMIN_EPOCH != 0 {
         return Ok(());
     }
-    let key = rows::erased_epoch_key(chat, epoch);
+    let key = rows::erased_epoch_key(chat, epoch, home);
     let before: WallMs = rows::get(&*kv, &key)?.unwrap_or(0);
     rows::put(kv, &key, &before.max(id.made_ms().min(known_ms)))
 }
@@ -92,9 +97,9 @@ pub(crate) fn record_erasure(
 /// Whether a key is older than one of its epoch that was erased here.
 pub(crate) fn precedes_erasure(
     kv: &dyn KvRead,
-    (chat, epoch): (&ChatId, EpochNo),
+    (home, chat, epoch): (&HomeId, &ChatId, EpochNo),
     id: &KeyId,
 ) -> Result<bool, KvError> {
-    let erased_ms: Option<WallMs> = rows::get(kv, &rows::erased_epoch_key(chat, epoch))?;
+    let erased_ms: Option<WallMs> = rows::get(kv, &rows::erased_epoch_key(chat, epoch, home))?;
     Ok(erased_ms.is_some_and(|made_ms| id.made_ms() < made_ms))
 }

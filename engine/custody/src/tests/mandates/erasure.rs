@@ -294,10 +294,17 @@ fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
         vec![EraseKey { epoch: EPOCH, key_id: made(T0 - 5), successor: Some(made(T0 - 3)) }];
     let Effect::SharesErased(mut outcomes) = b.effect(Command::Erase(request)) else { panic!() };
     let mut remaining = |b: &Bench| {
-        add_remaining_keys(&b.kv, &chat(1), &mut outcomes).unwrap();
+        add_remaining_keys(&b.kv, (&home("ae"), &chat(1)), &mut outcomes).unwrap();
         let EraseOutcome::Destroyed(attestation) = &outcomes[0] else { panic!() };
         attestation.remaining.clone()
     };
+    // Neither another home's keys count, nor a request without a cause.
+    b.effect(register_home("zz", "Other LLC", CA));
+    let items = vec![of(EPOCH, T0 - 9)];
+    let stored =
+        b.effect(Command::StoreShares(StoreShares { home: home("zz"), ca: CA, version: 1, items }));
+    assert_eq!(stored, Effect::Stored(vec![StoreOutcome::Stored]));
+    b.effect(Command::Erase(Erase { cause: EraseCause::Expiry, ..erase(&good(), 9, None) }));
     assert_eq!(remaining(&b).of_epoch, [made(T0 - 3)]);
     assert_eq!(remaining(&b).first_epochs, Some(vec![EPOCH, EPOCH + 2]));
 

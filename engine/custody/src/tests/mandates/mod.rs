@@ -4,6 +4,7 @@ mod brakes;
 mod budget;
 mod erasure;
 mod signers;
+mod timers;
 
 use super::*;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};

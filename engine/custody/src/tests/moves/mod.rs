@@ -86,7 +86,17 @@ impl Member {
             wrap(&self.keys.0, 1, &self.place.binding(chat, key_id, policy), [1; 24], share);
         let (commitment, wrapped) =
             (commitment(&key_id, &self.place.custodian, share), Wrapped(wrapped.to_vec()));
-        StoreItem { chat, epoch, key_id, policy, commitment, origin, wrapped, expires_ms }
+        StoreItem {
+            chat,
+            epoch,
+            key_id,
+            policy,
+            commitment,
+            origin,
+            wrapped,
+            expires_ms,
+            exemption: None,
+        }
     }
 
     fn rows(&self, k: u8) -> Vec<ShareRow> {

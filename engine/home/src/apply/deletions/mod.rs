@@ -24,7 +24,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRef
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::planted;
-use quorate_core::types::{AccountId, DeviceId, EpochNo};
+use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
 
 /// How long a custodian may be down and still get the statements that no backup has.
 const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -87,23 +87,37 @@ fn edit_and_delete(
     edit: EditMessage,
     former: &RecordDeletion,
 ) -> KvResult<Reply> {
-    let target = (edit.key.chat, edit.record.account, DeletionScope::Former, &[edit.message][..]);
+    let target = (edit.key.chat, edit.record.account, edit.message);
     messages::edit_after(cx, edit, |cx| {
-        let checked = match check(cx, former)? {
+        let checked = match check_former(cx, target, former)? {
             Ok(checked) => checked,
             Err(reply) => return Ok(Some(reply)),
         };
-        let d = checked.mandate.deletion();
-        let is_used = deletion(cx.kv, &d.chat, &id_of(&checked.mandate))?.is_some();
-        if is_used || (d.chat, d.account, d.what, &d.messages[..]) != target {
-            let why = "an edit needs a new statement `former` that names only the edited message";
-            return Ok(Some(Reply::refused("form", why, None)));
-        }
         if planted("edit-keeps-former") {
             return Ok(None);
         }
         carry_out(cx, checked, former.now).map(|_| None)
     })
+}
+
+/// Checks the statement that comes with an account's edit of a message.
+pub(super) fn check_former(
+    cx: &Context<'_>,
+    (chat, account, message): (ChatId, AccountId, MessageId),
+    former: &RecordDeletion,
+) -> KvResult<Result<Checked, Reply>> {
+    let checked = match check(cx, former)? {
+        Ok(checked) => checked,
+        refused => return Ok(refused),
+    };
+    let d = checked.mandate.deletion();
+    let is_used = deletion(cx.kv, &d.chat, &id_of(&checked.mandate))?.is_some();
+    let target = (chat, account, DeletionScope::Former, &[message][..]);
+    if is_used || (d.chat, d.account, d.what, &d.messages[..]) != target {
+        let why = "an edit needs a new statement `former` that names only the edited message";
+        return Ok(Err(Reply::refused("form", why, None)));
+    }
+    Ok(Ok(checked))
 }
 
 /// Checks that the caller's device signed the statement, for this home and recently.

@@ -135,7 +135,7 @@ fn large_messages_survive_a_new_key_and_an_edit() {
 #[test]
 fn timers_end_in_small_steps_and_for_one_chat_alone() {
     let mut s = Scene::dialogue();
-    s.apply(Command::Timer(TimerStep::SetTtl { chat: s.chat, by: account(1), ttl_s: Some(1) }));
+    s.set_timer(Some(1));
     s.expires_ms = Some(s.now + 60_000);
     s.next_epoch();
     fill(&mut s, &[MIB; 12]);

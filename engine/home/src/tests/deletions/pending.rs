@@ -3,7 +3,7 @@
 use super::backups::finish_restore;
 use super::scene::Scene;
 use super::statements::{change_members, rows_of};
-use crate::command::{Command, DeletionStep, RecordDeletion, Reply, TimerStep};
+use crate::command::{Command, DeletionStep, RecordDeletion, Reply};
 use crate::deletion::pending::{announced, deleted_count, next_due_ms};
 use crate::deletion::rows::DeletionId;
 use crate::read;
@@ -147,7 +147,7 @@ fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() 
 #[test]
 fn a_cancellation_brings_back_nothing_that_was_deleted_or_expired_meanwhile() {
     let mut s = group(4);
-    s.apply(Command::Timer(TimerStep::SetTtl { chat: s.chat, by: account(1), ttl_s: Some(60) }));
+    s.set_timer(Some(60));
     s.expires_ms = Some(s.now + 120_000);
     s.next_epoch();
     s.write(3, "expires");

@@ -93,6 +93,27 @@ impl Scene {
         self.apply(Command::Deletion(step))
     }
 
+    /// Lets account 1 sign a timer that begins with `from_epoch`.
+    pub fn sign_timer(&mut self, ttl_s: Option<u32>, from_epoch: EpochNo) -> Reply {
+        use quorate_authz::membership::{ChatChange, ChatStatement};
+        let tip = self.row().head.head;
+        let statement = ChatStatement {
+            chat: self.chat,
+            number: tip.number + 1,
+            previous: tip.hash,
+            at_ms: self.now,
+            account: account(1),
+            device: device_id(&public(1)),
+            change: ChatChange::SetTimer { ttl_s, from_epoch },
+        };
+        self.apply(Command::ChatStatement(says(1, &ChatPayload::Statement(statement))))
+    }
+
+    pub fn set_timer(&mut self, ttl_s: Option<u32>) {
+        let reply = self.sign_timer(ttl_s, self.row().first_unsplit_epoch());
+        assert!(matches!(reply, Reply::Chained { .. }), "{reply:?}");
+    }
+
     pub fn crash(&mut self) {
         (self.term, self.prepared) = (self.term + 1, None);
     }

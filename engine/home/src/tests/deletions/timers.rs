@@ -1,24 +1,18 @@
 //! Timers, and how long a shard keeps metadata.
 
 use super::scene::Scene;
-use crate::command::{Command, Reply, TimerStep};
+use crate::command::{Command, Reply, UndoStatement};
 use crate::rows::table;
 use crate::tests::fixtures::account;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
-use quorate_protocol::api::timers::ChatTimer;
-use quorate_protocol::operation::RequestBody;
 use std::collections::BTreeSet;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 fn set_ttl(s: &mut Scene, ttl_ms: Option<u64>) {
-    let ttl_s = ttl_ms.map(|ms| (ms / 1000) as u32);
-    assert_eq!(
-        s.apply(Command::Timer(TimerStep::SetTtl { chat: s.chat, by: account(1), ttl_s })),
-        Reply::Done
-    );
+    s.set_timer(ttl_ms.map(|ms| (ms / 1000) as u32));
 }
 
 fn sweep_at(s: &mut Scene, now_ms: u64) {
@@ -36,9 +30,17 @@ fn tables_with(s: &Scene, id: [u8; 32]) -> BTreeSet<u8> {
 }
 
 #[test]
-fn a_timer_runs_from_one_second_to_365_days() {
-    let is_valid = |ttl_s| ChatTimer { ttl_s: Some(ttl_s) }.check(0).is_ok();
-    assert_eq!([0, 1, 365 * 86_400, 400 * 86_400].map(is_valid), [false, true, true, false]);
+fn a_timer_begins_with_the_next_epoch_and_ends_if_its_statement_is_undone() {
+    let mut s = Scene::dialogue();
+    for from_epoch in [0, 2] {
+        let reply = s.sign_timer(Some(60), from_epoch);
+        assert!(format!("{reply:?}").contains("must begin with epoch 1"), "{reply:?}");
+    }
+    s.set_timer(Some(60));
+    assert_eq!((s.row().head.ttl_s(), s.row().next_epoch()), (Some(60), 1));
+    let (chat, tip) = (s.chat, s.row().head.head);
+    s.apply(Command::UndoStatement(UndoStatement { chat, number: tip.number, hash: tip.hash }));
+    assert_eq!(s.row().head.timer, None);
 }
 
 #[test]

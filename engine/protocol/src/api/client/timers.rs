@@ -2,12 +2,13 @@
 
 use super::messages::Message;
 use super::statements::PostStatement;
-use crate::operation::{InvalidRequest, PageLimit, RequestBody};
+use crate::operation::{InvalidRequest, PageLimit};
 use quorate_core::types::ChatId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-pub const CHAT_TTL_S_MAX: u32 = 365 * 24 * 3600;
+pub use quorate_authz::membership::CHAT_TTL_S_MAX;
+
 /// Short, because the deletion that the viewer signs must still be recent when it is carried out.
 pub const SEEN_TTL_S_MAX: u32 = 3600;
 
@@ -17,6 +18,8 @@ pub const SEEN_TTL_S_MAX: u32 = 3600;
 pub struct ChatTimer {
     /// Seconds, from 1 to 365 days. `null` keeps them until somebody deletes them.
     pub ttl_s: Option<u32>,
+    /// The `from_epoch` that a statement `set_timer` must name now.
+    pub next_epoch: u32,
 }
 
 pub(super) fn check_ttl(name: &str, ttl_s: Option<u32>, max: u32) -> Result<(), InvalidRequest> {
@@ -29,27 +32,8 @@ pub(super) fn check_ttl(name: &str, ttl_s: Option<u32>, max: u32) -> Result<(), 
     }
 }
 
-impl RequestBody for ChatTimer {
-    const BYTES_MAX: usize = 1 << 10;
-    fn check(&self, _bytes: usize) -> Result<(), InvalidRequest> {
-        check_ttl("ttl_s", self.ttl_s, CHAT_TTL_S_MAX)
-    }
-}
-
 operation! {
-    /// Set how long the chat keeps new messages and objects. Needs an admin.
-    SetChatTimer "set_ttl" PUT "/v1/chats/{chat}/ttl" {
-        /// Chat id, 64 hex characters
-        chat: ChatId,
-    }
-    tag: "chats",
-    body: ChatTimer,
-    grant: Write, |o| vec![o.chat],
-    reply: 200 ChatTimer, "The new timer. Earlier messages keep theirs",
-}
-
-operation! {
-    /// Get how long the chat keeps new messages and objects.
+    /// Get how long the chat keeps new messages and objects. A statement `set_timer` changes it.
     GetChatTimer "ttl" GET "/v1/chats/{chat}/ttl" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -3,7 +3,7 @@
 use crate::access::{AuthorizedCaller, require_right};
 use crate::context::blocking;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
-use crate::error::{Result, invalid, no_chat, not_done, rejected};
+use crate::error::{Result, invalid, not_done, rejected};
 use crate::objects::{download, no_object};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
@@ -16,7 +16,6 @@ use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::ObjectRef;
 use quorate_protocol::api::timers::{
     ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
-    SetChatTimer,
 };
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,23 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const PAGE_BYTES_MAX: usize = 1 << 20;
 const PAGE_KEYS_MAX: usize = 16;
 
-impl LeaderOperation for SetChatTimer {
-    type Reply = ChatTimer;
-    const WRITES: bool = true;
-    fn shard(&self) -> ShardRef {
-        ShardRef::Chat(self.chat)
-    }
-    async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (chat, by) = (self.chat, leader.writer(self.chat).await?.account());
-        let step = TimerStep::SetTtl { chat, by, ttl_s: self.body.ttl_s };
-        match leader.shard.propose(Command::Timer(step)).await? {
-            (index, Reply::Done) => Ok((index, self.body)),
-            (_, Reply::NotFound) => Err(no_chat(&chat)),
-            (_, other) => Err(rejected("timer", other)),
-        }
-    }
-}
-
 impl LeaderOperation for GetChatTimer {
     type Reply = ChatTimer;
     fn shard(&self) -> ShardRef {
@@ -49,7 +31,11 @@ impl LeaderOperation for GetChatTimer {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         leader.reader(self.chat).await?;
-        Ok((leader.index, ChatTimer { ttl_s: leader.shard.chat(&self.chat)?.ttl_s }))
+        let row = leader.shard.chat(&self.chat)?;
+        Ok((
+            leader.index,
+            ChatTimer { ttl_s: row.head.ttl_s(), next_epoch: row.first_unsplit_epoch() },
+        ))
     }
 }
 

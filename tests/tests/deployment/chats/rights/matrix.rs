@@ -15,9 +15,7 @@ use quorate_core::types::{AccountId, BlobId, ChatId, PublicKey, StatementHash};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, ListObjects};
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::timers::{
-    ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, SetChatTimer,
-};
+use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatHead, GetDeletion, GetDeletionProof, ListInvites,
     PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SubmitDeletion,
@@ -63,6 +61,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         _ if actor.is_service && !is_member => "service_not_member",
         _ if is_change && !is_member && case != "join" => "statement_not_a_member",
         "join" if !is_member => "statement_not_public",
+        "set_timer" => only_if(is_admin, "statement_role"),
         "leave" if kind != "own" => OK,
         _ if is_change && matches!(kind, "own" | "dialogue") => "statement_fixed_members",
         "join" => "statement_not_public",
@@ -86,7 +85,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         }
         "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
         "ttl" => OK,
-        "set_ttl" | "removed" => only_if(is_admin, "not_admin"),
+        "removed" => only_if(is_admin, "not_admin"),
         "seen" => "statement_no_timer",
         "edit another's" => "not_author",
         "delete another's" | "clear" => only_if(is_admin, "statement_role_missing"),
@@ -246,9 +245,6 @@ impl Scene {
             "invites" => outcome(client.call(&ListInvites { chat }).await),
             "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),
             "ttl" => outcome(client.call(&GetChatTimer { chat }).await),
-            "set_ttl" => {
-                outcome(client.call(&SetChatTimer { chat, body: ChatTimer { ttl_s: None } }).await)
-            }
             "removed" => {
                 outcome(client.call(&ListRemovedTexts { chat, query: Default::default() }).await)
             }
@@ -404,6 +400,10 @@ impl Scene {
             "revoke_invite" => ChatChange::RevokeInvite { key: self.invite.unwrap_or(new_key) },
             "join" => ChatChange::Join { invite: None, from_epoch: 0 },
             "set_public" => ChatChange::SetPublic { public: true },
+            "set_timer" => {
+                let timer = creator.client.call(&GetChatTimer { chat }).await.unwrap();
+                ChatChange::SetTimer { ttl_s: None, from_epoch: timer.next_epoch }
+            }
             _ => panic!("add {case} to `attempt` and `expected`, or to NOT_ABOUT_A_CHAT"),
         };
         let statement = person.signer.chat_statement(chat, creator.tip(chat).await, change, None);

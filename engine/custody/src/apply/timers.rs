@@ -1,0 +1,111 @@
+//! Checks the expiry of a new share against the timer in its chat's chain.
+//!
+//! See `docs/decisions/0024-signed-timers.md`.
+
+use super::Run;
+use crate::command::StoreItem;
+use crate::state::erasure::verify_deletion;
+use crate::state::rows::{self, ShareRow};
+use crate::state::{chains, epochs};
+use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_authz::membership::{ADMIN_KEY_MS_MAX, MembershipDelta, SignedTimer};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{EpochNo, HomeId, WallMs};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Earlier timers that are searched for the one of an old epoch.
+const EARLIER_TIMERS_MAX: usize = 64;
+/// Keys of an epoch that are searched for one with the same expiry.
+const EPOCH_KEYS_MAX: usize = 64;
+/// Epochs that one statement exempts. A write that loses a race needs another one.
+const EXEMPT_EPOCHS_MAX: usize = 8;
+/// Statements of a chat whose exemptions are counted. Older ones exempt nothing.
+const EXEMPTIONS_MAX: usize = 64;
+
+/// The date of a statement → the epochs that it exempted.
+type Exemptions = BTreeMap<WallMs, BTreeSet<EpochNo>>;
+
+impl Run<'_> {
+    /// Returns whether the share may have its expiry, and counts an exemption that it needs.
+    pub(super) fn admit_expiry(
+        &mut self,
+        home: &HomeId,
+        item: &StoreItem,
+        now_ms: WallMs,
+    ) -> Result<bool, KvError> {
+        // A blocking set has confirmed each genesis, so the other custodians enforce the timer.
+        let Some(chat) = chains::chat(self.kv, &item.chat)? else { return Ok(true) };
+        if item.epoch & ADMIN_EPOCH != 0 {
+            let latest_ms = now_ms.saturating_add(ADMIN_KEY_MS_MAX);
+            return Ok(item.expires_ms.is_some_and(|at_ms| at_ms <= latest_ms));
+        }
+        let mut timer = chat.timer;
+        for _ in 0..EARLIER_TIMERS_MAX {
+            let Some(later) = timer.filter(|timer| item.epoch < timer.from_epoch) else { break };
+            let before: Option<MembershipDelta> =
+                rows::get(self.kv, &rows::undo_key(&item.chat, later.number))?;
+            timer = before.and_then(|before| before.head.timer);
+        }
+        let Some(timer) = timer else { return Ok(item.expires_ms.is_none()) };
+        if timer.allows(item.expires_ms, now_ms) || replaces_equal_key(self.kv, home, item)? {
+            return Ok(true);
+        }
+        let deletion_ms = self.exempting_deletion_ms(home, item, &timer, now_ms)?;
+        for signed_ms in deletion_ms.into_iter().chain(timer.admitted_ms) {
+            if self.exempt(home, item, signed_ms)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the date of the share's statement, if that is a valid edit or deletion in its chat.
+    fn exempting_deletion_ms(
+        &self,
+        home: &HomeId,
+        item: &StoreItem,
+        timer: &SignedTimer,
+        now_ms: WallMs,
+    ) -> Result<Option<WallMs>, KvError> {
+        let Some(statement) = &item.exemption else { return Ok(None) };
+        let shown = (self.custody.deployment.as_ref(), home, now_ms);
+        let Ok(valid) = verify_deletion(self.kv, &*self.custody.standings, shown, statement)?
+        else {
+            return Ok(None);
+        };
+        let d = valid.mandate.deletion();
+        let fits = d.chat == item.chat && !d.epochs.is_empty() && timer.at_ms < d.ends_ms();
+        Ok(fits.then_some(d.at_ms))
+    }
+
+    /// Counts the share's epoch for the statement of this date. Returns false if that is used up.
+    fn exempt(
+        &mut self,
+        home: &HomeId,
+        item: &StoreItem,
+        signed_ms: WallMs,
+    ) -> Result<bool, KvError> {
+        let key = rows::exemptions_key(&item.chat, home);
+        let mut all: Exemptions = rows::get(self.kv, &key)?.unwrap_or_default();
+        all.entry(signed_ms).or_default().insert(item.epoch);
+        if all.len() > EXEMPTIONS_MAX {
+            all.pop_first();
+        }
+        if all.get(&signed_ms).is_none_or(|epochs| epochs.len() > EXEMPT_EPOCHS_MAX) {
+            return Ok(false);
+        }
+        rows::put(self.kv, &key, &all).map(|()| true)
+    }
+}
+
+/// Whether the epoch has a key with the same expiry, which a successor has to keep.
+fn replaces_equal_key(kv: &dyn KvRead, home: &HomeId, item: &StoreItem) -> Result<bool, KvError> {
+    let epoch = item.epoch..item.epoch.saturating_add(1);
+    for stored in epochs::scan(kv, &item.chat, epoch, EPOCH_KEYS_MAX, true)? {
+        let row: Option<ShareRow> = rows::get(kv, &rows::share_key(&stored.key))?;
+        if row.is_some_and(|row| (&row.home, row.expires_ms) == (home, item.expires_ms)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
