@@ -120,7 +120,7 @@ impl Deletion {
     }
 
     /// Returns when the mandate begins. No key is replaced while a deletion is pending.
-    fn begins_ms(&self) -> WallMs {
+    pub fn begins_ms(&self) -> WallMs {
         self.at_ms.saturating_add(if self.pending { PENDING_MS } else { 0 })
     }
 

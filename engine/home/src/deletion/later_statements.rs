@@ -5,13 +5,17 @@
 use super::read::deletion;
 use super::rows::{RetiredRow, epoch_prefix};
 use crate::rows::{self, KvResult, table};
-use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::{Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, EpochNo};
+use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+/// A custodian's answer about a key that was made after the revocation of the signing device.
+pub const REVOKED: EraseOutcome =
+    EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 /// Retried deletions of a chat that are searched.
 const RETRIES_READ_MAX: usize = 256;
 /// Each statement may cost a request.
@@ -19,18 +23,19 @@ const STATEMENTS_MAX: usize = 16;
 
 /// Returns statements that cover one of `epochs`, the newest first.
 ///
-/// They are retried deletions, and the causes of each epoch's latest retired key.
+/// They are retried deletions, and the causes of each epoch's latest `keys_max` retired keys.
 pub fn later_statements(
     kv: &dyn KvRead,
     chat: &ChatId,
     epochs: &BTreeSet<EpochNo>,
+    keys_max: usize,
 ) -> KvResult<Vec<Mandate>> {
     let retried = rows::key(table::RETRIED_DELETION, &[&chat.0]);
     let mut found: Vec<Envelope> = rows::scan(kv, &retried, None, RETRIES_READ_MAX, rows::decode)?;
     let mut causes = BTreeSet::new();
     for epoch in epochs {
         let prefix = epoch_prefix(table::RETIRED, chat, *epoch);
-        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), 1, true)? {
+        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), keys_max, true)? {
             causes.extend(rows::decode::<RetiredRow>(&key, &value)?.causes);
         }
     }

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
-use quorate_home::deletion::later_statements::later_statements;
+use quorate_home::deletion::later_statements::{REVOKED, later_statements};
 use quorate_home::deletion::read::{answer, deletion, erasure, rekey, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
@@ -24,6 +24,8 @@ const PURGE_POLL_MS: u64 = 10_000;
 /// Timeout for one request.
 const ERASE_MS_MAX: u64 = 5_000;
 const IN_FLIGHT_MAX: usize = 64;
+/// Retired keys of an epoch whose statements can replace that of a revoked device.
+const EARLIER_KEYS_MAX: usize = 8;
 
 type Answers = Vec<(RetiredKeyId, EraseOutcome)>;
 /// For each key, the answer with the most progress among those to different statements.
@@ -215,19 +217,38 @@ impl Eraser<'_> {
         if best.is_empty() || self.shard.view(|kv| quorate_home::read::chat(kv, &chat))?.is_none() {
             self.present(chat, EraseCause::AccountsClosed, &keys, &mut best).await?;
         }
-        let left = keys.iter().filter(|(_, key)| !is_settled(&best, key));
-        let epochs = BTreeSet::from_iter(left.map(|(id, _)| id.epoch));
-        if !epochs.is_empty() {
-            for mandate in self.shard.view(|kv| later_statements(kv, &chat, &epochs))? {
-                if causes.iter().all(|tried| tried.hash != mandate.id()) {
-                    let named = keys.iter().filter(|(id, _)| mandate.deletion().covers(id.epoch));
-                    let named = Vec::from_iter(named.copied());
-                    let cause = EraseCause::Statement(mandate.envelope().clone());
-                    self.present(chat, cause, &named, &mut best).await?;
-                }
+        let mut left = keys;
+        left.retain(|(_, key)| !is_settled(&best, key));
+        self.present_others(chat, (&causes, 1), &left, &mut best).await?;
+        // A key that was made while a deletion was pending can be newer than the revocation of its
+        // device. The statement that the key was made for covers it too. It must not replace a
+        // statement that only waits, because its signer would pay for the erasure.
+        left.retain(|(_, key)| best.get(&key.key_id).is_some_and(|(_, answer)| *answer == REVOKED));
+        self.present_others(chat, (&causes, EARLIER_KEYS_MAX), &left, &mut best).await?;
+        Ok(best.into_values().collect())
+    }
+
+    /// Presents retried deletions, and the causes of the epochs' latest `keys_max` retired keys.
+    async fn present_others(
+        &self,
+        chat: ChatId,
+        (tried, keys_max): (&[DeletionId], usize),
+        keys: &[(RetiredKeyId, EraseKey)],
+        best: &mut BestAnswers,
+    ) -> Result<()> {
+        let epochs = BTreeSet::from_iter(keys.iter().map(|(id, _)| id.epoch));
+        if epochs.is_empty() {
+            return Ok(());
+        }
+        for mandate in self.shard.view(|kv| later_statements(kv, &chat, &epochs, keys_max))? {
+            if tried.iter().all(|id| id.hash != mandate.id()) {
+                let named = keys.iter().filter(|(id, _)| mandate.deletion().covers(id.epoch));
+                let named = Vec::from_iter(named.copied());
+                let cause = EraseCause::Statement(mandate.envelope().clone());
+                self.present(chat, cause, &named, best).await?;
             }
         }
-        Ok(best.into_values().collect())
+        Ok(())
     }
 
     /// Sends `cause` for the keys whose answer it may improve.

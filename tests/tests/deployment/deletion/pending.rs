@@ -159,3 +159,18 @@ fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told(
     anna.exits(0, &format!("deletion show CHAT {second} --wait unreadable"));
     assert_eq!(boris.history(200), "101 103");
 }
+
+#[test]
+fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = group(&world);
+    let [tester, _, boris] = users(&world, &chat);
+    let earlier = format!("deletion show CHAT {}", boris.id("message delete CHAT 1"));
+    let id = as_thief(tester, "chat clear CHAT --yes --wait unreadable");
+    assert_eq!(boris.json(&earlier)["keys"][0]["stage"], "collecting");
+    sleep(3 * A_WHILE);
+    skip(25 * HOUR);
+    boris.exits(0, "chat show CHAT");
+    let ended = tester.json(&format!("deletion show CHAT {id} --wait unreadable"));
+    assert_eq!(ended["keys"].as_array().unwrap().len(), 2, "{ended}");
+}

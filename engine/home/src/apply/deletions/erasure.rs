@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
-use crate::deletion::later_statements::later_statements;
+use crate::deletion::later_statements::{REVOKED, later_statements};
 use crate::deletion::read::{answer, backed_up, deletion, has_waited, retired, unreplicated};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
@@ -14,17 +14,15 @@ use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, table};
-use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
+use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
-use quorate_protocol::erasure::{EraseOutcome, KeptReason};
+use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
 /// Pause between two looks at a key that is not purged after a year.
 const RECHECK_MS: u64 = 24 * 3600 * 1000;
-const REVOKED: EraseOutcome =
-    EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 
 fn waiting_key(queue: u8, index: u64, id: &RetiredKeyId) -> Vec<u8> {
     rows::key(queue, &[&index.to_be_bytes(), &retired_suffix(id)])
@@ -205,6 +203,7 @@ pub fn erased(
 ///
 /// Custodians say that the key is newer than the revocation of the signing device. The lost home
 /// accepted no statement of that device afterwards, and a new key leaves out all removed content.
+/// It keeps the content of a deletion that is still pending.
 fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<bool> {
     let mut refusing = BTreeSet::new();
     for custodian in custodians(cx, row)? {
@@ -218,9 +217,9 @@ fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) 
     }
     let ended_by = cx.rekey(&id.chat, id.epoch)?.ended_by;
     let mut all = statements(cx, &id.chat, &[&row.causes[..], ended_by.as_slice()].concat())?;
-    let later = later_statements(cx.kv, &id.chat, &[id.epoch].into())?;
+    let later = later_statements(cx.kv, &id.chat, &[id.epoch].into(), 1)?;
     all.extend(later.iter().map(|mandate| mandate.deletion().clone()));
-    Ok(all.iter().all(|d| d.at_ms < id.key_id.made_ms()))
+    Ok(all.iter().all(|d| d.begins_ms() < id.key_id.made_ms()))
 }
 
 /// Takes back the retirement of an orphan, so that it waits for the next deletion in its epoch.
