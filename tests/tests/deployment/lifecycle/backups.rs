@@ -15,7 +15,7 @@ use quorate_protocol::backup::DELETIONS_PER_PAGE;
 use quorate_tests::deployment::{Process, binary, tail};
 use quorate_tests::faulty_s3::FaultyS3;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -313,11 +313,15 @@ fn a_following_backup_has_every_change_within_thirty_seconds_and_survives_a_rest
         eventually(Duration::from_secs(30), is_newer).unwrap();
     };
     let full_backups = |of: &Process| fs::read_to_string(&of.log).unwrap().matches("Wrote").count();
+    let folder = || {
+        let first = fs::read_dir(&dir).ok().and_then(|mut entries| entries.next()?.ok());
+        first.map(|entry| entry.path()).unwrap_or_default()
+    };
     let manifests = RefCell::new(BTreeMap::new());
     let wait_for_full = |follower: &Process, count| {
         let is_written = || {
             // A restore resumes by the numbers of parts, so a backup's id must keep its manifest.
-            for entry in fs::read_dir(dir.join("ae/manifests")).into_iter().flatten().flatten() {
+            for entry in fs::read_dir(folder().join("manifests")).into_iter().flatten().flatten() {
                 let path = entry.path();
                 if let (Some("copy"), Ok(file)) =
                     (path.extension().and_then(|suffix| suffix.to_str()), fs::read(&path))
@@ -342,13 +346,21 @@ fn a_following_backup_has_every_change_within_thirty_seconds_and_survives_a_rest
     start(&mut world);
     wait_for_full(&follower, 2);
 
+    // The target loses the files of some changes, which all later backups would need.
+    let data = || BTreeSet::from_iter(files_in(&folder().join("data")));
+    let before = data();
+    world.quorate_ok(&["message", "edit", &own_chat(&world), "1", "lost"]);
+    wait_for_backup(&world, &follower);
+    data().difference(&before).for_each(|path| _ = fs::remove_file(path));
+    wait_for_full(&follower, 3);
+
     // All of this is only in the changes, and the deletion destroys the key of the full backup.
     let (late, object) = (own_chat(&world), put_object(&world, &chat, "photo"));
     world.quorate_ok(&["message", "edit", &late, "2", "edited"]);
     world.quorate_ok(&["message", "delete", &chat, "1", "--now", "--wait", "unreadable"]);
     world.send(&chat, &["c".into()]);
     wait_for_backup(&world, &follower);
-    assert_eq!(full_backups(&follower), 2);
+    assert_eq!(full_backups(&follower), 3);
     follower.kill();
 
     lose_home(&mut world);

@@ -2,7 +2,7 @@
 
 use super::files::{
     ABSENT, BackupFiles, COPIES, IN_FLIGHT_MAX, Listing, Result, chunk_hash, copies_of, damaged,
-    decode_manifest,
+    decode, decode_manifest,
 };
 use crate::commands::Context;
 use crate::output::{list, time};
@@ -13,7 +13,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::open_backup_file;
-use quorate_protocol::backup::{ChunkName, Manifest, PartHash};
+use quorate_protocol::backup::{ChunkName, IndexPage, Manifest, PartHash};
 use std::path::{Path, PathBuf};
 
 /// Files of each kind that a report names.
@@ -38,18 +38,27 @@ pub struct VerifyArgs {
 ///
 /// It reads only the index pages and a listing.
 pub async fn first_missing(files: &BackupFiles, manifest: &Manifest) -> Result<Option<String>> {
-    let listing = Listing::read(files).await?;
-    for page in manifest.shards.concat() {
-        for info in files.index(&page).await? {
+    first_missing_of(files, &Listing::read(files).await?, &manifest.shards.concat()).await
+}
+
+/// Like [`first_missing`], for some index pages. It looks each file up that `listing` lacks.
+pub async fn first_missing_of(
+    files: &BackupFiles,
+    listing: &Listing,
+    pages: &[PartHash],
+) -> Result<Option<String>> {
+    for page in pages {
+        let Some(index) = files.part(page).await? else { return Ok(Some(files.data_name(page))) };
+        for info in decode::<IndexPage>(&index.0)? {
             let name = files.data_name(&info.hash);
             let copies =
                 copies_of(&info).iter().map(|copy| (name.clone() + copy, Some(info.bytes)));
-            if !has_any(files, &listing, &Vec::from_iter(copies)).await? {
+            if !has_any(files, listing, &Vec::from_iter(copies)).await? {
                 return Ok(Some(name));
             }
             for name in info.chunks.iter().map(|chunk| files.data_name(&chunk_hash(chunk))) {
                 let either = [(name.clone(), None), (name.clone() + ABSENT, Some(0))];
-                if !has_any(files, &listing, &either).await? {
+                if !has_any(files, listing, &either).await? {
                     return Ok(Some(name));
                 }
             }

@@ -26,6 +26,7 @@ const BACKUPS_MAX: usize = 1 << 20;
 const LISTED_MAX: usize = 8 << 20;
 /// The error code for a backup of the preview 0.1.0.
 pub const PREVIEW_CODE: &str = "backup_format";
+pub const INCOMPLETE_CODE: &str = "backup_incomplete";
 pub const FULL_CODE: &str = "backup_target_full";
 const PREVIEW_NEXT_STEP: &str = "follow \"Leave 0.1.0\" in docs/operations/upgrade.md";
 
@@ -45,6 +46,12 @@ pub fn damaged(name: &str) -> Failure {
     let next = "bring the file back, or restore another backup with --backup (see --list); \
                 if the home's CA was replaced since, give --former-descriptor";
     Failure::new(Exit::Failed, "backup_damaged", what, next)
+}
+
+pub fn disappeared(name: &str, files: &BackupFiles) -> Failure {
+    let what = format!("{name} has disappeared from {} during the backup", files.bucket);
+    let next = "check that the target stays mounted and that nothing else removes files; then run the backup again";
+    Failure::new(Exit::Failed, INCOMPLETE_CODE, what, next)
 }
 
 pub fn decode<T: DeserializeOwned>(file: &[u8]) -> Result<T> {

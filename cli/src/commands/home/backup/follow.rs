@@ -8,17 +8,17 @@
 //! Each round writes the changed rows, and a manifest that names the last finished full backup and
 //! all changes since its snapshot. Rounds go on during the slow work.
 
-use super::files::{FULL_CODE, Result};
+use super::files::{FULL_CODE, INCOMPLETE_CODE, Listing, Result, disappeared};
 use super::run::Run;
 use super::target::Target;
 use super::writer::{write_changes, write_full};
-use super::{BackupArgs, create, retention};
+use super::{BackupArgs, check, create, retention};
 use crate::commands::Context;
 use crate::output::remark;
 use futures::future::try_join;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_core::types::WallMs;
-use quorate_protocol::backup::{BackupPurpose, Manifest, SnapshotRequest};
+use quorate_protocol::backup::{BackupPurpose, Manifest, PartHash, SnapshotRequest};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -31,6 +31,8 @@ const LOSS_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(2);
 /// Manifests of rounds that are kept. The first one after each full backup stays until it expires.
 const RECENT_MAX: usize = 3;
+/// Index pages of earlier rounds whose files each round looks up again.
+const RECHECKED_PAGES: usize = 4;
 
 pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResult {
     let (mut verify_all, mut has_begun) = (args.verify_all, false);
@@ -53,7 +55,7 @@ pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResu
         let is_temporary = matches!(failure.exit, Exit::Unavailable | Exit::NoQuorum)
             && failure.code != "home_replaced";
         // At the start, the cause is more likely a wrong setting.
-        if !is_temporary || !has_begun {
+        if !(is_temporary || failure.code == INCOMPLETE_CODE) || !has_begun {
             return Err(failure);
         }
         remark(format!("warning: {}; beginning again with a full backup", failure.what));
@@ -71,12 +73,21 @@ struct Follower<'a> {
     next: Option<(WallMs, Manifest)>,
     /// The backups of rounds, oldest first.
     recent: VecDeque<WallMs>,
+    /// The index pages of the changes that the newest backup needs, in the order of their next check.
+    change_pages: VecDeque<PartHash>,
 }
 
 impl<'a> Follower<'a> {
     fn new(run: &'a Run<'a>) -> Self {
         let latest = (run.empty.at_ms, Instant::now());
-        Self { run, latest, current: None, next: None, recent: VecDeque::new() }
+        Self {
+            run,
+            latest,
+            current: None,
+            next: None,
+            recent: VecDeque::new(),
+            change_pages: VecDeque::new(),
+        }
     }
 
     async fn follow(
@@ -93,6 +104,8 @@ impl<'a> Follower<'a> {
             let (mut full, files) = self.during(write_full(run, at_ms, *verify_all, true)).await?;
             *verify_all = false;
             if let Some((_, changes)) = self.next.take() {
+                self.change_pages = changes.shards.concat().into();
+                self.check_changes(self.change_pages.len()).await?;
                 full.extend(&changes);
             }
             // A restore resumes by the numbers of parts, so a round's id must keep its manifest.
@@ -145,6 +158,14 @@ impl<'a> Follower<'a> {
         Box::pin(try_join(work, rounds)).await.map(|(result, ())| result)
     }
 
+    /// Fails if a file of the next `count` pages is gone. Every later round would need it.
+    async fn check_changes(&mut self, count: usize) -> Result<()> {
+        let pages = Vec::from_iter(self.change_pages.iter().take(count).copied());
+        self.change_pages.rotate_left(pages.len());
+        let missing = check::first_missing_of(self.run.target, &Listing::default(), &pages).await?;
+        missing.map_or(Ok(()), |name| Err(disappeared(&name, self.run.target)))
+    }
+
     async fn round(&mut self) -> Result<()> {
         let (run, (since_ms, previous), began) = (self.run, self.latest, Instant::now());
         let keep_ms = self.next.as_ref().map(|(at_ms, _)| *at_ms);
@@ -159,7 +180,10 @@ impl<'a> Follower<'a> {
         }
         let Some(current) = &mut self.current else { return Ok(()) };
         current.extend(&changes);
-        run.publish(current).await?;
+        let (current, pages) = (current.clone(), changes.shards.concat());
+        pages.iter().for_each(|page| self.change_pages.push_front(*page));
+        self.check_changes(pages.len() + RECHECKED_PAGES).await?;
+        run.publish(&current).await?;
         if previous.elapsed() > LOSS_MAX {
             let seconds = previous.elapsed().as_secs();
             remark(format!(

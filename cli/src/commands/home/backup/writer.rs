@@ -1,13 +1,15 @@
 //! Writes the files of one snapshot, except those that the target has.
 
 use super::check;
-use super::files::{ABSENT, COPIES, IN_FLIGHT_MAX, Listing, Result, chunk_hash, copies_of, decode};
+use super::files::{
+    ABSENT, COPIES, IN_FLIGHT_MAX, Listing, Result, chunk_hash, copies_of, decode, disappeared,
+};
 use super::run::Run;
 use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quorate_client::client::ClientError;
-use quorate_client::exit::{Exit, Failure};
+use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
     BackupRequest, Binary, ChunkName, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
@@ -37,9 +39,7 @@ pub async fn write_full(
     let writer = Writer { run, listing, verify_all, progress, counts: Mutex::default() };
     let (manifest, counts) = writer.snapshot(at_ms, false).await?;
     if let Some(name) = check::first_missing(run.target, &manifest).await? {
-        let what = format!("{name} has disappeared from {} during the backup", run.target.bucket);
-        let next = "check that the target stays mounted and that nothing else removes files; then run the backup again";
-        return Err(Failure::new(Exit::Failed, "backup_incomplete", what, next));
+        return Err(disappeared(&name, run.target));
     }
     Ok((manifest, counts))
 }
