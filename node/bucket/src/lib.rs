@@ -35,6 +35,9 @@ pub enum BucketError {
     Failed { verb: &'static str, url: String, why: String },
     #[error("cannot write {url}: {why}")]
     Full { url: String, why: String },
+    /// The disk answers, but cannot read this file.
+    #[error("cannot read {url}: {why}")]
+    Damaged { url: String, why: String },
     #[error("{url} is larger than allowed")]
     TooLarge { url: String },
 }
@@ -118,7 +121,12 @@ impl Bucket {
     /// Reads a file of at most `max_bytes`, if it exists.
     pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Option<Bytes>, BucketError> {
         let read = self.backend.get(self.checked(name)?, max_bytes).await;
-        optional(read).map_err(|e| self.error("read", name, &e))
+        optional(read).map_err(|e| match self.error("read", name, &e) {
+            BucketError::Failed { url, why, .. } if e.raw_os_error() == Some(EIO) => {
+                BucketError::Damaged { url, why }
+            }
+            other => other,
+        })
     }
 
     /// Returns a file's size in bytes, if it exists.
@@ -159,6 +167,9 @@ impl Bucket {
         }
     }
 }
+
+/// The error number of a bad sector or a wrong checksum. It is the same on every Unix.
+const EIO: i32 = 5;
 
 const URL_ADVICE: &str =
     "invalid URL: write s3://BUCKET/PREFIX, with only letters, digits and -_./ in it";

@@ -44,6 +44,11 @@ async fn a_directory_stores_lists_and_deletes_only_its_own_files() {
     for name in ["../new/a/b/c", "/etc/passwd", ""] {
         assert!(bucket.size(name).await.is_err(), "{name}");
     }
+    if cfg!(target_os = "linux") {
+        // Reading the start of this file fails as a bad sector does.
+        std::os::unix::fs::symlink("/proc/self/mem", dir.path().join("new/bad")).unwrap();
+        assert!(matches!(bucket.get("bad", 4).await, Err(BucketError::Damaged { .. })));
+    }
 }
 
 #[tokio::test]

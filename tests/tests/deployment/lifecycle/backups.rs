@@ -109,6 +109,10 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
     fs::write(&marker, "").unwrap();
     sh.execute("quorate home backup copy --keep-days 0");
     assert!(!marker.exists());
+    let records = parts_of(&dir, table::RECORD).remove(0).0;
+    flip(&records);
+    assert_ends(&sh.execute("quorate home backup prune copy --keep-days 0"), 1, "no older one");
+    flip(&records);
     lose_home(&mut world);
 
     let verify = || sh.try_run("restore#check-a-copy");
@@ -116,7 +120,6 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
     let spare = files_in(&dir).into_iter().find(|path| path.extension().is_some()).unwrap();
     flip(&spare);
     assert_ends(&sh.execute("quorate home backup verify copy"), 6, "with an intact copy");
-    let records = parts_of(&dir, table::RECORD).remove(0).0;
     let name = |path: &std::path::Path| path.file_name().unwrap().to_str().unwrap().to_owned();
 
     start(&mut world);

@@ -67,6 +67,18 @@ pub async fn first_missing_of(
     Ok(None)
 }
 
+/// Returns a part without an intact copy. It reads all parts, but no chunk.
+pub async fn first_damaged(files: &BackupFiles, manifest: &Manifest) -> Result<Option<String>> {
+    for page in manifest.shards.concat() {
+        for info in files.index(&page).await? {
+            if files.part(&info.hash).await?.is_none() {
+                return Ok(Some(files.data_name(&info.hash)));
+            }
+        }
+    }
+    Ok(None)
+}
+
 /// Whether one of the files exists with its size. Without a size, it must not be empty.
 async fn has_any(
     files: &BackupFiles,
@@ -149,6 +161,11 @@ pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
     }
     progress.end();
     let report = verifier.report.into_inner();
+    if !report.lost_files.is_empty() && !verifier.files.has_manifest(at_ms).await? {
+        let what = format!("backup {at_ms} was removed while it was being checked");
+        let next = "check a copy of the target, or stop the backups meanwhile";
+        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+    }
     let (exit, verdict) = match &report {
         Report { lost_files, .. } if !lost_files.is_empty() => (Exit::Failed, "is INCOMPLETE"),
         r if r.damaged_copies.is_empty() && r.absent_chunks.is_empty() => (Exit::Ok, "is intact"),

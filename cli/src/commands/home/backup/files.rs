@@ -146,10 +146,14 @@ impl BackupFiles {
         Ok(())
     }
 
-    /// Reads a file. A missing or oversized one reads as empty, which fails every check.
+    /// Reads a file. A missing, oversized or unreadable one reads as empty, which fails every check.
     pub async fn read(&self, name: &str) -> Result<Binary> {
         match self.bucket.get(name, BACKUP_FILE_BYTES_MAX as u64).await {
             Err(BucketError::TooLarge { .. }) => Ok(Binary::default()),
+            Err(e @ BucketError::Damaged { .. }) => {
+                remark(format!("warning: {e}"));
+                Ok(Binary::default())
+            }
             found => Ok(Binary(found.map_err(unavailable)?.unwrap_or_default().into())),
         }
     }

@@ -1,7 +1,7 @@
 //! Removes old backups, and the files that no remaining backup uses.
 
 use super::check;
-use super::files::{Result, chunk_hash, stem, unavailable};
+use super::files::{INCOMPLETE_CODE, Result, chunk_hash, stem, unavailable};
 use super::run::Run;
 use super::target::Target;
 use crate::commands::Context;
@@ -61,15 +61,19 @@ pub async fn make_room(run: &Run<'_>, keep_days: u64, full: Failure) -> Result<u
 async fn newest_whole(run: &Run<'_>, backups: &BTreeSet<WallMs>) -> Result<Option<Manifest>> {
     let Some(at_ms) = run.newest_ms().or(backups.last().copied()) else { return Ok(None) };
     let manifest = run.target.manifest(at_ms).await?;
-    let Some(name) = check::first_missing(run.target, &manifest).await? else {
-        return Ok(Some(manifest));
+    // All backups share one file for a chunk, so a damaged chunk is no reason to keep older ones.
+    let bad = match check::first_missing(run.target, &manifest).await? {
+        None => check::first_damaged(run.target, &manifest).await?,
+        missing => missing,
     };
-    let what = format!("the newest backup {at_ms} lacks {name}, so no older one is removed");
+    let Some(name) = bad else { return Ok(Some(manifest)) };
+    let what =
+        format!("{name} of the newest backup is missing or damaged, so no older one is removed");
     Err(Failure::new(
         Exit::Failed,
-        "backup_incomplete",
+        INCOMPLETE_CODE,
         what,
-        "make room for a new backup, and make one",
+        "make room for a new backup, and make one with --verify-all",
     ))
 }
 
