@@ -271,6 +271,17 @@ fn a_second_export_of_a_chat_adds_only_its_new_messages() {
     // Another account's dialogue with the same person has the same ids, but other dates.
     assert_eq!(added(&b, &dialogue(&b, 7, &[1, 2, 3]), &[]), (0, 3, 2));
     assert_eq!(added(&b, &february, &["--copy", "1"]), (0, 4, 3));
+
+    // Newer versions of Telegram Desktop add a second date.
+    let old = r#"{"id":8,"messages":[{"id":1,"date":"2020-1-1"}]}"#;
+    let new = b.file("new.json", old.replace("}]", r#","date_unixtime":"1577836800"}]"#));
+    assert_eq!(added(&b, &b.file("old.json", old), &[]), (0, 1, 4));
+    let journals = std::fs::read_dir(b.path("client/imports")).unwrap().last().unwrap().unwrap();
+    let other_import = std::fs::File::create(journals.path().join("continuing.lock")).unwrap();
+    other_import.lock().unwrap();
+    assert_eq!(b.run(&["import", "telegram", new.to_str().unwrap()]).status.code(), Some(5));
+    other_import.unlock().unwrap();
+    assert_eq!(added(&b, &new, &[]), (0, 0, 4));
 }
 
 #[test]

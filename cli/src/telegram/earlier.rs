@@ -98,6 +98,11 @@ impl EarlierImports {
         Ok(this)
     }
 
+    /// Whether the import may add messages to the chats of other imports.
+    pub fn has_candidates(&self) -> bool {
+        !self.candidates.lock().is_empty()
+    }
+
     fn hash(&self, text: &str) -> u64 {
         let hash = blake3::keyed_hash(&self.key, text.as_bytes());
         u64::from_le_bytes(hash.as_bytes().as_chunks().0[0])
@@ -137,20 +142,31 @@ pub struct Comparison<'a> {
 
 impl Comparison<'_> {
     pub fn classify(&mut self, message: &Value) -> Novelty {
-        // `date` depends on the time zone of the machine that exported it.
-        let time = |name: &str| message.get(format!("{name}_unixtime")).or(message.get(name));
+        // `date` depends on the exporting machine's time zone, and old exports have nothing else.
+        let times = |name: &str| {
+            [message.get(format!("{name}_unixtime")), message.get(name)].into_iter().flatten()
+        };
         let Self { earlier, chat, previous, new } = self;
-        *previous = earlier.hash(&match message.get("id").zip(time("date")) {
-            Some((id, date)) => format!("message {chat} {id} {date}"),
-            None => format!("after {chat} {previous} {message}"),
-        });
-        let edit = time("edited").map(|at| earlier.hash(&format!("edit {previous} {at}")));
-        let is_known = |print: u64| earlier.known.binary_search(&print).is_ok();
-        if !is_known(*previous) {
-            new.extend(edit.into_iter().chain([*previous]));
+        let print =
+            |date| Some(earlier.hash(&format!("message {chat} {} {date}", message.get("id")?)));
+        let mut prints = Vec::from_iter(times("date").filter_map(print));
+        if prints.is_empty() {
+            prints.push(earlier.hash(&format!("after {chat} {previous} {message}")));
+        }
+        let is_known = |print: &u64| earlier.known.binary_search(print).is_ok();
+        let known = prints.iter().copied().find(is_known);
+        *previous = known.unwrap_or(prints[0]);
+        let edits = times("edited").map(|at| earlier.hash(&format!("edit {previous} {at}")));
+        let edits = Vec::from_iter(edits);
+        if known.is_none() {
+            new.extend(edits.into_iter().chain(prints));
             return Novelty::New;
         }
-        if edit.is_none_or(is_known) { Novelty::Known } else { Novelty::Edited }
+        if edits.is_empty() || edits.iter().any(is_known) {
+            Novelty::Known
+        } else {
+            Novelty::Edited
+        }
     }
 
     /// Remembers the new messages for later imports.

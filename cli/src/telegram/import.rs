@@ -200,6 +200,7 @@ struct Importer {
     id: String,
     survey: Survey,
     earlier: EarlierImports,
+    _continuing: Option<std::fs::File>,
     journal: Mutex<ImportJournal>,
     summary: Mutex<ImportSummary>,
 }
@@ -225,7 +226,16 @@ impl Importer {
             return Err(Failure::new(Exit::Conflict, "import_not_prepared", what, next));
         }
         let others = if plan.copy == 0 { &others[..] } else { &[] };
-        let earlier = EarlierImports::load(&plan.journals, &secret, &survey, others, &mut journal)?;
+        let dir = &plan.journals;
+        let mut earlier = EarlierImports::load(dir, &secret, &survey, others, &mut journal)?;
+        let mut _continuing = None;
+        // Two imports that continue one chat would both add the messages that are new.
+        if earlier.has_candidates() {
+            let busy = "another import is adding messages to chats that were imported earlier";
+            _continuing = Some(journal::lock(dir, "continuing", busy)?);
+            let others = journal::read_all(dir)?;
+            earlier = EarlierImports::load(dir, &secret, &survey, &others, &mut journal)?;
+        }
         let (journal, summary) = (Mutex::new(journal), Mutex::new(summarise(&survey, &id)));
         let mode = match (plan.files, plan.part) {
             (false, _) => MediaMode::Ignore,
@@ -233,7 +243,18 @@ impl Importer {
             (true, _) => MediaMode::Upload,
         };
         let media = MediaUploader::new(client.clone(), secret, &plan.file, mode)?;
-        Ok(Self { client, media, plan, progress, id, survey, earlier, journal, summary })
+        Ok(Self {
+            client,
+            media,
+            plan,
+            progress,
+            id,
+            survey,
+            earlier,
+            _continuing,
+            journal,
+            summary,
+        })
     }
 
     /// Starts `work` at once, on a thread that may block.

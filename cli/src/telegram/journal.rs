@@ -90,16 +90,22 @@ pub struct ImportJournal {
     _lock: File,
 }
 
+/// Locks `name` until the file is dropped. Fails with the text `busy` if another process has it.
+pub fn lock(dir: &Path, name: &str, busy: &str) -> Result<File, Failure> {
+    let path = dir.join(format!("{name}.lock"));
+    let file = File::create(&path).map_err(|e| Failure::file("create", &path, &e))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(_) => Err(Failure::new(Exit::Conflict, "import_running", busy, "wait, or stop it")),
+    }
+}
+
 impl ImportJournal {
     /// Locks and reads the journal of `import`, or starts an empty one.
     pub fn open(dir: &Path, import: &str, bytes: u64) -> Result<Self, Failure> {
         files::make_dir(dir)?;
-        let [lock, path] = ["lock", "json"].map(|end| dir.join(format!("{import}.{end}")));
-        let lock = File::create(&lock).map_err(|e| Failure::file("create", &lock, &e))?;
-        if lock.try_lock().is_err() {
-            let what = "another process is importing this file";
-            return Err(Failure::new(Exit::Conflict, "import_running", what, "wait, or stop it"));
-        }
+        let lock = lock(dir, import, "another process is importing this file")?;
+        let path = dir.join(format!("{import}.json"));
         let empty = JournalState { import: import.to_owned(), bytes, ..JournalState::default() };
         let mut state = if path.exists() { read(&path)? } else { empty };
         state.longest_bytes = state.longest_bytes.max(bytes);
