@@ -304,6 +304,9 @@ impl Cluster {
         };
         workers.add("maintain-cluster").start_after(MAINTAIN_EVERY).spawn(maintenance);
         cluster.watch();
+        for member in groups.read().values() {
+            crate::reclaim::start(&options.name, member, &workers);
+        }
         for group in cluster.groups() {
             let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
             super::group::finish_voter_changes(&group, &workers);

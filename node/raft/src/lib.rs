@@ -13,6 +13,7 @@ pub mod group;
 pub mod membership;
 mod network;
 mod processes;
+mod reclaim;
 pub mod recover;
 pub mod space;
 pub mod storage;

@@ -50,6 +50,11 @@ impl Space {
         !self.has(self.reserve_bytes(), RESERVE_INODES)
     }
 
+    /// Whether a quarter of the reserve is used, too.
+    pub fn is_very_low(self) -> bool {
+        !self.has(self.reserve_bytes() / 4 * 3, RESERVE_INODES / 4 * 3)
+    }
+
     /// Whether a node would fail at its first writes.
     pub fn is_full(self) -> bool {
         !self.has(START_BYTES_MIN, START_INODES_MIN)
@@ -101,6 +106,8 @@ mod tests {
             assert!(!space.is_low());
             assert!(Space { free_bytes: free_bytes - 1, ..space }.is_low());
             assert!(Space { free_inodes: Some(RESERVE_INODES - 1), ..space }.is_low());
+            assert!(!Space { free_bytes: free_bytes / 4 * 3, ..space }.is_very_low());
+            assert!(Space { free_bytes: free_bytes / 4 * 3 - 1, ..space }.is_very_low());
             assert!(space.allows_compaction(free_bytes / 2));
             assert!(!space.allows_compaction(free_bytes / 2 + 1));
         }

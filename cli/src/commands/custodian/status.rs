@@ -59,8 +59,14 @@ pub(crate) fn group(g: &GroupStatus) -> String {
     };
     let (voters, learners) = (ids(&g.voters), ids(&g.learners));
     format!(
-        "group {}: {leader}, term {}, applied {} of {}, voters {voters}, learners {learners}",
-        g.group, g.term, g.applied, g.last
+        "group {}: {leader}, term {}, applied {} of {}, voters {voters}, learners {learners}, \
+         state {} MiB ({} MiB unused)",
+        g.group,
+        g.term,
+        g.applied,
+        g.last,
+        g.state_bytes >> 20,
+        g.unused_bytes >> 20
     )
 }
 

@@ -173,6 +173,12 @@ pub struct GroupStatus {
     pub applied: u64,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
+    /// Disk space of the group's state on this node.
+    #[serde(default)]
+    pub state_bytes: u64,
+    /// The part of that which no row needs.
+    #[serde(default)]
+    pub unused_bytes: u64,
 }
 
 /// A freeze in force.

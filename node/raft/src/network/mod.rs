@@ -8,4 +8,4 @@ pub mod rejoin;
 pub mod replica;
 pub mod router;
 pub mod service;
-mod transfer;
+pub mod transfer;

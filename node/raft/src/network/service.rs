@@ -8,7 +8,7 @@ use super::transfer::Incoming;
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::Group;
 use crate::processes::{NoSpace, Process};
-use crate::space::Reservation;
+use crate::space::{Reservation, Space};
 use crate::storage::log_store::{LogStore, to_log_id};
 use crate::storage::state_machine::{Snapshot, SnapshotSource, StateReader};
 use crate::{GroupId, Vote};
@@ -225,7 +225,11 @@ impl RaftService {
             Message::Append(g, r, confirmed_ms) => {
                 check_sender(&r.vote)?;
                 let group = self.group(g)?;
-                if !r.entries.is_empty() && group.check_space() == Err(NoSpace::Here) {
+                // Other nodes may have finished a deletion that would free this disk, too.
+                if !r.entries.is_empty()
+                    && group.check_space() == Err(NoSpace::Here)
+                    && self.router.processes.measure_disk().is_some_and(Space::is_very_low)
+                {
                     return Ok(Answer::Failed(NoSpace::Here.to_string()));
                 }
                 let reply = group.raft().append_entries(r).await.map_err(failed)?;

@@ -14,11 +14,15 @@ use std::io::Seek;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Small enough that heartbeats get through between chunks.
 pub const CHUNK_BYTES: usize = 1 << 20;
 pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 const PART: &str = "part";
+/// A transfer without a chunk for this long counts as abandoned.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs file work off the raft threads.
 pub async fn blocking<T: Send + 'static>(
@@ -42,6 +46,7 @@ pub struct Incoming {
     file: Arc<File>,
     have: u64,
     len: u64,
+    active_until: Instant,
 }
 
 impl Incoming {
@@ -69,7 +74,8 @@ impl Incoming {
             Ok((file, have))
         })
         .await?;
-        Ok((Self { id, path, file: Arc::new(file), have, len }, have))
+        let active_until = Instant::now() + IDLE_MAX;
+        Ok((Self { id, path, file: Arc::new(file), have, len, active_until }, have))
     }
 
     pub fn id(&self) -> &str {
@@ -87,7 +93,7 @@ impl Incoming {
         }
         let file = self.file.clone();
         blocking(move || file.write_all_at(&data, offset)).await?;
-        self.have = end;
+        (self.have, self.active_until) = (end, Instant::now() + IDLE_MAX);
         Ok(end)
     }
 
@@ -113,9 +119,50 @@ impl Incoming {
     }
 }
 
+/// Deletes received parts of snapshots that contain no entry after the index `applied`.
+pub async fn remove_obsolete(
+    dir: &Path,
+    running: &mut Option<Incoming>,
+    applied: u64,
+) -> Result<(), String> {
+    // A leader that missed the answer sends an installed snapshot again, and must get to its end.
+    if running.as_ref().is_some_and(|incoming| Instant::now() < incoming.active_until) {
+        return Ok(());
+    }
+    let is_obsolete = move |id: &str| snapshot::index_of(id).is_some_and(|index| index <= applied);
+    // An open file would keep its blocks.
+    drop(running.take_if(|incoming| is_obsolete(&incoming.id)));
+    let dir = dir.to_owned();
+    blocking(move || {
+        for entry in std::fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if path.file_stem().and_then(|id| id.to_str()).is_some_and(is_obsolete) {
+                std::fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_transfer_is_deleted_once_the_log_has_overtaken_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let begun = Incoming::begin(dir.path(), "0-2-1-70-ab".into(), 9).await.unwrap();
+        let mut running = Some(begun.0);
+        for (applied, is_idle, files) in [(70, false, 1), (69, true, 1), (70, true, 0)] {
+            if is_idle {
+                running.as_mut().unwrap().active_until = Instant::now();
+            }
+            remove_obsolete(dir.path(), &mut running, applied).await.unwrap();
+            let found = std::fs::read_dir(dir.path()).unwrap().count();
+            assert_eq!((found, running.iter().count()), (files, files));
+        }
+    }
 
     #[tokio::test]
     async fn a_broken_transfer_resumes_and_damage_is_found() {

@@ -237,8 +237,8 @@ impl Processes {
         let twice = newest.values().map(|c| format!("{c}; do not start the refused copy again"));
         let low = members.iter().filter(|node| self.disk_low(**node) == Some(true)).map(|node| {
             format!(
-                "the disk of node {node} is nearly full; free space or inodes there, and delete \
-                 nothing in its data directory"
+                "the disk of node {node} is nearly full; free space or inodes there, but delete \
+                 nothing in its data directory; the space of deleted chats returns by itself"
             )
         });
         twice.chain(low).collect()

@@ -71,6 +71,11 @@ pub fn new_id(group: GroupId, state: &AppliedState) -> String {
     format!("{group}-{term}-{node}-{index}-{:016x}", rand::random::<u64>())
 }
 
+/// Returns the last log index of a snapshot, given its id.
+pub fn index_of(id: &str) -> Option<u64> {
+    id.split('-').nth(3)?.parse().ok()
+}
+
 /// Whether `id` can be a file name.
 pub fn is_id(id: &str) -> bool {
     (1..=128).contains(&id.len())

@@ -9,7 +9,7 @@
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
 use crate::processes::level::decode_command;
 use crate::space::{Reservation, Space};
-use crate::store::{Changes, Store, StoreError, Txn, View, walk};
+use crate::store::{Changes, Store, StoreError, Txn, Usage, View, walk};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::{Fatal, Floor, GroupWal, WalError};
 use crate::{
@@ -40,6 +40,8 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 const INLINE_TIME_MAX: Duration = Duration::from_millis(5);
 /// The interval of durable commits while a transfer postpones snapshots.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
+/// A copy of the state that is too large by less than this stays until the next snapshot.
+const OUTDATED_BYTES_MIN: u64 = 1 << 20;
 
 /// Held while applying on the runtime, so that a slow disk blocks at most one of its threads.
 static APPLYING_INLINE: Mutex<()> = Mutex::new(());
@@ -116,6 +118,8 @@ struct MachineState {
     transfers: Arc<()>,
     /// When the last durable commit during a transfer ended. Locked while one runs.
     synced: Mutex<Instant>,
+    /// The last result of [`Store::reclaim`], and the applied index before it.
+    usage: Mutex<Option<(u64, Usage)>>,
     /// Whether the last batch took longer than [`INLINE_TIME_MAX`].
     slow: AtomicBool,
     signals: Arc<ChangeSignals>,
@@ -182,6 +186,7 @@ impl StateMachine {
             exporting: Mutex::default(),
             transfers: Arc::default(),
             synced: Mutex::new(Instant::now()),
+            usage: Mutex::default(),
             slow: AtomicBool::new(false),
             signals: Arc::default(),
         };
@@ -278,6 +283,29 @@ impl StateReader {
 
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.0.store.stored_bytes()
+    }
+
+    /// See [`Store::reclaim`]. Call it on a blocking thread.
+    pub(crate) fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {
+        let index = self.applied().map_or(0, |id| id.index);
+        let usage = self.0.store.reclaim(is_urgent)?;
+        *self.0.usage.lock() = Some((index, usage));
+        Ok(usage)
+    }
+
+    /// Returns the store's disk space, as it was last measured.
+    pub fn usage(&self) -> Usage {
+        self.0.usage.lock().map(|(_, usage)| usage).unwrap_or_default()
+    }
+
+    /// Whether a new snapshot would delete the copy of the state, or replace it by a smaller one.
+    pub(crate) fn has_outdated_copy(&self, is_urgent: bool) -> bool {
+        let live_bytes = if self.0.store.is_crash_safe() { 0 } else { self.usage().live_bytes };
+        let spare = OUTDATED_BYTES_MIN + if is_urgent { 0 } else { live_bytes / 4 };
+        let (applied, is_in_use) = (self.applied(), Arc::strong_count(&self.0.transfers) > 1);
+        let file = self.0.file.lock();
+        !is_in_use
+            && file.as_ref().is_some_and(|(s, f)| s.applied < applied && f.len > live_bytes + spare)
     }
 
     /// Makes the state durable and marks a clean stop. Nothing may be applied afterwards.
@@ -586,8 +614,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return None;
         }
         let applied = inner.durable.lock().as_ref().and_then(|s| s.applied);
-        let log_bytes = inner.wal.bytes_after(applied.map_or(0, |l| l.index));
-        let space = Reservation::new(&inner.snapshots, self.reader().copied_bytes() + log_bytes);
+        let index = applied.map_or(0, |l| l.index);
+        let mut bytes = self.reader().copied_bytes() + inner.wal.bytes_after(index);
+        // After a deletion, the new copy is much smaller than the last one.
+        let usage = inner.usage.lock().filter(|_| !inner.store.is_crash_safe());
+        if let Some((measured_at, usage)) = usage.filter(|(at, _)| *at >= index) {
+            bytes = bytes.min(usage.live_bytes + inner.wal.bytes_after(measured_at));
+        }
+        let space = Reservation::new(&inner.snapshots, bytes);
         if space.is_none() && !force {
             return None;
         }

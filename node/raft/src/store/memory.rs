@@ -1,6 +1,6 @@
 //! A store in memory: nothing survives the process but snapshots and the log.
 
-use super::{Changes, RowSource, Store, StoreError, View};
+use super::{Changes, RowSource, Store, StoreError, Usage, View, row_bytes};
 use parking_lot::RwLock;
 use quorate_core::types::kv::{KvError, KvRead, MemKv, Row};
 use std::ops::Bound;
@@ -85,6 +85,11 @@ impl Store for MemoryStore {
         let mut image = self.0.write();
         Arc::make_mut(&mut image).change(changes);
         Ok(())
+    }
+
+    fn reclaim(&self, _is_urgent: bool) -> Result<Usage, StoreError> {
+        let live_bytes = self.0.read().rows.0.iter().map(|(k, v)| row_bytes(k, v)).sum();
+        Ok(Usage { live_bytes, ..Usage::default() })
     }
 
     fn replace(&self, rows: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {

@@ -14,11 +14,13 @@
 #[cfg(test)]
 pub mod crash;
 mod filters;
+mod free_pages;
 mod layers;
 mod lookups;
 pub mod memory;
 pub mod redb;
 pub mod sled;
+mod sparse_file;
 mod txn;
 
 #[cfg(test)]
@@ -100,6 +102,33 @@ pub struct Changes {
     pub meta: Option<Vec<u8>>,
 }
 
+/// A store's disk space, after [`Store::reclaim`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The blocks of its files.
+    pub allocated_bytes: u64,
+    /// What its rows and open views need.
+    pub live_bytes: u64,
+    /// What this call gave back to the file system.
+    pub returned_bytes: u64,
+}
+
+impl Usage {
+    pub fn unused_bytes(self) -> u64 {
+        self.allocated_bytes.saturating_sub(self.live_bytes)
+    }
+}
+
+/// The size of a row in a snapshot file.
+fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (8 + key.len() + value.len()) as u64
+}
+
+/// Returns the bytes that a file occupies. A file with holes is longer than that.
+fn allocated_bytes(file: &std::fs::Metadata) -> u64 {
+    std::os::unix::fs::MetadataExt::blocks(file) * 512
+}
+
 /// Yields rows in chunks. An empty chunk marks the end.
 pub type RowSource<'a> = &'a mut dyn FnMut() -> Result<Vec<Row>, StoreError>;
 
@@ -138,6 +167,13 @@ pub trait Store: Send + Sync + 'static {
 
     /// Durably replaces all content. After an error, a restart finds the old state or none.
     fn replace(&self, rows: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError>;
+
+    /// Returns the space of removed rows to the file system, while reads and commits go on.
+    ///
+    /// It needs no free space. Unless `is_urgent`, small amounts stay for new rows.
+    fn reclaim(&self, _is_urgent: bool) -> Result<Usage, StoreError> {
+        Ok(Usage::default())
+    }
 
     /// Flushes before a clean stop, so that the next start need not replay the log.
     fn close(&self) -> Result<(), StoreError> {

@@ -12,11 +12,15 @@
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
 use super::filters::{Fence, Fences, KeyFilter, hash};
+use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
 use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
-use super::{Changes, RowSource, Store, StoreError, View, backend};
+use super::sparse_file::{TrackedFile, WrittenPages, punch};
+use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes, backend};
+use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row};
+use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::fs::File;
 use std::ops::Deref;
@@ -38,17 +42,24 @@ const REPAIR_CACHE_BYTES: usize = 16 << 20;
 const WAITING_MAX: usize = 4;
 /// Approximate overhead of a buffered row.
 const ROW_BYTES: usize = 96;
+/// Free pages stay for new rows, up to this many bytes or a sixteenth of the file's blocks.
+const SPARE_BYTES: u64 = 8 << 20;
+/// The same on a nearly full disk. Each durable commit frees some pages that the next one needs.
+const SPARE_BYTES_URGENT: u64 = 1 << 20;
 
 pub struct RedbStore {
     shared: Arc<Backend>,
     /// The thread that moves changes into the tree, if there was one.
     mover: Mutex<Option<JoinHandle<()>>>,
+    /// Held while free pages are returned, which relies on all of [`Backend::written`].
+    reclaiming: Mutex<()>,
 }
 
 struct Backend {
     db: Database,
     /// A second handle to the database's file.
     file: File,
+    written: WrittenPages,
     path: PathBuf,
     recent_bytes_max: usize,
     /// Serialises writers of the tree, and holds the error if one failed.
@@ -120,7 +131,8 @@ impl RedbStore {
             quorate_net::pki::files::rename_durably(&new, path)
                 .map_err(backend(path, "creating"))?;
         }
-        Ok(Self { shared: Arc::new(Backend::open(path, cache_bytes)?), mover: Mutex::default() })
+        let shared = Arc::new(Backend::open(path, cache_bytes)?);
+        Ok(Self { shared, mover: Mutex::default(), reclaiming: Mutex::default() })
     }
 
     /// Starts moving the buffer into the tree. Waits for a running move only if it is full.
@@ -170,15 +182,23 @@ impl Backend {
     }
 
     fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
+        let open = || {
+            let file =
+                File::options().read(true).write(true).create(true).truncate(false).open(path);
+            file.map_err(backend(path, "opening"))
+        };
+        let written = WrittenPages::default();
+        let file = FileBackend::new(open()?).map_err(backend(path, "opening"))?;
         let db = Database::builder()
             .set_cache_size(cache_bytes)
-            .create(path)
+            .create_with_backend(TrackedFile(file, written.clone()))
             .map_err(backend(path, "opening"))?;
         check_format(&db, path)?;
         let tree = Arc::new(Tree::of(&db, path)?);
         Ok(Self {
             db,
-            file: File::open(path).map_err(backend(path, "opening"))?,
+            file: open()?,
+            written,
             path: path.to_owned(),
             recent_bytes_max: (cache_bytes / 32).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
             writing: Mutex::new(Ok(())),
@@ -188,6 +208,8 @@ impl Backend {
 
     /// Moves all that was committed until now into the tree.
     fn flush(&self, durable: bool) -> Result<(), StoreError> {
+        // Only a durable commit lets redb reuse pages, so a deletion would otherwise fill the reserve.
+        let durable = durable || Space::of(&self.path).is_some_and(Space::is_low);
         let mut writing = self.writing.lock();
         writing.clone()?;
         let moving = {
@@ -310,7 +332,7 @@ impl Store for RedbStore {
     }
 
     fn stored_bytes(&self) -> u64 {
-        self.shared.file.metadata().map_or(0, |file| file.len())
+        self.shared.file.metadata().map_or(0, |file| allocated_bytes(&file))
     }
 
     fn is_congested(&self) -> bool {
@@ -349,6 +371,39 @@ impl Store for RedbStore {
             true => Ok(()),
             false => self.move_soon(recent_bytes),
         }
+    }
+
+    fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {
+        let (shared, _only) = (&self.shared, self.reclaiming.lock());
+        let file = shared.file.metadata().map_err(shared.err("measuring"))?;
+        if file.len() <= SPARE_BYTES && !is_urgent {
+            let bytes = allocated_bytes(&file);
+            return Ok(Usage { allocated_bytes: bytes, live_bytes: bytes, returned_bytes: 0 });
+        }
+        // A commit lists pages as free only if an earlier one has stopped using them.
+        self.commit(Changes::default(), true)?;
+        *shared.written.lock() = PageSet::default();
+        shared.flush(true)?;
+        let allocation = {
+            let writing = shared.writing.lock();
+            writing.clone()?;
+            let unknown =
+                || shared.err("listing free pages")("unreadable, or in an unknown format");
+            Allocation::read(&shared.file).ok_or_else(unknown)?
+        };
+        let (before, live_bytes) = (self.stored_bytes(), allocation.used_pages * PAGE_BYTES);
+        let spare = if is_urgent { SPARE_BYTES_URGENT } else { SPARE_BYTES.max(before / 16) };
+        if before <= live_bytes + spare {
+            return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });
+        }
+        punch(&shared.file, &allocation.free, &shared.written)
+            .map_err(shared.err("punching holes to return space"))?;
+        let after = self.stored_bytes();
+        Ok(Usage {
+            allocated_bytes: after,
+            live_bytes,
+            returned_bytes: before.saturating_sub(after),
+        })
     }
 
     fn replace(&self, source: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {

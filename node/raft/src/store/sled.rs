@@ -3,10 +3,16 @@
 //! sled lost synced data in power cut tests (`docs/dependencies.md`). Unless a marker file shows a
 //! clean stop, it is wiped and rebuilt from snapshot and log. Its iterators are not snapshots, so a
 //! lock separates readers from commits, and a view is a copy.
+//!
+//! sled cannot be told to shrink. To return space, the store serves its rows from memory while it
+//! deletes the directory and fills a new one. A crash meanwhile is an unclean stop like any other.
 
-use super::memory::Image;
-use super::{Changes, RowSource, Store, StoreError, View, backend};
-use parking_lot::RwLock;
+use super::memory::{Image, MemoryStore};
+use super::{
+    Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes, backend, row_bytes,
+};
+use crate::space::Space;
+use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row};
 use quorate_net::pki::files;
 use std::ops::Bound;
@@ -18,15 +24,36 @@ const CLEAN_MARKER: &str = "clean";
 const META_KEY: &[u8] = b"\0state";
 /// Rows per batch when the store is replaced.
 const REPLACE_ROWS_MAX: usize = 4096;
+/// A directory that is too large by less than this is not rebuilt.
+const SPARE_BYTES: u64 = 4 << 20;
 
 pub struct SledStore {
-    db: sled::Db,
-    rows: sled::Tree,
     path: PathBuf,
-    gate: RwLock<()>,
+    cache_bytes: usize,
+    /// Held while the store is rebuilt, replaced or closed. Locked before `place`.
+    upkeep: Mutex<Upkeep>,
+    place: RwLock<Place>,
 }
 
-struct SledView<'a>(&'a SledStore);
+struct Upkeep {
+    is_closed: bool,
+    /// The size of the directory after the last rebuild, in percent of that of its rows.
+    overhead_percent: u64,
+}
+
+/// Where the rows are.
+enum Place {
+    Disk(Database),
+    /// With the changes since the running rebuild began.
+    Memory(MemoryStore, Changes),
+}
+
+struct Database {
+    db: sled::Db,
+    rows: sled::Tree,
+}
+
+struct SledView<'a>(&'a sled::Tree);
 
 fn kv(e: impl std::fmt::Display) -> KvError {
     KvError(format!("sled: {e}"))
@@ -37,13 +64,62 @@ fn marker(path: &Path) -> PathBuf {
 }
 
 /// Waits up to 10 s for sled's threads, which can keep the lock after a database was dropped.
-fn wait_until_unlocked(path: &Path) {
-    let Ok(file) = std::fs::File::open(path.join("db")) else { return };
+fn wait_until_unlocked(path: &Path) -> Result<(), StoreError> {
+    let Ok(file) = std::fs::File::open(path.join("db")) else { return Ok(()) };
     for _ in 0..1_000 {
         if file.try_lock().is_ok() {
-            return;
+            return Ok(());
         }
         std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    Err(backend(path, "locking")("it is still in use"))
+}
+
+/// Returns the bytes that the files below `path` occupy.
+fn directory_bytes(path: &Path) -> u64 {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => directory_bytes(&entry.path()),
+        found => found.map_or(0, |file| allocated_bytes(&file)),
+    };
+    entries.map(bytes).sum()
+}
+
+impl Database {
+    fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
+        wait_until_unlocked(path)?;
+        let db = sled::Config::new()
+            .path(path)
+            .cache_capacity(cache_bytes as u64)
+            .flush_every_ms(None)
+            .open()
+            .map_err(backend(path, "opening"))?;
+        let rows = db.open_tree("rows").map_err(backend(path, "opening"))?;
+        Ok(Self { db, rows })
+    }
+
+    fn apply(&self, changes: Changes) -> sled::Result<()> {
+        let mut batch = sled::Batch::default();
+        for (k, v) in changes.rows {
+            match v {
+                Some(v) => batch.insert(row_key(&k), v),
+                None => batch.remove(row_key(&k)),
+            }
+        }
+        if let Some(m) = changes.meta {
+            batch.insert(META_KEY, m);
+        }
+        self.rows.apply_batch(batch)
+    }
+
+    fn copy(&self) -> Result<Image, KvError> {
+        let view = SledView(&self.rows);
+        let mut image = Image { meta: view.meta()?, ..Image::default() };
+        super::walk::<KvError>(&view, |k, v| {
+            image.rows.0.insert(k.to_vec(), v.to_vec());
+            Ok(())
+        })?;
+        Ok(image)
     }
 }
 
@@ -63,19 +139,84 @@ impl SledStore {
             std::fs::remove_file(&clean).map_err(backend(path, "opening"))?;
         }
         files::sync_parent(path).map_err(backend(path, "syncing"))?;
-        wait_until_unlocked(path);
-        let db = sled::Config::new()
-            .path(path)
-            .cache_capacity(cache_bytes as u64)
-            .flush_every_ms(None)
-            .open()
-            .map_err(backend(path, "opening"))?;
-        let rows = db.open_tree("rows").map_err(backend(path, "opening"))?;
-        Ok(Self { db, rows, path: path.to_owned(), gate: RwLock::new(()) })
+        let place = RwLock::new(Place::Disk(Database::open(path, cache_bytes)?));
+        let upkeep = Mutex::new(Upkeep { is_closed: false, overhead_percent: 100 });
+        Ok(Self { path: path.to_owned(), cache_bytes, upkeep, place })
+    }
+
+    /// Returns the rows on disk, for work that must not delay commits.
+    fn tree(&self) -> Option<sled::Tree> {
+        match &*self.place.read() {
+            Place::Disk(disk) => Some(disk.rows.clone()),
+            Place::Memory(..) => None,
+        }
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        self.db.flush().map(drop).map_err(self.err("flushing"))
+        self.tree().map_or(Ok(()), |rows| rows.flush().map(drop).map_err(self.err("flushing")))
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        Space::of(&self.path).is_some_and(Space::is_very_low)
+    }
+
+    fn move_to_memory(&self, place: &mut Place) -> Result<(), StoreError> {
+        if let Place::Disk(disk) = place {
+            let image = disk.copy().map_err(self.err("reading"))?;
+            *place = Place::Memory(MemoryStore::with(image), Changes::default());
+        }
+        Ok(())
+    }
+
+    fn live_bytes(&self) -> Result<u64, StoreError> {
+        if let Place::Memory(memory, _) = &*self.place.read() {
+            return Ok(memory.reclaim(false)?.live_bytes);
+        }
+        let Some(rows) = self.tree() else { return self.live_bytes() };
+        let sizes = rows.iter().map(|row| row.map(|(k, v)| row_bytes(&k[1..], &v)));
+        sizes.sum::<sled::Result<u64>>().map_err(self.err("reading"))
+    }
+
+    fn wipe(&self) -> Result<(), StoreError> {
+        wait_until_unlocked(&self.path)?;
+        match self.path.exists() {
+            true => std::fs::remove_dir_all(&self.path).map_err(self.err("wiping")),
+            false => Ok(()),
+        }
+    }
+
+    fn fill(&self, image: &Image) -> Result<Database, StoreError> {
+        let disk = Database::open(&self.path, self.cache_bytes)?;
+        for (k, v) in &image.rows.0 {
+            if self.is_short_of_space() {
+                return Err(self.err("rebuilding")(
+                    "the disk is too full; the rows stay in memory",
+                ));
+            }
+            disk.rows.insert(row_key(k), &v[..]).map_err(self.err("writing"))?;
+        }
+        let meta = Changes { meta: image.meta.clone(), ..Changes::default() };
+        disk.apply(meta).and_then(|()| disk.db.flush()).map_err(self.err("writing"))?;
+        Ok(disk)
+    }
+
+    /// Replaces the directory by one without removed rows. After an error, the rows stay in memory.
+    fn rebuild(&self) -> Result<(), StoreError> {
+        let image = {
+            let mut place = self.place.write();
+            self.move_to_memory(&mut place)?;
+            let Place::Memory(memory, since) = &mut *place else { return Ok(()) };
+            *since = Changes::default();
+            memory.image()
+        };
+        self.wipe()?;
+        let disk = self.fill(&image).or_else(|e| self.wipe().and(Err(e)))?;
+        let mut place = self.place.write();
+        if let Place::Memory(_, since) = &mut *place {
+            disk.apply(std::mem::take(since)).map_err(self.err("writing"))?;
+        }
+        *place = Place::Disk(disk);
+        Ok(())
     }
 }
 
@@ -90,64 +231,86 @@ impl Store for SledStore {
     }
 
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
-        let _gate = self.gate.read();
-        let v = SledView(self);
-        let mut image = Image { meta: v.meta().map_err(self.err("reading"))?, ..Image::default() };
-        let copied: Result<u64, KvError> = super::walk(&v, |k, val| {
-            image.rows.0.insert(k.to_vec(), val.to_vec());
-            Ok(())
-        });
-        copied.map_err(self.err("reading"))?;
-        Ok(Arc::new(image))
+        match &*self.place.read() {
+            Place::Disk(disk) => Ok(Arc::new(disk.copy().map_err(self.err("reading"))?)),
+            Place::Memory(memory, _) => memory.view(),
+        }
     }
 
     fn read(&self, f: &mut dyn FnMut(&dyn View)) -> Result<(), StoreError> {
-        let _gate = self.gate.read();
-        f(&SledView(self));
+        match &*self.place.read() {
+            Place::Disk(disk) => f(&SledView(&disk.rows)),
+            Place::Memory(memory, _) => memory.read(f)?,
+        }
         Ok(())
     }
 
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError> {
-        {
-            let _gate = self.gate.write();
-            let mut batch = sled::Batch::default();
-            for (k, v) in changes.rows {
-                match v {
-                    Some(v) => batch.insert(row_key(&k), v),
-                    None => batch.remove(row_key(&k)),
-                }
-            }
-            if let Some(m) = changes.meta {
-                batch.insert(META_KEY, m);
-            }
-            self.rows.apply_batch(batch).map_err(self.err("committing"))?;
+        let mut place = self.place.write();
+        // sled writes even to remove rows, so a large deletion would fill the reserve.
+        if self.is_short_of_space() {
+            self.move_to_memory(&mut place)?;
         }
+        match &mut *place {
+            Place::Disk(disk) => disk.apply(changes).map_err(self.err("committing"))?,
+            Place::Memory(memory, since) => {
+                since.rows.extend(changes.rows.clone());
+                since.meta = changes.meta.clone().or(since.meta.take());
+                memory.commit(changes, false)?;
+            }
+        }
+        drop(place);
         if durable { self.flush() } else { Ok(()) }
     }
 
+    fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {
+        let mut upkeep = self.upkeep.lock();
+        let (before, live_bytes) = (directory_bytes(&self.path), self.live_bytes()?);
+        let needed = (live_bytes + SPARE_BYTES) * upkeep.overhead_percent / 100;
+        let spare = if is_urgent { SPARE_BYTES } else { needed };
+        if upkeep.is_closed || (before <= needed + spare && self.tree().is_some()) {
+            return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });
+        }
+        self.rebuild()?;
+        let after = directory_bytes(&self.path);
+        upkeep.overhead_percent = (100 * after / (live_bytes + SPARE_BYTES)).max(100);
+        Ok(Usage {
+            allocated_bytes: after,
+            live_bytes,
+            returned_bytes: before.saturating_sub(after),
+        })
+    }
+
     fn replace(&self, source: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {
-        {
-            let _gate = self.gate.write();
-            self.rows.clear().map_err(self.err("emptying"))?;
-            while let chunk = source()?
-                && !chunk.is_empty()
-            {
-                for part in chunk.chunks(REPLACE_ROWS_MAX) {
-                    let mut batch = sled::Batch::default();
-                    for (k, v) in part {
-                        batch.insert(row_key(k), &v[..]);
+        let _upkeep = self.upkeep.lock();
+        match &*self.place.write() {
+            Place::Memory(memory, _) => memory.replace(source, meta)?,
+            Place::Disk(Database { rows, .. }) => {
+                rows.clear().map_err(self.err("emptying"))?;
+                while let chunk = source()?
+                    && !chunk.is_empty()
+                {
+                    for part in chunk.chunks(REPLACE_ROWS_MAX) {
+                        let mut batch = sled::Batch::default();
+                        for (k, v) in part {
+                            batch.insert(row_key(k), &v[..]);
+                        }
+                        rows.apply_batch(batch).map_err(self.err("writing"))?;
                     }
-                    self.rows.apply_batch(batch).map_err(self.err("writing"))?;
                 }
+                rows.insert(META_KEY, meta).map_err(self.err("writing"))?;
             }
-            self.rows.insert(META_KEY, meta).map_err(self.err("writing"))?;
         }
         self.flush()
     }
 
     fn close(&self) -> Result<(), StoreError> {
-        let _gate = self.gate.write();
-        self.flush()?;
+        let mut upkeep = self.upkeep.lock();
+        upkeep.is_closed = true;
+        let place = self.place.write();
+        // Without the marker, the next start rebuilds the state from snapshot and log.
+        let Place::Disk(disk) = &*place else { return Ok(()) };
+        disk.db.flush().map_err(self.err("flushing"))?;
         // sled's flush does not reach the disk, so sync every file before writing the marker.
         for entry in std::fs::read_dir(&self.path).map_err(self.err("syncing"))? {
             let path = entry.map_err(self.err("syncing"))?.path();
@@ -175,7 +338,7 @@ impl SledView<'_> {
 
 impl KvRead for SledView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.0.rows.get(row_key(key)).map_err(kv)?.map(|v| v.to_vec()))
+        Ok(self.0.get(row_key(key)).map_err(kv)?.map(|v| v.to_vec()))
     }
 
     fn scan(
@@ -188,14 +351,14 @@ impl KvRead for SledView<'_> {
         if from >= to {
             return Ok(Vec::new());
         }
-        let range = self.0.rows.range(row_key(from)..row_key(to));
+        let range = self.0.range(row_key(from)..row_key(to));
         if reverse { Self::collect(range.rev(), limit) } else { Self::collect(range, limit) }
     }
 }
 
 impl View for SledView<'_> {
     fn meta(&self) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.0.rows.get(META_KEY).map_err(kv)?.map(|v| v.to_vec()))
+        Ok(self.0.get(META_KEY).map_err(kv)?.map(|v| v.to_vec()))
     }
 
     fn rows_after(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, KvError> {
@@ -203,6 +366,6 @@ impl View for SledView<'_> {
             Some(a) => Bound::Excluded(row_key(a)),
             None => Bound::Included(vec![1]),
         };
-        Self::collect(self.0.rows.range::<Vec<u8>, _>((from, Bound::Unbounded)), limit)
+        Self::collect(self.0.range::<Vec<u8>, _>((from, Bound::Unbounded)), limit)
     }
 }

@@ -237,6 +237,92 @@ fn recent_changes_move_into_the_tree_unseen() {
     assert!(read_all(&*store).0 == durable);
 }
 
+/// Returns a change to each row with a number in `rows`. The sizes differ, and neighbours are mixed.
+fn mixed_rows(table: u8, rows: std::ops::Range<u32>, keep: bool) -> Changes {
+    let row = |n: u32| {
+        let bytes = [200, 3_000, 9_000, 60_000][n as usize % 4];
+        let value = keep.then(|| vec![table + n as u8 % 100; bytes]);
+        ([&[table][..], &n.to_be_bytes()].concat(), value)
+    };
+    Changes { rows: rows.map(row).collect(), meta: Some(vec![table]) }
+}
+
+#[test]
+fn removed_rows_return_their_space_while_others_are_read_and_written() {
+    for kind in [StoreKind::Redb, StoreKind::Sled] {
+        let home = OnDisk(kind, tempfile::tempdir().unwrap());
+        let (store, mut model) = (home.open(), memory::Image::default());
+        let mut commit = |changes: Changes, durable| {
+            model.change(changes.clone());
+            store.commit(changes, durable).unwrap();
+        };
+        // The rows that stay lie between the others, up to the end of the file.
+        for n in 0..20 {
+            commit(mixed_rows(1, n * 100..(n + 1) * 100, true), false);
+            commit(mixed_rows(2, n * 8..(n + 1) * 8, true), true);
+        }
+        let old = store.view().unwrap();
+        let (before, full) = (rows(&*old), store.reclaim(false).unwrap());
+        assert!(full.live_bytes > 36 << 20, "{kind:?}: {full:?}");
+        commit(mixed_rows(1, 0..2_000, false), false);
+        store.reclaim(true).unwrap();
+        assert!(rows(&*old) == before, "{kind:?}: an open view keeps its rows");
+        drop(old);
+        // Each round frees pages, and uses some of them again.
+        std::thread::scope(|scope| {
+            let reclaimer = scope.spawn(|| (0..8).try_for_each(|_| store.reclaim(true).map(drop)));
+            for n in (0..).take_while(|n| *n < 4 || !reclaimer.is_finished()) {
+                commit(mixed_rows(3 + (n % 3) as u8, 0..60, n % 2 == 0), false);
+            }
+            reclaimer.join().unwrap().unwrap();
+        });
+        let after = store.reclaim(true).unwrap();
+        assert!(after.allocated_bytes < full.allocated_bytes / 2, "{kind:?}: {full:?} {after:?}");
+        let expected = (model.rows, model.meta);
+        assert!(read_all(&*store) == expected, "{kind:?}");
+        // Only a new process reads the file instead of its cache.
+        if kind == StoreKind::Sled {
+            store.close().unwrap();
+        }
+        assert!(read_all(&*home.killed(store)) == expected, "{kind:?} after a restart");
+        if kind == StoreKind::Redb {
+            let mut db = ::redb::Database::open(home.1.path().join("state.redb")).unwrap();
+            assert!(db.check_integrity().unwrap());
+        }
+    }
+}
+
+#[test]
+fn free_pages_are_listed_only_for_a_current_allocator_in_a_known_format() {
+    use std::os::unix::fs::FileExt;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("s.redb");
+    let db = ::redb::Database::create(&path).unwrap();
+    let file = std::fs::File::options().read(true).write(true).open(&path).unwrap();
+    let table: ::redb::TableDefinition<'_, u64, &[u8]> = ::redb::TableDefinition::new("rows");
+    let commit = |rows: u64, quick_repair| {
+        let mut txn = db.begin_write().unwrap();
+        txn.set_two_phase_commit(true);
+        txn.set_quick_repair(quick_repair);
+        for n in 0..rows {
+            txn.open_table(table).unwrap().insert(n, &[7u8; 9_000][..]).unwrap();
+        }
+        txn.commit().unwrap();
+    };
+    commit(1, false);
+    assert!(free_pages::Allocation::read(&file).is_none());
+    commit(2_000, true);
+    commit(0, true);
+    let used = free_pages::Allocation::read(&file).unwrap().used_pages;
+    let counted = db.begin_write().unwrap().stats().unwrap().allocated_pages();
+    // After a commit, redb frees the allocator's previous copy.
+    assert!((counted..counted + 100).contains(&used), "{used} {counted}");
+    for slot in [64, 192] {
+        file.write_all_at(&[4], slot).unwrap();
+    }
+    assert!(free_pages::Allocation::read(&file).is_none());
+}
+
 #[test]
 fn a_newer_redb_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The only node of a home runs out of space or inodes, and its log stays small.
+//! The only node of a home runs out of space or inodes, gets space back, and keeps its log small.
 
 use crate::custody::rotation::dir_of;
 use crate::lifecycle::guide::Shell;
@@ -8,6 +8,7 @@ use quorate_raft::space::Space;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use quorate_tests::deployment::tail;
 use quorate_tests::powercut::{Tmpfs, run, skipped};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -86,6 +87,81 @@ fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
     assert!(Shell::at(&world, HOME, 1).run("nodes#a-disk-is-full").contains("node-1/data"));
     disk.grow(300).unwrap();
     world.send(&chat, &["there is space again".into()]);
+}
+
+/// Returns the mebibytes that the files below `path` occupy, without their holes.
+fn allocated_mib(path: &Path) -> u64 {
+    fn blocks(path: &Path) -> u64 {
+        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+        let below: u64 = entries.map(|entry| blocks(&entry.path())).sum();
+        below + path.metadata().map_or(0, |file| file.blocks())
+    }
+    blocks(path) / 2_048
+}
+
+/// Two chats fill a disk in turns, so that neither lies at the end of a file. One is deleted.
+fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64) {
+    if skipped("full disk") {
+        return;
+    }
+    let mut topology = topology(1, [1; 3], &format!("store = \"{store}\"\n"));
+    topology.options.shards = Some(1);
+    let mut world = World::lay_out(&topology);
+    let home = node(HOME, 1);
+    let data = dir_of(&world, &home).join("data");
+    let _disk = Tmpfs::mount(&data, disk_mib).unwrap();
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let (kept, deleted, client) = (world.chat("kept"), world.chat("deleted"), world.client());
+    let text = large_text();
+    world.send(&kept, &["mistake".into()]);
+    let (written, error) = (0..300)
+        .find_map(|n| {
+            let chat = if n % 3 == 0 { &kept } else { &deleted };
+            Some((n, world.wait(client.append(chat, vec![message(&text)])).err()?))
+        })
+        .unwrap();
+    assert_disk_full(&error);
+    // The log swings by some mebibytes, which must not be what makes room.
+    if Space::of(&data).unwrap().has(28 << 20, 0) {
+        fill(&data.join("filler"), 25);
+    }
+    let full_mib = allocated_mib(&data.join("group-0"));
+    let wait = ["--now", "--wait", "unreadable"];
+    world.quorate_ok(&[&["message", "delete", &kept, "1"], &wait[..]].concat());
+    world.quorate_ok(&["chat", "delete", &deleted, "--yes"]);
+    eventually(2 * WAIT, || {
+        let read = world.wait(client.message(&kept, 2)).expect("reads go on");
+        assert!(read.content == content(&text));
+        let mib = allocated_mib(&data.join("group-0"));
+        anyhow::ensure!(mib < full_mib * 2 / 3, "the state still has {mib} of {full_mib} MiB");
+        world.wait(client.append(&kept, vec![message("there is space again")]))?;
+        let returned = world.metric(&home, "quorate_state_returned_bytes_total");
+        anyhow::ensure!(returned > 0.0 && world.metric(&home, "quorate_disk_low") == 0.0);
+        Ok(())
+    })
+    .unwrap();
+    assert!(allocated_mib(&data.join("wal")) <= 50);
+    let shown = world.quorate_ok(&["cluster", "show", HOME]);
+    assert!(shown.contains("MiB unused)") && !shown.contains("state 0 MiB"), "{shown}");
+
+    world.d.kill(&home);
+    world.d.start_node(&home).unwrap();
+    world.wait_ready();
+    let (client, last) = (world.client(), 1 + u64::div_ceil(written, 3));
+    for id in 2..=last {
+        assert!(world.wait(client.message(&kept, id)).unwrap().content == content(&text), "{id}");
+    }
+}
+
+#[test]
+fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
+    a_full_home_deletes_and_writes_again("redb", 110);
+}
+
+#[test]
+fn a_full_home_on_sled_finishes_deletions_and_then_accepts_writes() {
+    a_full_home_deletes_and_writes_again("sled", 160);
 }
 
 #[test]

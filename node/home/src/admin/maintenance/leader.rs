@@ -22,6 +22,8 @@ const OPENING_MS: u64 = 1_000;
 /// Intents resumed at once.
 const INTENTS_MAX: usize = 128;
 const SWEEP_ROWS_EVERY: Duration = Duration::from_secs(60);
+/// The pause while chunk rows of deleted objects are left. Their files stay as long as they do.
+const SWEEP_CHUNKS_EVERY: Duration = Duration::from_millis(500);
 const TAKE_OVER_BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Delay before the begin or end of a restore is noticed.
 const RESTORE_MS: u64 = 200;
@@ -147,5 +149,6 @@ async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
     if let Some(now) = crate::deletion::sweep_time(&cx) {
         shard.propose_at(now, Command::Sweep).await?;
     }
-    Ok(Next::After(SWEEP_ROWS_EVERY))
+    let has_chunks = shard.view(|kv| read::earliest_ms(kv, table::UPLOAD_TIME))? == Some(0);
+    Ok(Next::After(if has_chunks { SWEEP_CHUNKS_EVERY } else { SWEEP_ROWS_EVERY }))
 }

@@ -23,7 +23,7 @@ pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
         version: Build::current().version.to_string(),
         feature_level: node.cluster.feature_level(),
         unlocked: node.custodian().is_none_or(|custodian| custodian.unlocked()),
-        groups: node.cluster.status().groups.iter().map(group_status).collect(),
+        groups: node.cluster.status().groups.iter().map(|g| group_status(&node, g)).collect(),
         certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
         workers: node.workers.status(),
         warnings: warnings(&node),
@@ -51,7 +51,7 @@ pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
         feature_level_max: cluster.build_of(*node).map(|build| build.level_max),
         rolled_back: status.rolled_back.get(node).map(ToString::to_string),
     });
-    let groups = status.groups.iter().map(group_status).collect();
+    let groups = status.groups.iter().map(|g| group_status(&node, g)).collect();
     Json(ClusterView {
         cluster: status.cluster.clone(),
         feature_level,
@@ -60,7 +60,8 @@ pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
     })
 }
 
-fn group_status(group: &quorate_raft::group::GroupStatus) -> GroupStatus {
+fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> GroupStatus {
+    let usage = node.cluster.group(group.group).map(|g| g.reader().usage()).unwrap_or_default();
     GroupStatus {
         group: group.group,
         leader: group.leader,
@@ -69,6 +70,8 @@ fn group_status(group: &quorate_raft::group::GroupStatus) -> GroupStatus {
         applied: group.last_applied,
         voters: group.voters.keys().copied().collect(),
         learners: group.learners.keys().copied().collect(),
+        state_bytes: usage.allocated_bytes,
+        unused_bytes: usage.unused_bytes(),
     }
 }
 

@@ -1,0 +1,186 @@
+//! Reads the list of free pages from a redb file, because redb has no function that returns it.
+//!
+//! A commit with *quick repair* stores the state of redb's page allocator in a system table. The
+//! layout is file format 3, which `docs/design.md` in redb's repository specifies. Numbers are
+//! little-endian. Any other format is an error, so that no page is mistaken for a free one.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+pub(super) const PAGE_BYTES: u64 = 4096;
+
+const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
+const FORMAT: u8 = 3;
+/// Flags in the header.
+const SECOND_SLOT: u8 = 1;
+const TWO_PHASE_COMMIT: u8 = 4;
+/// The first byte of a page of a B-tree.
+const LEAF: u8 = 1;
+const BRANCH: u8 = 2;
+const ALLOCATOR_TABLE: &[u8] = b"allocator_state";
+/// A key of that table is one of these bytes, and the number of a region.
+const REGION_KEY: u8 = 3;
+const TRANSACTION_KEY: u8 = 5;
+const ALLOCATOR_KEY_BYTES: usize = 5;
+/// A region's allocator has about 256 KiB, and a node of its tree holds at most a few.
+const NODE_ORDER_MAX: u64 = 10;
+const DEPTH_MAX: usize = 16;
+
+/// Pages of a file, by their offset divided by [`PAGE_BYTES`].
+#[derive(Debug, Default)]
+pub(super) struct PageSet(Vec<u64>);
+
+impl PageSet {
+    pub(super) fn insert(&mut self, pages: Range<u64>) {
+        self.0.resize(self.0.len().max(pages.end.div_ceil(64) as usize), 0);
+        for page in pages {
+            self.0[(page / 64) as usize] |= 1 << (page % 64);
+        }
+    }
+
+    pub(super) fn contains(&self, page: u64) -> bool {
+        self.0.get((page / 64) as usize).is_some_and(|word| word & (1 << (page % 64)) != 0)
+    }
+
+    /// Returns the first page of the set at or after `page`.
+    pub(super) fn next_from(&self, page: u64) -> Option<u64> {
+        (page..self.0.len() as u64 * 64).find(|page| self.contains(*page))
+    }
+}
+
+/// The allocator's state at the last durable commit.
+#[derive(Debug, Default)]
+pub(super) struct Allocation {
+    /// Needed neither by that commit, nor by a reader of an earlier one.
+    pub(super) free: PageSet,
+    pub(super) used_pages: u64,
+}
+
+fn number(bytes: &[u8], at: usize, len: usize) -> Option<u64> {
+    Some(bytes.get(at..at + len)?.iter().rev().fold(0, |n, byte| (n << 8) | u64::from(*byte)))
+}
+
+fn offset(bytes: &[u8], at: usize) -> Option<usize> {
+    number(bytes, at, 4).map(|n| n as usize)
+}
+
+struct TreeReader<'a> {
+    file: &'a File,
+    region_pages: u64,
+    /// The first page of each node that was located.
+    located: Vec<u64>,
+}
+
+impl TreeReader<'_> {
+    /// Returns the first page and the order of the node whose page number is at `at`.
+    fn locate(&mut self, bytes: &[u8], at: usize) -> Option<(u64, u64)> {
+        let id = number(bytes, at, 8)?;
+        let (order, region) = (id >> 59, (id >> 20) & 0xf_ffff);
+        let page = 1 + region * self.region_pages + ((id & (0xf_ffff >> order)) << order);
+        self.located.push(page);
+        Some((page, order))
+    }
+
+    /// Returns all keys and values below a node. Without `key_bytes`, keys differ in length.
+    fn rows(
+        &mut self,
+        (page, order): (u64, u64),
+        key_bytes: Option<usize>,
+        depth: usize,
+    ) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+        if order > NODE_ORDER_MAX || depth > DEPTH_MAX {
+            return None;
+        }
+        let (mut node, mut rows) = (vec![0; (PAGE_BYTES << order) as usize], Vec::new());
+        self.file.read_exact_at(&mut node, page * PAGE_BYTES).ok()?;
+        let count = number(&node, 2, 2)? as usize;
+        match node[0] {
+            // Checksums of the children, then their page numbers.
+            BRANCH => {
+                for n in 0..=count {
+                    let child = self.locate(&node, 8 + 16 * (count + 1) + 8 * n)?;
+                    rows.extend(self.rows(child, key_bytes, depth + 1)?);
+                }
+            }
+            // The ends of the keys if their length varies, the ends of the values, keys, values.
+            LEAF => {
+                let value_ends = 4 + if key_bytes.is_some() { 0 } else { 4 * count };
+                let keys = value_ends + 4 * count;
+                let key_end = |n: usize| match key_bytes {
+                    Some(bytes) => Some(keys + bytes * (n + 1)),
+                    None => offset(&node, 4 + 4 * n),
+                };
+                let mut start = (keys, key_end(count.checked_sub(1)?)?);
+                for n in 0..count {
+                    let end = (key_end(n)?, offset(&node, value_ends + 4 * n)?);
+                    let (key, value) = (node.get(start.0..end.0)?, node.get(start.1..end.1)?);
+                    rows.push((key.to_vec(), value.to_vec()));
+                    start = end;
+                }
+            }
+            _ => return None,
+        }
+        Some(rows)
+    }
+}
+
+impl Allocation {
+    /// Returns `None` if the file is unreadable, or not as expected. No commit may be running.
+    pub(super) fn read(file: &File) -> Option<Self> {
+        let mut header = [0; 320];
+        file.read_exact_at(&mut header, 0).ok()?;
+        let flags = header[MAGIC.len()];
+        let slot = &header[if flags & SECOND_SLOT == 0 { 64 } else { 192 }..];
+        // Only after a two-phase commit does a recovery never return to the commit before.
+        let is_expected = header.starts_with(MAGIC)
+            && flags & TWO_PHASE_COMMIT != 0
+            && (number(&header, 12, 4)?, number(&header, 16, 4)?) == (PAGE_BYTES, 0)
+            && slot[..3] == [FORMAT, 1, 1];
+        if !is_expected {
+            return None;
+        }
+        let region_pages = number(&header, 20, 4)?;
+        let mut trees = TreeReader { file, region_pages, located: Vec::new() };
+        let (_user_root, system_root) = (trees.locate(slot, 8)?, trees.locate(slot, 40)?);
+        let tables = trees.rows(system_root, None, 0)?;
+        let (_, table) = tables.iter().find(|(name, _)| name == ALLOCATOR_TABLE)?;
+        let root = trees.locate(table, 10)?;
+        let (mut all, mut transaction) = (Self::default(), None);
+        for (key, value) in trees.rows(root, Some(ALLOCATOR_KEY_BYTES), 0)? {
+            match key[0] {
+                REGION_KEY => all.add_region(1 + number(&key, 1, 4)? * region_pages, &value)?,
+                TRANSACTION_KEY => transaction = number(&value, 0, 8),
+                _ => {}
+            }
+        }
+        let is_current = transaction? == number(slot, 104, 8)?;
+        (is_current && !trees.located.iter().any(|page| all.free.contains(*page))).then_some(all)
+    }
+
+    /// Adds a buddy allocator. For each order, it has a bitmap in which 0 marks a free block.
+    fn add_region(&mut self, first_page: u64, allocator: &[u8]) -> Option<()> {
+        let (orders, pages) = (usize::from(*allocator.first()?) + 1, number(allocator, 4, 4)?);
+        let (mut start, mut used) = (8 + 4 * orders, pages);
+        for order in 0..orders {
+            let end = offset(allocator, 8 + 4 * order)?;
+            let bitmap = allocator.get(start..end)?;
+            start = end;
+            // The levels before the last one are only an index.
+            let level = match offset(bitmap, 0)? {
+                0 | 1 => bitmap.get(8..)?,
+                height => bitmap.get(offset(bitmap, 4 * (height - 1))?..)?,
+            };
+            let block_pages = 1u64.checked_shl(order as u32)?;
+            for block in 0..number(level, 0, 4)?.min(pages / block_pages) {
+                if *level.get(4 + (block / 8) as usize)? & (1 << (block % 8)) == 0 {
+                    let first = first_page + block * block_pages;
+                    self.free.insert(first..first + block_pages);
+                    used = used.checked_sub(block_pages)?;
+                }
+            }
+        }
+        self.used_pages += used;
+        Some(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Returns the free pages of a redb file to the file system, by punching holes.
+//!
+//! A page may become a hole if a durable commit lists it as free, and redb has not written it since
+//! that commit began. redb never reads a free page, and always writes whole pages.
+
+use super::free_pages::{PAGE_BYTES, PageSet};
+use parking_lot::Mutex;
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
+use rustix::io::Errno;
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Pages in one hole. Writes to the file wait while it is punched.
+const HOLE_PAGES_MAX: u64 = 1_024;
+/// Holes in one call, so that a node can stop soon.
+const HOLES_MAX: usize = 16_384;
+
+/// The pages that redb has written since the set was last emptied.
+pub(super) type WrittenPages = Arc<Mutex<PageSet>>;
+
+/// Punches holes for the `free` pages that have blocks, except for those that are `written`.
+pub(super) fn punch(file: &File, free: &PageSet, written: &WrittenPages) -> io::Result<()> {
+    let (mut from, mut holes) = (0, 0);
+    while let Some(first) = free.next_from(from).filter(|_| holes < HOLES_MAX) {
+        from = match seek(file, SeekFrom::Data(first * PAGE_BYTES)) {
+            Err(Errno::NXIO) => break,
+            data => data? / PAGE_BYTES,
+        };
+        if from > first {
+            continue;
+        }
+        let written = written.lock();
+        let is_unused = |page: &u64| free.contains(*page) && !written.contains(*page);
+        let pages = (first..first + HOLE_PAGES_MAX).take_while(is_unused).count() as u64;
+        if pages > 0 {
+            let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            fallocate(file, mode, first * PAGE_BYTES, pages * PAGE_BYTES)?;
+            holes += 1;
+        }
+        from = first + pages.max(1);
+    }
+    Ok(())
+}
+
+/// redb's own access to its file, which also notes each page before it is written.
+#[derive(Debug)]
+pub(super) struct TrackedFile(pub(super) FileBackend, pub(super) WrittenPages);
+
+macro_rules! delegate_locks {
+    ($($name:ident -> $out:ty),*) => {$(
+        fn $name(&self, start: Bound<u64>, end: Bound<u64>) -> Result<$out, BackendError> {
+            self.0.$name(start, end)
+        }
+    )*};
+}
+
+impl StorageBackend for TrackedFile {
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let end = offset + data.len() as u64;
+        self.1.lock().insert(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES));
+        self.0.write(offset, data)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.0.close()
+    }
+
+    delegate_locks!(
+        try_lock_range -> bool,
+        try_lock_shared_range -> bool,
+        lock_range -> (),
+        lock_shared_range -> (),
+        unlock_range -> (),
+        query_lock_range -> bool
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::FileExt;
+
+    #[test]
+    fn a_free_page_that_was_written_again_is_kept() {
+        const PAGE: usize = PAGE_BYTES as usize;
+        let (file, written) = (tempfile::tempfile().unwrap(), WrittenPages::default());
+        file.write_all_at(&[1; 6 * PAGE], 0).unwrap();
+        let backend = FileBackend::new(file.try_clone().unwrap()).unwrap();
+        TrackedFile(backend, written.clone()).write(2 * PAGE_BYTES, &[2; 2 * PAGE]).unwrap();
+        let mut free = PageSet::default();
+        free.insert(1..5);
+        free.insert(9..12);
+        punch(&file, &free, &written).unwrap();
+        let mut bytes = vec![9; 6 * PAGE];
+        file.read_exact_at(&mut bytes, 0).unwrap();
+        assert!(bytes == [1u8, 0, 2, 2, 0, 1].map(|byte| [byte; PAGE]).concat());
+    }
+}
