@@ -149,7 +149,7 @@ pub mod table {
     pub const REMOVED: u8 = 0x83;
     /// chat, message id (8), revision (4) → [`RecordRow`](super::RecordRow) on the admin list.
     pub const REMOVED_TEXT: u8 = 0x84;
-    /// chat, epoch (4), message id (8), revision (4) of a text without an admin key → nothing.
+    /// chat, epoch (4), message id (8), revision (4) of a text without an admin key → its `RecordHead`.
     pub const UNSEALED: u8 = 0x85;
     /// `RetiredKeyId` of a live admin key → [`EpochRow`](super::EpochRow).
     pub const ADMIN_KEY: u8 = 0x86;

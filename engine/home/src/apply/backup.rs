@@ -402,7 +402,7 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
         match item {
             ListItem::Object(blob) => count += drop_object(cx, ObjectRef { chat, blob })?,
             ListItem::Record(id, _) => {
-                if read::record(cx.kv, &chat, id)?.is_some_and(|record| record.epoch == epoch) {
+                if read::head(cx.kv, &chat, id)?.is_some_and(|head| head.epoch == epoch) {
                     count += u64::from(remove::remove_message(cx, &chat, id)?.is_some());
                 }
             }

@@ -9,7 +9,7 @@ use super::rows::{DeletionRow, epoch_prefix, retired_suffix};
 use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, RecordRow, field, table};
+use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, field, table};
 use quorate_authz::deletion::Deletion;
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
@@ -124,19 +124,23 @@ pub struct UnsealedKeys {
 }
 
 impl UnsealedKeys {
+    /// Loads no text, because an epoch's texts can have gibibytes.
     pub fn collect(kv: &dyn KvRead, opener: &mut Opener, epoch: EpochNo) -> KvResult<Self> {
         let (chat, mut all) = (opener.key().chat, Self::default());
         if read::is_cleared(kv, &chat, epoch)? {
             return Ok(all);
         }
         let prefix = epoch_prefix(table::UNSEALED, &chat, epoch);
-        for id in rows::scan(kv, &prefix, None, TEXTS_MAX, |key, _| text_id(key, prefix.len()))? {
-            if let Some(text) = text(kv, &chat, id)?
-                && let Some(key) =
-                    opener.record_key(kv, Ciphertext::record(text.id, &text.record))?
+        let parse = |key: &[u8], value: &[u8]| -> KvResult<(TextId, RecordHead)> {
+            Ok((text_id(key, prefix.len())?, rows::decode(key, value)?))
+        };
+        for (id, head) in rows::scan(kv, &prefix, None, TEXTS_MAX, parse)? {
+            if let Some(removed) =
+                rows::get::<RemovedRow>(kv, &text_key(table::REMOVED, &chat, id))?
+                && let Some(key) = opener.record_key(kv, Ciphertext::head(id.0, &head))?
             {
                 all.keys.push((id, key));
-                all.until_ms = all.until_ms.max(text.removed.until_ms);
+                all.until_ms = all.until_ms.max(removed.until_ms);
             }
         }
         Ok(all)

@@ -31,7 +31,7 @@ impl<'a> Ciphertext<'a> {
     }
 
     /// Has only as many bytes as the record key is derived from.
-    fn head(id: MessageId, head: &'a rows::RecordHead) -> Self {
+    pub(super) fn head(id: MessageId, head: &'a rows::RecordHead) -> Self {
         Self { item: ListItem::Record(id, head.revision), key_id: head.key_id, bytes: &head.nonce }
     }
 

@@ -36,7 +36,7 @@ use tokio::sync::Semaphore;
 const ROUND_MS: u64 = 1_000;
 /// Epochs that are re-keyed at once. They share commits at the home and at the custodians.
 const JOBS_MAX: usize = 64;
-/// Limits the processors and memory for making lists. Each may hold 64 records of 1 MiB.
+/// Limits the processors and memory for making lists. Each reads up to 4,096 small rows.
 static LIST_MAKERS: Semaphore = Semaphore::const_new(2);
 /// Longest pause between two requests for an old key. Each is an entry in the custodians' logs.
 const ASK_MS_MAX: u64 = 3_600_000;

@@ -12,7 +12,7 @@ use crate::deletion::rows::DeletionId;
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
+use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, table};
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::{ChatId, EpochNo, MessageId};
 
@@ -39,7 +39,7 @@ pub fn keep(
     rows::put(cx.kv, &content, record)?;
     cx.forget_at(until_ms, &content)?;
     let unsealed = unsealed_key(chat, epoch, text);
-    cx.kv.put(&unsealed, &[])?;
+    rows::put(cx.kv, &unsealed, &RecordHead::from(record))?;
     cx.forget_at(until_ms, &unsealed)
 }
 

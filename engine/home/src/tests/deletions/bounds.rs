@@ -3,6 +3,7 @@
 use super::scene::{Scene, signed};
 use crate::apply::{self, preview};
 use crate::command::{Command, DeletionStep, Proposal, Reply, TimerStep};
+use crate::deletion::admin_list::UnsealedKeys;
 use crate::deletion::read::has_garbage;
 use crate::deletion::timers::any_due;
 use crate::limits::{COMMAND_BYTES_MAX, PAGE_BYTES_MAX, SMALL_RECORD_BYTES_MAX};
@@ -99,6 +100,19 @@ fn one_statement_copies_a_limited_amount_to_the_admin_list() {
         s.submit(&s.statement(1, DeletionScope::Own, &Vec::from_iter(1..=last)), false).map(drop)
     };
     assert_eq!((delete(9), delete(8)), (Err("too_large".into()), Ok(())));
+}
+
+#[test]
+fn a_new_key_loads_no_text_of_the_admin_list() {
+    let mut s = Scene::new(ChatKind::Group);
+    fill(&mut s, &[MIB; 6]);
+    s.delete(1, DeletionScope::Own, &[1, 2, 3, 4, 5, 6]);
+    assert_eq!(count(&s, table::UNSEALED), 6);
+    let epoch = s.row().last.unwrap().0;
+    let mut opener = s.opener(epoch);
+    let kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
+    assert!(UnsealedKeys::collect(&kv, &mut opener, epoch).unwrap().until_ms > s.now);
+    assert!(kv.1.get() < MIB / 16, "{:?}", kv.1);
 }
 
 #[test]

@@ -302,7 +302,7 @@ impl Scene {
         assert!((0..10_000).any(|_| !self.work()), "the leader never comes to rest");
     }
 
-    fn opener(&self, epoch: EpochNo) -> Opener {
+    pub fn opener(&self, epoch: EpochNo) -> Opener {
         let key_id = read::current_key(&self.shard.kv, &self.chat, epoch).unwrap().unwrap();
         assert!(policy().satisfied_by(&self.holders[&key_id]), "epoch {epoch} is lost");
         Opener::new(DEPLOYMENT, KeyRef { chat: self.chat, key_id }, &data_key(key_id))
