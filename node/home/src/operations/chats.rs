@@ -16,7 +16,7 @@ use quorate_core::types::{ChatId, EpochNo};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_head};
 use quorate_home::rows::ChatRow;
-use quorate_home::{Command, read};
+use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::{
     AddChat, Chat, ChatHead, ChatsQuery, GetChat, GetChatHead, ResealProfile,
 };
@@ -28,6 +28,8 @@ use serde::{Deserialize, Serialize};
 const PROFILE_KEY: &str = "\u{1}profile/";
 /// Lists leave larger profiles out, because anybody can put a chat into another account's list.
 const LISTED_PROFILE_BYTES_MAX: usize = 64 << 10;
+/// The same for the sum of a list's profiles. Small ones do not count, so they are always listed.
+const LISTED_PROFILES_BYTES_MAX: usize = 512 << 10;
 
 impl LeaderOperation for AddChat {
     type Reply = Chat;
@@ -262,9 +264,19 @@ async fn with_profiles(
         granted.filter(|id| access::require_chat(&who.grant, id).is_ok()).collect();
     let device = *who.grant.device();
     leader.directory.warm(leader, who.account(), device, &granted).await;
-    let opened = chats.into_iter().map(|(id, mut chat)| async move {
-        let bytes = leader.shard.view(|kv| Ok(read::head(kv, &id, 0)?.map(|head| head.bytes)));
-        if matches!(bytes, Ok(Some(..=LISTED_PROFILE_BYTES_MAX)))
+    let _place = leader.large_reads.place(who.account()).await;
+    let mut left = LISTED_PROFILES_BYTES_MAX;
+    let mut fits = |id: &ChatId| match leader.shard.view(|kv| read::head(kv, id, 0)) {
+        Ok(Some(head)) if head.bytes <= SMALL_RECORD_BYTES_MAX => true,
+        Ok(Some(head)) if head.bytes <= left.min(LISTED_PROFILE_BYTES_MAX) => {
+            left -= head.bytes;
+            true
+        }
+        _ => false,
+    };
+    let chats = Vec::from_iter(chats.into_iter().map(|(id, chat)| (fits(&id), id, chat)));
+    let opened = chats.into_iter().map(|(fits, id, mut chat)| async move {
+        if fits
             && let Ok(who) = leader.reader(id).await
             && let Ok(message) = open_records::message(leader, &who, id, 0).await
         {

@@ -1,7 +1,7 @@
 //! Loads and decrypts records, and fetches the keys that are not leased.
 //!
 //! Decryption runs outside the async runtime. A page whose keys are all leased needs one thread hop.
-//! Large records are loaded only in a [`Turn`], and after their keys have arrived.
+//! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
 use crate::access::AuthorizedCaller;
 use crate::context::blocking;
@@ -36,12 +36,12 @@ pub async fn page(
     limit: usize,
 ) -> Result<Page> {
     let (mut keys, mut is_large) = (LeasedKeys::new(), false);
-    // An attempt is repeated only with more keys, or with a turn.
+    // An attempt is repeated only with more keys, or with a turn for large reads.
     loop {
-        let turn = if is_large { Some(cx.large_reads.turn(who.account()).await) } else { None };
         let (work, allowed) = (cx.clone(), who.clone());
-        let attempt = blocking(move || {
-            let loaded = load(&work, &chat, &allowed.account(), from, limit, turn.as_ref())?;
+        let attempt = in_turn(cx, who.account(), is_large, move |turn| {
+            let turn = is_large.then_some(turn);
+            let loaded = load(&work, &chat, &allowed.account(), from, limit, turn)?;
             let Some((mut records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
             let skipped =
                 records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
@@ -64,6 +64,20 @@ pub async fn page(
             }
         }
     }
+}
+
+/// Runs `work` on a blocking thread. The turn lasts until the caller has the result.
+async fn in_turn<T: Send + 'static>(
+    cx: &DataKeys,
+    account: AccountId,
+    is_large: bool,
+    work: impl FnOnce(&Turn) -> T + Send + 'static,
+) -> Result<T> {
+    let turn = match is_large {
+        true => cx.large_reads.turn(account).await,
+        false => cx.large_reads.small_turn(account).await,
+    };
+    blocking(move || (work(&turn), turn)).await.map(|(done, _turn)| done)
 }
 
 /// How an attempt to read a page ended. It keeps no records, so a waiting reader needs no memory.
@@ -89,19 +103,20 @@ pub async fn message(
         let key = KeyRef { chat, key_id: head.key_id };
         let lease = cx.key(key, head.epoch, Reason::Read, who).await?;
         let is_large = head.bytes > SMALL_READ_BYTES_MAX;
-        let turn = if is_large { Some(cx.large_reads.turn(account).await) } else { None };
-        let cx = cx.clone();
+        let own = cx.clone();
         let work = move || {
-            let _turn = turn;
+            let cx = own;
             let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
             let has_same_key = (row.epoch, row.key_id) == (head.epoch, head.key_id);
             has_same_key.then(|| open(&cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
         };
         // Decrypting a small record is cheaper than a thread hop.
-        if let Some(message) =
-            if head.bytes < 16 << 10 { work()? } else { blocking(work).await?? }
-        {
+        let opened = match head.bytes < 16 << 10 {
+            true => work()?,
+            false => in_turn(cx, account, is_large, move |_| work()).await??,
+        };
+        if let Some(message) = opened {
             metrics::counter!("quorate_home_records_read_total").increment(1);
             return Ok(message);
         }
@@ -135,7 +150,7 @@ pub fn prefetch(
     });
 }
 
-/// Returns a page's records and the next id. Without a turn, returns `None` for a large page.
+/// Returns a page's records and the next id. Without a large turn, returns `None` for a large page.
 pub fn load(
     cx: &DataKeys,
     chat: &ChatId,
@@ -153,6 +168,11 @@ pub fn load(
         Ok(Some((page_for(kv, chat, reader, from..end, limit, read::records)?, end, row.next)))
     })?;
     let (mut records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
+    // Small records have no row with their size. Together they have at most 512 KiB.
+    let bytes: usize = records.iter().map(|(_, row)| row.sealed.len()).sum();
+    if bytes > SMALL_READ_BYTES_MAX && turn.is_none() {
+        return Ok(None);
+    }
     let at = match records.last().filter(|_| records.len() == limit) {
         Some((last, _)) => last + 1,
         None if end < chat_end && turn.is_none() => return Ok(None),

@@ -3,6 +3,7 @@
 use super::accounts::{ANNA, BORIS};
 use super::grants::{add, next, ready, say};
 use super::world::{World, append, caller, content, until, wall};
+use crate::context::large_reads::SMALL_PLACES;
 use futures::FutureExt;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::membership::ChatChange;
@@ -48,6 +49,39 @@ async fn large_reads_of_an_account_take_turns_and_delay_no_other_read() {
     let page = page.unwrap().value;
     assert_eq!((page.messages.len(), page.next, message.unwrap().value.id), (3, Some(4), 2));
     assert_eq!(w.all(chat).await.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_reads_of_an_account_are_limited_and_many_small_messages_count_as_large() {
+    let (w, chat) = ready().await;
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    for (n, bytes) in [1_800; 80].into_iter().chain([20_000]).enumerate() {
+        let mut one = append(&[n.to_string().as_str()]);
+        one.messages[0].content = content(&"x".repeat(bytes));
+        w.home().append(caller(), chat, one).await.unwrap();
+    }
+    let (home, reads) = (w.home(), &w.home().parts.large_reads);
+    let others = async || {
+        for _ in 0..3 {
+            home.page(BORIS.calls(&[chat]), chat, 2, 80).await.unwrap();
+        }
+    };
+    let turn = reads.turn(ANNA.account()).await;
+    home.page(caller(), chat, 2, 40).await.unwrap();
+    tokio::select! {
+        _ = home.page(caller(), chat, 2, 80) => panic!("a long page did not wait"),
+        _ = home.list_chats(caller(), None, 9, true) => panic!("a list of profiles did not wait"),
+        done = timeout(PATIENCE, others()) => done.unwrap(),
+    }
+    let places = (0..SMALL_PLACES).map(|_| reads.small_turn(ANNA.account()));
+    let places = futures::future::join_all(places).await;
+    tokio::select! {
+        _ = home.page(caller(), chat, 1, 1) => panic!("a small page did not wait"),
+        _ = home.message(caller(), chat, 82) => panic!("a message did not wait"),
+        done = timeout(PATIENCE, others()) => done.unwrap(),
+    }
+    drop((turn, places));
+    assert_eq!(home.page(caller(), chat, 2, 80).await.unwrap().value.messages.len(), 80);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
