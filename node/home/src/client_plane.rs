@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal, GrantSecret};
-use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_core::types::{AccountId, BlobId, ChatId, Outcome};
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
@@ -141,11 +141,13 @@ impl Perform<SubmitAccountStatement> for Home {
         let statement =
             NumberAccountStatement::parse(&self.parts.config.deployment, account, signed)?;
         let restricts = statement.payload.change.removes_rights();
-        let done = self.run(caller, statement).await?;
-        if restricts && !done.value.acks.is_empty() {
+        let done = self.run(caller, statement).await;
+        let may_be_stored =
+            matches!(done, Ok(_) | Err(HomeError::Quorum { outcome: Outcome::Unknown, .. }));
+        if restricts && may_be_stored {
             self.forget_everywhere(ChainId::Account(account)).await;
         }
-        Ok(done)
+        done
     }
 }
 

@@ -260,6 +260,11 @@ impl Client {
             let error = match reply.and_then(|reply| success(&request.uri, reply)) {
                 Ok(body) => return Ok(body),
                 Err(ClientError::NotSent { detail }) if sent => ClientError::Unknown { detail },
+                // That this attempt failed says nothing about the earlier one.
+                Err(ClientError::Problem(mut p)) if sent && p.status >= 500 => {
+                    p.outcome = Outcome::Unknown;
+                    ClientError::Problem(p)
+                }
                 Err(e) => e,
             };
             if let (Credentials::Signer(signer), Some(grant)) = (&self.credentials, &grant)

@@ -311,10 +311,14 @@ impl<'a> MemberEditor<'a> {
             && let Ok(pending) = serde_json::from_slice::<Envelope>(&bytes)
             && let Ok(ChatPayload::Statement(s)) = pending.read("statement about a chat")
             && (s.chat, &s.change) == (chat, change)
-            && let Ok(Ok(acceptance)) = send(s.number, &pending).await
-            && !acceptance.confirmed.is_empty()
         {
-            return Ok((s.number, acceptance));
+            match send(s.number, &pending).await {
+                Ok(Ok(acceptance)) if !acceptance.confirmed.is_empty() => {
+                    return Ok((s.number, acceptance));
+                }
+                Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
+                _ => {}
+            }
         }
         let signer = self.client.signer().ok_or(ClientError::NoKeystore)?;
         files::make_dir(&self.pending)?;

@@ -87,7 +87,12 @@ impl NumberAccountStatement {
                 other => return Err(rejected("statement", other)),
             }
         }
-        broadcast(leader, chain, &self.signed).await.into_reply()
+        self.relay(leader).await
+    }
+
+    async fn relay(&self, leader: &Leader) -> Result<StatementAcks> {
+        let replies = broadcast(leader, ChainId::Account(self.payload.account), &self.signed).await;
+        replies.into_reply(&leader.active_policy(), !self.payload.change.restricts())
     }
 }
 
@@ -111,8 +116,7 @@ impl LeaderOperation for NumberAccountStatement {
             // is taken. Otherwise a stolen device could keep taking the next number.
             self.commit(leader, None).await?;
         }
-        let chain = ChainId::Account(self.payload.account);
-        Ok((0, broadcast(leader, chain, &self.signed).await.into_reply()?))
+        Ok((0, self.relay(leader).await?))
     }
 }
 

@@ -141,7 +141,11 @@ impl LeaderOperation for SubmitChatStatement {
         {
             leader.shard.propose(Command::EndIfOrphaned(chat)).await?;
         }
-        Ok((index, replies.into_reply()?))
+        let gives_access = matches!(
+            s.change,
+            ChatChange::Add { .. } | ChatChange::Invite { .. } | ChatChange::Join { .. }
+        );
+        Ok((index, replies.into_reply(&leader.active_policy(), gives_access)?))
     }
 }
 
@@ -276,19 +280,42 @@ impl StatementReplies {
         Some(StatementRefused { reason, ..common.clone() })
     }
 
-    /// Answers a client whose statement was relayed. Fails if every custodian refused it.
-    pub fn into_reply(self) -> Result<StatementAcks> {
-        match self.refusal().filter(|_| !self.is_stored_anywhere() && self.silent.is_empty()) {
-            None => Ok(self.to_api()),
-            Some(why) if self.refused_by_all().is_some() => Err(why.into()),
-            // The home keeps the statement, and delivers it again before the next one.
-            Some(why) => Err(HomeError::Quorum {
-                detail: format!("it may still take effect, but for now {}", why.reason),
-                problem: QuorumProblem::default(),
-                outcome: quorate_core::types::Outcome::Unknown,
-            }
-            .into()),
+    /// Answers a client whose statement was relayed. Fails unless it is known to be in force.
+    ///
+    /// That needs acknowledgements from a blocking set, and from a quorum if it `gives_access`.
+    pub fn into_reply(self, active: &ActivePolicy, gives_access: bool) -> Result<StatementAcks> {
+        let accepted = self.accepted();
+        let others = |policy: &Policy| &(&policy.custodians() - &accepted) - &active.lost;
+        let blocks = active.all().all(|policy| !policy.satisfied_by(&others(policy)));
+        let opens = !gives_access || active.policy.satisfied_by(&accepted);
+        if blocks && opens && !accepted.is_empty() {
+            return Ok(self.to_api());
         }
+        if let Some(why) = self.refusal().filter(|_| self.refused_by_all().is_some()) {
+            return Err(why.into());
+        }
+        // The home keeps the statement, and delivers it again before the next one.
+        let state = match self.is_stored_anywhere() {
+            true => "may be in force already",
+            false => "may still take effect",
+        };
+        let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
+        let refused = self.refused.iter();
+        let refused =
+            refused.map(|(c, why)| (c.to_string(), format!("{} ({})", why.reason, why.code)));
+        Err(HomeError::Quorum {
+            detail: format!(
+                "the statement {state}, but too few custodians confirmed it; submit it again"
+            ),
+            problem: QuorumProblem {
+                answered: names(&accepted),
+                refused: refused.collect(),
+                unreachable: names(&self.silent),
+                ..QuorumProblem::default()
+            },
+            outcome: quorate_core::types::Outcome::Unknown,
+        }
+        .into())
     }
 
     pub fn to_api(&self) -> StatementAcks {

@@ -9,7 +9,7 @@ use quorate_authz::membership::{ChatChange, Invite};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    ChatId, DeploymentId, EpochNo, HomeId, PublicKey, RequestId, Secret, StatementHash,
+    ChatId, DeploymentId, EpochNo, HomeId, Outcome, PublicKey, RequestId, Secret, StatementHash,
 };
 use quorate_custody::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
 use quorate_home::read;
@@ -57,6 +57,16 @@ pub(crate) async fn say(
 ) -> Result<StatementAcks, HomeError> {
     let said = w.homes[1].chat_statement(by.calls(&[]), chat, Statement::from(&statement));
     said.await.map(|at| at.value)
+}
+
+/// Asserts an unknown outcome. Returns how many custodians accepted, refused and were silent.
+fn undecided(result: Result<StatementAcks, HomeError>) -> [usize; 3] {
+    match result {
+        Err(HomeError::Quorum { problem: p, outcome: Outcome::Unknown, .. }) => {
+            [p.answered.len(), p.refused.len(), p.unreachable.len()]
+        }
+        other => panic!("{other:?}"),
+    }
 }
 
 /// Changes one claim of a valid grant.
@@ -262,8 +272,7 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     refuses(true);
     w.net.set(&["sg"], Mode::Down);
     let unsettled = next(&w, ANNA, chat, add(BORIS, 0));
-    let acks = say(&w, ANNA, chat, unsettled).await.unwrap();
-    assert_eq!((acks.acks.len(), acks.refused.len()), (0, 5));
+    assert_eq!(undecided(say(&w, ANNA, chat, unsettled).await), [0, 5, 1]);
     let upon = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, upon.clone()).await.unwrap_err();
     assert!(matches!(refused, HomeError::Quorum { .. }), "{refused:?}");
@@ -271,6 +280,20 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     refuses(false);
     w.net.set(&["sg"], Mode::Honest);
     assert_eq!(say(&w, ANNA, chat, upon).await.unwrap().acks.len(), 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it() {
+    let (w, chat) = ready().await;
+    let added = next(&w, ANNA, chat, add(BORIS, 0));
+    let accept = |names: &[&str]| {
+        w.net.all().for_each(|c| c.faults().refuses = Some("unconfirmed"));
+        names.iter().for_each(|name| w.net.get(name).faults().refuses = None);
+        say(&w, ANNA, chat, added.clone())
+    };
+    assert_eq!(undecided(accept(&[]).await), [0, 6, 0]);
+    assert_eq!(undecided(accept(&["br", "ch"]).await), [2, 4, 0]);
+    assert_eq!(accept(&["br", "ch", "is"]).await.unwrap().acks.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -285,7 +308,7 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     // One new statement waits for the officers, and later ones are refused.
     let waiting = next(&w, ANNA, chat, add(Person(3), 0));
     let refused = say(&w, ANNA, chat, waiting).await.unwrap_err();
-    let is_open = |outcome| outcome == quorate_core::types::Outcome::Unknown;
+    let is_open = |outcome| outcome == Outcome::Unknown;
     assert!(
         matches!(refused, HomeError::Quorum { outcome, .. } if is_open(outcome)),
         "{refused:?}"

@@ -62,7 +62,7 @@ operation! {
     tag: "members",
     body: PostStatement,
     grant: Write, |_| Vec::new(),
-    reply: 200 StatementAcks, "Each custodian's answer; count the acknowledgements",
+    reply: 200 StatementAcks, "Enough custodians acknowledged it; verify their answers",
 }
 
 operation! {
@@ -75,7 +75,7 @@ operation! {
     }
     tag: "members",
     body: PostStatement,
-    reply: 200 StatementAcks, "Each custodian's answer; count the acknowledgements",
+    reply: 200 StatementAcks, "Enough custodians acknowledged it; verify their answers",
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
