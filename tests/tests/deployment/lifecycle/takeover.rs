@@ -122,9 +122,10 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
     let shell = Shell::of(&world);
     shell.set("NAME", HOME).run_until("restore#reverse-a-takeover", "too few shares: 0");
     until(|| world.quorate(&history), true, "third");
-    world.quorate_ok(&back_up);
     until(|| copy.quorate(&history), false, REPLACED);
     assert_fails(&copy.quorate(&["message", "delete", &chat, "2", "--now"]), REPLACED);
+    assert_fails(&copy.quorate(&restore), REPLACED);
+    world.quorate_ok(&back_up);
     restart(&mut world, HOME);
     until(|| world.quorate(&history), true, "second");
 }

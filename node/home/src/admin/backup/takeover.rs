@@ -45,7 +45,11 @@ pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
             let won = home.parts.custodians.incarnation().won;
             require_serving(home, failed, &ask(home, None).await, (won, true)).map(drop)
         }
-        BackupRequest::Restore(_, RestoreRequest::Compare { .. }) => {
+        // A repeated restore that had ended asks only for the losses, and must not report success.
+        BackupRequest::Restore(
+            _,
+            RestoreRequest::Compare { .. } | RestoreRequest::Losses { .. },
+        ) => {
             catch_up(home, 0).await?;
             home.parts.require_not_replaced()
         }
