@@ -1,6 +1,7 @@
 //! Decides which shares may move. The leader asks before it computes, and `apply` asks again.
 
 use crate::state::erasure::pending::pending;
+use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::rows::{self, CHANGED, MOVE, MoveApproval, ShareRow, TombstoneCause};
 use crate::state::view::{self, Held};
 use quorate_core::policy::Policy;
@@ -221,8 +222,12 @@ impl Route {
         for key in &batch.keys {
             let is_due = key.expires_ms.is_some_and(|at| at <= now_ms)
                 || any_pending && pending(kv, &key.key_id)?.is_some();
+            let is_late =
+                batch.is_repair() && precedes_erasure(kv, (&key.chat, key.epoch), &key.key_id)?;
             let result = match view::share(kv, &key.key_id)? {
                 _ if is_due => Err(KeyRefusal::Destroyed),
+                // An attestation has listed the keys that remain of this epoch.
+                Held::Nothing if is_late => Err(KeyRefusal::Destroyed),
                 Held::Tombstone(stone) if stone.cause != TombstoneCause::Moved => {
                     Err(KeyRefusal::Destroyed)
                 }
