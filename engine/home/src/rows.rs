@@ -177,7 +177,7 @@ pub mod table {
     pub const ANNOUNCED: u8 = 0xab;
     /// chat, account → when it last stopped being an admin.
     pub const DEMOTED: u8 = 0xac;
-    /// chat → when a member last left it or was removed.
+    /// chat → when a member last left it or was removed; chat, 0 → when one was removed.
     pub const DEPARTED: u8 = 0xad;
     /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
     pub const AWAITS_BACKUP: u8 = 0xb0;

@@ -61,7 +61,7 @@ impl Client {
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
         } else {
-            request.body.pending |= plan.pending && may_be_pending;
+            request.body.pending = plan.pending && may_be_pending;
         }
         let signer = self.signer().ok_or(ClientError::NoKeystore)?;
         let signed = signer.deletion(chat, &request.body, plan.epochs);

@@ -232,6 +232,12 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
             if !m.held {
                 text += &format!("\n  chat {}: not at this home", m.chat);
             }
+            if let Some(until_ms) = m.pending_until_ms {
+                let (chat, until) = (m.chat, time(until_ms));
+                text += &format!(
+                    "\n  chat {chat}: a pending deletion hides content; an admin can cancel it until {until}, so execute the order again then"
+                );
+            }
             text += &withheld((&m.chat, m.made_ms), &m.withheld, "records");
         }
         let files = object_manifests.iter();

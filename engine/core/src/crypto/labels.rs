@@ -211,7 +211,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "4244b865596948efcfe49e45d5ebe2d42acf63d00e7c189e0bdbd4c25e30bc75",
+            "c93813e57b4414145c4119db7617ff3b59869e924945b216b074f36807a97c72",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

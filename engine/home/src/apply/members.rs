@@ -4,7 +4,7 @@
 //! changes, and their previous values.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::pending::note_losses;
+use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_removal};
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
 use crate::read;
@@ -139,11 +139,17 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
             return Ok(Reply::refused("epochs", why, None));
         }
     }
+    if deserts_too_soon(cx, &statement)? {
+        let why = "the last member cannot leave for 24 hours after a removal, because that ends \
+                   the chat; try again then, or use `quorate chat delete`";
+        return Ok(Reply::refused("last_member", why, None));
+    }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;
         let why = format!("an admin is removing a member; try again in {seconds} seconds");
         return Ok(Reply::refused("removal_pending", why, None));
     }
+    note_removal(cx, &statement)?;
     let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
     for (account, member) in &mut undo.members {
         *member = rows::get(cx.kv, &rows::member_key(&chat, account))?;

@@ -21,6 +21,8 @@ use std::collections::BTreeSet;
 
 /// Pending deletions of one chat with the scope `clear` or `chat`.
 pub(crate) const WHOLE_CHAT_MAX: usize = 16;
+/// Pending deletions of one chat beyond which only those scopes are accepted.
+pub(crate) const PENDING_MAX: usize = 1024;
 /// What a pending `chat` hides: everything, and also the profile.
 pub(crate) const EVERYTHING: ClearedRow =
     ClearedRow { next: MessageId::MAX, last_epoch: EpochNo::MAX };
@@ -229,6 +231,11 @@ pub fn must_wait(kv: &dyn KvRead, s: &Selection, plan: &Plan, now_ms: WallMs) ->
 
 pub(crate) fn departed_key(chat: &ChatId) -> Vec<u8> {
     rows::key(table::DEPARTED, &[&chat.0])
+}
+
+/// The key of the time at which an open account was last removed from a chat.
+pub(crate) fn removed_key(chat: &ChatId) -> Vec<u8> {
+    rows::key(table::DEPARTED, &[&chat.0, &[0]])
 }
 
 pub(crate) fn demoted_key(chat: &ChatId, account: &AccountId) -> Vec<u8> {

@@ -251,6 +251,8 @@ fn the_newest_statement_alone_is_taken_back() {
     let rows_of = |kv: &quorate_core::types::kv::MemKv| {
         let mut rows = kv.0.clone();
         rows.remove(&rows::undo_key(&chat));
+        // The time of the removal stays. It can only make a deletion wait.
+        rows.retain(|key, _| key[0] != rows::table::DEPARTED);
         rows
     };
     assert_eq!(rows_of(&shard.kv), rows_of(&before), "as if never said");

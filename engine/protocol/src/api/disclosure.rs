@@ -117,6 +117,9 @@ pub struct Manifest {
     pub records_of: RecordsOf,
     /// Whether this home holds the chat at all.
     pub held: bool,
+    /// If set, a deletion hides some of the chat, and an admin can still cancel it until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_until_ms: Option<WallMs>,
     /// The first message that was scanned.
     pub from: MessageId,
     /// Where the next part begins; `None`: the chat ends here.

@@ -93,7 +93,7 @@ impl LeaderOperation for ResealProfile {
         }
         let profile = open_records::message(leader, &who, chat, 0).await?;
         let admin = Author::Person(who);
-        Ok((write_records::reseal_profile(leader, &admin, chat, profile).await?, Nothing))
+        Ok((write_records::reseal_profile(leader, &admin, chat, profile, None).await?, Nothing))
     }
 }
 

@@ -351,9 +351,7 @@ async fn answer_repeats(
             let rows =
                 job.messages.iter().map(|(key, _)| read::first_result(kv, chat, &device, key));
             found.push(rows.collect::<Result<_, _>>()?);
-            let role = read::member(kv, chat, &job.who.account())?.map(|member| member.role);
-            permitted &=
-                row.as_ref().is_some_and(|r| r.head.kind.permits(role, job.action()).is_ok());
+            permitted &= rights::refusal(kv, chat, &job.who.account(), job.action())?.is_none();
         }
         let time = read::meta(kv)?.time_ms;
         Ok((row.map(|r| (r, time)), found))
@@ -565,16 +563,22 @@ fn edit_refused(chat: &ChatId, id: u64, reply: Reply) -> OperationError {
 }
 
 /// Encrypts `profile` under the chat's open epoch, and returns the log index.
+///
+/// With `deletion`, custodians accept a key that does not expire although the chat has a timer.
 pub async fn reseal_profile(
     cx: &Arc<DataKeys>,
     admin: &Author,
     chat: ChatId,
     profile: api::Message,
+    deletion: Option<&quorate_authz::envelope::Envelope>,
 ) -> Result<u64> {
     let (shard, revision) = (cx.shard(&chat), profile.revision);
     let content = encode_content(&profile.content)?;
+    let (row, what) = (shard.chat(&chat)?, Writing::Again(0));
+    let exemption = row.head.timer.and(deletion);
     let (key, lease) =
-        create_epoch::writable_key(cx, shard, &chat, Writing::Again(0), admin).await?;
+        create_epoch::writable_key_from(cx, shard, &chat, Some(row), what, admin, exemption)
+            .await?;
     let place = binding(cx.config.deployment, key, 0, revision);
     let sealed = message::seal(&lease.subkeys(), &place, rand::random(), &content);
     let command = ResealProfile { key, admin: admin.account(), revision, sealed };

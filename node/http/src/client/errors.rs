@@ -116,9 +116,8 @@ fn classify_service(why: ServiceRefusal) -> ProblemKind {
 
 fn classify_statement(code: &str) -> ProblemKind {
     match code {
-        "fork" | "behind" | "forked" | "removal_pending" | "not_pending" | "too_many_pending" => {
-            problem::STATEMENT_CONFLICT
-        }
+        "fork" | "behind" | "forked" | "removal_pending" | "not_pending" | "too_many_pending"
+        | "already_pending" | "last_member" => problem::STATEMENT_CONFLICT,
         "device"
         | "unsigned"
         | "other_signer"

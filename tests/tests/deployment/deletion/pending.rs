@@ -101,8 +101,9 @@ fn each_custodian_destroys_its_share_a_day_after_it_got_the_statement() {
     boris.send("later");
     sleep(A_WHILE);
     simulated::stop(&node("sg", 1));
-    let id = as_thief(creator, "chat delete CHAT --yes --wait unreadable");
+    let id = creator.id("chat delete CHAT --yes");
     let end = format!("deletion show CHAT {id}");
+    sleep(A_WHILE);
     skip(12 * HOUR);
     simulated::start_all();
     sleep(3 * A_WHILE);
@@ -173,4 +174,38 @@ fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation
     boris.exits(0, "chat show CHAT");
     let ended = tester.json(&format!("deletion show CHAT {id} --wait unreadable"));
     assert_eq!(ended["keys"].as_array().unwrap().len(), 2, "{ended}");
+}
+
+#[test]
+fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = group(&world);
+    let [tester, _, _] = users(&world, &chat);
+    let (dir, scratch) = (world.dir().display(), world.scratch().display());
+    std::fs::write(world.scratch().join("ruling"), "a ruling").unwrap();
+    tester.exits(0, "chat ttl CHAT 30d");
+    tester.exits(0, &format!("order recipient-key --out {scratch}/court.key"));
+    let id = tester.id("chat clear CHAT --yes");
+    let opened = tester.json(&format!(
+        "order open ch is sg --key {dir}/officers/anna.key --issuer court --legal-basis law --reason theft \
+         --document {scratch}/ruling --chat CHAT --from 2020-01-01 --to {} --recipient {scratch}/court.key.pub --out {scratch}/order",
+        quorate_client::now_ms()
+    ));
+    let order = opened["order"].as_str().unwrap();
+    for (custodian, officer) in CUSTODIANS.iter().flat_map(|c| [(c, "bo"), (c, "cy")]) {
+        let key = format!("--key {dir}/officers/{officer}.key");
+        tester.exits(0, &format!("order approve {custodian} {order} {key} --reason lawful --yes"));
+    }
+    skip(2 * HOUR);
+    tester.exits(0, &format!("order execute {scratch}/order --out {scratch}/result"));
+    let keys = format!("--key {scratch}/court.key --home {dir}/{HOME}/descriptor.json");
+    let shown = tester.exits(0, &format!("order open-result {scratch}/result {keys}")).out;
+    assert!(shown.contains("a pending deletion hides content"), "{shown}");
+    let result = std::fs::read(world.scratch().join("result/records.json")).unwrap();
+    let result: serde_json::Value = serde_json::from_slice(&result).unwrap();
+    assert!(result["records"].as_array().unwrap().iter().all(|record| record["message"] == 0));
+
+    // The profile has left the cleared epochs, so no member has to open the chat.
+    skip(23 * HOUR);
+    tester.exits(0, &format!("deletion show CHAT {id} --wait unreadable"));
 }

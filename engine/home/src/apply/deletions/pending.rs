@@ -8,8 +8,8 @@ use crate::apply::backup::{add_lost_epochs, retire_lost_epochs};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
-    EVERYTHING, PendingRow, WHOLE_CHAT_MAX, WithheldKind, demoted_key, departed_key, may_cancel,
-    must_wait, pending_deletion, pending_key,
+    EVERYTHING, PENDING_MAX, PendingRow, WHOLE_CHAT_MAX, WithheldKind, demoted_key, departed_key,
+    may_cancel, must_wait, pending_deletion, pending_key, removed_key, shown_head, shown_object,
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
@@ -19,30 +19,30 @@ use crate::events::{self, ChatEvent, Removal};
 use crate::limits::METADATA_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, ClearedRow, KvResult, table};
+use crate::rows::{self, CLOSURES, ClearedRow, KvResult, table};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
-use quorate_authz::deletion::{DeletionScope, ERASURE_LIFE_MS, Mandate};
+use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::MembershipDelta;
+use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
 use quorate_authz::standing::Role;
 use quorate_core::types::{ChatId, MessageId, StatementHash};
+
+/// Members among whom the last one to leave looks for another open account.
+const MEMBERS_READ_MAX: usize = 1024;
 
 /// Carries a new deletion out, or makes it pending.
 pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
     let (d, plan) = (checked.mandate.deletion(), &checked.plan);
-    if !d.pending && must_wait(cx.kv, &d.into(), plan, cx.now)? {
-        let why = "this deletion must be pending for 24 hours; sign it with \"pending\": true";
+    // A pending deletion that is not required would only hide content from court orders.
+    let is_required = must_wait(cx.kv, &d.into(), plan, cx.now)?;
+    if d.pending != is_required {
+        let why = format!("sign the statement again with \"pending\": {is_required}");
         return Ok(Reply::refused("pending", why, None));
     }
-    if d.pending && d.what.ends_epochs() {
-        let prefix = WithheldKind::Whole.key(&d.chat, &[]);
-        let earlier = rows::scan(cx.kv, &prefix, None, WHOLE_CHAT_MAX, |_, _| Ok(()))?;
-        if earlier.len() == WHOLE_CHAT_MAX {
-            let why = format!(
-                "{WHOLE_CHAT_MAX} deletions of the whole chat are pending; cancel one, or wait"
-            );
-            return Ok(Reply::refused("too_many_pending", why, None));
-        }
+    if d.pending
+        && let Some(refusal) = check_limits(cx, d)?
+    {
+        return Ok(refusal);
     }
     if d.what == DeletionScope::Anyone && plan.foreign > 0 {
         let (time, hash) = (cx.now.to_be_bytes(), checked.mandate.id());
@@ -55,6 +55,28 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
     }
     begin(cx, &checked.mandate, checked.plan)?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+/// Limits pending deletions, because each one needs a cancellation of its own.
+fn check_limits(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
+    let (kind, max) = match d.what.ends_epochs() {
+        true => (WithheldKind::Whole, WHOLE_CHAT_MAX),
+        false => (WithheldKind::Due, PENDING_MAX),
+    };
+    if rows::scan(cx.kv, &kind.key(&d.chat, &[]), None, max, |_, _| Ok(()))?.len() == max {
+        let why = format!("{max} such deletions are pending in the chat; cancel some, or wait");
+        return Ok(Some(Reply::refused("too_many_pending", why, None)));
+    }
+    let mut hides_more = d.what.ends_epochs();
+    for id in &d.messages {
+        hides_more = hides_more || shown_head(cx.kv, &d.chat, *id)?.is_some();
+    }
+    for &blob in &d.objects {
+        hides_more =
+            hides_more || shown_object(cx.kv, &ObjectRef { chat: d.chat, blob })?.is_some();
+    }
+    let why = "a pending deletion hides all of this already; wait for it, or cancel it first";
+    Ok((!hides_more).then(|| Reply::refused("already_pending", why, None)))
 }
 
 /// Hides what a statement names, as far as it exists, and removes nothing.
@@ -265,4 +287,31 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
         }
     }
     Ok(())
+}
+
+/// Notes that a valid statement removes an open account.
+pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) -> KvResult<()> {
+    match s.change {
+        ChatChange::Remove { account } if !CLOSURES.is_closed(cx.kv, &account)? => {
+            rows::put(cx.kv, &removed_key(&s.chat), &cx.now)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the last member leaves within a day after a removal.
+///
+/// Nobody can join or read such a chat again, so this would end it without a pending day.
+pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) -> KvResult<bool> {
+    let removed_ms = rows::get::<u64>(cx.kv, &removed_key(&s.chat))?;
+    let is_recent = removed_ms.is_some_and(|at_ms| cx.now < at_ms.saturating_add(PENDING_MS));
+    if s.change != ChatChange::Leave || !is_recent {
+        return Ok(false);
+    }
+    for (account, _) in read::members(cx.kv, &s.chat, None, MEMBERS_READ_MAX)? {
+        if account != s.account && !CLOSURES.is_closed(cx.kv, &account)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

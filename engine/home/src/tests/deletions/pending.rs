@@ -4,14 +4,14 @@ use super::backups::finish_restore;
 use super::scene::Scene;
 use super::statements::{change_members, rows_of};
 use crate::command::{Command, DeletionStep, RecordDeletion, Reply};
-use crate::deletion::pending::{announced, deleted_count, next_due_ms};
+use crate::deletion::pending::{PENDING_MAX, announced, deleted_count, next_due_ms};
 use crate::deletion::rows::DeletionId;
 use crate::read;
-use crate::rows::table;
+use crate::rows::{self, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{self, Anyone, Chat, Clear, Former, Own};
-use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
+use quorate_authz::deletion::pending::{Cancellation, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatKind, ChatRefusal};
 use quorate_authz::standing::Role;
@@ -28,9 +28,23 @@ fn group(messages: u64) -> Scene {
     s
 }
 
-/// Submits a deletion that is pending, whether or not it has to be.
+/// Runs `act` as if the admins had used up their deletions for the day.
+fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
+    let key = rows::key(table::FOREIGN_DELETED, &[&s.chat.0, &s.now.to_be_bytes()]);
+    rows::put(&mut s.shard.kv, &key, &FOREIGN_PER_DAY_MAX).unwrap();
+    let result = act(s);
+    s.shard.kv.0.remove(&key);
+    result
+}
+
+fn try_begin(s: &mut Scene, what: DeletionScope, messages: &[u64]) -> Result<DeletionId, String> {
+    over_the_limit(s, |s| s.submit(&s.statement(1, what, messages), true))
+}
+
 fn begin(s: &mut Scene, what: DeletionScope, messages: &[u64]) -> DeletionId {
-    s.submit(&Deletion { pending: true, ..s.statement(1, what, messages) }, true).unwrap()
+    let id = try_begin(s, what, messages).unwrap();
+    assert!(is_pending(s));
+    id
 }
 
 /// Has account `by` submit a cancellation that the key of account `key` has signed.
@@ -76,7 +90,7 @@ fn content_is_hidden_at_once_and_either_returns_or_is_destroyed_after_a_day() {
     {
         let mut s = group(2);
         let statement = Deletion { pending: true, ..s.statement(1, what, messages) };
-        let id = s.submit(&statement, true).unwrap();
+        let id = over_the_limit(&mut s, |s| s.submit(&statement, true)).unwrap();
         pass(&mut s, PENDING_MS - 2);
         assert_eq!(s.texts(3), left);
         assert_eq!(read::page(&s.shard.kv, &s.chat, 0, 9).unwrap().len(), left.len(), "an order");
@@ -140,6 +154,10 @@ fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() 
 
     pass(&mut later, PENDING_MS + 1);
     assert!(!later.statement(1, Chat, &[]).pending, "the creator has been alone for a day");
+    change_members(
+        &mut later,
+        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 },
+    );
     let id = begin(&mut later, Chat, &[]);
     assert_eq!(cancel(&mut later, 2, id), Err("role_missing".into()));
 }
@@ -152,7 +170,7 @@ fn a_cancellation_brings_back_nothing_that_was_deleted_or_expired_meanwhile() {
     s.next_epoch();
     s.write(3, "expires");
     s.expires_ms = None;
-    let (clear, other) = (begin(&mut s, Clear, &[]), begin(&mut s, Anyone, &[3]));
+    let (other, clear) = (begin(&mut s, Anyone, &[3]), begin(&mut s, Clear, &[]));
     // The epoch gets a new key, which must open the hidden messages, too.
     s.submit(&s.statement(2, Anyone, &[1]), true).unwrap();
     pass(&mut s, 60_000);
@@ -217,4 +235,39 @@ fn a_restore_repeats_a_cancellation_and_gives_a_pending_deletion_a_new_day() {
             assert_eq!(texts.contains(&"may get a named id".to_owned()), what != Chat);
         }
     }
+}
+
+#[test]
+fn the_last_member_cannot_leave_for_a_day_after_a_removal() {
+    for has_closed_member in [false, true] {
+        let mut s = group(1);
+        change_members(&mut s, ChatChange::Remove { account: account(2) });
+        if has_closed_member {
+            s.apply(Command::CloseAccount(account(3)));
+        }
+        change_members(&mut s, ChatChange::Remove { account: account(3) });
+        for (ms, has_left) in [(PENDING_MS - 1, false), (1, true)] {
+            s.now += ms;
+            change_members(&mut s, ChatChange::Leave);
+            assert_eq!(
+                read::member(&s.shard.kv, &s.chat, &account(1)).unwrap().is_none(),
+                has_left
+            );
+        }
+    }
+}
+
+#[test]
+fn a_deletion_is_pending_only_if_it_must_be_and_hides_something_and_has_room() {
+    let last = PENDING_MAX as u64 + 1;
+    let mut s = group(last);
+    let needless = Deletion { pending: true, ..s.statement(1, Anyone, &[1]) };
+    assert_eq!(s.submit(&needless, true).unwrap_err(), "pending");
+    let first = begin(&mut s, Anyone, &[1]);
+    assert_eq!(try_begin(&mut s, Anyone, &[1]).unwrap_err(), "already_pending");
+    (2..last).for_each(|id| _ = begin(&mut s, Anyone, &[1, id]));
+    assert_eq!(try_begin(&mut s, Anyone, &[last]).unwrap_err(), "too_many_pending");
+    cancel(&mut s, 2, first).unwrap();
+    begin(&mut s, Anyone, &[last]);
+    begin(&mut s, Clear, &[]);
 }

@@ -36,7 +36,7 @@ pub struct DeletionTarget {
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub objects: Vec<BlobId>,
-    /// Only for `anyone`, `clear` and `chat`: destroy nothing for 24 hours. The plan can require it.
+    /// Only for `anyone`, `clear` and `chat`: destroy nothing for 24 hours. It must agree with the plan.
     #[serde(default)]
     pub pending: bool,
 }

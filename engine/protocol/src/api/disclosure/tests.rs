@@ -88,6 +88,7 @@ fn part(
         chat: at.chat,
         records_of: RecordsOf::Everybody,
         held: true,
+        pending_until_ms: None,
         from,
         next,
         made_ms: 5_000,

@@ -91,7 +91,7 @@ impl LeaderOperation for SubmitDeletion {
             && mandate.deletion().what == DeletionScope::Clear
             && !repeated
         {
-            pending::move_profile(leader, &who, chat).await;
+            pending::move_profile(leader, &who, &mandate).await;
         }
         // The deletion is committed, so a failure here must not be reported as "not done".
         let shown = show(leader, chat, who.account(), mandate.id()).await;

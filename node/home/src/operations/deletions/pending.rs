@@ -113,11 +113,12 @@ fn to_api((mandate, row): (Mandate, PendingRow), meta: &Meta) -> PendingDeletion
 ///
 /// A day later the caller's grant has expired. If this fails, the profile's epoch gets a new key
 /// when a member next opens the chat.
-pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, chat: ChatId) {
+pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, clear: &Mandate) {
+    let chat = clear.deletion().chat;
     let work = async {
         let profile = open_records::message(leader, who, chat, 0).await?;
         let admin = Author::Person(who.clone());
-        write_records::reseal_profile(leader, &admin, chat, profile).await
+        write_records::reseal_profile(leader, &admin, chat, profile, Some(clear.envelope())).await
     };
     if !matches!(tokio::time::timeout(MOVE_PROFILE_MAX, work).await, Ok(Ok(_))) {
         tracing::info!(%chat, "the profile stays in an epoch that a pending deletion clears");

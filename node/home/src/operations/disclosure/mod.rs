@@ -44,6 +44,7 @@ const STEP: usize = 256;
 struct ScannedRecords {
     /// Whether the chat exists.
     held: bool,
+    pending_until_ms: Option<WallMs>,
     next: Option<MessageId>,
     records: Vec<(MessageId, RecordRow)>,
     /// The epoch that is being written.
@@ -96,6 +97,7 @@ async fn part(
         chat,
         records_of: scope.records_of(),
         held: scanned.held,
+        pending_until_ms: scanned.pending_until_ms,
         from,
         next: scanned.next,
         made_ms: scope.made_ms,
@@ -137,6 +139,7 @@ fn scan(
         let end = row.as_ref().map_or(0, |r| r.next);
         let mut out = ScannedRecords {
             held: row.is_some(),
+            pending_until_ms: quorate_home::deletion::pending::next_due_ms(kv, chat)?,
             next: None,
             records: Vec::new(),
             open: row.and_then(|r| r.last).map(|(epoch, _)| epoch),

@@ -62,6 +62,8 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         _ if is_change && !is_member && case != "join" => "statement_not_a_member",
         "join" if !is_member => "statement_not_public",
         "set_timer" => only_if(is_admin, "statement_role"),
+        // The creator leaves last, on the day of a removal.
+        "leave" if is_creator && matches!(kind, "group" | "channel") => "statement_last_member",
         "leave" if kind != "own" => OK,
         _ if is_change && matches!(kind, "own" | "dialogue") => "statement_fixed_members",
         "join" => "statement_not_public",
