@@ -228,6 +228,8 @@ pub enum DeletionStep {
     Erased { custodian: CustodianId, answers: Vec<(RetiredKeyId, EraseOutcome)> },
     /// Ends some epochs, and drops some rows, of cleared and deleted chats.
     DropGarbage,
+    /// Notes abandoned keys that a custodian has kept. The epoch's next deletion destroys them.
+    NotAbandoned(Vec<KeyId>),
     /// Stores a statement that repeats the signer's deletion with this hash.
     Retry(quorate_core::types::StatementHash, RecordDeletion),
     /// Cancels a pending deletion. The statement is a cancellation.

@@ -133,6 +133,21 @@ pub fn note_orphans(cx: &mut Context<'_>, chat: ChatId, keys: &[(EpochNo, KeyId)
     Ok(())
 }
 
+/// Makes orphans of abandoned keys. Otherwise every later proof of their epoch would find them.
+pub fn not_abandoned(cx: &mut Context<'_>, keys: &[KeyId]) -> KvResult<Reply> {
+    if keys.len() > BATCH_ITEMS_MAX {
+        return Ok(Reply::invalid("too many keys in one command"));
+    }
+    for key_id in keys {
+        if let Some(split) = read::key_split(cx.kv, key_id)?.filter(|s| s.abandoned_ms.is_some())
+            && cx.chat(&split.chat)?.is_some()
+        {
+            note_orphans(cx, split.chat, &[(split.epoch, *key_id)])?;
+        }
+    }
+    Ok(Reply::Done)
+}
+
 /// Returns the orphans of one epoch, or of the whole chat.
 pub fn orphans(
     cx: &Context<'_>,

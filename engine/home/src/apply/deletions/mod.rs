@@ -45,6 +45,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
         DeletionStep::Replicated { index } => erasure::replicated(cx, index),
         DeletionStep::Erased { custodian, answers } => erasure::erased(cx, &custodian, &answers),
         DeletionStep::DropGarbage => remove::drop_garbage(cx).map(|()| Reply::Done),
+        DeletionStep::NotAbandoned(keys) => erasure::not_abandoned(cx, &keys),
         DeletionStep::Retry(hash, c) => retry::retry(cx, hash, &c),
         DeletionStep::Cancel(c) => pending::cancel(cx, &c),
     }

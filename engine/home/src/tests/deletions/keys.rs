@@ -256,3 +256,21 @@ proptest! {
         prop_assert_eq!(s.row().next - s.row().deleted, live.len() as u64 + 1);
     }
 }
+
+#[test]
+fn a_deletion_also_destroys_an_abandoned_key_that_a_custodian_has_kept() {
+    use crate::command::{Command, DeletionStep};
+    let mut s = Scene::dialogue();
+    let intent = crate::tests::fixtures::fake_intent(s.chat, 1, Some(s.open_key().key_id), 99);
+    let (chat, key_id) = (s.chat, intent.key_id);
+    s.apply(Command::EpochIntent(intent));
+    s.apply(Command::Abandon(quorate_protocol::peer::KeyRef { chat, key_id }));
+    s.next_epoch();
+    let in_use = s.open_key().key_id;
+    s.step(DeletionStep::NotAbandoned(vec![key_id, in_use]));
+    let message = s.write(1, "text");
+    let id = s.delete(1, quorate_authz::deletion::DeletionScope::Own, &[message]);
+    s.finish();
+    let destroyed = Vec::from_iter(s.old_keys(&id).iter().map(|key| key.key_id));
+    assert_eq!(destroyed, [key_id, in_use]);
+}

@@ -4,11 +4,12 @@ use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use futures::future::join_all;
 use quorate_core::types::{KeyId, SessionId};
-use quorate_home::command::EpochAck;
+use quorate_home::command::{DeletionStep, EpochAck};
 use quorate_home::read::OutboxItem;
 use quorate_home::{Command, read};
 use quorate_protocol::peer::{
-    AbandonRequest, CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome,
+    AbandonOutcome, AbandonRequest, CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef,
+    StoreOutcome,
 };
 use std::sync::Arc;
 
@@ -80,8 +81,13 @@ impl Queue for Abandonments {
         let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
         let request = CustodianRequest::Abandon(AbandonRequest { home, deployment, keys });
         match cx.custodians.ask(custodian, &request, ABANDON_MS_MAX).await.map_err(not_done)? {
-            // A permanent refusal also ends delivery: only a shred can remove that share.
+            // A permanent refusal also ends delivery: only a deletion or a shred removes that share.
             CustodianReply::Abandon(outcomes) if outcomes.len() == acks.len() => {
+                let kept = acks.iter().zip(outcomes).filter(|(_, o)| *o == AbandonOutcome::Refused);
+                let kept = Vec::from_iter(kept.map(|((_, key_id), _)| *key_id));
+                if !kept.is_empty() {
+                    shard.propose(Command::Deletion(DeletionStep::NotAbandoned(kept))).await?;
+                }
                 shard.propose(Command::AbandonAcks(acks)).await.map(|_| Sent::default())
             }
             _ => Err(not_done("unexpected reply")),
