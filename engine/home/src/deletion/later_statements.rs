@@ -5,17 +5,13 @@
 use super::read::deletion;
 use super::rows::{RetiredRow, epoch_prefix};
 use crate::rows::{self, KvResult, table};
-use quorate_authz::deletion::{Mandate, MandateRefusal};
+use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, EpochNo};
-use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// A custodian's answer about a key that was made after the revocation of the signing device.
-pub const REVOKED: EraseOutcome =
-    EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 /// Retried deletions of a chat that are searched.
 const RETRIES_READ_MAX: usize = 256;
 /// Each statement may cost a request.

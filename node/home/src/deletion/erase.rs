@@ -5,10 +5,11 @@ use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
+use quorate_authz::deletion::MandateRefusal;
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
-use quorate_home::deletion::later_statements::{REVOKED, later_statements};
+use quorate_home::deletion::later_statements::later_statements;
 use quorate_home::deletion::read::{answer, deletion, erasure, rekey, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
@@ -24,7 +25,7 @@ const PURGE_POLL_MS: u64 = 10_000;
 /// Timeout for one request.
 const ERASE_MS_MAX: u64 = 5_000;
 const IN_FLIGHT_MAX: usize = 64;
-/// Retired keys of an epoch whose statements can replace that of a revoked device.
+/// Retired keys of an epoch whose statements can replace one that is too old.
 const EARLIER_KEYS_MAX: usize = 8;
 
 type Answers = Vec<(RetiredKeyId, EraseOutcome)>;
@@ -52,6 +53,12 @@ fn progress(outcome: &EraseOutcome) -> Progress {
         EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,
         _ => Progress::Settled,
     }
+}
+
+/// Whether a statement, or the revocation of its device, is too old for a key.
+fn is_too_old(outcome: &EraseOutcome) -> bool {
+    use MandateRefusal::{DeviceRevoked, HorizonOver};
+    matches!(outcome, EraseOutcome::Kept(KeptReason::Statement(DeviceRevoked | HorizonOver)))
 }
 
 fn is_settled(best: &BestAnswers, key: &EraseKey) -> bool {
@@ -220,10 +227,10 @@ impl Eraser<'_> {
         let mut left = keys;
         left.retain(|(_, key)| !is_settled(&best, key));
         self.present_others(chat, (&causes, 1), &left, &mut best).await?;
-        // A key that was made while a deletion was pending can be newer than the revocation of its
-        // device. The statement that the key was made for covers it too. It must not replace a
-        // statement that only waits, because its signer would pay for the erasure.
-        left.retain(|(_, key)| best.get(&key.key_id).is_some_and(|(_, answer)| *answer == REVOKED));
+        // A key that was made while a deletion was pending can be too new for its statement. The
+        // statement that the key was made for covers it too. That one must not replace a statement
+        // that only waits, because its signer would pay for the erasure.
+        left.retain(|(_, key)| best.get(&key.key_id).is_some_and(|(_, answer)| is_too_old(answer)));
         self.present_others(chat, (&causes, EARLIER_KEYS_MAX), &left, &mut best).await?;
         Ok(best.into_values().collect())
     }

@@ -170,10 +170,39 @@ fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation
     let id = as_thief(tester, "chat clear CHAT --yes --wait unreadable");
     assert_eq!(boris.json(&earlier)["keys"][0]["stage"], "collecting");
     sleep(3 * A_WHILE);
+    assert_ends_without_retry(tester, &id);
+}
+
+#[test]
+fn a_pending_deletion_that_a_restore_postponed_destroys_the_keys_of_that_time() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());
+    let [tester, _, boris] = users(&world, &chat);
+    world.quorate_ok(&["home", "backup", &backup]);
+    let id = tester.id("chat clear CHAT --yes");
+    sleep(A_WHILE);
+    simulated::kill(&node(HOME, 1));
+    skip(30 * HOUR);
+    lose_and_restore_home(&world, &backup);
+    skip(20 * HOUR);
+    world.quorate_ok(&["home", "backup", "--disable"]);
+    boris.exits(0, "message delete CHAT 1 --now");
+    sleep(A_WHILE);
+    assert_ends_without_retry(tester, &id);
+}
+
+/// Waits for the end of the pending day, for custodians that get no new key, and for the admin key.
+#[track_caller]
+fn assert_ends_without_retry(signer: User<'_>, id: &str) {
+    let show = format!("deletion show CHAT {id}");
+    assert_eq!(signer.json(&show)["level"], "pending");
     skip(25 * HOUR);
-    boris.exits(0, "chat show CHAT");
-    let ended = tester.json(&format!("deletion show CHAT {id} --wait unreadable"));
-    assert_eq!(ended["keys"].as_array().unwrap().len(), 2, "{ended}");
+    signer.exits(0, "chat show CHAT");
+    sleep(A_WHILE);
+    skip(36 * HOUR);
+    let ended = signer.json(&format!("{show} --wait unreadable"));
+    let of_first_epoch = ended["keys"].as_array().unwrap().iter().filter(|key| key["epoch"] == 0);
+    assert_eq!(of_first_epoch.count(), 2, "{ended}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
-use crate::deletion::later_statements::{REVOKED, later_statements};
+use crate::deletion::later_statements::later_statements;
 use crate::deletion::read::{answer, backed_up, deletion, has_waited, retired, unreplicated};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
@@ -14,15 +14,18 @@ use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, table};
-use quorate_authz::deletion::{Deletion, Mandate};
+use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
-use quorate_protocol::erasure::EraseOutcome;
+use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
 /// Pause between two looks at a key that is not purged after a year.
 const RECHECK_MS: u64 = 24 * 3600 * 1000;
+/// A custodian's answer about a key that was made after the revocation of the signing device.
+const REVOKED: EraseOutcome =
+    EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 
 fn waiting_key(queue: u8, index: u64, id: &RetiredKeyId) -> Vec<u8> {
     rows::key(queue, &[&index.to_be_bytes(), &retired_suffix(id)])
