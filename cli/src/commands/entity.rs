@@ -288,7 +288,7 @@ fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context
     let (id, host, port) = node;
     let (dir, cluster) = (entity.node_dir(*id), &entity.descriptor.id);
     let approval = match role {
-        ClusterRole::Custodian => " It gets keys when the officers have decided `approve-node`.",
+        ClusterRole::Custodian => " The officers must decide `approve-node`.",
         _ => "",
     };
     context.done(&dir, || {

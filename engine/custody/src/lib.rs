@@ -17,6 +17,7 @@
 
 mod apply;
 mod command;
+mod known_peers;
 mod leader;
 mod state;
 pub mod unlock;
@@ -24,6 +25,7 @@ pub mod unlock;
 pub use apply::{ABANDON_MS_MAX, Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
 pub use command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
+pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
 pub use leader::{departure::*, moves::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};

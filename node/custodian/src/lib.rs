@@ -27,6 +27,7 @@ mod unlock;
 
 pub use admin::officers::{AtPosition, ScopedOrder};
 pub use admin::operator::{CustodianStatus, OperatorProblem, Recorded};
+pub use consensus::guard::PeerGuard;
 pub use consensus::internal::{NodeReply, NodeRequest};
 pub use consensus::{Consensus, Lead, Peers, SubmitError};
 pub use custodian::{Custodian, CustodianOptions, SigningKeys};

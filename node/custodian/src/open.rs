@@ -1,6 +1,7 @@
 //! Starts a custodian, from a node's configuration or from explicit parts.
 
 use crate::admin::webhook::{self, Webhook, WebhookProblem};
+use crate::consensus::guard::PeerGuard;
 use crate::consensus::{
     self, ClusterPeers, Consensus, GroupConsensus, Peers, batch::Batcher, internal::InternalService,
 };
@@ -200,6 +201,7 @@ impl Custodian {
         cluster: &Cluster,
         client: PeerClient,
         server: &PeerServer,
+        guard: &Arc<PeerGuard>,
         workers: &Workers,
     ) -> Result<Self, OpenProblem> {
         let trust = client.trust().clone();
@@ -207,7 +209,6 @@ impl Custodian {
         let place = Place { deployment: config.deployment, custodian: custodian(own)? };
         let signing =
             SigningKeys { log: log_key(config, own)?, witness: witness_key(config, own)? };
-        files::make_dir(&config.data_dir)?;
         let mut vault = Vault::load(&config.data_dir, &place, config.node)?;
         let provider = own_provider(config);
         let open = match &provider {
@@ -249,6 +250,7 @@ impl Custodian {
             config: Some(config.file_hash),
         };
         let custodian = Self::start(parts, workers);
+        guard.attach(&custodian, cluster, workers);
         custodian.register(server);
         if let Some(webhook) = webhook {
             webhook::start(&custodian, workers, webhook);

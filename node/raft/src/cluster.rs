@@ -385,6 +385,11 @@ impl Cluster {
         self.0.router.processes.current(node).map(|process| process.build)
     }
 
+    /// Returns the nodes whose removal this node has seen.
+    pub fn removed_nodes(&self) -> BTreeSet<NodeId> {
+        self.0.router.known.removed()
+    }
+
     pub fn standing(&self) -> Standing {
         self.0.router.acknowledged.standing()
     }

@@ -139,7 +139,7 @@ pub enum Action {
     ApproveCustodians {
         custodians: BTreeMap<CustodianId, ApprovedCustodian>,
     },
-    /// Lets a node get the custodian's keys, sealed to the transfer key with this fingerprint.
+    /// Lets the node whose public keys have this fingerprint join, and get the custodian's keys.
     ///
     /// It ends when the node attests a key, or after [`NODE_APPROVAL_MS`].
     ApproveNode {

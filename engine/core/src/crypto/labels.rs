@@ -141,6 +141,14 @@ labels! {
     KEY_HELD = "quorate/key-held/1";
     /// HPKE `info` of key versions that one node of a custodian sends to another.
     SEAL_TRANSFER = "quorate/seal/transfer/1";
+    /// Seed of a custodian node's signing key, derived from that of its transfer key.
+    NODE_KEY = "quorate/node/key/1";
+    /// Hash of both public keys of a custodian's node.
+    NODE_FINGERPRINT = "quorate/node/fingerprint/1";
+    /// A node's signature of its end of a TLS session.
+    SIGN_NODE_SESSION = "quorate/node/session/1";
+    /// A node's signature of another node's keys.
+    SIGN_NODE_ENDORSEMENT = "quorate/node/endorsement/1";
     /// Checksum of a share file.
     KEYSLOT_TEXT = "quorate/keyslot/text/1";
     /// HPKE `info` of records sealed to the recipient of a disclosure order.

@@ -22,6 +22,7 @@ pub(crate) mod fields;
 pub mod keyslot;
 pub mod labels;
 pub mod message;
+pub mod node_key;
 pub mod seal;
 pub mod sign;
 pub mod subkeys;

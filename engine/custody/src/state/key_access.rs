@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// A change of who can obtain the custodian's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyAccess {
-    /// A node without keys gets them, sealed to the transfer key with this fingerprint.
+    /// A node whose public keys have this fingerprint joins, and gets the keys.
     Node { node: NodeId, key: KeyHash },
     /// A node installs the key slot with this fingerprint. With `None`, it removes the slot.
     Slot { name: CustodianId, key: Option<KeyHash> },
@@ -32,7 +32,12 @@ pub(crate) fn approved_slot_key(name: &CustodianId) -> Vec<u8> {
 impl KeyAccess {
     /// Returns whether the officers approved it, or the keys protect no share yet.
     pub fn is_allowed(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
-        let is_approved = match self {
+        Ok(self.is_approved(kv, now_ms)? || !has_stored_shares(kv)?)
+    }
+
+    /// Returns whether the officers approved it.
+    pub fn is_approved(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
+        Ok(match self {
             Self::Node { node, key } => {
                 rows::get::<(KeyHash, WallMs)>(kv, &approved_node_key(*node))?
                     .is_some_and(|(approved, end_ms)| approved == *key && now_ms < end_ms)
@@ -41,8 +46,7 @@ impl KeyAccess {
                 rows::get::<BTreeSet<KeyHash>>(kv, &approved_slot_key(name))?
                     .is_some_and(|all| key.map_or(all.is_empty(), |key| all.contains(&key)))
             }
-        };
-        Ok(is_approved || !has_stored_shares(kv)?)
+        })
     }
 }
 

@@ -98,7 +98,7 @@ impl WaitsFor {
 }
 
 /// Returns whether a share was ever stored here, except for epochs that were abandoned.
-pub(crate) fn has_stored_shares(kv: &dyn KvRead) -> Result<bool, KvError> {
+pub fn has_stored_shares(kv: &dyn KvRead) -> Result<bool, KvError> {
     Ok(!kv.scan(&[CHAT_EPOCH], &[CHAT_EPOCH + 1], 1, false)?.is_empty())
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod clock;
+pub(crate) mod guard;
 pub(crate) mod internal;
 mod submit;
 

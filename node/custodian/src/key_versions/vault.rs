@@ -9,6 +9,7 @@
 //! new root key, so the secret of an old slot opens only old files.
 
 use crate::unlock::provider::{KEY_FILE_SLOT, OwnProvider};
+use quorate_core::crypto::node_key::NodeKey;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::vault as seal;
 use quorate_core::types::{CustodianId, DataKey, NodeId, RootKey, Secret, codec};
@@ -159,20 +160,17 @@ impl Vault {
     }
 
     /// Returns the key to which other nodes seal key versions. The first call creates its file.
-    ///
-    /// An unreadable file is replaced: nothing is stored under this key.
     pub fn transfer_key(&mut self) -> Result<Arc<RecipientKey>, VaultProblem> {
         if let Some(key) = &self.transfer_key {
             return Ok(key.clone());
         }
-        let path = self.path.with_file_name(TRANSFER_FILE);
-        let seed = files::read_secret32(&path).or_else(|_| {
-            let seed = draw()?;
-            let text = Zeroizing::new(hex::encode(seed.expose()));
-            files::replace(&path, text.as_bytes(), Access::Secret)?;
-            Ok::<_, VaultProblem>(seed)
-        })?;
-        Ok(self.transfer_key.insert(Arc::new(RecipientKey::from_seed(&seed))).clone())
+        let key = load_transfer_key(&self.path.with_file_name(""))?;
+        Ok(self.transfer_key.insert(Arc::new(key)).clone())
+    }
+
+    /// Returns the fingerprint that officers approve, in hex.
+    pub(crate) fn node_fingerprint(&mut self) -> Result<String, VaultProblem> {
+        Ok(hex::encode(NodeKey::of(&*self.transfer_key()?).public().fingerprint()))
     }
 
     fn mark(&self) -> PathBuf {
@@ -369,6 +367,16 @@ impl Vault {
         (self.table, self.entries) = (table, entries);
         Ok(())
     }
+}
+
+/// Reads the transfer key in `dir`, or creates it. It is never replaced, because peers pin it.
+pub(crate) fn load_transfer_key(dir: &Path) -> Result<RecipientKey, VaultProblem> {
+    let path = dir.join(TRANSFER_FILE);
+    if !path.exists() {
+        let text = Zeroizing::new(hex::encode(draw()?.expose()));
+        files::replace(&path, text.as_bytes(), Access::Secret)?;
+    }
+    Ok(RecipientKey::from_seed(&files::read_secret32(&path)?))
 }
 
 fn fill(bytes: &mut [u8]) -> Result<(), VaultProblem> {

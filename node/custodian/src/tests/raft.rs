@@ -1,5 +1,7 @@
 //! Three nodes with real raft, TLS and files answer a home node.
 
+mod impostors;
+
 use super::*;
 use quorate_core::types::codec;
 use quorate_net::clock::system_clock;
@@ -25,7 +27,9 @@ struct Node {
 }
 
 struct RaftWorld {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
+    ch: Entity,
+    addresses: BTreeMap<NodeId, String>,
     nodes: BTreeMap<NodeId, Node>,
     home: PeerClient,
     policy: PolicyId,
@@ -50,10 +54,10 @@ async fn node(
     let server = PeerServer::new(trust.clone(), certs.clone(), ServerOptions::default());
     let client = PeerClient::new(trust, certs, PeerClientOptions::default());
     let listen = listener.local_addr().unwrap();
-    server.serve(listener, stop.clone());
     let config = Config::load(&ch.config_path(n)).unwrap();
     let storage = StorageOptions { store: StoreKind::Redb, ..StorageOptions::default() };
     let storage = Storage::open(&config.data_dir, storage).unwrap();
+    let guard = PeerGuard::install(&config, &client, &server).unwrap();
     let machine = Arc::new(machine(&ch.descriptor).unwrap());
     let group = storage.group(GROUP, machine).unwrap();
     let options = ClusterOptions {
@@ -76,8 +80,9 @@ async fn node(
     };
     let started = Cluster::start(options, vec![(GROUP, group)], client.clone(), &server).await;
     let cluster = started.unwrap();
-    let custodian =
-        Custodian::open(&config, &cluster, client, &server, &Workers::new(stop.clone())).unwrap();
+    let workers = Workers::new(stop.clone());
+    let custodian = Custodian::open(&config, &cluster, client, &server, &guard, &workers).unwrap();
+    server.serve(listener, stop.clone());
     Node { cluster, custodian, stop, _storage: storage }
 }
 
@@ -118,7 +123,8 @@ impl RaftWorld {
             home.set_address(target(n), all[&n].clone());
             nodes.insert(n, node(n, listener, &all, &ch, &[&ae, &is, &br]).await);
         }
-        Self { _dir: dir, nodes, home, policy: policy.id(), log: ch.descriptor.log_key.unwrap().0 }
+        let log = ch.descriptor.log_key.unwrap().0;
+        Self { dir, ch, addresses: all, nodes, home, policy: policy.id(), log }
     }
 
     /// Asks as a home does: follows the leader, waits while the cluster is busy.
@@ -142,6 +148,21 @@ impl RaftWorld {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         panic!("no answer in twenty seconds")
+    }
+
+    async fn store_shares(&self) -> Home {
+        let home = self.meet().await;
+        let reply = self.ask(&home.store(&[1, 2], None)).await;
+        // The policy may be approved a moment after the first key is in use.
+        let reply = match reply {
+            CustodianReply::Store(o) if o.contains(&StoreOutcome::PolicyNotApproved) => {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                self.ask(&home.store(&[1, 2], None)).await
+            }
+            reply => reply,
+        };
+        assert_eq!(reply, CustodianReply::Store(vec![StoreOutcome::Stored; 2]));
+        home
     }
 
     async fn meet(&self) -> Home {
@@ -174,17 +195,7 @@ fn target(node: NodeId) -> PeerTarget {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shares_survive_their_leader() {
     let mut world = RaftWorld::new().await;
-    let home = world.meet().await;
-    let reply = world.ask(&home.store(&[1, 2], None)).await;
-    // The policy may be approved a moment after the first key is in use.
-    let reply = match reply {
-        CustodianReply::Store(o) if o.contains(&StoreOutcome::PolicyNotApproved) => {
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            world.ask(&home.store(&[1, 2], None)).await
-        }
-        reply => reply,
-    };
-    assert_eq!(reply, CustodianReply::Store(vec![StoreOutcome::Stored; 2]));
+    let home = world.store_shares().await;
     let release = CustodianRequest::Release(home.release(1, &[1, 2, 3]));
     let want = [Ok(true), Ok(true), Err(Refusal::NotHeld)];
     let CustodianReply::Release(first) = world.ask(&release).await else { panic!("a release") };

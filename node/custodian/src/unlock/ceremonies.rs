@@ -98,8 +98,8 @@ impl Custodian {
         let mut vault = self.0.vault.lock();
         let mut out = Vec::new();
         let has_no_keys = vault.is_open() && vault.keys().next().is_none();
-        if has_no_keys && let Ok(key) = vault.transfer_key() {
-            let (node, key) = (self.0.consensus.node(), hex::encode(key.public().hash()));
+        if has_no_keys && let Ok(key) = vault.node_fingerprint() {
+            let node = self.0.consensus.node();
             out.push(format!(
                 "this node has no keys; if it is new, the officers decide `approve-node {node} {key}`"
             ));
@@ -156,7 +156,7 @@ impl Custodian {
             }
         };
         let mut vault = self.0.vault.lock();
-        let transfer_key = vault.transfer_key().ok().map(|key| hex::encode(key.public().hash()));
+        let transfer_key = vault.node_fingerprint().ok();
         KeysView {
             node: self.0.consensus.node(),
             open: vault.is_open(),

@@ -11,6 +11,7 @@ use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::{draw, seeded};
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::keyslot::{key_held, transfer_info};
+use quorate_core::crypto::node_key::{NodeKey, NodePublic};
 use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, Secret, codec};
 use quorate_custody::unlock::SlotPublic;
@@ -34,6 +35,7 @@ type Version = (KeyKind, u32);
 #[derive(Serialize, Deserialize)]
 pub struct Proofs {
     transfer_key: RecipientPublic,
+    node_key: [u8; 32],
     proofs: Vec<(Version, [u8; 32])>,
 }
 
@@ -41,6 +43,8 @@ pub struct Proofs {
 pub(crate) struct Recipient {
     pub node: NodeId,
     pub transfer_key: RecipientPublic,
+    /// What officers approve. It covers the transfer key.
+    pub fingerprint: KeyHash,
     /// A key version in use that it has proved.
     pub shared: Option<Version>,
 }
@@ -75,7 +79,8 @@ impl Custodian {
         only: Option<Version>,
     ) -> TaskResult<Proofs> {
         let (own, mut vault) = (self.0.consensus.node(), self.0.vault.lock());
-        let transfer_key = vault.transfer_key()?.public();
+        let key = vault.transfer_key()?;
+        let (transfer_key, node_key) = (key.public(), NodeKey::of(&key).public().signing);
         let bound = bind(challenge, &transfer_key);
         let asked = vault.keys().filter(|(kind, v, _)| only.is_none_or(|only| only == (*kind, *v)));
         let mut proofs = Vec::from_iter(asked.map(|(kind, version, key)| {
@@ -83,7 +88,7 @@ impl Custodian {
         }));
         proofs.reverse();
         proofs.truncate(PROOFS_MAX);
-        Ok(Proofs { transfer_key, proofs })
+        Ok(Proofs { transfer_key, node_key, proofs })
     }
 
     /// Returns this node's copy of a key version, if the log says that it is in use.
@@ -103,7 +108,7 @@ impl Custodian {
         let (own, challenge) = (self.0.consensus.node(), *draw()?.expose());
         let reply =
             self.ask_node(node, &NodeRequest::Prove { challenge, only }, PEER_WAIT_MAX).await?;
-        let NodeReply::Proofs(Proofs { transfer_key, proofs }) = reply else {
+        let NodeReply::Proofs(Proofs { transfer_key, node_key, proofs }) = reply else {
             return Err(format!("node {node} sent an invalid reply").into());
         };
         let bound = bind(&challenge, &transfer_key);
@@ -112,7 +117,8 @@ impl Custodian {
             let expected = key_held(&key, node, own, kind.as_str(), version, &bound);
             bool::from(proof.ct_eq(&expected)).then_some((kind, version))
         });
-        Ok(Recipient { node, transfer_key, shared })
+        let public = NodePublic { signing: node_key, transfer_hash: transfer_key.hash() };
+        Ok(Recipient { node, transfer_key, fingerprint: KeyHash(public.fingerprint()), shared })
     }
 
     /// Challenges `node`, and notes a valid proof for a later handover.
@@ -147,7 +153,7 @@ impl Custodian {
 
     /// Returns whether both the leader's state and this node's own allow `access`.
     ///
-    /// This node's state may be from before the first share, and the leader is only a certificate.
+    /// This node's state may be from before the first share.
     pub(crate) async fn allows(&self, access: KeyAccess) -> TaskResult<bool> {
         let lead = self.0.consensus.lead();
         if lead.is_leader {
@@ -176,7 +182,7 @@ impl Custodian {
         window: bool,
     ) -> TaskResult<SealedKeys> {
         let to = self.challenge(node).await?;
-        let access = KeyAccess::Node { node, key: KeyHash(to.transfer_key.hash()) };
+        let access = KeyAccess::Node { node, key: to.fingerprint };
         let may_have_keys = to.shared.is_some()
             || self.allows(access).await?
             || window && self.handover(&to).await.is_ok();

@@ -2,7 +2,7 @@
 
 use super::frame::BODY_BYTES_MAX;
 use super::link::{self, Dialer, Link, Outgoing, Ticket};
-use super::{CallError, PeerIdentity, PeerTarget, ServiceId};
+use super::{CallError, NodeGuard, PeerIdentity, PeerTarget, ServiceId};
 use crate::pki::{CertSource, TrustStore};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -56,7 +56,13 @@ impl PeerClient {
             learned: RwLock::default(),
             links: Mutex::default(),
             ends: Mutex::default(),
+            guard: Default::default(),
         }))
+    }
+
+    /// Checks later connections to this node's own cluster. Only the first call has an effect.
+    pub fn set_guard(&self, guard: Arc<dyn NodeGuard>) {
+        let _ = self.0.guard.set(guard);
     }
 
     pub fn trust(&self) -> &Arc<TrustStore> {

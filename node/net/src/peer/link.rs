@@ -5,6 +5,7 @@
 //! caller report that the request was not sent.
 
 use super::frame::{self, Frame, FrameError, Kind};
+use super::guard::{Check, NodeGuard};
 use super::{CallError, PeerTarget, ServiceError, ServiceId};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use crate::platform::TcpStream;
@@ -16,7 +17,7 @@ use rustls_pki_types::ServerName;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncWriteExt, BufReader, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -73,6 +74,7 @@ pub(super) struct Dialer {
     pub links: Mutex<HashMap<PeerTarget, Arc<Link>>>,
     /// Expiry of the certificate that each peer presented last.
     pub ends: Mutex<BTreeMap<PeerTarget, SystemTime>>,
+    pub guard: OnceLock<Arc<dyn NodeGuard>>,
 }
 
 impl Dialer {
@@ -222,10 +224,15 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socke
     // In TLS 1.3, the client finishes before the server has checked its certificate. Wait for the
     // greeting, so that a rejection is reported as "not sent".
     match frame::read(&mut stream).await {
-        Ok(f) if f.kind == Kind::Pong => Ok(stream),
-        Ok(f) => Err(format!("{address}: expected a greeting, got a {:?} frame", f.kind)),
-        Err(e) => Err(format!("{address}: refused this node: {e}")),
+        Ok(f) if f.kind == Kind::Pong => {}
+        Ok(f) => return Err(format!("{address}: expected a greeting, got a {:?} frame", f.kind)),
+        Err(e) => return Err(format!("{address}: refused this node: {e}")),
     }
+    if let Some(guard) = dialer.guard.get().filter(|_| target.cluster == dialer.trust.own().id) {
+        let check = Check::new(&**guard, target.node, stream.get_ref().1)?;
+        check.run_client(&mut stream).await.map_err(|why| format!("{address}: {why}"))?;
+    }
+    Ok(stream)
 }
 
 /// Runs a connection and returns why it ended. Unanswered requests fail as unknown.

@@ -11,10 +11,12 @@
 
 pub mod client;
 pub mod frame;
+mod guard;
 mod link;
 pub mod server;
 
 pub use client::{PeerClient, PeerClientOptions};
+pub use guard::NodeGuard;
 pub use server::{PeerServer, ServerOptions};
 
 use crate::config::ClusterRole;
@@ -50,6 +52,8 @@ pub mod services {
     pub const CLOCK: ServiceId = 9;
     /// Between the nodes of one cluster: the accepted trust bundle.
     pub const TRUST: ServiceId = 12;
+    /// Between the nodes of one custodian: the first request of each connection.
+    pub const NODE_KEY: ServiceId = 13;
 }
 
 /// A peer's identity, taken from its certificate.

@@ -1,6 +1,7 @@
 //! The serving side of the peer plane.
 
 use super::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
+use super::guard::{Check, NodeGuard};
 use super::link::{Socket, WRITE_BATCH_MAX, WRITE_WAIT_MAX, buffered, flush, gather};
 use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
 use crate::limits::{
@@ -16,7 +17,7 @@ use quorate_core::types::codec;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, mpsc};
@@ -58,6 +59,7 @@ pub struct PeerServer {
     /// Separate from handshakes, so that callers without a certificate cannot displace a peer.
     authenticated: Arc<FairPool>,
     services: RwLock<HashMap<ServiceId, Registration>>,
+    guard: OnceLock<Arc<dyn NodeGuard>>,
 }
 
 /// One authenticated connection.
@@ -92,7 +94,13 @@ impl PeerServer {
             handshakes_max,
             authenticated,
             services: RwLock::default(),
+            guard: OnceLock::new(),
         })
+    }
+
+    /// Checks later connections from this node's own cluster. Only the first call has an effect.
+    pub fn set_guard(&self, guard: Arc<dyn NodeGuard>) {
+        let _ = self.guard.set(guard);
     }
 
     /// Registers a service. `in_flight_max` applies to each connection separately.
@@ -146,7 +154,7 @@ impl PeerServer {
             metrics::counter!("quorate_peer_refused_total").increment(1);
             warn_throttled!(%address, "peer plane: connection refused: {why}");
         };
-        let stream = match handshake {
+        let mut stream = match handshake {
             Ok(Ok(stream)) => stream,
             Ok(Err(e)) => return refused(format!("TLS: {e}")),
             Err(_) => return refused("the TLS handshake timed out".into()),
@@ -158,6 +166,13 @@ impl PeerServer {
         let Some(cluster) = trusted.get(&peer.who.cluster) else {
             return refused("its cluster was not trusted when it connected".into());
         };
+        let check = tokio::time::timeout(HANDSHAKE_WAIT_MAX, self.check(&mut stream, &peer.who));
+        match admission.revoked.run_until_cancelled(check).await {
+            Some(Ok(Ok(()))) => {}
+            Some(Ok(Err(why))) => return refused(why),
+            Some(Err(_)) => return refused(format!("{} sent no node key in time", peer.who)),
+            None => return count_dropped("peer", "revoked"),
+        }
         // A drill has a share of its own, so that it cannot take the connections of its home.
         let name = [peer.who.cluster.as_bytes(), &[u8::from(peer.is_drill)]].concat();
         let principal = Principal::Verified(blake3::hash(&name).into());
@@ -186,6 +201,18 @@ impl PeerServer {
             ended = serving => ended,
         };
         tracing::debug!(peer = %peer.who, %address, "peer connection ended: {ended}");
+    }
+
+    async fn check(
+        &self,
+        stream: &mut TlsStream<Socket>,
+        who: &PeerIdentity,
+    ) -> Result<(), String> {
+        let Some(guard) = self.guard.get().filter(|_| who.cluster == self.own.cluster) else {
+            return Ok(());
+        };
+        let check = Check::new(&**guard, who.node, stream.get_ref().1)?;
+        check.run_server(stream).await
     }
 
     fn identify(stream: &TlsStream<Socket>, address: SocketAddr) -> Result<Peer, String> {

@@ -111,6 +111,10 @@ impl KnownNodes {
         }
     }
 
+    pub fn removed(&self) -> BTreeSet<NodeId> {
+        self.state.lock().removed.clone()
+    }
+
     /// Checks that `node` was never removed or seen with another incarnation.
     pub fn may_join(&self, node: NodeId, incarnation: u64) -> Result<(), NodeRefusal> {
         self.state.lock().check(node, incarnation)

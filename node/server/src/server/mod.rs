@@ -18,7 +18,7 @@ pub use policies::PoliciesError;
 
 use quorate_core::types::HomeId;
 use quorate_core::types::kv::Machine;
-use quorate_custodian_node::{Custodian, OpenProblem};
+use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
 use quorate_home_node::{CHUNKS_IN_FLIGHT_MAX, Home, HomeConfig};
@@ -144,6 +144,9 @@ impl Node {
         }
         let stop = CancellationToken::new();
         let workers = Workers::new(stop.clone());
+        let is_custodian = config.role == ClusterRole::Custodian;
+        let guard =
+            is_custodian.then(|| PeerGuard::install(&config, &client, &server)).transpose()?;
         let cluster = Cluster::start(
             ClusterOptions { workers: workers.clone(), ..ClusterOptions::of(&config, trust.own()) },
             groups,
@@ -151,19 +154,20 @@ impl Node {
             &server,
         )
         .await?;
-        let role = match config.role {
-            ClusterRole::Custodian => Role::Custodian(Custodian::open(
+        let role = match (config.role, &guard) {
+            (_, Some(guard)) => Role::Custodian(Custodian::open(
                 &config,
                 &cluster,
                 client.clone(),
                 &server,
+                guard,
                 &workers,
             )?),
-            ClusterRole::Home => {
+            (ClusterRole::Home, None) => {
                 let peers = client.clone();
                 Role::Home(start_home(&config, &trust, &cluster, peers, &server, &workers)?)
             }
-            ClusterRole::Authority => return Err(no_node(&config.cluster)),
+            (_, None) => return Err(no_node(&config.cluster)),
         };
         let clock = match &role {
             Role::Custodian(custodian) => custodian.clock(),

@@ -180,22 +180,23 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     let chat = world.chat("membership");
     world.send(&chat, &["one".into()]);
     let address = join(&mut world, "ch", 4).to_string();
-    let add = |id: &str, at: &str| {
-        world.quorate(&["cluster", "add-node", "ch", "--node", id, "--address", at])
-    };
-    let done = add("4", &address);
-    assert_eq!(done.code, Some(0), "{done:?}");
-    // It votes, but its certificate alone gets it no keys.
-    let health = world.d.node(&node("ch", 4)).health.to_string();
-    let ready = eventually(Duration::from_secs(3), || {
-        let (_, text) = quorate_tests::deployment::http_get(&health, "/readyz")?;
-        anyhow::ensure!(!text.contains("no key version is loaded"), "{text}");
-        Ok(())
-    });
-    assert!(ready.is_err(), "an unapproved node got keys");
+    let add = ["cluster", "add-node", "ch", "--node", "4", "--address", &address];
+    let refused = world.quorate(&add);
+    assert!(refused.code != Some(0) && refused.err.contains("approve-node"), "{refused:?}");
+    // Node 3 is down while node 4 is approved, joins and becomes the leader.
+    world.d.stop(&node("ch", 3)).unwrap();
     crate::lifecycle::guide::Shell::at(&world, "ch", 4)
         .set("NEW_NODE", 4)
         .run("nodes#approve-a-custodians-new-node");
+    let succeeds = |args: &[&str]| {
+        let ran = world.quorate(args);
+        anyhow::ensure!(ran.code == Some(0), "{ran:?}");
+        Ok(())
+    };
+    eventually(Duration::from_secs(60), || succeeds(&add)).unwrap();
+    let lead = ["cluster", "transfer-leader", "ch", "--to", "4"];
+    eventually(Duration::from_secs(60), || succeeds(&lead)).unwrap();
+    world.d.start_node(&node("ch", 3)).unwrap();
     world.wait_ready();
     world.wait_equal_states("ch", Duration::from_secs(30));
 

@@ -1,0 +1,157 @@
+//! Checks the node key on each connection between the nodes of this custodian.
+//!
+//! [`KnownPeers`] decides. This module gives it the facts, and stores it in the file `keys.peers`.
+
+use crate::custodian::{Custodian, Inner};
+use crate::key_versions::vault::{VaultProblem, load_transfer_key};
+use crate::open::{GROUP, OpenProblem};
+use parking_lot::Mutex;
+use quorate_authz::officers::KeyHash;
+use quorate_core::crypto::node_key::NodeKey;
+use quorate_core::types::{NodeId, codec};
+use quorate_custody::{KeyAccess, KnownPeers, NodeIntroduction, PeerStanding, has_stored_shares};
+use quorate_net::config::Config;
+use quorate_net::peer::{NodeGuard, PeerClient, PeerServer};
+use quorate_net::pki::files::{self, Access, FileError};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_raft::cluster::{Cluster, WeakCluster};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+const PEERS_FILE: &str = "keys.peers";
+const FORMAT: u8 = 1;
+/// A node whose leader was confirmed longer ago may have missed the first share.
+const CONFIRMED_MS_MAX: u64 = 2_000;
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Refuses connections to and from nodes of this custodian that have only a certificate.
+pub struct PeerGuard {
+    node: NodeId,
+    key: NodeKey,
+    path: PathBuf,
+    known: Mutex<KnownPeers>,
+    /// Weak, because both own the client that owns this guard.
+    state: OnceLock<(Weak<Inner>, WeakCluster)>,
+}
+
+/// Also covers the node's own key, so that a damaged seed is noticed at the start.
+fn checksum(key: &NodeKey, body: &[u8]) -> [u8; 32] {
+    blake3::keyed_hash(&key.public().fingerprint(), body).into()
+}
+
+fn decode_file(key: &NodeKey, bytes: &[u8]) -> Result<KnownPeers, String> {
+    let checked =
+        bytes.split_first_chunk::<32>().filter(|(sum, body)| **sum == checksum(key, body));
+    let (_, body) = checked.ok_or("wrong checksum, or `keys.transfer` has changed")?;
+    codec::decode("known peers", FORMAT, body).map_err(|e| e.to_string())
+}
+
+impl PeerGuard {
+    /// Guards `client` and `server`. Call it before the cluster starts, which dials at once.
+    pub fn install(
+        config: &Config,
+        client: &PeerClient,
+        server: &PeerServer,
+    ) -> Result<Arc<Self>, OpenProblem> {
+        files::make_dir(&config.data_dir)?;
+        let key = NodeKey::of(&load_transfer_key(&config.data_dir)?);
+        let path = config.data_dir.join(PEERS_FILE);
+        let known = match path.exists() {
+            true => decode_file(&key, &files::read(&path)?)
+                .map_err(|reason| VaultProblem::Damaged { path: path.clone(), reason })?,
+            false => KnownPeers::default(),
+        };
+        let (known, state) = (Mutex::new(known), OnceLock::new());
+        let guard = Arc::new(Self { node: config.node, key, path, known, state });
+        client.set_guard(guard.clone());
+        server.set_guard(guard.clone());
+        Ok(guard)
+    }
+
+    /// Lets the guard read the node's state. Until then, it accepts no peer.
+    pub(crate) fn attach(self: &Arc<Self>, of: &Custodian, cluster: &Cluster, workers: &Workers) {
+        let _ = self.state.set((Arc::downgrade(&of.0), cluster.downgrade()));
+        workers.add("note-first-share").spawn(FirstShare(self.clone()));
+    }
+
+    fn state(&self) -> Option<(Custodian, Cluster)> {
+        let (inner, cluster) = self.state.get()?;
+        Some((Custodian(inner.upgrade()?, None), cluster.upgrade()?))
+    }
+
+    /// Returns what is known, with what the node's state adds to it.
+    fn refresh(&self, stored: &KnownPeers) -> Result<KnownPeers, String> {
+        let (custodian, cluster) = self.state().ok_or("this node is starting or stopping")?;
+        let mut known = stored.clone();
+        if !known.is_strict() && custodian.view(has_stored_shares).map_err(|e| e.to_string())? {
+            known.set_strict();
+        }
+        known.removed.extend(cluster.removed_nodes());
+        Ok(known)
+    }
+
+    fn standing(&self, node: NodeId, introduction: &NodeIntroduction) -> Option<PeerStanding> {
+        let (custodian, cluster) = self.state()?;
+        let access = KeyAccess::Node { node, key: KeyHash(introduction.public.fingerprint()) };
+        if custodian.view(|kv| access.is_approved(kv, custodian.now())).ok()? {
+            return Some(PeerStanding::Approved);
+        }
+        let status = cluster.group(GROUP)?.status();
+        let is_empty =
+            status.voters.is_empty() && custodian.0.vault.lock().stored_versions().is_empty();
+        let is_current = status.confirmed_ms.is_some_and(|ms| ms <= CONFIRMED_MS_MAX);
+        (is_empty || is_current || status.has_member(node)).then_some(PeerStanding::Expected)
+    }
+
+    /// Blocks, but writes only a few times for each peer.
+    fn store(&self, stored: &mut KnownPeers, new: KnownPeers) -> Result<(), FileError> {
+        if *stored != new {
+            let body = codec::encode(FORMAT, &new);
+            let bytes = [&checksum(&self.key, &body)[..], &body].concat();
+            files::replace(&self.path, &bytes, Access::Public)?;
+            *stored = new;
+        }
+        Ok(())
+    }
+}
+
+impl NodeGuard for PeerGuard {
+    fn introduce(&self, to: NodeId, binding: &[u8; 32]) -> Vec<u8> {
+        let mut known = self.known.lock();
+        // A peer relies on `is_strict` for good, so it hears only what is stored.
+        if let Ok(new) = self.refresh(&known)
+            && let Err(e) = self.store(&mut known, new)
+        {
+            tracing::warn!("cannot store the known peers: {e}");
+        }
+        codec::encode(FORMAT, &known.introduce(&self.key, to, binding))
+    }
+
+    fn admit(&self, from: NodeId, binding: &[u8; 32], introduction: &[u8]) -> Result<(), String> {
+        let peer: NodeIntroduction =
+            codec::decode("introduction", FORMAT, introduction).map_err(|e| e.to_string())?;
+        let standing = self.standing(from, &peer).unwrap_or(PeerStanding::Unknown);
+        let mut known = self.known.lock();
+        let mut new = self.refresh(&known)?;
+        new.admit((self.node, self.key.public()), (from, &peer), binding, standing)
+            .map_err(|why| format!("node {from} {why}"))?;
+        match self.store(&mut known, new) {
+            Err(e) if !known.has_pinned(from) => Err(format!("cannot pin node {from}: {e}")),
+            // A full disk must not separate nodes that know each other.
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Stores that a share has arrived, because the state may be older after a restart.
+struct FirstShare(Arc<PeerGuard>);
+
+impl Worker for FirstShare {
+    async fn work(&mut self, _: &Step) -> WorkResult {
+        let mut known = self.0.known.lock();
+        let new = self.0.refresh(&known)?;
+        self.0.store(&mut known, new)?;
+        Ok(if known.is_strict() { Next::Done } else { Next::After(CHECK_EVERY) })
+    }
+}
