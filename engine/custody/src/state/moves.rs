@@ -222,8 +222,8 @@ impl Route {
         for key in &batch.keys {
             let is_due = key.expires_ms.is_some_and(|at| at <= now_ms)
                 || any_pending && pending(kv, &key.key_id)?.is_some();
-            let is_late =
-                batch.is_repair() && precedes_erasure(kv, (&key.chat, key.epoch), &key.key_id)?;
+            let is_late = batch.is_repair()
+                && precedes_erasure(kv, (&batch.home, &key.chat, key.epoch), &key.key_id)?;
             let result = match view::share(kv, &key.key_id)? {
                 _ if is_due => Err(KeyRefusal::Destroyed),
                 // An attestation has listed the keys that remain of this epoch.

@@ -113,6 +113,7 @@ fn a_repair_bypasses_no_freeze_and_undoes_no_shred() {
 fn a_repair_brings_no_key_that_is_older_than_an_erased_one_of_its_epoch() {
     use crate::state::erasure::remaining::record_erasure;
     let mut s = Scene::incomplete(None);
-    record_erasure(&mut s.at('d').bench.kv, (&chat(1), EPOCH), &key(9), WallMs::MAX).unwrap();
+    record_erasure(&mut s.at('d').bench.kv, (&home("ae"), &chat(1), EPOCH), &key(9), WallMs::MAX)
+        .unwrap();
     assert_eq!(s.repair('d'), refused_keys(&[1], KeyRefusal::Destroyed));
 }
