@@ -112,6 +112,11 @@ impl Run<'_> {
         match &c.step {
             MoveStep::Refuse(why) => Err(why.clone().into()),
             MoveStep::Deal => self.deal(draft, &route, batch),
+            MoveStep::RepairParts(absent) => {
+                draft.entry.reason = Some(absent.to_string());
+                route.require_not_lost(self.kv, absent, draft.time_ms())?;
+                self.deal(draft, &route, batch)
+            }
             MoveStep::Store { version, shares } => {
                 self.receive(draft, &route, batch, *version, shares)
             }

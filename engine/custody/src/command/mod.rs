@@ -282,7 +282,7 @@ impl Command {
             Command::Abandon(_) => EntryKind::Abandon,
             Command::Erase(_) => EntryKind::Erase,
             Command::Move(c) => match c.step {
-                MoveStep::Deal => EntryKind::MoveDeal,
+                MoveStep::Deal | MoveStep::RepairParts(_) => EntryKind::MoveDeal,
                 MoveStep::Store { .. } => EntryKind::MoveStore,
                 MoveStep::Retire { .. } => EntryKind::MoveRetire,
                 MoveStep::Refuse(_) => EntryKind::MoveRefused,
@@ -446,7 +446,7 @@ fn moved(c: &Move) -> Result<(), String> {
     count("keys", keys.len())?;
     match &c.step {
         _ if keys.len() != c.batch.keys.len() => Err("a key occurs twice".into()),
-        MoveStep::Deal => Ok(()),
+        MoveStep::Deal | MoveStep::RepairParts(_) => Ok(()),
         MoveStep::Store { shares, .. } if shares.len() != keys.len() => {
             Err("each key needs one share".into())
         }

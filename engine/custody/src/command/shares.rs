@@ -157,6 +157,8 @@ pub enum MoveStep {
     },
     /// Records why the leader refused a request.
     Refuse(MoveRefusal),
+    /// Sends this custodian parts of shares that it has confirmed to lack.
+    RepairParts(CustodianId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use crate::command::reply::{Applied, Committed, Effect};
 use crate::command::{MoveStep, MovedShare, Wrapped};
 use crate::leader::{Place, WrappingKeys, check_keys, nonce, unwrap_checked};
 use crate::state::moves::{MoveError, Route};
+use crate::state::view::Held;
 use quorate_authz::chain::most_reported;
 use quorate_core::crypto::seal::{RecipientKey, open_parts, parts_info, seal_parts};
 use quorate_core::crypto::sign::SigningKey;
@@ -324,26 +325,47 @@ impl Mover<'_> {
         Ok(MoveStep::Store { version: wrapping.0, shares })
     }
 
-    /// Seals this dealer's parts of the shares that the owner of `absent` lacks.
-    pub fn repair_parts(
+    /// Confirms to a dealer that this custodian lacks these shares, and has this key.
+    ///
+    /// A signed statement would not do. Its log key alone would get a thief the existing shares.
+    pub fn confirm_lack(
         &self,
         kv: &dyn KvRead,
+        batch: &Batch,
+        key: &SealingKeyStatement,
+    ) -> Result<(), MoveError> {
+        let own = self.keys.sealing_key(key.version);
+        if own.is_none_or(|own| own.public() != key.public) {
+            return Err(MoveRefusal::Unproven(self.place.custodian.clone()).into());
+        }
+        let all = batch.keys.iter().zip(self.route.received(kv, batch, self.now_ms)?);
+        let known = all.filter(|(_, held)| !matches!(held, Held::Nothing));
+        Ok(MoveRefusal::if_any(known.map(|(key, _)| (key.key_id, KeyRefusal::Conflict)).collect())?)
+    }
+
+    /// Checks a request for parts. The owner of `absent` must have [confirmed](Self::confirm_lack) it.
+    pub fn prepare_repair_parts(
+        &self,
         delivery: &Delivery,
         absent: &SealingKeyStatement,
-        rng: &mut dyn CryptoRng,
-    ) -> Result<SealedParts, MoveError> {
-        let batch = &delivery.batch;
+    ) -> Result<MoveStep, MoveRefusal> {
+        self.sealing_key_of(std::slice::from_ref(absent), &absent.custodian)?;
+        self.repair_parts(delivery, &absent.custodian)?;
+        Ok(MoveStep::RepairParts(absent.custodian.clone()))
+    }
+
+    /// Computes this dealer's parts of the shares of `absent`.
+    fn repair_parts(
+        &self,
+        delivery: &Delivery,
+        absent: &CustodianId,
+    ) -> Result<Parts, MoveRefusal> {
         // In a move, dealers may deal from different attempts, which only its checks exclude.
-        if !batch.is_repair() {
-            return Err(invalid("the batch is not a repair").into());
+        if !delivery.batch.is_repair() {
+            return Err(invalid("the batch is not a repair"));
         }
-        // A freeze or a shred may have come after the dealing.
-        self.route.dealt(kv, batch, self.now_ms)?;
-        let key = self.sealing_key_of(std::slice::from_ref(absent), &absent.custodian)?;
-        let structure = self.route.from.structure();
-        let parts = reshare::repair_parts(structure, &self.unseal(delivery)?, &key.custodian)
-            .ok_or_else(|| invalid("the dealers' shares do not determine the missing ones"))?;
-        Ok(self.seal(&parts, key, &batch.repair_hash(), rng)?)
+        reshare::repair_parts(self.route.from.structure(), &self.unseal(delivery)?, absent)
+            .ok_or_else(|| invalid("the dealers' shares do not determine the missing ones"))
     }
 
     /// Computes the shares that this custodian lacks, and checks that the home split exactly these.
@@ -442,6 +464,11 @@ impl Mover<'_> {
             (ReshareRequest::Retire(request), Effect::Retired(kept)) => {
                 let body = Retirement { entry, time_ms, kept: kept.clone() };
                 Ok(ReshareReply::Retired(self.sign(&request.batch, body)))
+            }
+            (ReshareRequest::RepairParts(delivery, absent), Effect::Dealt { .. }) => {
+                let parts = self.repair_parts(delivery, &absent.custodian)?;
+                let hash = delivery.batch.repair_hash();
+                self.seal(&parts, absent, &hash, rng).map(ReshareReply::RepairParts)
             }
             (ReshareRequest::Repair(..), Effect::Received(_)) => Ok(ReshareReply::Repaired),
             (_, Effect::NotMoved(why)) => Err(why.clone()),

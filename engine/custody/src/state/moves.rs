@@ -134,6 +134,20 @@ impl Route {
         Err(MoveRefusal::NotDeclaredLost { policy, custodians: declare }.into())
     }
 
+    /// Refuses a repair for a custodian that the officers declared lost: a thief may run it.
+    pub(crate) fn require_not_lost(
+        &self,
+        kv: &dyn KvRead,
+        id: &CustodianId,
+        at_ms: WallMs,
+    ) -> Result<(), MoveError> {
+        let declared = rows::get::<LossDeclaration>(kv, &LossDeclaration::key(&self.from.id()))?;
+        if declared.is_some_and(|row| at_ms < row.end_ms && row.custodians.contains(id)) {
+            return Err(MoveRefusal::Invalid(format!("the officers declared {id} lost")).into());
+        }
+        Ok(())
+    }
+
     /// Whether this move may destroy a share under `policy`: that of an earlier or failed move.
     ///
     /// Otherwise the custodians of a weak policy could "refresh" any key into garbage.

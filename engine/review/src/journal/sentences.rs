@@ -85,6 +85,9 @@ impl Narrator {
                 format!("{shares} for a {} by {account}", reason.replace('_', " "))
             }
             K::OrderRelease => format!("{shares} under {order}"),
+            K::MoveDeal if entry.reason.is_some() => {
+                format!("{shares} to repair those of custodian {reason}")
+            }
             K::MoveDeal | K::MoveStore | K::MoveRefused if entry.number == Some(0) => {
                 format!("{shares} in a repair of missing shares")
             }

@@ -149,6 +149,8 @@ pub struct Replay {
     stored_batches: BTreeMap<u64, Option<HexBytes<32>>>,
     /// An entry that destroyed old shares, a new custodian, that custodian's entry, and the batch.
     confirmations: Vec<(u64, CustodianId, u64, Option<HexBytes<32>>)>,
+    /// For each custodian and key, the newest entry that sent it parts for a repair, and its time.
+    repairs: BTreeMap<(CustodianId, KeyId), (u64, WallMs)>,
     /// The end of each chat's latest legal hold.
     holds: BTreeMap<ChatId, WallMs>,
     orders: BTreeMap<OrderId, OrderState>,

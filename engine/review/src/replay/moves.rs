@@ -2,10 +2,11 @@
 
 use super::deletions::OVERDUE_MS;
 use super::disclosed_fields::DisclosedFields;
+use super::tally::DAY_MS;
 use super::{Replay, ReplayedLogs, Share};
 use crate::finding::{Code, Findings};
 use crate::words::{counted, time};
-use quorate_core::types::{KeyId, WallMs};
+use quorate_core::types::{CustodianId, KeyId, WallMs};
 use quorate_log::{Entry, EntryKind, KeyOutcome};
 use std::collections::BTreeMap;
 
@@ -34,6 +35,9 @@ impl Replay {
         for line in &entry.keys {
             if line.outcome == KeyOutcome::Dealt {
                 self.check_share(entry, line, fields);
+                if let Some(Ok(absent)) = entry.reason.as_deref().map(CustodianId::new) {
+                    self.repairs.insert((absent, line.key), (entry.index, entry.time_ms));
+                }
             }
             let Some(share) = self.shares.get_mut(&line.key) else { continue };
             share.moved_ms = Some(entry.time_ms);
@@ -69,6 +73,15 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findi
                     "old shares were destroyed, but entry {at} of {by} does not store the new ones"
                 );
                 found.add(Code::DestroyedWithoutCause, custodian.as_str(), vec![*entry], what);
+            }
+        }
+        for ((absent, key), (entry, time_ms)) in &log.repairs {
+            let held = logs.get(absent).and_then(|(other, _)| other.shares.get(key));
+            // The day covers wrong clocks, and a share that arrived during its repair.
+            if held.is_some_and(|share| share.stored_ms.saturating_add(DAY_MS) < *time_ms) {
+                let what =
+                    format!("parts of key {key} were sent for {absent}, which had its share");
+                found.add(Code::ReleaseUnjustified, custodian.as_str(), vec![*entry], what);
             }
         }
         let overdue = |(key, share): (&KeyId, &Share)| {

@@ -49,3 +49,20 @@ fn an_audit_finds_unapproved_moves_and_old_shares_that_go_too_early_or_stay() {
         last(log).policy = Some(PolicyId([1; 32]));
     });
 }
+
+#[test]
+fn an_audit_finds_a_repair_for_a_custodian_that_had_its_share() {
+    let codes = |key: u8| {
+        let mut w = World::honest();
+        let absent = w.logs[1].name;
+        w.logs.iter_mut().for_each(|log| log.store(LATE, CHAT, &[103]));
+        w.logs[0].put(EntryKind::MoveDeal, LATE, |l| {
+            (l.entry.from_policy, l.entry.policy) = (Some(policy().id()), Some(policy().id()));
+            (l.entry.home, l.entry.number, l.entry.reason) =
+                (Some(home()), Some(0), Some(absent.into()));
+            l.keys(CHAT, &[key], KeyOutcome::Dealt);
+        });
+        w.codes()
+    };
+    assert_eq!((codes(103), codes(3)), (vec![], vec!["release_unjustified"]));
+}

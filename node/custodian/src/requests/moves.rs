@@ -3,11 +3,14 @@
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::Custodian;
 use crate::requests::departure::ReleaseGuard;
+use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
 use quorate_authz::AuthorisedPeer;
 use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
-use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest};
+use quorate_protocol::peer::{
+    CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest, SealingKeyStatement,
+};
 use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, ReshareReply};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,12 +86,10 @@ impl Custodian {
                 Ok(reply) => return Ok((reply, None)),
                 Err(e) => Err(e),
             },
-            ReshareRequest::RepairParts(..) => {
-                match self.compute(&call, Self::repair_parts).await {
-                    Ok(reply) => return Ok((reply, None)),
-                    Err(e) => Err(e),
-                }
-            }
+            ReshareRequest::RepairParts(_, absent) => match self.ask_lack(&batch, absent).await {
+                Ok(()) => self.compute(&call, Self::prepare_move).await,
+                Err(e) => Err(e),
+            },
             _ => self.compute(&call, Self::prepare_move).await,
         };
         let step = match prepared {
@@ -110,6 +111,9 @@ impl Custodian {
                 Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
             }
             ReshareRequest::Retire(r) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
+            ReshareRequest::RepairParts(delivery, absent) => {
+                Ok(mover.prepare_repair_parts(delivery, absent)?)
+            }
             ReshareRequest::Repair(delivery, commitments) => {
                 let key = self.key_to_store(mover)?;
                 Ok(mover.prepare_repair(delivery, commitments, key, &mut rand::rng())?)
@@ -128,16 +132,35 @@ impl Custodian {
         Ok(key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?)
     }
 
-    fn repair_parts(
+    /// Asks the custodian itself, not the home, whether it needs a repair with this sealing key.
+    async fn ask_lack(&self, batch: &Batch, key: &SealingKeyStatement) -> StepResult<()> {
+        let id = &key.custodian;
+        let peer = self.approved_peers().into_iter().find(|peer| peer.id == *id);
+        let peer = peer.ok_or_else(|| MoveRefusal::Untrusted(id.clone()))?;
+        let request = ExchangeRequest::Lacks(Box::new((batch.clone(), key.clone())));
+        match self.ask_leader(&peer, &mut None, &request).await {
+            Some(ExchangeReply::Done) => Ok(()),
+            Some(ExchangeReply::NoRepair(why @ MoveRefusal::Keys(_))) => Err(why.into()),
+            Some(_) => Err(MoveRefusal::Unproven(id.clone()).into()),
+            None => Err(busy(format!("{id} does not say whether it lacks these shares")).into()),
+        }
+    }
+
+    /// Answers [`Self::ask_lack`].
+    pub(crate) async fn answer_lack(
         &self,
-        mover: &Mover<'_>,
-        request: &ReshareRequest,
-    ) -> StepResult<ReshareReply> {
-        let ReshareRequest::RepairParts(delivery, absent) = request else {
-            return Err(invalid("this request asks for no parts").into());
-        };
-        self.decide_move(|kv| mover.repair_parts(kv, delivery, absent, &mut rand::rng()))
-            .map(ReshareReply::RepairParts)
+        batch: &Batch,
+        key: &SealingKeyStatement,
+    ) -> RequestResult<ExchangeReply> {
+        self.0.consensus.read_index().await?;
+        self.require_log_compared()?;
+        let route = quorate_custody::check_batch(batch).map_err(invalid)?;
+        let confirm = |mover: &Mover<'_>| self.decide_move(|kv| mover.confirm_lack(kv, batch, key));
+        match self.with_mover(&route, confirm) {
+            Ok(()) => Ok(ExchangeReply::Done),
+            Err(StepError::Refused(why)) => Ok(ExchangeReply::NoRepair(why)),
+            Err(StepError::Failed(e)) => Err(e),
+        }
     }
 
     async fn commit_move(
@@ -149,7 +172,8 @@ impl Custodian {
     ) -> StepResult<StepAnswer> {
         let term = self.require_leader()?.term;
         // Like a release, parts must not leave after a freeze or shred was confirmed.
-        let leaving = matches!(step, MoveStep::Deal).then(|| self.0.gate.begin());
+        let leaving =
+            matches!(step, MoveStep::Deal | MoveStep::RepairParts(_)).then(|| self.0.gate.begin());
         quorate_net::failpoint!("custodian-move-before-propose");
         let committed =
             self.submit(Command::Move(Box::new(Move { ca: *who.ca(), batch, step }))).await?;

@@ -27,7 +27,8 @@ use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_net::workers::{Next, WorkResult, Workers};
-use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, SealingKeyStatement};
+use quorate_protocol::reshare::{Batch, MoveRefusal};
 use quorate_protocol::takeover::SignedTakeover;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,8 @@ pub enum ExchangeRequest {
     Froze(FreezeReport),
     /// Asks for the newest confirmed takeover of each home.
     Takeovers,
+    /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
+    Lacks(Box<(Batch, SealingKeyStatement)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +97,7 @@ pub enum ExchangeReply {
     Freezes(FreezeReport),
     Done,
     Takeovers(Vec<SignedTakeover>),
+    NoRepair(MoveRefusal),
 }
 
 impl Exchange {
@@ -219,6 +223,7 @@ impl Custodian {
             ExchangeRequest::Takeovers => {
                 ExchangeReply::Takeovers(self.confirmed_takeovers().await?)
             }
+            ExchangeRequest::Lacks(asked) => self.answer_lack(&asked.0, &asked.1).await?,
             ExchangeRequest::Endorsed => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
                 ExchangeReply::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)

@@ -215,10 +215,7 @@ impl Scene {
                 mover.prepare_store(r, checks, (1, &keys.0), &mut bench.rng)?
             }
             ReshareRequest::Retire(r) => mover.prepare_retire(&bench.kv, r).map_err(refusal)?,
-            ReshareRequest::RepairParts(r, absent) => {
-                let parts = mover.repair_parts(&bench.kv, r, absent, &mut bench.rng);
-                return parts.map(ReshareReply::RepairParts).map_err(refusal);
-            }
+            ReshareRequest::RepairParts(r, absent) => mover.prepare_repair_parts(r, absent)?,
             ReshareRequest::Repair(r, all) => {
                 mover.prepare_repair(r, all, (1, &keys.0), &mut bench.rng)?
             }

@@ -61,6 +61,7 @@ fn a_repair_restores_the_missing_shares_and_the_spare_dealer() {
         assert!(s.opens(OLD, "abd", 0) && s.opens(OLD, "bcd", 0));
     }
     assert_eq!((s.at('a').generations(1), s.at('d').bench.live()), (vec![0], vec![(1, 2)]));
+    assert_eq!(s.at('a').bench.last_entry().reason.as_deref(), Some("cd"));
     let row = s.at('d').rows(2).remove(0);
     assert_eq!((row.epoch_ms, row.expires_ms), (T0, Some(EXPIRES_MS)));
 
@@ -85,12 +86,16 @@ fn a_home_cannot_redirect_or_relabel_a_repair() {
     assert_eq!(s.parts_for(&fake, &dealt), Err(MoveRefusal::Unproven(id('d'))));
     assert_eq!(s.parts_for(&s.sealing_key('x'), &dealt), Err(MoveRefusal::Untrusted(id('x'))));
     assert!(matches!(s.parts_for(&real, &dealt[..2]), Err(MoveRefusal::Invalid(_))));
-    assert!(matches!(s.check("a", &dealt), Err(MoveRefusal::Invalid(_))));
 
     let mut parts = s.parts_for(&real, &dealt).unwrap();
     assert_eq!(s.store_repair('e', parts.clone()), Err(MoveRefusal::BadParts(id('a'))));
     parts.batch.keys[0].chat = chat(9);
     assert_eq!(s.store_repair('d', parts), Err(MoveRefusal::Unproven(id('a'))));
+
+    s.declare_lost("a", "de");
+    assert!(matches!(s.check("a", &dealt), Err(MoveRefusal::Invalid(_))));
+    assert!(s.parts_for(&real, &dealt).unwrap_err().to_string().contains("declared cd lost"));
+    s.declare_lost("a", "e");
 
     s.batch.generation = 1;
     let of_refresh = s.deal(HOLDERS).unwrap();
@@ -116,4 +121,25 @@ fn a_repair_brings_no_key_that_is_older_than_an_erased_one_of_its_epoch() {
     record_erasure(&mut s.at('d').bench.kv, (&home("ae"), &chat(1), EPOCH), &key(9), WallMs::MAX)
         .unwrap();
     assert_eq!(s.repair('d'), refused_keys(&[1], KeyRefusal::Destroyed));
+}
+
+#[test]
+fn a_custodian_confirms_a_repair_only_for_its_own_key_and_shares_that_it_lacks() {
+    let confirm = |s: &Scene, name: char, key: &SealingKeyStatement| {
+        let Member { bench, place, keys, log_key } = &s.members[&name];
+        let route = &check_batch(&s.batch).unwrap();
+        let mover = Mover { place, keys, log_key, peers: &s.peers, route, now_ms: bench.clock };
+        mover.confirm_lack(&bench.kv, &s.batch, key).map_err(|e| match e {
+            MoveError::Refused(why) => why,
+            MoveError::Store(e) => panic!("{e}"),
+        })
+    };
+    let mut s = Scene::incomplete(None);
+    assert_eq!(confirm(&s, 'd', &s.sealing_key('d')), Ok(()));
+    assert_eq!(confirm(&s, 'c', &s.sealing_key('c')), refused_keys(&[1, 2], KeyRefusal::Conflict));
+    let (public, log_key) = (s.sealing_key('x').public, &s.members[&'d'].log_key);
+    let of_thief = SealingKeyStatement::sign(&DEPLOYMENT, id('d'), 1, public, T0 + HOUR, log_key);
+    assert_eq!(confirm(&s, 'd', &of_thief), Err(MoveRefusal::Unproven(id('d'))));
+    s.at('d').bench.effect(freeze(FreezeScope::Chat(chat(1))));
+    assert_eq!(confirm(&s, 'd', &s.sealing_key('d')), refused_keys(&[1], KeyRefusal::Frozen));
 }

@@ -157,7 +157,8 @@ impl Repairer<'_> {
                     let refused =
                         refusals.iter().find_map(|(id, all)| Some((id, *all.get(&key.key_id)?)));
                     let Some((id, why)) = refused else { return true };
-                    if id == self.absent && why == KeyRefusal::Destroyed {
+                    // Dealers also pass on the refusals of the absent custodian.
+                    if why == KeyRefusal::Destroyed {
                         outcomes.push((*key, StoreOutcome::Tombstoned));
                     }
                     result = Err(not_done(format!("{id} refuses some keys: {why}")));
@@ -226,8 +227,9 @@ impl Repairer<'_> {
     }
 
     fn refusal(&self, id: &CustodianId, reply: &ReshareReply) -> BatchError {
-        // It may have replaced its sealing key.
+        // Either may have replaced its sealing key.
         self.cx.custodians.forget_sealing_key(id);
+        self.cx.custodians.forget_sealing_key(self.absent);
         refusal(id, reply)
     }
 }
