@@ -104,6 +104,8 @@ impl Run<'_> {
         draft.entry.from_policy = Some(route.from.id());
         draft.entry.policy = Some(route.to.id());
         if self.refuse_unapproved_home(draft, (&batch.home, &c.ca))? {
+            // What a home asked for under a former CA is not carried out.
+            take_held(self.kv, batch)?;
             return Err(MoveRefusal::NotApproved.into());
         }
         if let Some(refused) = self.spend(draft, MOVE_BUDGET, 1)? {
@@ -120,14 +122,17 @@ impl Run<'_> {
             MoveStep::Store { version, shares } => {
                 self.receive(draft, &route, batch, *version, shares)
             }
-            MoveStep::Retire { confirmed, keep, redundant } => {
+            MoveStep::Retire { confirmed, keep, dealers } => {
                 draft.entry.confirmed = confirmed.clone();
                 let reason = "the dealers had no redundancy; the home reports a first read";
-                draft.entry.reason = (!redundant).then(|| reason.to_owned());
+                draft.entry.reason =
+                    (route.from.margin_of(dealers) < Some(1)).then(|| reason.to_owned());
                 let waited = take_held(self.kv, batch)?;
+                // Officers may have withdrawn their declaration during a hold.
+                route.require_spare_dealer(self.kv, dealers, 0)?;
                 let effect = self.retire(draft, &route, batch, keep)?;
                 if let Effect::Retired(kept) = &effect {
-                    remember_held(self.kv, c, kept, &waited)?;
+                    remember_held(self.kv, (draft.entry.index, c), kept, &waited)?;
                 }
                 Ok(effect)
             }

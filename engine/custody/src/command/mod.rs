@@ -451,8 +451,8 @@ fn moved(c: &Move) -> Result<(), String> {
             Err("each key needs one share".into())
         }
         MoveStep::Store { shares, .. } => wrapped(shares.iter().map(|share| &share.wrapped)),
-        MoveStep::Retire { confirmed, .. } => {
-            at_most("custodians", confirmed.len(), CUSTODIANS_MAX)
+        MoveStep::Retire { confirmed, dealers, .. } => {
+            at_most("custodians", confirmed.len().max(dealers.len()), CUSTODIANS_MAX)
         }
         // It may name every custodian of two policies.
         MoveStep::Refuse(why) => {

@@ -153,7 +153,7 @@ pub enum MoveStep {
         /// The entry in which each new custodian stored its shares.
         confirmed: BTreeMap<CustodianId, u64>,
         keep: BTreeSet<KeyId>,
-        redundant: bool,
+        dealers: BTreeSet<CustodianId>,
     },
     /// Records why the leader refused a request.
     Refuse(MoveRefusal),

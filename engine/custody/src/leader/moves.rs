@@ -439,7 +439,7 @@ impl Mover<'_> {
         Ok(MoveStep::Retire {
             confirmed: all.iter().map(|c| (c.custodian.clone(), c.body.entry)).collect(),
             keep: ids.filter(|id| request.keep.contains(id)).collect(),
-            redundant,
+            dealers: transcript.dealers.clone(),
         })
     }
 

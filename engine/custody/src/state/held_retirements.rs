@@ -3,10 +3,11 @@
 //! A home asks again, unless it was restored from before the move. So the custodian repeats the
 //! verified command itself.
 
-use crate::command::Move;
-use crate::state::chains::home_row;
+use crate::command::{Move, MoveStep};
 use crate::state::erasure::blocked;
+use crate::state::erasure::pending::{Cancellation, cancellation_key};
 use crate::state::rows::{self, HELD_BATCH, HELD_RETIREMENT};
+use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId, WallMs};
 use quorate_protocol::reshare::{Batch, KeyRefusal};
@@ -32,7 +33,7 @@ pub(crate) fn take_held(kv: &mut dyn Kv, batch: &Batch) -> Result<BTreeSet<ChatI
 /// Remembers `command` if a hold `kept` shares. A freeze only prolongs the wait of `waited`.
 pub(crate) fn remember_held(
     kv: &mut dyn Kv,
-    command: &Move,
+    (entry, command): (u64, &Move),
     kept: &BTreeMap<KeyId, KeyRefusal>,
     waited: &BTreeSet<ChatId>,
 ) -> Result<(), KvError> {
@@ -48,7 +49,7 @@ pub(crate) fn remember_held(
     for chat in chats {
         kv.put(&rows::keyed(HELD_BATCH, &[&chat.0, &hash]), &[])?;
     }
-    rows::put(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]), command)
+    rows::put(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]), &(entry, command))
 }
 
 /// Returns a retirement to repeat, because the hold of one of its chats has ended.
@@ -58,12 +59,24 @@ pub fn due_retirement(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<Move>, K
         let chat = ChatId(*key[1..].first_chunk().ok_or_else(|| rows::malformed(&key))?);
         let hash: [u8; 32] = rows::suffix(&key, 1 + chat.0.len())?;
         if blocked(kv, &chat, now_ms)?.is_none()
-            && let Some(command) = rows::get::<Move>(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]))?
-            && let Some(home) = home_row(kv, &command.batch.home)?
+            && let Some((entry, command)) = rows::get(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]))?
         {
-            return Ok(Some(Move { ca: home.ca, ..command }));
+            return keep_cancelled(kv, entry, command).map(Some);
         }
         from = rows::keyed(HELD_BATCH, &[&chat.0, &[0xff; 33]]);
     }
     Ok(None)
+}
+
+/// Makes `command` keep the shares whose erasures the officers have cancelled since `entry`.
+fn keep_cancelled(kv: &dyn KvRead, entry: u64, mut command: Move) -> Result<Move, KvError> {
+    let MoveStep::Retire { keep, .. } = &mut command.step else { return Ok(command) };
+    for key in &command.batch.keys {
+        for scope in [ErasureScope::Home(command.batch.home.clone()), ErasureScope::Chat(key.chat)]
+        {
+            let latest: Option<Cancellation> = rows::get(kv, &cancellation_key(&scope))?;
+            keep.extend(latest.is_some_and(|row| entry < row.entry).then_some(key.key_id));
+        }
+    }
+    Ok(command)
 }

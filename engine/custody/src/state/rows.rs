@@ -131,7 +131,7 @@ tables! {
     DEPARTED = 0x96 "last-departure",
     // Policy → `LossDeclaration`.
     DECLARED_LOST = 0xd0 "declared-lost",
-    // Hash of a batch → the `Move` that retires its old shares.
+    // Hash of a batch → the latest entry about it, and the `Move` that retires its old shares.
     HELD_RETIREMENT = 0xd8 "held-retirement",
     // Chat, hash of a batch in which a legal hold kept old shares of that chat → nothing.
     HELD_BATCH = 0xd9 "held-batch",

@@ -186,7 +186,11 @@ fn custodians_of_a_weaker_policy_cannot_retire_other_shares() {
     };
     let steps = [
         MoveStep::Store { version: 1, shares: vec![share; 2] },
-        MoveStep::Retire { confirmed: [(id('b'), 0)].into(), keep: [].into(), redundant: true },
+        MoveStep::Retire {
+            confirmed: [(id('b'), 0)].into(),
+            keep: [].into(),
+            dealers: weak.custodians(),
+        },
     ];
     let commands =
         steps.map(|step| Command::Move(Box::new(Move { ca: CA, batch: s.batch.clone(), step })));

@@ -230,3 +230,31 @@ fn old_shares_go_after_their_hold_although_the_home_never_asks_again() {
     }
     assert!(s.opens(NEW, "abx", 1));
 }
+
+#[test]
+fn officers_can_stop_a_retirement_that_a_hold_has_delayed() {
+    use quorate_authz::officers::ErasureScope;
+    let mut s = Scene::new();
+    s.declare_lost("abcdex", "de");
+    let confirmations = s.stored("abc", NEW);
+    for name in OLD.chars() {
+        s.at(name).decide(Action::Hold { chat: chat(2) });
+    }
+    s.retire(OLD, &confirmations, true).unwrap();
+    s.declare_lost("a", "e");
+    s.at('b').decide(Action::CancelErasures { scope: ErasureScope::Home(home("ae")) });
+    s.at('c').decide(Action::CancelErasures { scope: ErasureScope::Chat(chat(2)) });
+    s.at('d').decide(kit::approve_home("ae", "Home LLC", [7; 32]));
+    for name in OLD.chars() {
+        let member = s.at(name);
+        member.decide(Action::EndHold { chat: chat(2) });
+        let due = |member: &Member| due_retirement(&member.bench.kv, member.bench.clock).unwrap();
+        let command = due(member).unwrap();
+        member.bench.effect(Command::Move(Box::new(command)));
+        assert_eq!(
+            (member.generations(2).contains(&0), due(member)),
+            (name != 'e', None),
+            "{name}"
+        );
+    }
+}
