@@ -30,7 +30,8 @@ pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
 /// Shows one line for the keys of each request that are in the same state.
 fn describe(erasures: &[PendingErasure]) -> String {
     if erasures.is_empty() {
-        return "No erasure is pending".into();
+        return "No erasure is pending. Deletions that an admin can still cancel are not listed"
+            .into();
     }
     let mut sorted = Vec::from_iter(erasures.iter().map(|e| (e.entry, state(e), e)));
     sorted.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));

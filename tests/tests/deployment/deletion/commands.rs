@@ -73,6 +73,7 @@ fn with_bad_input(anna: User<'_>, _: User<'_>) {
         (2, "message delete CHAT one", "such as 7"),
         (2, "chat clear CHAT", "--yes"),
         (2, "deletion verify /dev/null", "not the proof"),
+        (2, "deletion verify /no/such/proof", "cannot read"),
         (5, "message delete CHAT 1 99", "not found"),
         (5, "message delete CHAT 90-18446744073709551615", "no messages"),
         (5, &format!("object delete CHAT {unknown:.32}"), "not found"),

@@ -70,6 +70,7 @@ fn a_backup_to_another_target_is_refused_and_releases_no_key() {
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
     let back_up = |target: &str| sh.execute(&format!("quorate home backup {target}"));
     assert_ends(&back_up("s3//bucket"), 2, "invalid URL");
+    assert_ends(&back_up("list"), 2, "--list");
     assert_ends(&back_up("disk"), 0, "Wrote");
     sh.execute("cp -a disk outdated");
     assert_ends(&back_up("disk"), 0, "Wrote");

@@ -207,13 +207,17 @@ fn unverified() -> Failure {
 }
 
 fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult {
-    let opened = std::fs::File::open(file).map_err(|e| Failure::file("read", file, &e))?;
+    // Exit codes 1 and 3 are verdicts on the proof, so a missing input must not cause them.
+    let as_usage = |failure: Failure| Failure { exit: Exit::Usage, ..failure };
+    let opened =
+        std::fs::File::open(file).map_err(|e| as_usage(Failure::file("read", file, &e)))?;
     let proof = serde_json::from_reader(BufReader::new(opened.take(PROOF_BYTES_MAX)));
     let proof: DeletionProof = proof.map_err(|e| {
         let what = format!("{} is not the proof of a deletion: {e}", file.display());
         Failure::usage(what, "write one with `quorate deletion show CHAT ID --proof FILE`")
     })?;
-    let trusted = context.trusted(context.deployment().ok().as_ref())?.ok_or_else(unverified)?;
+    let trusted = context.trusted(context.deployment().ok().as_ref());
+    let trusted = trusted.and_then(|found| found.ok_or_else(unverified)).map_err(as_usage)?;
     let deletion = trusted.verify_deletion(&proof)?;
     let mandate = Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?;
     let signed = mandate.deletion();
@@ -387,7 +391,8 @@ pub(crate) async fn whole_chat(
     let WholeChatArgs { chat, yes, how } = args;
     if !yes {
         let what = format!(
-            "this deletes all messages and files of chat {chat}, for everyone and for ever"
+            "this deletes all messages and files of chat {chat} for everyone; \
+             if it has other members, an admin can cancel that for 24 hours, and otherwise nobody can"
         );
         return Err(Failure::usage(what, "run it again with --yes"));
     }

@@ -73,12 +73,15 @@ pub(super) fn describe(deletion: &Deletion) -> String {
         ),
     };
     let (id, subject, at) = (deletion.id, subject(&deletion.target), time(deletion.recorded_ms));
+    let verb = if deletion.level == DeletionLevel::Pending { "Hid" } else { "Deleted" };
     let mut text = format!(
-        "Deleted {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
+        "{verb} {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
     );
     if let Some(until_ms) = deletion.pending_until_ms {
         let until = time(until_ms);
-        text += &format!("\npending:    until {until}, an admin can run `quorate deletion cancel`");
+        text += &format!(
+            "\npending:    until {until}; it is then destroyed, unless an admin runs `quorate deletion cancel CHAT`"
+        );
     }
     for claim in &deletion.reported_by_home {
         text += &format!("\nunproven:   the home reports that {claim}");

@@ -16,7 +16,7 @@ mod target;
 mod writer;
 
 use crate::commands::Context;
-use quorate_client::exit::CommandResult;
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::backup::BackupRequest;
 use target::{ROUTE, Target};
 
@@ -60,6 +60,17 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
     match (&args.command, &args.target) {
         (Some(BackupCommand::Verify(args)), _) => check::verify(args, context).await,
         (Some(BackupCommand::Prune(args)), _) => retention::run(args, context).await,
+        // These would otherwise become the names of new targets.
+        (None, Some(word))
+            if ["list", "ls", "show", "status", "restore"].contains(&word.as_str()) =>
+        {
+            Err(Failure::usage(
+                format!("`home backup` has no command '{word}'"),
+                format!(
+                    "`quorate home restore TARGET --list` shows the backups; for a directory, write ./{word}"
+                ),
+            ))
+        }
         (None, Some(url)) if args.follow => Box::pin(follow::run(url, &args, context)).await,
         (None, Some(url)) => {
             Box::pin(create::run(&Target::open(url, context)?, &args, context)).await
