@@ -7,9 +7,11 @@ use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::{self, CLOSURES, ChatRow, ClearedRow, KvResult, RecordHead, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
+use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// Records held in memory at a time.
 const STEP: usize = 64;
@@ -63,6 +65,61 @@ pub enum PlanError {
         COMMAND_BYTES_MAX >> 20
     )]
     TooLarge,
+}
+
+/// Who else can read the messages that an account deletes for itself.
+///
+/// Such a deletion always hides the messages from the account. It also destroys a message, but only
+/// if nobody else can ever read it again: one account must not take a message from another.
+#[derive(Clone, Copy, Debug)]
+enum OtherReaders {
+    /// A group or channel. Even if all members have hidden a message, others can join later.
+    FutureMembers,
+    /// The other person of a dialogue, who reads every message that they have not hidden.
+    Partner(AccountId),
+    /// An own chat, or a dialogue whose other person left or closed their account. Nobody can join.
+    Nobody,
+}
+
+impl OtherReaders {
+    fn new(kind: &ChatKind, active_partner: Option<AccountId>) -> Self {
+        match (kind.has_fixed_members(), active_partner) {
+            (false, _) => Self::FutureMembers,
+            (true, Some(partner)) => Self::Partner(partner),
+            (true, None) => Self::Nobody,
+        }
+    }
+
+    /// Returns the first run of `ids` that no other reader sees, and that is therefore destroyed.
+    ///
+    /// `hidden_by` returns the first and last message of the first range that an account has hidden
+    /// and that does not end before `ids`.
+    fn first_unseen(
+        self,
+        ids: Range<MessageId>,
+        hidden_by: impl FnOnce(&AccountId) -> KvResult<Option<(MessageId, MessageId)>>,
+    ) -> KvResult<Option<Range<MessageId>>> {
+        Ok(match self {
+            Self::FutureMembers => None,
+            Self::Nobody => Some(ids),
+            Self::Partner(partner) => match hidden_by(&partner)? {
+                // The partner still sees all of these messages.
+                None => None,
+                Some((first, _)) if first >= ids.end => None,
+                // Both have now hidden the messages that are in both ranges.
+                Some((first, last)) => Some(first.max(ids.start)..ids.end.min(last + 1)),
+            },
+        })
+    }
+}
+
+/// Returns the other member of a dialogue, unless they left or closed their account.
+fn active_partner(kv: &dyn KvRead, s: &Selection) -> KvResult<Option<AccountId>> {
+    let members = read::members(kv, &s.chat, None, 2)?.into_iter();
+    Ok(match members.map(|(account, _)| account).find(|other| *other != s.account) {
+        Some(other) if !CLOSURES.is_closed(kv, &other)? => Some(other),
+        _ => None,
+    })
 }
 
 /// Plans a deletion. It does not check the account's rights.
@@ -122,11 +179,7 @@ impl Plan {
 
     /// Returns whether each range has a message, and the deletion changes anything.
     fn add_hidden(&mut self, kv: &dyn KvRead, s: &Selection, chat: &ChatRow) -> KvResult<bool> {
-        let members = read::members(kv, &s.chat, None, 2)?.into_iter();
-        let partner = match members.map(|(account, _)| account).find(|other| *other != s.account) {
-            Some(other) if !CLOSURES.is_closed(kv, &other)? => Some(other),
-            _ => None,
-        };
+        let others = OtherReaders::new(&chat.head.kind, active_partner(kv, s)?);
         for &(first, last) in &s.ranges {
             // Messages that arrive later stay visible.
             let end = last.saturating_add(1).min(chat.next);
@@ -138,13 +191,9 @@ impl Plan {
             }
             let mut at = first;
             while at < end && self.messages.len() <= DELETED_AT_ONCE_MAX {
-                let unseen = match partner {
-                    _ if !chat.head.kind.has_fixed_members() => None,
-                    Some(partner) => hidden_range(kv, &s.chat, &partner, at)?,
-                    None => Some((at, end)),
-                };
-                let (from, to) =
-                    unseen.map_or((end, end), |(a, b)| (a.clamp(at, end), end.min(b + 1)));
+                let hidden_by = |partner: &AccountId| hidden_range(kv, &s.chat, partner, at);
+                let unseen = others.first_unseen(at..end, hidden_by)?;
+                let Range { start: from, end: to } = unseen.unwrap_or(end..end);
                 self.kept_by_others |= !read::heads(kv, &s.chat, at..from, 1)?.is_empty();
                 let step = read::heads(kv, &s.chat, from..to, STEP)?;
                 at = step.get(STEP - 1).map_or(to, |(id, _)| id + 1);
@@ -231,4 +280,37 @@ fn stained_before(
         }
     }
     Ok(stained)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_for_oneself_destroys_only_messages_that_nobody_else_can_read() {
+        use ChatKind::{Channel, Group, Own};
+        let with = AccountId([2; 32]);
+        let (dialogue, active) = (ChatKind::Dialogue { with }, Some(with));
+        // The account deletes messages 10 to 19.
+        let cases = [
+            // (case, kind, other member, range that it hid, destroyed)
+            ("own chat", &Own, None, None, Some(10..20)),
+            ("partner left or closed the account", &dialogue, None, None, Some(10..20)),
+            ("partner hid nothing", &dialogue, active, None, None),
+            ("partner hid only later ones", &dialogue, active, Some((20, 30)), None),
+            ("partner hid the same", &dialogue, active, Some((10, 19)), Some(10..20)),
+            ("partner hid more", &dialogue, active, Some((5, 30)), Some(10..20)),
+            ("partner hid the first", &dialogue, active, Some((5, 10)), Some(10..11)),
+            ("partner hid the middle", &dialogue, active, Some((12, 15)), Some(12..16)),
+            ("partner hid the last", &dialogue, active, Some((19, 30)), Some(19..20)),
+            ("alone in a group", &Group, None, None, None),
+            ("the whole group hid them", &Group, active, Some((10, 19)), None),
+            ("alone in a channel", &Channel, None, None, None),
+            ("the whole channel hid them", &Channel, active, Some((10, 19)), None),
+        ];
+        for (case, kind, other, hidden, destroyed) in cases {
+            let unseen = OtherReaders::new(kind, other).first_unseen(10..20, |_| Ok(hidden));
+            assert_eq!(unseen, Ok(destroyed), "{case}");
+        }
+    }
 }
