@@ -300,6 +300,7 @@ pub enum StoreOutcome {
     Tombstoned,
     /// The share cannot be decrypted, or does not match its commitment.
     BadShare,
+    /// The officers never approved the policy, or the home has moved its keys away from it.
     PolicyNotApproved,
     /// The sealing key version is expired or destroyed. The home must split a new key.
     SealingKeyGone,

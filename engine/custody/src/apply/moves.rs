@@ -11,13 +11,14 @@ use crate::state::held_retirements::{remember_held, take_held};
 use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
-    self, DestroyedShare, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
+    self, DestroyedShare, FreezeOrigin, FreezeRow, MoveApproval, ShareRow, Tombstone,
+    TombstoneCause,
 };
 use crate::state::view::{self, FREEZES_MAX, Held};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{CustodianId, KeyId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, PolicyId, WallMs};
 use quorate_log::{HexBytes, KeyOutcome};
 use quorate_protocol::peer::FreezeScope;
 use quorate_protocol::reshare::{Batch, Generation, KeyRefusal, MoveRefusal, MovedKey};
@@ -273,6 +274,7 @@ impl Run<'_> {
     ) -> Result<Effect, MoveError> {
         // A first read may come long after the approval has ended.
         route.require_approval(self.kv, 0)?;
+        self.end_old_policy(route, &batch.home)?;
         let frozen = view::frozen_among(self.kv, batch.keys.iter().map(|key| key.chat))?;
         let stays = route.to.identities().contains_key(&self.custody.custodian);
         let mut kept = BTreeMap::new();
@@ -300,6 +302,18 @@ impl Run<'_> {
             kept.extend(why.map(|why| (key.key_id, why)));
         }
         Ok(Effect::Retired(kept))
+    }
+
+    /// Refuses the home's new keys under the old policy from now on. A refresh ends nothing.
+    fn end_old_policy(&mut self, route: &Route, home: &HomeId) -> Result<(), KvError> {
+        let key = rows::move_key(&route.from.id(), &route.to.id());
+        if route.from != route.to
+            && let Some(mut approval) = rows::get::<MoveApproval>(self.kv, &key)?
+            && approval.used_by.insert(home.clone())
+        {
+            rows::put(self.kv, &key, &approval)?;
+        }
+        Ok(())
     }
 
     fn retire_key(

@@ -9,7 +9,7 @@ use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::frozen_periods;
 use crate::state::erasure::pending::{Cancellation, cancellation_key};
 use crate::state::key_access::{approved_node_key, approved_slot_key};
-use crate::state::moves::LossDeclaration;
+use crate::state::moves::{LossDeclaration, homes_that_left, is_source};
 use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
 use crate::state::view;
 use quorate_authz::auditor::AUDITORS_MAX;
@@ -99,7 +99,8 @@ impl Run<'_> {
 
     fn approve_policy(&mut self, entry: u64, policy: &Policy) -> Result<Effect, KvError> {
         let key = rows::policy_key(&policy.id());
-        if self.kv.get(&key)?.is_some() {
+        // After a move away from the policy, a new approval lets homes use it again.
+        if self.kv.get(&key)?.is_some() && !is_source(self.kv, &policy.id(), 0)? {
             return Ok(Effect::Unchanged);
         }
         rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
@@ -176,8 +177,9 @@ impl Run<'_> {
             }
             Action::ApproveMove { from, canonical, .. } => {
                 let to = self.policy(draft, act, canonical)?;
-                let approval =
-                    MoveApproval { end_ms: draft.time_ms() + MOVE_MS, receivers: to.custodians() };
+                let (end_ms, receivers) = (draft.time_ms() + MOVE_MS, to.custodians());
+                let used_by = homes_that_left(self.kv, from)?;
+                let approval = MoveApproval { entry, end_ms, receivers, used_by };
                 rows::put(self.kv, &rows::move_key(from, &to.id()), &approval)?;
                 if to.identities().contains_key(&self.custody.custodian) {
                     self.approve_policy(entry, &to)?;

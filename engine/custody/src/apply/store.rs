@@ -4,6 +4,7 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
 use crate::state::erasure::remaining::precedes_erasure;
+use crate::state::moves::homes_that_left;
 use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
 use crate::state::{epochs, view};
 use quorate_authz::orders::StoredEpoch;
@@ -126,7 +127,9 @@ impl Run<'_> {
             return Ok(StoreOutcome::Tombstoned);
         }
         if !approved.contains(&item.policy) {
-            if self.kv.get(&rows::policy_key(&item.policy))?.is_none() {
+            if self.kv.get(&rows::policy_key(&item.policy))?.is_none()
+                || homes_that_left(self.kv, &item.policy)?.contains(&c.home)
+            {
                 return Ok(StoreOutcome::PolicyNotApproved);
             }
             approved.insert(item.policy);

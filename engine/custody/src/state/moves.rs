@@ -72,6 +72,22 @@ pub fn is_source(kv: &dyn KvRead, policy: &PolicyId, at_ms: WallMs) -> Result<bo
     Ok(approvals(kv)?.iter().any(|(from, approval)| from == policy && at_ms < approval.end_ms))
 }
 
+/// Returns the homes that have moved keys away from `policy` since it was last approved.
+///
+/// They may store no new share under it. The custodians of the old policy no longer get each
+/// statement, so they could not enforce a timer or a deletion for such a key. A late share of an
+/// older key is refused too, because a home can backdate a key id; a repair delivers that share.
+pub(crate) fn homes_that_left(
+    kv: &dyn KvRead,
+    policy: &PolicyId,
+) -> Result<BTreeSet<HomeId>, KvError> {
+    let approved_in = view::approved_policy(kv, policy)?.map_or(0, |row| row.entry);
+    let later = approvals(kv)?
+        .into_iter()
+        .filter(|(from, approval)| from == policy && approval.entry > approved_in);
+    Ok(later.flat_map(|(_, approval)| approval.used_by).collect())
+}
+
 /// Whether the officers approved a move that takes this share's key away from `custodian`.
 ///
 /// The approval may have ended, because a hold or an outage can keep an old share for longer.

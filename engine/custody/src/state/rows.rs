@@ -293,9 +293,12 @@ pub enum FreezeOrigin {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MoveApproval {
+    pub(crate) entry: u64,
     pub(crate) end_ms: WallMs,
     /// The custodians of the new policy.
     pub(crate) receivers: BTreeSet<CustodianId>,
+    /// The homes that have completed a batch of this move, or had left the old policy before.
+    pub(crate) used_by: BTreeSet<HomeId>,
 }
 
 /// Binds a request id to the contents of its request.
@@ -310,6 +313,7 @@ pub(crate) struct RequestRow {
 /// An approved policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRow {
+    /// The first approval, or the latest one that followed a move away from the policy.
     pub entry: u64,
     #[serde(with = "serde_bytes")]
     pub canonical: Vec<u8>,

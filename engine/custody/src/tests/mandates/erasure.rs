@@ -264,7 +264,8 @@ fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
 fn a_custodian_that_a_move_replaces_waits_for_no_successor() {
     let approved = |from: PolicyId, names: [&str; 3]| {
         let (mut b, receivers) = (stored(), names.map(custodian).into());
-        let approval = rows::MoveApproval { end_ms: T0 + 1, receivers };
+        let approval =
+            rows::MoveApproval { entry: 0, end_ms: T0 + 1, receivers, used_by: [].into() };
         rows::put(&mut b.kv, &rows::move_key(&from, &PolicyId([2; 32])), &approval).unwrap();
         b
     };

@@ -131,6 +131,36 @@ fn a_rotation_rewraps_every_generation() {
 }
 
 #[test]
+fn after_a_move_no_new_share_is_stored_under_the_old_policy_until_it_is_approved_again() {
+    use quorate_protocol::peer::StoreOutcome::{PolicyNotApproved, Stored};
+    let (mut s, mut k) = (Scene::new(), 2);
+    let mut new_key_gets = |s: &mut Scene, outcome| {
+        k += 1;
+        let (key, share) =
+            (MovedKey { key_id: key(k), ..s.batch.keys[0] }, Share(Secret::take(&mut [k; 32])));
+        // One custodian stays, and the other leaves.
+        for name in ['a', 'e'] {
+            let item = s.at(name).item(&key, &share);
+            assert_eq!(
+                s.at(name).bench.effect(store(1, vec![item])),
+                Effect::Stored(vec![outcome])
+            );
+        }
+    };
+    let confirmations = s.stored(OLD, NEW);
+    new_key_gets(&mut s, Stored);
+    s.retire(OLD, &confirmations, false).unwrap();
+    new_key_gets(&mut s, PolicyNotApproved);
+    s.approve();
+    new_key_gets(&mut s, PolicyNotApproved);
+
+    OLD.chars().for_each(|name| s.at(name).decide(kit::approve_policy(&any(3, OLD))));
+    // A late request of the earlier move does not end the policy again.
+    s.retire(OLD, &confirmations, false).unwrap();
+    new_key_gets(&mut s, Stored);
+}
+
+#[test]
 fn a_custodian_that_left_can_return_but_old_messages_cannot() {
     let mut s = Scene::new();
     let (first, checked) = (s.batch.clone(), s.checked(OLD, NEW));
