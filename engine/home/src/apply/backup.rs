@@ -2,7 +2,7 @@
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
-use crate::apply::{accounts, epochs, members, objects, services};
+use crate::apply::{accounts, epochs, members, moves, objects, services};
 use crate::backup::compare::is_repeated;
 use crate::backup::incarnation::Incarnation;
 use crate::backup::{RestoreRow, restore_row};
@@ -138,6 +138,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
         RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
+        RestoreStep::RedirectMove(policy) => return moves::redirect(cx, policy),
         RestoreStep::Finish => {
             // Only the lost home knew which credentials were revoked after the backup.
             for row in read::services(cx.kv)? {

@@ -44,6 +44,24 @@ pub(super) fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> 
     use_policy(cx, id, c)
 }
 
+/// Replaces a restored, unfinished move by one to today's policy, if that is a later one.
+///
+/// The restored move would otherwise try to bring the keys back to their former custodians.
+pub(super) fn redirect(cx: &mut Context<'_>, policy: SetPolicy) -> KvResult<Reply> {
+    let today = match parse(&policy.canonical) {
+        Ok(today) => today,
+        Err(reply) => return Ok(reply),
+    };
+    let is_outdated = |job: &MoveRow| job.to != today.id() && !job.replaced.contains(&today.id());
+    let Some(job) = state::latest(cx.kv)?.filter(is_outdated) else { return Ok(Reply::Done) };
+    if state::progress(cx.kv)?.remaining == 0 {
+        return Ok(Reply::Done);
+    }
+    // The id only has to differ from the restored one, and to be the same in all shards.
+    let (id, text, file) = (!job.start.id, today.to_string(), String::new());
+    start(cx, StartMove { id, policy, text, file, ..job.start.clone() }, Some(job))
+}
+
 pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
     let latest = state::latest(cx.kv)?;
     let (step, mut job) = match (step, latest) {

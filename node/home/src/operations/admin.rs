@@ -198,6 +198,7 @@ impl LeaderOperation for ReadMove {
             progress.waits_for.extend(notes.waits_for.clone());
         }
         let file = job.filter(|job| Some(job.to) == current).map(|job| job.start.file);
+        let file = file.filter(|file| !file.is_empty());
         Ok((leader.index, ShardMove { progress, keys, file }))
     }
 }

@@ -286,3 +286,29 @@ fn a_restore_notes_a_later_move_that_a_blocking_set_reports_until_the_next_one_s
     s.start(1);
     assert!(!read::meta(&s.shard.kv).unwrap().backup.missed_move);
 }
+
+#[test]
+fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
+    use crate::command::{BackupStep, RestoreStep};
+    use quorate_core::types::Structure;
+    let leaves = OLD.map(|name| Structure::Leaf(id(name))).to_vec();
+    let gate = Structure::Gate { threshold: 4, children: leaves };
+    let later = Policy::new(gate, policy().identities().clone()).unwrap();
+    for (today, target) in
+        [(policy(), new_policy()), (new_policy(), new_policy()), (later.clone(), later)]
+    {
+        let backup = started();
+        let mut s = Scene::dialogue();
+        s.shard = Shard::new(MARGINS);
+        let restore = |step| Command::Backup(BackupStep::Restore(1, step));
+        s.apply(restore(RestoreStep::Begin));
+        s.shard.kv.0.extend(backup.shard.kv.0.clone());
+        let mut meta = read::meta(&s.shard.kv).unwrap();
+        meta.backup.restoring = true;
+        crate::rows::put(&mut s.shard.kv, &[crate::rows::table::META], &meta).unwrap();
+
+        assert_eq!(s.apply(restore(RestoreStep::RedirectMove(setting(&today)))), Reply::Done);
+        assert_eq!(state::latest(&s.shard.kv).unwrap().unwrap().to, target.id());
+        assert_eq!(s.progress().remaining, backup.progress().remaining);
+    }
+}

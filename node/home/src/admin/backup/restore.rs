@@ -12,7 +12,7 @@ use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, Mono, WallMs};
 use quorate_home::backup::compare::{self, Answers, Comparison};
 use quorate_home::backup::{compared_until, losses, repeated_until, restore_row};
-use quorate_home::command::{BackupStep, RestoreStep};
+use quorate_home::command::{BackupStep, RestoreStep, SetPolicy};
 use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
@@ -97,6 +97,10 @@ impl Restore<'_> {
                 json!(self.commit(0, RestoreStep::Compared(HeldChats::END)).await?)
             }
             RestoreRequest::Finish => {
+                let (policy, margins) = (&home.parts.config.policy, home.parts.config.margins);
+                let today = SetPolicy { canonical: policy.canonical(), margins };
+                let redirect = BackupStep::Restore(backup_ms, RestoreStep::RedirectMove(today));
+                commit_everywhere(home, &redirect).await?;
                 json!(
                     commit_everywhere(home, &BackupStep::Restore(backup_ms, RestoreStep::Finish))
                         .await?
