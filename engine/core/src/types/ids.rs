@@ -1,5 +1,6 @@
 //! Identifiers. Each is its own type; bytes print as lowercase hex.
 
+use crate::types::table::KeyPart;
 use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -38,6 +39,7 @@ macro_rules! byte_ids {
             pub const LEN: usize = $len;
             pub fn as_bytes(&self) -> &[u8; $len] { &self.0 }
         }
+        crate::key_part!(struct $name { 0 });
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { write_hex(f, &self.0) }
         }
@@ -162,6 +164,17 @@ macro_rules! name_ids {
                 }
             }
             pub fn as_str(&self) -> &str { &self.0 }
+        }
+        impl KeyPart for $name {
+            fn write(&self, out: &mut Vec<u8>) {
+                out.extend_from_slice(self.0.as_bytes());
+                out.push(0);
+            }
+            fn read(bytes: &mut &[u8]) -> Option<Self> {
+                let (name, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == 0)?);
+                *bytes = &rest[1..];
+                Self::new(std::str::from_utf8(name).ok()?).ok()
+            }
         }
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result { f.write_str(&self.0) }

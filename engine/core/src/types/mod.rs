@@ -1,4 +1,4 @@
-//! Basic types: identifiers, secrets, the codec and the key-value interface.
+//! Basic types: identifiers, secrets, the codec, the key-value interface and its tables.
 
 pub mod codec;
 pub mod content;
@@ -7,6 +7,7 @@ pub mod ids;
 pub mod kv;
 pub mod secret;
 pub mod structure;
+pub mod table;
 
 pub use head::CheckpointRef;
 pub use ids::{

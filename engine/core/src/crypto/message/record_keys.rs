@@ -8,6 +8,7 @@ use super::{OpenError, RecordBinding};
 use crate::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
 use crate::crypto::subkeys::{self, Subkeys};
 use crate::crypto::{aead, fields::Fields, labels};
+use crate::types::table::KeyPart;
 use crate::types::{
     BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId, Revision, Secret,
 };
@@ -57,6 +58,17 @@ impl ListItem {
             }
             _ => None,
         }
+    }
+}
+
+impl KeyPart for ListItem {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.append_to(out);
+    }
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (item, rest) = Self::parse(bytes)?;
+        *bytes = rest;
+        Some(item)
     }
 }
 

@@ -1,0 +1,271 @@
+//! Typed tables in the ordered key space of a state machine.
+//!
+//! A stored key is the table's number, followed by the bytes of a [`Key`]. A stored value follows
+//! the table's [`RowFormat`]. A key or value that cannot be decoded means that the store is damaged.
+//!
+//! ```
+//! use quorate_core::types::kv::MemKv;
+//! use quorate_core::types::table::Table;
+//! use quorate_core::types::{ChatId, MessageId};
+//!
+//! const LIKES: Table<(ChatId, MessageId), u32> = Table::new(0x01, "likes");
+//!
+//! let (mut kv, chat) = (MemKv::default(), ChatId([7; 32]));
+//! LIKES.put(&mut kv, (&chat, 5), &2)?;
+//! LIKES.put(&mut kv, (&chat, 9), &1)?;
+//! assert_eq!(LIKES.get(&kv, (&chat, 5))?, Some(2));
+//! assert_eq!(LIKES.under(&chat).after((&chat, 5)).rows(&kv, 10)?, [((chat, 9), 1)]);
+//! # Ok::<(), quorate_core::types::KvError>(())
+//! ```
+//!
+//! A state machine declares all its tables in one [`tables!`](crate::tables).
+
+mod key;
+mod row;
+mod scan;
+#[cfg(test)]
+mod tests;
+
+pub use key::{AsKey, Key, KeyPart, StartsWith};
+pub use row::{Nothing, Raw, RawArray, RowFormat};
+pub use scan::Scan;
+
+use crate::types::kv::{Kv, KvError, KvRead, Row};
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
+/// Almost every key fits, so its buffer never grows.
+const KEY_BYTES_TYPICAL: usize = 112;
+
+/// What identifies a table and its format, whatever its types are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TableId {
+    /// The first byte of every key.
+    pub number: u8,
+    /// The name in errors and dumps.
+    pub name: &'static str,
+    /// The format version of the rows.
+    pub version: u8,
+}
+
+impl TableId {
+    fn damaged(&self, reason: &dyn std::fmt::Display) -> KvError {
+        KvError(format!("table {:#04x} ({}): {reason}", self.number, self.name))
+    }
+
+    fn start_key(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(KEY_BYTES_TYPICAL);
+        bytes.push(self.number);
+        bytes
+    }
+}
+
+/// A table that maps keys of type `K` to rows in the format `R`.
+pub struct Table<K, R> {
+    pub id: TableId,
+    types: PhantomData<fn() -> (K, R)>,
+}
+
+impl<K, R> Clone for Table<K, R> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, R> Copy for Table<K, R> {}
+
+impl<K, R> std::fmt::Debug for Table<K, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
+impl<K: Key, R: RowFormat> Table<K, R> {
+    /// Describes a table whose rows have format version 1.
+    ///
+    /// # Panics
+    /// If `number` is 0xff, because a scan needs a key that sorts after the table.
+    pub const fn new(number: u8, name: &'static str) -> Self {
+        assert!(number < u8::MAX, "0xff is not a table number");
+        Self { id: TableId { number, name, version: 1 }, types: PhantomData }
+    }
+
+    /// Sets the format version of the rows.
+    pub const fn with_version(mut self, version: u8) -> Self {
+        self.id.version = version;
+        self
+    }
+
+    pub fn get(&self, kv: &dyn KvRead, key: impl AsKey<K>) -> Result<Option<R::Owned>, KvError> {
+        kv.get(&self.key(key))?.map(|value| self.decode_row(value)).transpose()
+    }
+
+    /// Whether the row exists. It is not decoded.
+    pub fn contains(&self, kv: &dyn KvRead, key: impl AsKey<K>) -> Result<bool, KvError> {
+        Ok(kv.get(&self.key(key))?.is_some())
+    }
+
+    pub fn put(
+        &self,
+        kv: &mut dyn Kv,
+        key: impl AsKey<K>,
+        row: &R::Borrowed,
+    ) -> Result<(), KvError> {
+        kv.put(&self.key(key), &self.encode_row(row))
+    }
+
+    /// Removes the row, if it exists.
+    pub fn delete(&self, kv: &mut dyn Kv, key: impl AsKey<K>) -> Result<(), KvError> {
+        kv.delete(&self.key(key))
+    }
+
+    /// Starts a scan of the whole table.
+    pub fn all(&self) -> Scan<K, R> {
+        Scan::new(*self, vec![self.id.number])
+    }
+
+    /// Starts a scan of the keys that start with `prefix`.
+    pub fn under<P>(&self, prefix: impl AsKey<P>) -> Scan<K, R>
+    where
+        K: StartsWith<P>,
+    {
+        Scan::new(*self, self.prefix(prefix))
+    }
+
+    /// Returns a key as it is stored.
+    pub fn key(&self, key: impl AsKey<K>) -> Vec<u8> {
+        self.prefix::<K>(key)
+    }
+
+    fn prefix<P>(&self, prefix: impl AsKey<P>) -> Vec<u8> {
+        let mut bytes = self.id.start_key();
+        prefix.write_key(&mut bytes);
+        bytes
+    }
+
+    /// Returns a row as it is stored.
+    pub fn encode_row<'a>(&self, row: &'a R::Borrowed) -> Cow<'a, [u8]> {
+        R::encode(self.id.version, row)
+    }
+
+    /// Whether a stored key belongs to this table.
+    pub fn holds(&self, key: &[u8]) -> bool {
+        key.first() == Some(&self.id.number)
+    }
+
+    /// Reverses [`Self::key`]. A key of another table is an error.
+    pub fn decode_key(&self, key: &[u8]) -> Result<K, KvError> {
+        let decoded = key.strip_prefix(&[self.id.number]).and_then(K::decode);
+        decoded.ok_or_else(|| self.id.damaged(&"a key is malformed"))
+    }
+
+    /// Reverses [`Self::encode_row`].
+    pub fn decode_row<'a>(&self, value: impl Into<Cow<'a, [u8]>>) -> Result<R::Owned, KvError> {
+        R::decode(self.id.version, value.into()).map_err(|error| self.id.damaged(&error))
+    }
+
+    /// Decodes a stored key and its value.
+    pub fn decode(&self, (key, value): Row) -> Result<(K, R::Owned), KvError> {
+        Ok((self.decode_key(&key)?, self.decode_row(value)?))
+    }
+}
+
+impl<K: Key> Table<K, Nothing> {
+    /// Adds a key to the set.
+    pub fn insert(&self, kv: &mut dyn Kv, key: impl AsKey<K>) -> Result<(), KvError> {
+        self.put(kv, key, &[])
+    }
+}
+
+/// Returns the first key after all keys that start with `prefix`, which begins with a table number.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    vec![u8::MAX; prefix.len() + 1]
+}
+
+/// An entry in the list of a state machine's tables.
+#[derive(Clone, Copy, Debug)]
+pub struct Declared<Properties> {
+    pub id: TableId,
+    pub properties: Properties,
+}
+
+impl<Properties> Declared<Properties> {
+    /// Returns the table that a stored key belongs to.
+    pub fn find<'a>(tables: &'a [Self], key: &[u8]) -> Option<&'a Self> {
+        tables.iter().find(|table| key.first() == Some(&table.id.number))
+    }
+
+    /// Whether exactly one table has this number.
+    pub const fn is_unique(mut tables: &[Self], number: u8) -> bool {
+        let mut count = 0;
+        while let [first, others @ ..] = tables {
+            count += (first.id.number == number) as usize;
+            tables = others;
+        }
+        count == 1
+    }
+}
+
+/// Declares a state machine's tables: a constant for each, and the list of all.
+///
+/// The braces after a table are the fields of the struct that follows `from`, so the compiler asks
+/// for each of them. That struct's `const fn of(self, Table<K, R>)` returns the properties in the
+/// list. It sees the table's types, so it can refuse a property that does not fit the key.
+///
+/// ```
+/// use quorate_core::types::table::{Nothing, Table};
+/// use quorate_core::types::{ChatId, WallMs};
+///
+/// pub struct Rules { in_backups: bool }
+///
+/// impl Rules {
+///     const fn of<K, R>(self, _: Table<K, R>) -> Self { self }
+/// }
+///
+/// quorate_core::tables! {
+///     /// All tables.
+///     pub const TABLES: [Rules] from Rules;
+///
+///     /// When each chat was last read.
+///     pub READ: Table<ChatId, WallMs> = Table::new(0x01, "read"), { in_backups: false };
+///     pub MUTED: Table<ChatId, Nothing> = Table::new(0x02, "muted"), { in_backups: true };
+/// }
+/// assert!(TABLES[1].properties.in_backups);
+/// ```
+///
+/// Two tables with the same number do not compile.
+#[macro_export]
+macro_rules! tables {
+    (
+        $(#[$list_meta:meta])*
+        $list_vis:vis const $list:ident: [$properties:ty] from $rules:ident;
+        $(
+            $(#[$meta:meta])*
+            $vis:vis $name:ident: $type:ty = $table:expr, { $($field:ident: $value:expr),* $(,)? };
+        )+
+    ) => {
+        $($(#[$meta])* $vis const $name: $type = $table;)+
+
+        $(#[$list_meta])*
+        $list_vis const $list: &[$crate::types::table::Declared<$properties>] = &[$(
+            $crate::types::table::Declared {
+                id: $name.id,
+                properties: $rules { $($field: $value),* }.of($name),
+            },
+        )+];
+
+        const _: () = {$(
+            assert!(
+                $crate::types::table::Declared::is_unique($list, $name.id.number),
+                concat!("another table has the number of ", stringify!($name)),
+            );
+        )+};
+    };
+}
