@@ -101,7 +101,7 @@ pub mod table {
     pub const ERASE_ANSWER: u8 = 0x6b;
     /// chat, epoch (4) that needs a new key, and that no statement could name yet → nothing.
     pub const UNNAMED_EPOCH: u8 = 0x6c;
-    /// entry time (8), chat, log index (8) → `EndingEpochs` of a cleared or deleted chat.
+    /// entry time (8), chat, log index (8), and for admin keys their epoch (4) → `EndingKeys`.
     pub const ENDING: u8 = 0x6d;
     /// chat, account, date (8), hash → a statement that repeats one of the account's deletions.
     pub const RETRIED_DELETION: u8 = 0x6f;

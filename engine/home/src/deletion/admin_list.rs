@@ -71,9 +71,10 @@ pub(crate) fn admin_keys(
     table: u8,
     chat: &ChatId,
     epoch: EpochNo,
+    limit: usize,
 ) -> KvResult<Vec<RetiredKeyId>> {
     let prefix = epoch_prefix(table, chat, epoch | ADMIN_EPOCH);
-    rows::scan(kv, &prefix, None, TEXTS_MAX, |key, _| retired_id(key, 1))
+    rows::scan(kv, &prefix, None, limit, |key, _| retired_id(key, 1))
 }
 
 /// A text on the list.
@@ -176,7 +177,11 @@ pub struct AdminAccess {
 pub fn admin_access(kv: &dyn KvRead, d: &Deletion, row: &DeletionRow) -> KvResult<AdminAccess> {
     let (mut access, sweep_ms) = (AdminAccess::default(), read::meta(kv)?.sweep_ms);
     for (epoch, _) in row.all_epochs().filter(|_| d.what.ends_epochs()) {
-        access.retired.extend(admin_keys(kv, table::RETIRED, &d.chat, epoch)?);
+        access.retired.extend(admin_keys(kv, table::RETIRED, &d.chat, epoch, TEXTS_MAX)?);
+        if read::is_cleared(kv, &d.chat, epoch)? {
+            // One key that waits to be retired is enough to keep the deletion at `hidden`.
+            access.retired.extend(admin_keys(kv, table::ADMIN_KEY, &d.chat, epoch, 1)?);
+        }
     }
     for id in &d.messages {
         let prefix = rows::key(table::REMOVED, &[&d.chat.0, &id.to_be_bytes()]);

@@ -41,6 +41,18 @@ impl DeletionRow {
     }
 }
 
+/// Keys that a command left for later commands to retire.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EndingKeys {
+    Epochs(EndingEpochs),
+    /// The other admin keys of an epoch that has ended or was cleared.
+    AdminKeys {
+        chat: ChatId,
+        epoch: EpochNo,
+        cause: Option<DeletionId>,
+    },
+}
+
 /// The epochs of a cleared or deleted chat whose keys are not retired yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndingEpochs {

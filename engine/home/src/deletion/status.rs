@@ -1,5 +1,6 @@
 //! Reports the keys that can still open a deletion's content.
 
+use super::admin_list::admin_key;
 use super::read::{answer, rekey, retired_id};
 use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow, epoch_prefix};
 use crate::command::RetiredKeyId;
@@ -78,31 +79,32 @@ pub fn old_keys(
     Ok(keys)
 }
 
-/// Reports retired admin keys like [`old_keys`].
+/// Reports admin keys that are retired, or wait for that, like [`old_keys`].
 pub fn old_admin_keys<'a>(
     kv: &dyn KvRead,
     ids: impl IntoIterator<Item = &'a RetiredKeyId>,
 ) -> KvResult<Vec<(OldKey, Vec<Attestation>)>> {
     let mut keys = Vec::new();
     for id in ids {
-        let Some(row) = super::read::retired(kv, id)? else { continue };
-        let (policy, _) =
-            read::policy(kv, &row.policy)?.ok_or_else(|| missing("policy", &id.chat))?;
-        let stage = stage_of(&row);
-        let (RetiredKeyId { epoch, key_id, .. }, shares) = (*id, BTreeMap::new());
-        keys.push(with_answers(
-            kv,
-            &row,
-            OldKey {
-                epoch,
-                key_id,
+        let old_key = |policy, stage| -> KvResult<OldKey> {
+            let (policy, _) =
+                read::policy(kv, policy)?.ok_or_else(|| missing("policy", &id.chat))?;
+            Ok(OldKey {
+                epoch: id.epoch,
+                key_id: id.key_id,
                 policy,
                 stage,
-                shares,
+                shares: BTreeMap::new(),
                 other_splits: Vec::new(),
                 reduced_fault_tolerance: None,
-            },
-        )?);
+            })
+        };
+        let (retired, live) = (super::read::retired(kv, id)?, admin_key(kv, id)?);
+        if let Some(row) = &retired {
+            keys.push(with_answers(kv, row, old_key(&row.policy, stage_of(row))?)?);
+        } else if let Some(split) = &live {
+            keys.push((old_key(&split.policy, KeyStage::Ending)?, Vec::new()));
+        }
     }
     keys.sort_by_cached_key(|(key, _)| key.level());
     keys.truncate(KEYS_MAX);

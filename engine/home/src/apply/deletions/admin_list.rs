@@ -1,6 +1,7 @@
 //! Adds texts to the admin list, and stores and retires admin keys.
 
 use super::erasure::retire;
+use super::remove;
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{EpochIntent, Reply, RetiredKeyId, SealedRecordKey};
@@ -8,13 +9,16 @@ use crate::deletion::admin_list::{
     RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys, admin_row_key, text_key,
     unsealed_key,
 };
-use crate::deletion::rows::DeletionId;
+use crate::deletion::rows::{DeletionId, EndingKeys};
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, table};
 use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::{ChatId, EpochNo, MessageId};
+
+/// Admin keys of an epoch that one command retires. A command may end many epochs.
+const RETIRED_KEYS_MAX: usize = 16;
 
 /// Lists a text that its author has just removed, if the chat is a group or channel.
 pub fn keep(
@@ -80,13 +84,16 @@ pub fn retire_key(cx: &mut Context<'_>, id: RetiredKeyId, causes: &[DeletionId])
     retire(cx, id, &mut split, causes)
 }
 
-/// Retires the admin keys of an epoch that is cleared.
+/// Retires the first admin keys of a cleared epoch, and queues the others.
 pub fn clear(
     cx: &mut Context<'_>,
     chat: &ChatId,
     epoch: EpochNo,
-    causes: &[DeletionId],
+    cause: Option<DeletionId>,
 ) -> KvResult<()> {
-    let keys = admin_keys(cx.kv, table::ADMIN_KEY, chat, epoch)?;
-    keys.into_iter().try_for_each(|id| retire_key(cx, id, causes))
+    let keys = admin_keys(cx.kv, table::ADMIN_KEY, chat, epoch, RETIRED_KEYS_MAX)?;
+    if keys.len() == RETIRED_KEYS_MAX {
+        remove::queue(cx, &EndingKeys::AdminKeys { chat: *chat, epoch, cause })?;
+    }
+    keys.into_iter().try_for_each(|id| retire_key(cx, id, cause.as_slice()))
 }

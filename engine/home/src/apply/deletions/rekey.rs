@@ -233,7 +233,7 @@ pub fn end_epoch(
         let mut row = cx.rekey(chat, epoch)?;
         take_pending(cx, chat, epoch, &mut row)?;
         retire_successor(cx, chat, epoch, &mut row, &[])?;
-        admin_list::clear(cx, chat, epoch, cause.as_slice())?;
+        admin_list::clear(cx, chat, epoch, cause)?;
         retire(cx, RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id }, &mut old, &[])?;
         rows::put(cx.kv, &rows::epoch_key(chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);

@@ -9,7 +9,7 @@ use crate::apply::{epochs, objects};
 use crate::deletion::admin_list::text_key;
 use crate::deletion::read::hidden_range;
 use crate::deletion::rows::{
-    DeletionId, EndingEpochs, epoch_prefix, former_key, hidden_key, item_key,
+    DeletionId, EndingEpochs, EndingKeys, epoch_prefix, former_key, hidden_key, item_key,
 };
 use crate::events::{self, Removal};
 use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
@@ -116,7 +116,7 @@ pub fn clear(
     let before = cleared.last_epoch + 1;
     end_epochs(cx, EndingEpochs { chat: *chat, before, except: profile, cause: Some(cause) })?;
     let Some(epoch) = profile else { return Ok(None) };
-    admin_list::clear(cx, chat, epoch, &[cause])?;
+    admin_list::clear(cx, chat, epoch, Some(cause))?;
     cx.count_removal(chat, epoch, None)?;
     let count = (epoch, cx.rekey(chat, epoch)?.removals);
     rekey::schedule(cx, chat, count, cause, true).map(|()| Some(count))
@@ -131,9 +131,17 @@ fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
     if before == 0 {
         return Ok(());
     }
+    queue(cx, &EndingKeys::Epochs(EndingEpochs { before, ..ending }))
+}
+
+/// Leaves keys for [`drop_garbage`] to retire.
+pub(super) fn queue(cx: &mut Context<'_>, keys: &EndingKeys) -> KvResult<()> {
+    let (chat, epoch) = match keys {
+        EndingKeys::Epochs(ending) => (&ending.chat, &[][..]),
+        EndingKeys::AdminKeys { chat, epoch, .. } => (chat, &epoch.to_be_bytes()[..]),
+    };
     let [time, index] = [cx.now, cx.at.index].map(u64::to_be_bytes);
-    let key = rows::key(table::ENDING, &[&time, &ending.chat.0, &index]);
-    rows::put(cx.kv, &key, &EndingEpochs { before, ..ending })
+    rows::put(cx.kv, &rows::key(table::ENDING, &[&time, &chat.0, &index, epoch]), keys)
 }
 
 /// Removes a chat, and refuses its id for ever.
@@ -206,7 +214,12 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
     if let Some((key, value)) = cx.kv.scan(&[table::ENDING], &[table::ENDING + 1], 1, false)?.pop()
     {
         cx.kv.delete(&key)?;
-        end_epochs(cx, rows::decode(&key, &value)?)?;
+        match rows::decode(&key, &value)? {
+            EndingKeys::Epochs(ending) => end_epochs(cx, ending)?,
+            EndingKeys::AdminKeys { chat, epoch, cause } => {
+                admin_list::clear(cx, &chat, epoch, cause)?;
+            }
+        }
     }
     let (mut dropped, mut bytes) = (0, 0);
     let is_spent = |dropped, bytes| dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX;

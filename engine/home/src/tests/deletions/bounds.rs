@@ -2,18 +2,21 @@
 
 use super::scene::{Scene, signed};
 use crate::apply::{self, preview};
-use crate::command::{Command, DeletionStep, Proposal, Reply, TimerStep};
-use crate::deletion::admin_list::UnsealedKeys;
-use crate::deletion::read::has_garbage;
+use crate::command::{Command, DeletionStep, EpochIntent, Proposal, Reply, TimerStep};
+use crate::deletion::admin_list::{UnsealedKeys, admin_access};
+use crate::deletion::read::{deletion, has_garbage, retired};
+use crate::deletion::status::old_admin_keys;
 use crate::deletion::timers::any_due;
 use crate::limits::{COMMAND_BYTES_MAX, PAGE_BYTES_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::read;
 use crate::rows::{self, KvResult, RecordHead, table};
-use crate::tests::fixtures::{account, record, write};
+use crate::tests::fixtures::{account, fake_intent, record, write};
 use proptest::prelude::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::{Kv, KvRead, MemKv, Position, Row};
+use quorate_protocol::api::KeyStage;
 use std::cell::Cell;
 
 const MIB: usize = 1 << 20;
@@ -113,6 +116,32 @@ fn a_new_key_loads_no_text_of_the_admin_list() {
     let kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
     assert!(UnsealedKeys::collect(&kv, &mut opener, epoch).unwrap().until_ms > s.now);
     assert!(kv.1.get() < MIB / 16, "{:?}", kv.1);
+}
+
+#[test]
+fn admin_keys_are_retired_in_small_steps_and_the_deletion_waits_for_the_last() {
+    for what in [DeletionScope::Clear, DeletionScope::Chat] {
+        let mut s = Scene::new(ChatKind::Group);
+        s.write(1, "goes");
+        for n in 100..140 {
+            let split = fake_intent(s.chat, ADMIN_EPOCH, None, n);
+            let split = EpochIntent { expires_ms: Some(u64::MAX), ..split };
+            s.apply(Command::Timer(TimerStep::AdminKey { split, keys: vec![] }));
+        }
+        let (statement, id) = (s.statement(1, what, &[]), s.delete(1, what, &[]));
+        for left in [24, 8, 0] {
+            let kv = &s.shard.kv;
+            let row = deletion(kv, &s.chat, &id).unwrap().unwrap();
+            let ids = admin_access(kv, &statement, &row).unwrap().retired;
+            let keys = old_admin_keys(kv, &ids).unwrap();
+            let waits = keys.iter().any(|(key, _)| key.stage == KeyStage::Ending);
+            assert_eq!((count(&s, table::ADMIN_KEY), waits), (left, left > 0), "{what:?}");
+            let rows = ids.iter().filter_map(|key| retired(kv, key).unwrap());
+            assert_eq!(rows.filter(|row| row.causes == [id]).count(), 40 - left);
+            s.step(DeletionStep::DropGarbage);
+        }
+        assert!(!has_garbage(&s.shard.kv).unwrap());
+    }
 }
 
 #[test]
