@@ -295,7 +295,7 @@ impl Run<'_> {
             // An abandoned key never became an epoch. Other rows stay: they mark when the previous
             // epoch ended.
             if cause == TombstoneCause::Abandoned {
-                epochs::remove(self.kv, &row.chat, row.epoch, key_id)?;
+                epochs::remove(self.kv, (&row.home, &row.chat), row.epoch, key_id)?;
             }
             for version in row.newer.iter().map(|share| share.version).chain([row.version]) {
                 *self.live.entry(version).or_default() -= 1;

@@ -222,7 +222,7 @@ impl Run<'_> {
                 let line = draft.last_key();
                 (line.epoch, line.due_ms, line.stored_ms) =
                     (Some(epoch), expires_ms, Some(stored_ms));
-                self.admit_key(key, &held)?;
+                self.admit_key(&home, key, &held)?;
                 *self.keys_of_homes.entry(home.clone()).or_default() += 1;
                 indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
                 let (released, newer) = (true, Vec::new());
@@ -252,15 +252,15 @@ impl Run<'_> {
             rows::put(self.kv, &rows::share_key(&key_id), &row)?;
             *self.live.entry(version).or_default() += 1;
         }
-        epochs::insert(self.kv, &indexed)?;
+        epochs::insert(self.kv, &batch.home, &indexed)?;
         Ok(Effect::Received(shares.iter().map(|share| share.commitment).collect()))
     }
 
     /// Schedules the expiry of a key that is new here, and forgets that it once moved away.
-    fn admit_key(&mut self, key: &MovedKey, held: &Held) -> Result<(), KvError> {
+    fn admit_key(&mut self, home: &HomeId, key: &MovedKey, held: &Held) -> Result<(), KvError> {
         if matches!(held, Held::Tombstone(_)) {
             self.kv.delete(&rows::tombstone_key(&key.key_id))?;
-            epochs::remove(self.kv, &key.chat, key.epoch, &key.key_id)?;
+            epochs::remove(self.kv, (home, &key.chat), key.epoch, &key.key_id)?;
         }
         key.expires_ms.map_or(Ok(()), |at| self.kv.put(&rows::expiry_key(at, &key.key_id), &[]))
     }

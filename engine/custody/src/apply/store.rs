@@ -98,7 +98,7 @@ impl Run<'_> {
             }
             outcomes.push(outcome);
         }
-        epochs::insert(self.kv, &new)?;
+        epochs::insert(self.kv, &c.home, &new)?;
         Ok(Effect::Stored(outcomes))
     }
 

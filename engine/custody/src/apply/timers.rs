@@ -101,9 +101,9 @@ impl Run<'_> {
 /// Whether the epoch has a key with the same expiry, which a successor has to keep.
 fn replaces_equal_key(kv: &dyn KvRead, home: &HomeId, item: &StoreItem) -> Result<bool, KvError> {
     let epoch = item.epoch..item.epoch.saturating_add(1);
-    for stored in epochs::scan(kv, &item.chat, epoch, EPOCH_KEYS_MAX, true)? {
+    for stored in epochs::scan(kv, (home, &item.chat), epoch, EPOCH_KEYS_MAX, true)? {
         let row: Option<ShareRow> = rows::get(kv, &rows::share_key(&stored.key))?;
-        if row.is_some_and(|row| (&row.home, row.expires_ms) == (home, item.expires_ms)) {
+        if row.is_some_and(|row| row.expires_ms == item.expires_ms) {
             return Ok(true);
         }
     }

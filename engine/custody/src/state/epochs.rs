@@ -3,11 +3,14 @@
 //! Chat ids are random, so an index ordered only by chat would rewrite an old page of the store for
 //! each new share. Rows are therefore grouped into *periods* in order of arrival, and only the
 //! newest period grows. In return, reading a chat takes one seek for each period.
+//!
+//! Any approved home can store keys under any chat's id. A chat's rows are therefore ordered by
+//! home first, so that one home's keys never use up the limit of a search for another's.
 
 use crate::state::rows::{self, CHAT_EPOCH, INDEXED};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, KeyId};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId};
 use std::ops::{Range, RangeInclusive};
 
 /// About 2 MiB, so that the newest period stays in the store's cache.
@@ -26,23 +29,38 @@ fn periods(kv: &dyn KvRead) -> Result<RangeInclusive<u32>, KvError> {
     Ok(0..=period_of(inserted(kv)?))
 }
 
-fn row_key(period: u32, chat: &ChatId, epoch: EpochNo, key: &[u8]) -> Vec<u8> {
-    rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0, &epoch.to_be_bytes(), key])
+/// A chat, and the home that stored keys for it.
+pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
+
+/// The epoch and the key id, with which the key of a row ends.
+const SUFFIX_BYTES: usize = size_of::<EpochNo>() + KeyId::LEN;
+
+fn home_prefix(period: u32, (home, chat): HomeChat<'_>) -> Vec<u8> {
+    rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0, home.as_str().as_bytes(), &[0]])
+}
+
+fn row_key(period: u32, of: HomeChat<'_>, epoch: EpochNo, key: &KeyId) -> Vec<u8> {
+    [&home_prefix(period, of)[..], &epoch.to_be_bytes(), &key.0].concat()
 }
 
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<StoredEpoch, KvError> {
-    let [a, b, c, d, id @ ..] = rows::suffix::<20>(key, 1 + size_of::<u32>() + ChatId::LEN)?;
+    let [a, b, c, d, id @ ..] =
+        rows::suffix::<SUFFIX_BYTES>(key, key.len().saturating_sub(SUFFIX_BYTES))?;
     let epoch = EpochNo::from_be_bytes([a, b, c, d]);
     Ok(StoredEpoch { epoch, stored_ms: rows::decode(value)?, key: KeyId(id) })
 }
 
-pub(crate) fn insert(kv: &mut dyn Kv, new: &[(ChatId, StoredEpoch)]) -> Result<(), KvError> {
+pub(crate) fn insert(
+    kv: &mut dyn Kv,
+    home: &HomeId,
+    new: &[(ChatId, StoredEpoch)],
+) -> Result<(), KvError> {
     if new.is_empty() {
         return Ok(());
     }
     let before = inserted(kv)?;
     for (chat, stored) in new {
-        let key = row_key(period_of(before), chat, stored.epoch, &stored.key.0);
+        let key = row_key(period_of(before), (home, chat), stored.epoch, &stored.key);
         rows::put(kv, &key, &stored.stored_ms)?;
     }
     rows::put(kv, &[INDEXED], &(before + new.len() as u64))
@@ -51,12 +69,12 @@ pub(crate) fn insert(kv: &mut dyn Kv, new: &[(ChatId, StoredEpoch)]) -> Result<(
 /// Removes a key's row. Searches from the newest period, so it is cheap for a recent key.
 pub(crate) fn remove(
     kv: &mut dyn Kv,
-    chat: &ChatId,
+    of: HomeChat<'_>,
     epoch: EpochNo,
     id: &KeyId,
 ) -> Result<(), KvError> {
     for period in periods(kv)?.rev() {
-        let key = row_key(period, chat, epoch, &id.0);
+        let key = row_key(period, of, epoch, id);
         if kv.get(&key)?.is_some() {
             return kv.delete(&key);
         }
@@ -64,18 +82,50 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Returns up to `limit` keys of `chat` in `epochs`, ordered by epoch and key id.
+/// Returns up to `limit` of a home's keys of a chat, ordered by epoch and key id.
 pub(crate) fn scan(
+    kv: &dyn KvRead,
+    of: HomeChat<'_>,
+    epochs: Range<EpochNo>,
+    limit: usize,
+    reverse: bool,
+) -> Result<Vec<StoredEpoch>, KvError> {
+    merge(kv, periods(kv)?.map(|period| home_prefix(period, of)), epochs, limit, reverse)
+}
+
+/// Like [`scan`], for the keys of all homes together.
+pub(crate) fn scan_all_homes(
     kv: &dyn KvRead,
     chat: &ChatId,
     epochs: Range<EpochNo>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
+    let mut prefixes = Vec::new();
+    for period in periods(kv)? {
+        let mut from = rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0]);
+        // Names are ASCII.
+        let to = [&from[..], &[0xff]].concat();
+        while let Some((mut prefix, _)) = kv.scan(&from, &to, 1, false)?.pop() {
+            prefix.truncate(prefix.len().saturating_sub(SUFFIX_BYTES));
+            from = [&prefix[..], &[0xff; SUFFIX_BYTES + 1]].concat();
+            prefixes.push(prefix);
+        }
+    }
+    merge(kv, prefixes.into_iter(), epochs, limit, reverse)
+}
+
+fn merge(
+    kv: &dyn KvRead,
+    prefixes: impl Iterator<Item = Vec<u8>>,
+    epochs: Range<EpochNo>,
+    limit: usize,
+    reverse: bool,
+) -> Result<Vec<StoredEpoch>, KvError> {
     let mut found = Vec::new();
-    for period in periods(kv)?.filter(|_| !epochs.is_empty()) {
+    for prefix in prefixes.filter(|_| !epochs.is_empty()) {
         let [start, end] =
-            [epochs.start, epochs.end].map(|epoch| row_key(period, chat, epoch, &[]));
+            [epochs.start, epochs.end].map(|epoch| [&prefix[..], &epoch.to_be_bytes()].concat());
         for (key, value) in kv.scan(&start, &end, limit, reverse)? {
             found.push(decode(&key, &value)?);
         }
@@ -97,20 +147,25 @@ mod tests {
     fn keys_are_found_in_order_and_removed_across_periods() {
         let (mut kv, chat) = (MemKv::default(), ChatId([1; 32]));
         let key = KeyId([0xff; 16]);
+        let [home, other]: [HomeId; 2] = ["ae", "ae2"].map(|name| name.parse().unwrap());
+        insert(&mut kv, &other, &[(chat, StoredEpoch { epoch: 1, stored_ms: 0, key })]).unwrap();
         // A share may arrive after those of later epochs.
         for (period, epoch) in [(0, 2), (0, 5), (1, 9), (3, 0), (3, 3)] {
             rows::put(&mut kv, &[INDEXED], &(period * ROWS_PER_PERIOD)).unwrap();
             let stored = || StoredEpoch { epoch, stored_ms: period, key };
-            insert(&mut kv, &[(chat, stored()), (ChatId([2; 32]), stored())]).unwrap();
-            assert!(kv.0.contains_key(&row_key(period as u32, &chat, epoch, &key.0)));
+            insert(&mut kv, &home, &[(chat, stored()), (ChatId([2; 32]), stored())]).unwrap();
+            assert!(kv.0.contains_key(&row_key(period as u32, (&home, &chat), epoch, &key)));
         }
         let epochs = |kv: &MemKv, from, limit, reverse| -> Vec<_> {
-            scan(kv, &chat, from..10, limit, reverse).unwrap().iter().map(|e| e.epoch).collect()
+            let found = scan(kv, (&home, &chat), from..10, limit, reverse).unwrap();
+            found.iter().map(|e| e.epoch).collect()
         };
         assert_eq!(epochs(&kv, 0, 9, false), [0, 2, 3, 5, 9]);
         assert_eq!(epochs(&kv, 1, 2, false), [2, 3]);
         assert_eq!(epochs(&kv, 0, 3, true), [9, 5, 3]);
-        remove(&mut kv, &chat, 2, &key).unwrap();
+        let all = scan_all_homes(&kv, &chat, 0..10, 9, false).unwrap();
+        assert_eq!(Vec::from_iter(all.iter().map(|e| e.epoch)), [0, 1, 2, 3, 5, 9]);
+        remove(&mut kv, (&home, &chat), 2, &key).unwrap();
         assert_eq!(epochs(&kv, 0, 2, false), [0, 3]);
     }
 }

@@ -25,7 +25,7 @@ fn state(kv: &dyn KvRead, home: &HomeId, key: &KeyId) -> Result<ShareState, KvEr
 
 /// Returns a chat's keys, the newest epoch first, or none unless one is held for `home`.
 fn keys_of(kv: &dyn KvRead, home: &HomeId, chat: &ChatId) -> Result<Vec<StoredEpoch>, KvError> {
-    let stored = epochs::scan(kv, chat, 0..ADMIN_EPOCH, INVENTORY_KEYS_MAX, true)?;
+    let stored = epochs::scan(kv, (home, chat), 0..ADMIN_EPOCH, INVENTORY_KEYS_MAX, true)?;
     for one in &stored {
         if state(kv, home, &one.key)? == ShareState::Held {
             return Ok(stored);

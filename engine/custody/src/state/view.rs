@@ -296,10 +296,11 @@ fn first_store_ms(
     chat: &ChatId,
     epoch: EpochNo,
 ) -> Result<Option<WallMs>, KvError> {
-    let Some(first) = epochs::scan(kv, chat, epoch..ADMIN_EPOCH, 1, false)?.pop() else {
+    let Some(first) = epochs::scan_all_homes(kv, chat, epoch..ADMIN_EPOCH, 1, false)?.pop() else {
         return Ok(None);
     };
-    let keys = epochs::scan(kv, chat, first.epoch..first.epoch + 1, EPOCHS_READ_MAX, false)?;
+    let keys =
+        epochs::scan_all_homes(kv, chat, first.epoch..first.epoch + 1, EPOCHS_READ_MAX, false)?;
     Ok(keys.iter().map(|e| e.stored_ms).min())
 }
 
@@ -370,7 +371,7 @@ pub fn order_scope(
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
         // Newest first, because most orders ask for recent messages.
-        let mut found = epochs::scan(kv, chat, 0..ADMIN_EPOCH, EPOCHS_READ_MAX, true)?;
+        let mut found = epochs::scan_all_homes(kv, chat, 0..ADMIN_EPOCH, EPOCHS_READ_MAX, true)?;
         found.reverse();
         let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
         // Looking up each epoch again would cost a seek in every period of the index.

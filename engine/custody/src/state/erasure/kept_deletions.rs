@@ -24,10 +24,10 @@ impl ValidDeletion {
             let names_earlier = d.epochs.iter().any(|epoch| *epoch < self.from_epoch);
             return Ok(d.what == DeletionScope::Anyone && names_earlier);
         }
-        let earlier = epochs::scan(kv, &d.chat, 0..self.from_epoch, KEYS_READ_MAX, true)?;
+        let earlier =
+            epochs::scan(kv, (&d.home, &d.chat), 0..self.from_epoch, KEYS_READ_MAX, true)?;
         for stored in &earlier {
             if let Held::Share(row) = view::share(kv, &stored.key)?
-                && row.home == d.home
                 && row.expires_ms.is_none_or(|at_ms| now_ms < at_ms)
                 && accepted(kv, &stored.key, now_ms)?.is_none()
             {

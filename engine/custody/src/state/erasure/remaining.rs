@@ -13,10 +13,8 @@ const EPOCH_KEYS_MAX: usize = 16_384;
 /// Keys of a chat that are searched: a few, and then as many as a home's report has.
 const CHAT_KEYS_MAX: [usize; 2] = [16, 1_024];
 
-/// Any approved home can name any chat, so another home's keys do not count.
-fn is_held(kv: &dyn KvRead, home: &HomeId, id: &KeyId) -> Result<bool, KvError> {
-    let row: Option<rows::ShareRow> = rows::get(kv, &rows::share_key(id))?;
-    Ok(row.is_some_and(|row| row.home == *home))
+fn is_held(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
+    Ok(kv.get(&rows::share_key(id))?.is_some())
 }
 
 /// Completes the attestations among the answers about one chat.
@@ -44,10 +42,11 @@ fn keys_of_epoch(
     (home, chat): (&HomeId, &ChatId),
     epoch: EpochNo,
 ) -> Result<(Vec<KeyId>, bool), KvError> {
-    let all = epochs::scan(kv, chat, epoch..epoch.saturating_add(1), EPOCH_KEYS_MAX, false)?;
+    let all =
+        epochs::scan(kv, (home, chat), epoch..epoch.saturating_add(1), EPOCH_KEYS_MAX, false)?;
     let mut held = Vec::new();
     for stored in &all {
-        if is_held(kv, home, &stored.key)? {
+        if is_held(kv, &stored.key)? {
             if held.len() == REMAINING_KEYS_MAX {
                 return Ok((held, true));
             }
@@ -62,9 +61,10 @@ fn first_epochs(
     (home, chat): (&HomeId, &ChatId),
 ) -> Result<Option<Vec<EpochNo>>, KvError> {
     for limit in CHAT_KEYS_MAX {
-        let (all, mut found) = (epochs::scan(kv, chat, 0..ADMIN_EPOCH, limit, false)?, Vec::new());
+        let (all, mut found) =
+            (epochs::scan(kv, (home, chat), 0..ADMIN_EPOCH, limit, false)?, Vec::new());
         for stored in &all {
-            if found.last() != Some(&stored.epoch) && is_held(kv, home, &stored.key)? {
+            if found.last() != Some(&stored.epoch) && is_held(kv, &stored.key)? {
                 found.push(stored.epoch);
             }
             if found.len() == 2 {

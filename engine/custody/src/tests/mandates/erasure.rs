@@ -301,10 +301,13 @@ fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
     };
     // Neither another home's keys count, nor a request without a cause.
     b.effect(register_home("zz", "Other LLC", CA));
-    let items = vec![of(EPOCH, T0 - 9)];
-    let stored =
-        b.effect(Command::StoreShares(StoreShares { home: home("zz"), ca: CA, version: 1, items }));
-    assert_eq!(stored, Effect::Stored(vec![StoreOutcome::Stored]));
+    // These are more than a search of the epoch reads.
+    for batch in 0..65 {
+        let items = (0..256).map(|n| of(EPOCH, T0 - 9 - batch * 256 - n)).collect();
+        let junk = StoreShares { home: home("zz"), ca: CA, version: 1, items };
+        let stored = b.effect(Command::StoreShares(junk));
+        assert_eq!(stored, Effect::Stored(vec![StoreOutcome::Stored; 256]));
+    }
     b.effect(Command::Erase(Erase { cause: EraseCause::Expiry, ..erase(&good(), 9, None) }));
     assert_eq!(remaining(&b).of_epoch, [made(T0 - 3)]);
     assert_eq!(remaining(&b).first_epochs, Some(vec![EPOCH, EPOCH + 2]));

@@ -95,7 +95,8 @@ fn a_new_custodian_inherits_dates_and_attestations_name_all_policies() {
     let checks = s.check(NEW, &dealt).unwrap();
     let confirmations = s.store(NEW, &(dealt, checks)).unwrap();
     let indexed =
-        crate::state::epochs::scan(&s.at('x').bench.kv, &chat(1), 0..9, 9, false).unwrap();
+        crate::state::epochs::scan_all_homes(&s.at('x').bench.kv, &chat(1), 0..9, 9, false)
+            .unwrap();
     assert_eq!((indexed[0].epoch, indexed[0].stored_ms), (EPOCH, T0));
     let abandoned = s.at('x').bench.effect(abandon(vec![key_ref(1, 1)]));
     assert_eq!(abandoned, Effect::Abandoned(vec![AbandonOutcome::Refused]));
