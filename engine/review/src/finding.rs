@@ -139,6 +139,9 @@ codes! {
     /// A share is held four days after its deletion or expiry, without a legal hold.
     DeletionOverdue: "deletion_overdue", Warning, Proven,
         "ask the home's operator whether the custodian was asked to destroy the shares, and its officers why it has not";
+    /// A custodian refused keys that did not fit their chat's timer, and never stored them.
+    TimerMismatch: "timer_mismatch", Note, Attested,
+        "ask the home's operator to explain: a wrong clock or a timer that changed during a write causes a few, and many mean that the home tries to ignore timers";
     BudgetExceeded: "budget_exceeded", Breach, Proven,
         "compare the custodian's software with the version it declares";
     OrderNotInForce: "order_not_in_force", Breach, Attested,

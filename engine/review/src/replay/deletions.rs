@@ -60,6 +60,20 @@ impl Replay {
         self.erase_lines(entry, matches!(reason, "clear" | "chat" | "accounts_closed"));
     }
 
+    /// Adds one finding for each home whose keys did not fit their chat's timer.
+    pub(super) fn find_timer_mismatches(&mut self) {
+        for (home, name) in (0..=u16::MAX).zip(&self.homes) {
+            let refused = self.timer_mismatches.values().filter(|(of, _)| *of == home);
+            if let Some(newest) = refused.clone().map(|(_, entry)| *entry).max() {
+                let keys = counted(refused.count(), "key");
+                let what = format!(
+                    "refused {keys} of home {name}: the expiry did not fit the chat's timer"
+                );
+                self.found.add(Code::TimerMismatch, &self.name, vec![newest], what);
+            }
+        }
+    }
+
     /// Applies an entry with a valid cause. If it `ends_epochs`, keys need no successor.
     fn erase_lines(&mut self, entry: &Entry, ends_epochs: bool) {
         for line in erased_lines(entry) {

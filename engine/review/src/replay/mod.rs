@@ -143,6 +143,8 @@ pub struct Replay {
     unknown_stores_ms: Option<WallMs>,
     /// When each key was first released or erased for a deletion.
     deleted: BTreeMap<KeyId, WallMs>,
+    /// Keys that were refused for their expiry and not stored later: the home, and the first entry.
+    timer_mismatches: BTreeMap<KeyId, (u16, u64)>,
     /// The generation before which each moved key's shares were destroyed, and when.
     retired: BTreeMap<KeyId, (u64, WallMs)>,
     /// The hash of each batch of new shares, by entry.
@@ -348,6 +350,9 @@ impl Replay {
             let what = "disclosed fields are missing, but no entry records their erasure";
             self.found.add(Code::OpeningWithheld, &self.name, vec![entry], what);
         }
+        if complete {
+            self.find_timer_mismatches();
+        }
         let fates = self.orders.iter().map(|(id, o)| (*id, o.fate));
         self.tally.orders = fates.collect();
     }
@@ -363,7 +368,12 @@ impl Replay {
         // A received key has a date only if it is new to this custodian.
         let stored = |l: &&KeyLine| l.outcome == KeyOutcome::Stored || l.stored_ms.is_some();
         let generation = entry.number.unwrap_or(0);
+        // A custodian that lacks the chat's newest statement refuses a key, and stores it later.
+        for line in entry.keys.iter().filter(|line| line.outcome == KeyOutcome::TimerMismatch) {
+            self.timer_mismatches.entry(line.key).or_insert((home, entry.index));
+        }
         for line in entry.keys.iter().filter(stored) {
+            self.timer_mismatches.remove(&line.key);
             if self.shares.contains_key(&line.key) {
                 let what = format!("key {} was stored a second time", line.key);
                 self.find(Code::ReleaseNotHeld, entry, what);

@@ -179,6 +179,23 @@ fn a_cancellation_excuses_only_the_erasures_that_were_pending() {
 }
 
 #[test]
+fn keys_that_never_fit_their_timer_are_noted() {
+    let mut w = World::honest();
+    for _ in 0..2 {
+        w.logs[0].put(EntryKind::Store, LATE, |l| {
+            l.entry.home = Some(home());
+            l.keys(CHAT, &[70, 71, 72], KeyOutcome::TimerMismatch);
+        });
+    }
+    // The custodian has caught up with the timer that this key was made for.
+    w.logs.iter_mut().for_each(|log| log.store(LATE, CHAT, &[70]));
+    let mut found = w.audit().findings;
+    found.retain(|f| f.code.name() == "timer_mismatch");
+    assert!(found.len() == 1 && found[0].what.starts_with("refused 2 keys of home"), "{found:?}");
+    assert!(w.codes().is_empty());
+}
+
+#[test]
 fn the_report_counts_a_deletion_once() {
     let w = world(|l| hold(l, "hold"));
     let figures = report(&w.audit(), &w.parties).figures;
