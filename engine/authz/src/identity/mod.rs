@@ -13,6 +13,7 @@
 //!
 //! Each custodian applies these rules independently, to its own state.
 
+mod admission;
 mod authority;
 mod history;
 mod state;
@@ -33,9 +34,9 @@ pub use statement::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
 };
 
-use super::chain::{BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date};
+use super::chain::{BadDate, SequenceError, Source, check_date};
 use super::envelope::{Envelope, EnvelopeError};
-use history::Link;
+use admission::Submission;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::policy::Policy;
 use quorate_core::refusal::require;
@@ -49,14 +50,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DEVICES_MAX: usize = 32;
 /// Maximum number of new devices, settings and early renewals within 30 days.
 pub const CHANGES_PER_MONTH_MAX: usize = 128;
-/// Statements beyond [`ACCOUNT_STATEMENTS_MAX`] that only recoveries and regular renewals can use.
-const RESERVED_STATEMENTS: usize = 4_096;
 /// Maximum number of statements per account: monthly renewals of 32 devices for 40 years.
 pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
 /// With this many statements on other branches, a statement must follow the tip.
 pub const FORKED_STATEMENTS_MAX: usize = 64;
-/// Limit for repeated restrictions from peers, each of which accepts some from clients.
-const PEER_REPETITIONS_MAX: usize = 16 * FORKED_STATEMENTS_MAX;
 /// Maximum number of authorities per account.
 pub const AUTHORITIES_MAX: usize = 8;
 /// Default waiting period of a recovery.
@@ -220,10 +217,7 @@ pub fn genesis(
 /// Returns the account with one more statement, which may start or extend another branch.
 ///
 /// The signers need their rights in the present state, whichever predecessor they name. So a
-/// revoked device cannot start a branch before its revocation.
-///
-/// The exception is a peer's revocation or veto that changes nothing here. A device can give each
-/// custodian another one. If they refused each other's, they would never agree on a tip again.
+/// revoked device cannot start a branch before its revocation. `admission.rs` has the exceptions.
 pub fn advance(
     history: &AccountHistory,
     envelope: &Envelope,
@@ -252,97 +246,8 @@ fn advance_with(
     };
     let signers = signers()?;
     require(s.account == history.account, IdentityRefusal::OtherAccount(s.account))?;
-    let vouched = ctx.source == Source::Vouched;
-    let ids = signers.iter().map(|key| device_id(&PublicKey(*key)));
-    let mut devices: BTreeSet<DeviceId> = ids.filter(|id| history.ever_had(id)).collect();
-    let authorities = history.authorities.iter().filter_map(|id| ctx.authorities.get(id));
-    let by_authority = authorities.flat_map(|a| &a.keys).any(|k| signers.contains(&k.public.0));
-    // Checked first, because every other answer says something about the account.
-    require(vouched || by_authority || !devices.is_empty(), IdentityRefusal::Stranger)?;
-
     let hash = StatementHash(envelope.hash());
-    let restricts = s.change.restricts();
-    let may_be_redundant = restricts
-        && ctx.source == Source::Peer
-        && history.repeated_restrictions() < PEER_REPETITIONS_MAX;
-    // A refusal that applies only if the statement turns out to have an effect.
-    let mut deferred = None;
-    let mut defer = |refusal: IdentityRefusal| {
-        require(may_be_redundant, deferred.get_or_insert(refusal).clone())
-    };
-    let branch = find_predecessor(history, &s, hash, vouched).or_else(|refusal| {
-        defer(refusal)?;
-        find_predecessor(history, &s, hash, true)
-    })?;
-    // A veto beyond the tip, on another branch, would also cancel future recoveries.
-    let vetoes_ahead = s.change == AccountChange::Veto && s.number > history.head.number + 1;
-    require(vouched || !vetoes_ahead, IdentityRefusal::Outdated)?;
-    if !restricts && !vouched {
-        // This custodian may have told its peers that the account is due to close.
-        require(ctx.now_ms < history.closes_ms(), IdentityRefusal::Closed)?;
-        check_room(history, &s)?;
-    }
-    // A stolen device must not delay its revocation by dating its own statement ahead.
-    let before_ms = branch.as_ref().filter(|_| !restricts).map_or(0, |b| b.head.at_ms);
-    check_date(s.at_ms, before_ms, ctx.now_ms, ctx.source, restricts)?;
-    // A restriction may have any age, but backdating it does not revive an expired key.
-    let oldest_ms = if vouched { 0 } else { ctx.now_ms.saturating_sub(STATEMENT_AGE_MS_MAX) };
-    let step =
-        AccountStep { state: history, signers: &signers, at_ms: s.at_ms.max(oldest_ms), ctx };
-    if let Err(refusal) = step.check(&s.change) {
-        // The peers may have accepted it before they learned of a revocation or another branch.
-        let valid_in =
-            |state: &AccountState| AccountStep { state, ..step }.check(&s.change).is_ok();
-        let valid_then = vouched
-            && (branch.as_deref().is_some_and(valid_in)
-                || valid_in(&history.without_revocations()));
-        require(valid_then, refusal).or_else(&mut defer)?;
-    }
-    let needs_device = !restricts || step.by_authorities().is_empty();
-    // Anybody can add a signature, so that of a revoked device must not taint the statement.
-    let revoked = |id: &DeviceId| branch.as_ref().is_some_and(|b| b.revoked.contains_key(id));
-    devices.retain(|id| needs_device && !revoked(id) && Some(*id) != s.change.device());
-    let next = history.with(Link {
-        tip: Tip { number: s.number, hash, at_ms: s.at_ms },
-        previous: Some(s.previous),
-        change: s.change.clone(),
-        signers: devices,
-        accepted_ms: ctx.now_ms,
-        recovery_wait_ms: ctx.recovery_wait_ms,
-        ruling: None,
-    });
-    let takes_effect = match s.change {
-        AccountChange::Veto => next.recovery.is_none(),
-        AccountChange::RecoverBegin { public } => next.recovery.is_some_and(|r| r.public == public),
-        _ => true,
-    };
-    require(takes_effect || vouched, IdentityRefusal::Outdated).or_else(defer)?;
-    if let Some(refusal) = deferred {
-        require(history.is_unaffected_in(&next), refusal)?;
-    }
-    // Only statements that a peer has accepted can start a dispute. Clients merely race.
-    if ctx.source == Source::Client && !restricts && next.disputed().any(|d| d.hash == hash) {
-        let forked = history.disputed().any(|d| !d.change.restricts());
-        return Err(if forked { IdentityRefusal::Forked } else { IdentityRefusal::Outdated });
-    }
-    Ok(next)
-}
-
-/// Limits the number of statements, but leaves room to recover, keep and close the account.
-fn check_room(history: &AccountHistory, s: &AccountStatement) -> Result<(), IdentityRefusal> {
-    let within = |ms| history.changes_after(s.at_ms.saturating_sub(ms));
-    let essential = match s.change {
-        AccountChange::Close => return Ok(()),
-        AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. } => true,
-        AccountChange::Renew { device, .. } => {
-            within(DEVICE_LIFE_MS_MAX / 2).all(|change| change.device() != Some(device))
-        }
-        _ => false,
-    };
-    let limit = ACCOUNT_STATEMENTS_MAX + if essential { RESERVED_STATEMENTS } else { 0 };
-    require(history.hashes().len() < limit, IdentityRefusal::Full)?;
-    let recent = within(30 * DAY_MS).filter(|change| !change.restricts()).count();
-    require(essential || recent < CHANGES_PER_MONTH_MAX, IdentityRefusal::TooOften)
+    Submission { history, statement: &s, hash, signers: &signers, ctx }.decide()
 }
 
 /// Whether these custodians can close an account: they are a blocking set and a majority.
@@ -350,49 +255,6 @@ pub fn agree_to_close(policy: &Policy, agreed: &BTreeSet<CustodianId>) -> bool {
     let all = policy.custodians();
     let others = &all - agreed;
     !policy.satisfied_by(&others) && 2 * others.len() < all.len()
-}
-
-/// Returns the branch that a new statement continues. Only a revocation needs none.
-fn find_predecessor(
-    history: &AccountHistory,
-    s: &AccountStatement,
-    hash: StatementHash,
-    vouched: bool,
-) -> Result<Option<AccountHistory>, IdentityRefusal> {
-    if history.hashes().any(|known| known == hash) {
-        return Err(match history.fork.iter().find(|f| f.hash == hash).map(|f| f.status) {
-            Some(ForkStatus::Discarded) => IdentityRefusal::Outdated,
-            Some(ForkStatus::Disputed) if !s.change.restricts() => IdentityRefusal::Forked,
-            _ => SequenceError::AlreadyApplied { number: s.number }.into(),
-        });
-    }
-    let branch = history.branch(&s.previous).filter(|b| b.head.number + 1 == s.number);
-    let have = history.head.number;
-    match s.change {
-        AccountChange::Revoke { device } => {
-            require(history.ever_had(&device), IdentityRefusal::NoDevice(device))?;
-            // No limit applies to the first revocation of a device.
-            if vouched || !history.revoked.contains_key(&device) {
-                return Ok(branch);
-            }
-            let again = branch.as_ref().is_some_and(|b| b.revoked.contains_key(&device));
-            require(!again, IdentityRefusal::Revoked(device))?;
-        }
-        _ if branch.is_some() => {}
-        _ if s.number > have + 1 => {
-            return Err(SequenceError::Behind { have, got: s.number }.into());
-        }
-        _ => return Err(IdentityRefusal::Outdated),
-    }
-    if !vouched {
-        let follows_tip = branch.is_some() && s.previous == history.head.hash;
-        // Repetitions leave the list of forks when their predecessors arrive.
-        let is_repeated = matches!(s.change, AccountChange::Revoke { .. });
-        let repeated = if is_repeated { history.repeated_restrictions() } else { 0 };
-        let may_fork = history.fork.len().max(repeated) < FORKED_STATEMENTS_MAX;
-        require(follows_tip || may_fork, IdentityRefusal::Outdated)?;
-    }
-    Ok(branch)
 }
 
 /// Checks one statement against the state before it.

@@ -3,6 +3,7 @@
 mod forks;
 
 use super::*;
+use crate::chain::Tip;
 use crate::standing::DeviceStanding;
 use proptest::prelude::*;
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
