@@ -171,6 +171,12 @@ impl AccountHistory {
         self.links.iter().map(|link| link.tip.hash)
     }
 
+    /// Returns all that the account stores about its statements, except their order of arrival.
+    #[cfg(test)]
+    pub(super) fn sorted_links(&self) -> Vec<&Link> {
+        Tree::of(&self.links).links
+    }
+
     /// Returns a hash of the set of statements, by which custodians compare them.
     pub fn digest(&self) -> [u8; 32] {
         let sorted: BTreeSet<[u8; 32]> = self.hashes().map(|hash| hash.0).collect();

@@ -1,6 +1,7 @@
 //! Tests authorisation of account changes: one case per rule, then random statements.
 
 mod forks;
+mod orders;
 
 use super::*;
 use crate::chain::Tip;
