@@ -3,7 +3,7 @@
 //! A key is nothing, one [`KeyPart`], or a tuple of them. Its bytes are those of its parts, in
 //! order. Numbers are big-endian. Names are followed by a zero byte, which no name contains.
 
-/// One field of a key. [`key_part!`](crate::key_part) implements it for a struct or a plain enum.
+/// One field of a key. [`key_part!`](crate::key_part) implements it for a struct or an enum.
 ///
 /// Scans rely on two rules: the bytes sort like the values, and no value's bytes begin with those
 /// of another value.
@@ -177,15 +177,17 @@ impl AsKey<String> for &str {
     }
 }
 
-/// Implements [`KeyPart`] for a struct, field by field, or for an enum without fields, as a byte.
+/// Implements [`KeyPart`] for a struct or an enum.
+///
+/// A struct is its fields in order. An enum is a byte, followed by the fields of that variant.
 ///
 /// ```
 /// # use quorate_core::{key_part, types::ChatId};
 /// struct Page { chat: ChatId, number: u32 }
 /// key_part!(struct Page { chat, number });
 ///
-/// enum Queue { Waiting, Sent }
-/// key_part!(enum Queue { Waiting = 0, Sent = 1 });
+/// enum Queue { Waiting, Sent(ChatId) }
+/// key_part!(enum Queue { Waiting = 0, Sent(chat) = 1 });
 /// ```
 #[macro_export]
 macro_rules! key_part {
@@ -200,14 +202,22 @@ macro_rules! key_part {
             }
         }
     };
-    (enum $name:ident { $($variant:ident = $byte:literal),+ $(,)? }) => {
+    (enum $name:ident { $($variant:ident $(($($field:ident),+))? = $byte:literal),+ $(,)? }) => {
         impl $crate::types::table::KeyPart for $name {
             fn write(&self, out: &mut Vec<u8>) {
-                out.push(match self { $(Self::$variant => $byte),+ });
+                match self {$(
+                    Self::$variant $(($($field),+))? => {
+                        out.push($byte);
+                        $($($crate::types::table::KeyPart::write($field, out);)+)?
+                    }
+                )+}
             }
             fn read(bytes: &mut &[u8]) -> Option<Self> {
                 match <u8 as $crate::types::table::KeyPart>::read(bytes)? {
-                    $($byte => Some(Self::$variant),)+
+                    $($byte => {
+                        $($(let $field = $crate::types::table::KeyPart::read(bytes)?;)+)?
+                        Some(Self::$variant $(($($field),+))?)
+                    })+
                     _ => None,
                 }
             }
