@@ -21,6 +21,8 @@ pub enum ChainId {
     Chat(ChatId),
 }
 
+quorate_core::key_part! { enum ChainId { Account(account) = 0, Chat(chat) = 1 } }
+
 /// The source of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

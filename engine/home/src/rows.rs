@@ -13,6 +13,7 @@ use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
     PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
@@ -197,9 +198,9 @@ pub mod table {
 }
 
 pub const CLOSURES: ClosureTables = ClosureTables {
-    members: table::MEMBER,
-    closed: table::CLOSED_ACCOUNT,
-    successions: table::SUCCESSION,
+    members: Table::new(table::MEMBER, "member"),
+    closed: Table::new(table::CLOSED_ACCOUNT, "closed-account"),
+    successions: Table::new(table::SUCCESSION, "succession"),
 };
 
 /// The shard's clock, policy and counters.

@@ -621,6 +621,8 @@ pub enum FreezeScope {
     Chat(ChatId),
 }
 
+quorate_core::key_part! { enum FreezeScope { All = 0, Chat(chat) = 1 } }
+
 /// A custodian's restrictions in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed {

@@ -7,11 +7,10 @@
 use super::Member;
 use crate::standing::Role;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, ChatId, codec};
-use serde::de::DeserializeOwned;
+use quorate_core::types::table::{Nothing, Table};
+use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
 
-const ROW_VERSION: u8 = 1;
 const MEMBERS_PER_READ: usize = 1024;
 
 /// Exists for each chat that has, or had, a closed account as a member.
@@ -29,33 +28,22 @@ impl Succession {
     }
 }
 
-/// The first key bytes of the tables that a home or custodian uses for closed accounts.
+/// The tables that a home or custodian uses for closed accounts.
 #[derive(Clone, Copy, Debug)]
 pub struct ClosureTables {
-    /// chat, account → [`Member`].
-    pub members: u8,
-    /// account → nothing.
-    pub closed: u8,
-    /// chat → [`Succession`].
-    pub successions: u8,
-}
-
-fn key(table: u8, first: &[u8], second: &[u8]) -> Vec<u8> {
-    [&[table], first, second].concat()
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, KvError> {
-    codec::decode("membership row", ROW_VERSION, bytes).map_err(|e| KvError(e.to_string()))
+    pub members: Table<(ChatId, AccountId), Member>,
+    pub closed: Table<AccountId, Nothing>,
+    pub successions: Table<ChatId, Succession>,
 }
 
 impl ClosureTables {
     pub fn is_closed(&self, kv: &dyn KvRead, account: &AccountId) -> Result<bool, KvError> {
-        Ok(kv.get(&key(self.closed, &account.0, &[]))?.is_some())
+        self.closed.contains(kv, account)
     }
 
     /// Marks an account as closed. Call [`Self::update`] for each of its chats afterwards.
     pub fn close(&self, kv: &mut dyn Kv, account: &AccountId) -> Result<(), KvError> {
-        kv.put(&key(self.closed, &account.0, &[]), &[])
+        self.closed.insert(kv, account)
     }
 
     pub fn succession(
@@ -63,7 +51,7 @@ impl ClosureTables {
         kv: &dyn KvRead,
         chat: &ChatId,
     ) -> Result<Option<Succession>, KvError> {
-        kv.get(&key(self.successions, &chat.0, &[]))?.as_deref().map(decode).transpose()
+        self.successions.get(kv, chat)
     }
 
     /// Whether a member closed its account, and no member with an open account remains.
@@ -84,8 +72,7 @@ impl ClosureTables {
             None if !self.is_closed(kv, account)? => return Ok(()),
             Some(Succession { acting_admin }) if acting_admin != Some(*account) => {
                 let rank = |id: &AccountId| -> Result<_, KvError> {
-                    let row = kv.get(&key(self.members, &chat.0, &id.0))?;
-                    row.as_deref().map(rank_of).transpose()
+                    Ok(self.members.get(kv, (chat, id))?.map(rank_of))
                 };
                 let Some(new) = rank(account)? else { return Ok(()) };
                 let present = acting_admin.as_ref().map(rank).transpose()?.flatten();
@@ -96,34 +83,29 @@ impl ClosureTables {
             }
             _ => self.first_in_rank(kv, chat)?,
         };
-        let row = codec::encode(ROW_VERSION, &Succession { acting_admin });
-        kv.put(&key(self.successions, &chat.0, &[]), &row)
+        self.successions.put(kv, chat, &Succession { acting_admin })
     }
 
     fn first_in_rank(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
-        let mut from = key(self.members, &chat.0, &[]);
-        let end = key(self.members, &chat.0, &[0xff; AccountId::LEN + 1]);
-        let mut best = None;
+        let (mut members, mut best) = (self.members.under(chat), None);
         loop {
-            let page = kv.scan(&from, &end, MEMBERS_PER_READ, false)?;
-            for (key, row) in &page {
-                let id = key.last_chunk().ok_or_else(|| KvError("a member's key is short".into()));
-                let (rank, account) = (rank_of(row)?, AccountId(*id?));
+            let page = members.next_page(kv, MEMBERS_PER_READ)?;
+            for &((_, account), member) in &page {
+                let rank = rank_of(member);
                 if best.is_none_or(|(best, _)| rank < best) && !self.is_closed(kv, &account)? {
                     best = Some((rank, account));
                 }
             }
-            match (page.last(), best) {
-                (None, _) | (_, Some((None, _))) => return Ok(best.map(|(_, account)| account)),
-                (Some((last, _)), _) => from = [last, &[0][..]].concat(),
+            if page.is_empty() || matches!(best, Some((None, _))) {
+                return Ok(best.map(|(_, account)| account));
             }
         }
     }
 }
 
 /// Sorts admins first, and other members in the order in which they joined.
-fn rank_of(row: &[u8]) -> Result<Option<u64>, KvError> {
-    decode(row).map(|member: Member| (member.role == Role::Member).then_some(member.since))
+fn rank_of(member: Member) -> Option<u64> {
+    (member.role == Role::Member).then_some(member.since)
 }
 
 #[cfg(test)]
@@ -133,22 +115,27 @@ mod tests {
     use quorate_core::types::kv::MemKv;
     use std::collections::{BTreeMap, BTreeSet};
 
+    const TABLES: ClosureTables = ClosureTables {
+        members: Table::new(1, "member"),
+        closed: Table::new(2, "closed"),
+        successions: Table::new(3, "succession"),
+    };
+
     proptest! {
         #[test]
         fn the_acting_admin_does_not_depend_on_the_order_of_events(events in prop::collection::vec((0u8..6, 0u8..4), 0..40)) {
-            let (tables, chat) = (ClosureTables { members: 1, closed: 2, successions: 3 }, ChatId([7; 32]));
+            let (tables, chat) = (TABLES, ChatId([7; 32]));
             let (mut kv, mut members, mut closed) = (MemKv::default(), BTreeMap::new(), BTreeSet::new());
             for (n, event) in events {
                 let id = AccountId([n; 32]);
-                let row = key(1, &chat.0, &id.0);
                 match event {
                     0 => { closed.insert(id); tables.close(&mut kv, &id).unwrap() }
-                    1 => { members.remove(&id); kv.delete(&row).unwrap() }
+                    1 => { members.remove(&id); tables.members.delete(&mut kv, (chat, id)).unwrap() }
                     _ => {
                         let role = if event == 2 { Role::Admin } else { Role::Member };
                         let member = Member { since: u64::from(n) * 5 % 7, ..Member::new(role, 0) };
                         members.insert(id, member);
-                        kv.put(&row, &codec::encode(ROW_VERSION, &member)).unwrap();
+                        tables.members.put(&mut kv, (chat, id), &member).unwrap();
                     }
                 }
                 tables.update(&mut kv, &chat, &id).unwrap();

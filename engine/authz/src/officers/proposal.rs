@@ -216,6 +216,8 @@ pub enum ErasureScope {
     Chat(ChatId),
 }
 
+quorate_core::key_part! { enum ErasureScope { Home(home) = 0, Chat(chat) = 1 } }
+
 /// The legal entity and identity key that officers approved under a custodian's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -12,6 +12,7 @@ use quorate_authz::officers::{ApprovedCustodian, ProposalId};
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
+use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, DeviceId, EpochNo, GrantId, HomeId,
     KeyId, NodeId, OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
@@ -155,8 +156,11 @@ tables! {
     EXEMPTIONS = 0xc9 "timer-exemptions",
 }
 
-pub const CLOSURES: ClosureTables =
-    ClosureTables { members: MEMBER, closed: CLOSED, successions: SUCCESSION };
+pub const CLOSURES: ClosureTables = ClosureTables {
+    members: Table::new(MEMBER, "member"),
+    closed: Table::new(CLOSED, "closed-account"),
+    successions: Table::new(SUCCESSION, "succession"),
+};
 
 /// An approved home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
