@@ -17,7 +17,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, HomeId, KeyId, NodeId, Secret, Structure, codec,
+    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, NodeId, Secret, Structure, codec,
 };
 use quorate_custodian_node::{
     Consensus, Custodian, CustodianOptions, ExchangeReply, ExchangeRequest, Lead, Parts,
@@ -253,7 +253,7 @@ fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
                 items: vec![StoreItem {
                     origin: [0; 16],
                     chat: ChatId(chat),
-                    epoch: 0,
+                    epoch: KeyEpoch::Content(0),
                     key_id: KeyId(key_id),
                     policy: policy().id(),
                     commitment: [5; 32],

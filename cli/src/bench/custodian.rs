@@ -13,7 +13,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::crypto::seal::{Sender, deal_info};
 use quorate_core::sharing::{commitment, commitment_holds};
-use quorate_core::types::{ChatId, CustodianId, KeyId, PolicyId, SessionId, Share};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId, SessionId, Share};
 use quorate_net::layout::Layout;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
@@ -138,7 +138,7 @@ impl CustodianBench {
             let commitment = commitment(&key_id, &self.custodian, &share);
             let item = SealedItem {
                 chat,
-                epoch,
+                epoch: KeyEpoch::Content(epoch),
                 key_id,
                 policy,
                 commitment,

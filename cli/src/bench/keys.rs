@@ -10,7 +10,7 @@ use crate::local::attacks::home_node::HomeNode;
 use crate::progress::Progress;
 use futures::future::try_join_all;
 use quorate_client::{Client, Failure, now_ms};
-use quorate_core::types::{ChatId, CustodianId};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch};
 use quorate_home::command::EpochAck;
 use quorate_home::opening::{CommittedSession, Effect, EpochTarget, UncommittedSession, prepare};
 use quorate_home::{Command, read};
@@ -81,7 +81,14 @@ async fn open_epochs(
     let intents = chats.iter().map(async |&chat| {
         let (last, previous) = shard.chat(&chat).map_err(failed)?.last.unzip();
         let epoch = last.map_or(0, |epoch| epoch + 1);
-        let target = EpochTarget { deployment, chat, epoch, previous, now_ms, expires_ms: None };
+        let target = EpochTarget {
+            deployment,
+            chat,
+            epoch: KeyEpoch::Content(epoch),
+            previous,
+            now_ms,
+            expires_ms: None,
+        };
         let intent = prepare(&target, &policy, &by_name, &mut rand::rng()).map_err(failed)?;
         let (_, reply) = shard.propose_at(now_ms, intent.command()).await.map_err(failed)?;
         intent.committed(&reply, policy.clone(), margins, 0).map_err(failed)

@@ -22,8 +22,8 @@ use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::crypto::wrap;
 use quorate_core::sharing;
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, KeyId, PolicyId, Secret, Share, Structure,
-    WrappingKey,
+    ChatId, CustodianId, DataKey, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share,
+    Structure, WrappingKey,
 };
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
@@ -165,6 +165,7 @@ fn share_sealing(measure: bool) {
         custodian: name("ch"),
         chat: ChatId([2; 32]),
         key_id: KeyId([3; 16]),
+        purpose: KeyPurpose::Content,
         policy: PolicyId([4; 32]),
     };
     let recipient = RecipientKey::generate(&mut rng);

@@ -30,8 +30,8 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Machine, MemKv, Position};
 use quorate_core::types::{
-    AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyId, Nonce, PolicyId,
-    PublicKey, RequestId, Secret, Structure,
+    AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyEpoch, KeyId, Nonce,
+    PolicyId, PublicKey, RequestId, Secret, Structure,
 };
 use quorate_custody::{
     AttestKey, Chained, Command, Custody, Effect, KeyKind, Officers, Operator, Place, Proposal,
@@ -235,7 +235,7 @@ fn item(chat: ChatId, n: usize, policy: PolicyId) -> StoreItem {
     StoreItem {
         origin: [0; 16],
         chat,
-        epoch: u32::try_from(n).unwrap(),
+        epoch: KeyEpoch::Content(u32::try_from(n).unwrap()),
         key_id: key(n),
         policy,
         commitment: [1; 32],

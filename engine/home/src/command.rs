@@ -13,8 +13,8 @@ use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::{Origin, origin};
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, MessageId,
-    PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId,
+    MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
@@ -274,10 +274,17 @@ pub struct ListPart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RetiredKeyId {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// The key opens nothing that the first `covers` removals from the epoch removed.
     pub covers: u64,
     pub key_id: KeyId,
+}
+
+impl RetiredKeyId {
+    /// Names a content key.
+    pub fn of_content(chat: ChatId, epoch: EpochNo, covers: u64, key_id: KeyId) -> Self {
+        Self { chat, epoch: KeyEpoch::Content(epoch), covers, key_id }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -291,7 +298,7 @@ pub struct UndoStatement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochIntent {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// Compare-and-set: must be the key id of the chat's last opened epoch.
     pub previous: Option<KeyId>,
     pub key_id: KeyId,

@@ -15,8 +15,8 @@ use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::table::Table;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
-    PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId, MessageId,
+    PolicyId, PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
 };
 use quorate_protocol::peer::StoreOutcome;
 use quorate_protocol::reshare::Generation;
@@ -539,7 +539,7 @@ pub struct KeySplitRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutboxRow {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub policy: PolicyId,
     pub commitment: [u8; 32],
     pub origin: Origin,

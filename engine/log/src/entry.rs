@@ -11,7 +11,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::{GrantRefusal, MandateRefusal};
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, EpochNo, HomeId, KeyId, NodeId,
+    AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyEpoch, KeyId, NodeId,
     OfficerId, OrderId, PolicyId, RequestId, WallMs,
 };
 use rand_core::CryptoRng;
@@ -239,9 +239,9 @@ pub struct KeyLine {
     /// The wrapping version of the share concerned.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub version: Option<u32>,
-    /// The epoch of a stored share.
+    /// The purpose and epoch of a stored share.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub epoch: Option<EpochNo>,
+    pub epoch: Option<KeyEpoch>,
     /// When a stored or scheduled share is to be destroyed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub due_ms: Option<WallMs>,

@@ -10,7 +10,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, PolicyId, WallMs,
+    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, PolicyId, WallMs,
 };
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub enum EraseCause {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseKey {
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub key_id: KeyId,
     /// The epoch's present key, stored with the same chat, epoch and expiry.
     pub successor: Option<KeyId>,
@@ -116,7 +116,7 @@ pub struct RemainingKeys {
     pub of_epoch: Vec<KeyId>,
     /// Whether `of_epoch` may lack newer keys.
     pub has_more: bool,
-    /// The chat's two lowest epochs that have a key. `None` if it had too many keys to search.
+    /// The chat's two lowest epochs with a content key. `None` if it had too many keys to search.
     pub first_epochs: Option<Vec<EpochNo>>,
 }
 
@@ -126,7 +126,7 @@ pub struct RemainingKeys {
 pub struct Attestation {
     pub custodian: CustodianId,
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub key_id: KeyId,
     /// The key's newest policy. `None` if no share arrived; chat and epoch are then the home's claim.
     pub policy: Option<PolicyId>,

@@ -21,7 +21,7 @@ use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId, Mono, NodeId,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId, Mono, NodeId,
     OrderId, PolicyId, RequestId, SessionId, WallMs,
 };
 use quorate_log::publish::PathHashes;
@@ -273,7 +273,7 @@ pub struct SealedItem {
     /// The chat, bound into the seal.
     pub chat: ChatId,
     /// Stored with the share and never changed. Epoch ranges in grants refer to it.
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub key_id: KeyId,
     pub policy: PolicyId,
     /// Commitment to this leaf's share.

@@ -23,7 +23,7 @@ use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::policy::Policy;
 use quorate_core::sharing::reshare::{Checksum, Origin, outliers, value_of};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, PolicyId, WallMs, codec,
+    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, PolicyId, WallMs, codec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +58,7 @@ pub struct Batch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedKey {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub key_id: KeyId,
     pub expires_ms: Option<WallMs>,
     pub origin: Origin,

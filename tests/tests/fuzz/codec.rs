@@ -4,7 +4,7 @@ use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{ADMIN_EPOCH, GrantRefusal};
+use quorate_authz::grant::GrantRefusal;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{self, ChatChange, ChatGenesis, ChatKind, ChatPayload};
 use quorate_authz::service::{ServiceKey, service_id};
@@ -109,7 +109,7 @@ pub(crate) fn custodian_request() -> Target {
     let item = |rng: &mut FuzzRng, n: u8| SealedItem {
         origin: [0; 16],
         chat: ChatId([n; 32]),
-        epoch: u32::from(n) << 9,
+        epoch: KeyEpoch::Content(u32::from(n) << 9),
         key_id: KeyId([n; 16]),
         policy: PolicyId([4; 32]),
         commitment: [8; 32],
@@ -162,7 +162,7 @@ pub(crate) fn custodian_request() -> Target {
             chat: key(1).chat,
             cause: EraseCause::Statement(statement().statement),
             keys: vec![EraseKey {
-                epoch: 3,
+                epoch: KeyEpoch::Content(3),
                 key_id: key(1).key_id,
                 successor: Some(key(2).key_id),
             }],
@@ -188,7 +188,7 @@ fn attestation() -> Attestation {
         dealt_into: Vec::new(),
         custodian: name("ch"),
         chat: ChatId([1; 32]),
-        epoch: 3,
+        epoch: KeyEpoch::Content(3),
         key_id: KeyId([1; 16]),
         policy: Some(PolicyId([2; 32])),
         entry: 300,
@@ -346,10 +346,15 @@ pub(crate) fn deletion_proof() -> Target {
     let mandate = Mandate::read(&statement).expect("well-formed");
     let (policy, log_key) = (policy(), SigningKey::from_seed(&Secret::take(&mut [9; 32])));
     let chat = mandate.deletion().chat;
-    let signed = Attestation { chat, epoch: 0, policy: Some(policy.id()), ..attestation() }
-        .sign(&deployment, &log_key);
+    let signed = Attestation {
+        chat,
+        epoch: KeyEpoch::Content(0),
+        policy: Some(policy.id()),
+        ..attestation()
+    }
+    .sign(&deployment, &log_key);
     let key = api::OldKey {
-        epoch: 0,
+        epoch: KeyEpoch::Content(0),
         key_id: signed.key_id,
         policy: policy.clone(),
         stage: api::KeyStage::Erasing,
@@ -416,7 +421,7 @@ fn script() -> Vec<Command> {
     };
     let split = EpochIntent {
         chat: key.chat,
-        epoch: 0,
+        epoch: KeyEpoch::Content(0),
         previous: None,
         key_id: key.key_id,
         policy: policy.id(),
@@ -426,7 +431,7 @@ fn script() -> Vec<Command> {
         exemption: None,
     };
     let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
-    let retired = RetiredKeyId { chat, epoch: 0, covers: 0, key_id: key.key_id };
+    let retired = RetiredKeyId { chat, epoch: KeyEpoch::Content(0), covers: 0, key_id: key.key_id };
     vec![
         Command::SetPolicy(SetPolicy {
             canonical: policy.canonical(),
@@ -455,7 +460,7 @@ fn script() -> Vec<Command> {
         )),
         Command::Timer(TimerStep::AdminKey {
             split: EpochIntent {
-                epoch: ADMIN_EPOCH,
+                epoch: KeyEpoch::Admin(0),
                 key_id: KeyId([4; 16]),
                 expires_ms: Some(1_800_000_000_020),
                 ..split.clone()

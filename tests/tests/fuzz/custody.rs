@@ -160,7 +160,11 @@ fn mandate(member: &Member) -> MandateRelease {
 fn erase(member: &Member) -> Command {
     let MandateRelease { statement, home, ca, .. } = mandate(member);
     let id = |n| key(member, n).key_id;
-    let keys = (0..5).map(|n| EraseKey { epoch: EPOCH, key_id: id(n), successor: Some(id(n + 2)) });
+    let keys = (0..5).map(|n| EraseKey {
+        epoch: KeyEpoch::Content(EPOCH),
+        key_id: id(n),
+        successor: Some(id(n + 2)),
+    });
     let cause = EraseCause::Statement(statement);
     Command::Erase(quorate_custody::Erase {
         home,
@@ -193,7 +197,7 @@ fn script() -> Vec<Vec<u8>> {
     let item = |rng: &mut FuzzRng, n: u8| StoreItem {
         origin: [0; 16],
         chat: key(n).chat,
-        epoch: EPOCH + u32::from(n == 3),
+        epoch: KeyEpoch::Content(EPOCH + u32::from(n == 3)),
         key_id: key(n).key_id,
         policy: policy.id(),
         commitment: [n; 32],

@@ -4,7 +4,7 @@ use super::codec::{name, policy, round_trips, target};
 use super::run::Target;
 use quorate_core::sharing::reshare::Checksum;
 use quorate_core::types::codec::{decode, encode};
-use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyId};
+use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId};
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
 };
@@ -29,7 +29,7 @@ fn messages() -> (Vec<ReshareRequest>, Vec<ReshareReply>) {
     let (canonical, zeros) = (policy().canonical(), for_all(Checksum(std::array::from_fn(|_| 0))));
     let key = MovedKey {
         chat: CHAT,
-        epoch: 4,
+        epoch: KeyEpoch::Content(4),
         key_id: KEY,
         expires_ms: Some(9),
         origin: [5; 16],

@@ -19,6 +19,7 @@ fn binding() -> ShareBinding {
         custodian: name("ch"),
         chat: ChatId([2; 32]),
         key_id: KeyId([3; 16]),
+        purpose: KeyPurpose::Content,
         policy: PolicyId([4; 32]),
     }
 }
@@ -51,7 +52,15 @@ pub(crate) fn sealed_bytes() -> Target {
     let signing = sign::SigningKey::generate(rng.inner());
     let (list, item) = (ListKey::derive(&DataKey::generate(rng.inner())), ListItem::Record(1, 0));
     let ShareBinding { deployment, chat, key_id, .. } = b;
-    let part = ListBinding { deployment, chat, epoch: 0, key_id, part: 0, parts: 1, removals: 1 };
+    let part = ListBinding {
+        deployment,
+        chat,
+        epoch: KeyEpoch::Content(0),
+        key_id,
+        part: 0,
+        parts: 1,
+        removals: 1,
+    };
     let record_key = RecordKey::derive(&keys, item, &[7; 24]);
     let originals = vec![
         message::seal(&keys, &record, [7; 24], b"a record"),

@@ -5,7 +5,9 @@ use quorate_client::now_ms;
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
-use quorate_core::types::{CustodianId, DeploymentId, HomeId, NodeId, PolicyId, RequestId, Share};
+use quorate_core::types::{
+    CustodianId, DeploymentId, HomeId, KeyPurpose, NodeId, PolicyId, RequestId, Share,
+};
 use quorate_home_node::custodians::Custodians;
 use quorate_home_node::shard::Clock;
 use quorate_net::config::Config;
@@ -115,9 +117,16 @@ impl HomeNode {
         Ok(out)
     }
 
-    /// The associated data under which a share is sealed.
+    /// The associated data under which a share of a content key is sealed.
     pub fn binding(&self, custodian: &CustodianId, key: KeyRef, policy: PolicyId) -> ShareBinding {
         let (deployment, custodian) = (self.deployment, custodian.clone());
-        ShareBinding { deployment, custodian, chat: key.chat, key_id: key.key_id, policy }
+        ShareBinding {
+            deployment,
+            custodian,
+            chat: key.chat,
+            key_id: key.key_id,
+            purpose: KeyPurpose::Content,
+            policy,
+        }
     }
 }

@@ -16,7 +16,6 @@ pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
 use super::envelope::Envelope;
-use super::grant::ADMIN_EPOCH;
 use super::membership::{ChatAction, ChatKind};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use pending::PENDING_MS;
@@ -24,8 +23,8 @@ use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EpochNo, HomeId, MessageId, Nonce,
-    StatementHash, WallMs,
+    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, HomeId, KeyEpoch,
+    MessageId, Nonce, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 
@@ -134,14 +133,21 @@ impl Deletion {
         self.messages.iter().map(|id| (*id, *id)).chain(self.range)
     }
 
-    /// Whether the statement permits destroying keys of `epoch`.
+    /// Whether the statement permits destroying the content keys of `epoch`.
     pub fn covers(&self, epoch: EpochNo) -> bool {
         match self.what {
             DeletionScope::Chat => true,
-            DeletionScope::Clear => {
-                self.epochs.last().is_some_and(|last| epoch & !ADMIN_EPOCH <= *last)
-            }
+            DeletionScope::Clear => self.epochs.last().is_some_and(|last| epoch <= *last),
             _ => self.epochs.binary_search(&epoch).is_ok(),
+        }
+    }
+
+    /// Like [`Self::covers`], for a key of any purpose.
+    pub fn covers_key(&self, epoch: KeyEpoch) -> bool {
+        match epoch {
+            KeyEpoch::Content(epoch) => self.covers(epoch),
+            // A member who deletes a text must not be able to take it from the admins.
+            KeyEpoch::Admin(epoch) => self.what.ends_epochs() && self.covers(epoch),
         }
     }
 
@@ -164,7 +170,7 @@ impl Deletion {
             && ascending(&self.messages, DELETION_MESSAGES_MAX)
             && ascending(&self.objects, DELETION_OBJECTS_MAX)
             && ascending(&self.epochs, DELETION_EPOCHS_MAX)
-            && self.epochs.iter().all(|epoch| *epoch < ADMIN_EPOCH);
+            && self.epochs.iter().all(|epoch| *epoch < EPOCHS_MAX);
         require(valid, MandateRefusal::Form)
     }
 }
@@ -300,12 +306,12 @@ impl Mandate {
         &self,
         from_epoch: EpochNo,
         chat: &ChatId,
-        epoch: EpochNo,
+        epoch: KeyEpoch,
     ) -> Result<(), MandateRefusal> {
         let d = &self.deletion;
         require(d.chat == *chat, MandateRefusal::ChatNotNamed)?;
-        require(d.covers(epoch), MandateRefusal::EpochNotNamed)?;
-        require(epoch & !ADMIN_EPOCH >= from_epoch, MandateRefusal::EpochBeforeMembership)
+        require(d.covers_key(epoch), MandateRefusal::EpochNotNamed)?;
+        require(epoch.ignoring_purpose() >= from_epoch, MandateRefusal::EpochBeforeMembership)
     }
 
     /// Checks that a key of `epoch` may be released or replaced. Call [`Mandate::decide`] first.
@@ -316,7 +322,7 @@ impl Mandate {
         kind: ChatKind,
         member: MemberStanding,
         chat: &ChatId,
-        epoch: EpochNo,
+        epoch: KeyEpoch,
     ) -> Result<(), MandateRefusal> {
         self.decide_destruction(self.decide_member(kind, member)?, chat, epoch)?;
         // Nothing survives in these epochs, so the home has no reason to open them.

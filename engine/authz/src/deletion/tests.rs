@@ -63,7 +63,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
         &|d| (d.what, d.messages) = (DeletionScope::Clear, vec![]),
         &|d| (d.what, d.epochs) = (DeletionScope::Chat, vec![]),
         &|d| d.objects = vec![BlobId([1; 16]); 2],
-        &|d| d.epochs = vec![ADMIN_EPOCH],
+        &|d| d.epochs = vec![EPOCHS_MAX],
         &|d| d.messages.clear(),
         &|d| d.messages = vec![0, 1],
         &|d| d.messages = vec![4, 1],
@@ -85,7 +85,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
     let first = u64::MAX - DELETION_MESSAGES_MAX as u64;
     let d = Deletion {
         messages: (first..u64::MAX).collect(),
-        epochs: (ADMIN_EPOCH - DELETION_EPOCHS_MAX as u32..ADMIN_EPOCH).collect(),
+        epochs: (EPOCHS_MAX - DELETION_EPOCHS_MAX as u32..EPOCHS_MAX).collect(),
         objects: (0..DELETION_OBJECTS_MAX as u8).map(|n| BlobId([n; 16])).collect(),
         what: DeletionScope::Anyone,
         ..good()
@@ -155,7 +155,7 @@ fn a_key_is_given_for_a_named_epoch_to_a_member_with_the_role() {
     let decide = |what, member, chat: &ChatId, epoch| {
         let d = Deletion { what, ..good() };
         let mandate = Mandate::read(&d.sign(&key(1)).unwrap()).unwrap();
-        let decided = mandate.decide_key(ChatKind::Group, member, chat, epoch);
+        let decided = mandate.decide_key(ChatKind::Group, member, chat, KeyEpoch::Content(epoch));
         decided.err().map(MandateRefusal::code)
     };
     use DeletionScope::{Anyone, Own};
@@ -208,9 +208,15 @@ fn each_scope_needs_its_role_and_destroys_only_its_epochs() {
         let member = |role| MemberStanding::Member { role, from_epoch: 3 };
         let may_sign = |role: &Role| mandate.decide_member(kind, member(*role)).is_ok();
         assert_eq!([Member, Admin, Creator].into_iter().find(may_sign), lowest_role, "{d:?}");
-        let destroys = |epoch: &u32| mandate.decide_destruction(3, &CHAT, *epoch).is_ok();
+        let destroys =
+            |epoch: &u32| mandate.decide_destruction(3, &CHAT, KeyEpoch::Content(*epoch)).is_ok();
         assert_eq!((0..5).filter(destroys).collect::<Vec<_>>(), destroyed, "{d:?}");
-        let releases = mandate.decide_key(kind, member(Creator), &CHAT, 3).is_ok();
+        let destroys =
+            |epoch: &u32| mandate.decide_destruction(3, &CHAT, KeyEpoch::Admin(*epoch)).is_ok();
+        let admin_keys = if what.ends_epochs() { destroyed } else { &[] };
+        assert_eq!((0..5).filter(destroys).collect::<Vec<_>>(), admin_keys, "{d:?}");
+        let releases =
+            mandate.decide_key(kind, member(Creator), &CHAT, KeyEpoch::Content(3)).is_ok();
         assert!(!(releases && what.ends_epochs()), "{d:?}");
     }
 }

@@ -25,7 +25,8 @@ use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, GrantSecretHash, HomeId, WallMs,
+    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, GrantSecretHash, HomeId, KeyEpoch,
+    WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -34,8 +35,6 @@ use std::collections::BTreeSet;
 pub const GRANT_BYTES_MAX: usize = 8 << 10;
 pub const GRANT_CHATS_MAX: usize = 64;
 pub const GRANT_LIFE_S_MAX: u64 = 900;
-/// Marks the epoch number of a key that only admins get. It opens texts removed from that epoch.
-pub const ADMIN_EPOCH: EpochNo = 1 << 31;
 pub const GRANT_TYP: &str = "quorate-grant+jwt";
 
 /// What a home may do with the keys.
@@ -209,14 +208,17 @@ pub fn decide_grant(grant: &Grant, shown: &GrantContext<'_>) -> Result<(), Grant
     require(grant.allows(shown.action), GrantRefusal::ActionNotGranted)
 }
 
-/// Checks one requested epoch. Call [`decide_grant`] first.
+/// Checks one requested key. Call [`decide_grant`] first.
 pub fn decide_key(
     grant: &Grant,
     member: MemberStanding,
     chat: &ChatId,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
 ) -> Result<(), GrantRefusal> {
-    let (for_admins, epoch) = (epoch >= ADMIN_EPOCH, epoch & !ADMIN_EPOCH);
+    let (for_admins, epoch) = match epoch {
+        KeyEpoch::Content(epoch) => (false, epoch),
+        KeyEpoch::Admin(epoch) => (true, epoch),
+    };
     let named = grant.claims().chats.iter().find(|c| c.chat == *chat);
     let range = named.ok_or(GrantRefusal::ChatNotGranted)?;
     require(epoch >= range.from, GrantRefusal::EpochBeforeRange)?;
@@ -238,7 +240,7 @@ pub fn decide(
     shown: &GrantContext<'_>,
     member: MemberStanding,
     chat: &ChatId,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
 ) -> Result<(), GrantRefusal> {
     decide_grant(grant, shown)?;
     decide_key(grant, member, chat, epoch)

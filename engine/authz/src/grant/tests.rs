@@ -5,6 +5,7 @@ mod vectors;
 use super::*;
 use crate::standing::Role;
 use proptest::prelude::*;
+use quorate_core::types::KeyEpoch::{Admin, Content};
 use quorate_core::types::Secret;
 use serde_json::{Value, json};
 
@@ -305,7 +306,7 @@ fn every_reason_of_a_decision_is_its_own() {
     use GrantRefusal as R;
     let (g, c) = (grant(), claims());
     let good = shown(&c.deployment, &c.home);
-    let whole = |s: GrantContext<'_>| decide(&g, &s, member(0), &ChatId([1; 32]), 3);
+    let whole = |s: GrantContext<'_>| decide(&g, &s, member(0), &ChatId([1; 32]), Content(3));
     assert_eq!(whole(good), Ok(()));
     assert_eq!(whole(GrantContext { now_ms: (T + 900) * 1000 - 1, ..good }), Ok(()));
     let (d, h) = (DeploymentId([9; 16]), HomeId::new("zz").unwrap());
@@ -326,22 +327,22 @@ fn every_reason_of_a_decision_is_its_own() {
     let (one, two) = (ChatId([1; 32]), ChatId([2; 32]));
     let admin = MemberStanding::Member { role: Role::Admin, from_epoch: 4 };
     for (m, chat, epoch, want) in [
-        (member(0), ChatId([3; 32]), 3, Err(R::ChatNotGranted)),
-        (member(0), one, 2, Err(R::EpochBeforeRange)),
-        (member(0), one, 3, Ok(())),
-        (member(0), one, 4, Ok(())),
-        (member(0), one, 5, Err(R::EpochAfterRange)),
-        (member(0), two, 6, Err(R::EpochBeforeRange)),
-        (member(0), two, ADMIN_EPOCH - 1, Ok(())),
-        (member(0), one, ADMIN_EPOCH | 3, Err(R::ActionNotGranted)),
-        (admin, one, ADMIN_EPOCH | 3, Err(R::EpochBeforeMembership)),
-        (admin, one, ADMIN_EPOCH | 4, Ok(())),
-        (admin, one, ADMIN_EPOCH | 5, Err(R::EpochAfterRange)),
-        (MemberStanding::UnknownChat, one, 3, Err(R::ChatUnknown)),
-        (MemberStanding::Forked, one, 3, Err(R::ChatForked)),
-        (MemberStanding::NotMember, one, 3, Err(R::NotMember)),
-        (member(4), one, 3, Err(R::EpochBeforeMembership)),
-        (member(4), one, 4, Ok(())),
+        (member(0), ChatId([3; 32]), Content(3), Err(R::ChatNotGranted)),
+        (member(0), one, Content(2), Err(R::EpochBeforeRange)),
+        (member(0), one, Content(3), Ok(())),
+        (member(0), one, Content(4), Ok(())),
+        (member(0), one, Content(5), Err(R::EpochAfterRange)),
+        (member(0), two, Content(6), Err(R::EpochBeforeRange)),
+        (member(0), two, Content(EpochNo::MAX), Ok(())),
+        (member(0), one, Admin(3), Err(R::ActionNotGranted)),
+        (admin, one, Admin(3), Err(R::EpochBeforeMembership)),
+        (admin, one, Admin(4), Ok(())),
+        (admin, one, Admin(5), Err(R::EpochAfterRange)),
+        (MemberStanding::UnknownChat, one, Content(3), Err(R::ChatUnknown)),
+        (MemberStanding::Forked, one, Content(3), Err(R::ChatForked)),
+        (MemberStanding::NotMember, one, Content(3), Err(R::NotMember)),
+        (member(4), one, Content(3), Err(R::EpochBeforeMembership)),
+        (member(4), one, Content(4), Ok(())),
     ] {
         assert_eq!(decide(&g, &good, m, &chat, epoch), want, "{m:?} {chat} {epoch}");
     }

@@ -35,13 +35,13 @@ pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
-use super::grant::ADMIN_EPOCH;
 use super::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::refusal::require;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, PublicKey, StatementHash, WallMs,
+    AccountId, ChatId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, PublicKey, StatementHash,
+    WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -442,7 +442,7 @@ impl ChatStep<'_> {
         let is_in_range = ttl_s.is_none_or(|s| (1..=CHAT_TTL_S_MAX).contains(&s));
         require(is_in_range, Refusal::Timer("run from 1 second to 365 days"))?;
         let first = self.delta.head.timer.map_or(0, |timer| timer.from_epoch);
-        let is_next = (first..ADMIN_EPOCH.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
+        let is_next = (first..EPOCHS_MAX.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
         require(is_next, Refusal::Timer("begin with the chat's next epoch"))?;
         let (number, at_ms) = (self.statement.number, self.statement.at_ms);
         self.delta.head.timer =

@@ -19,7 +19,9 @@ use super::officers::{
 };
 use quorate_core::crypto::labels;
 use quorate_core::refusal::require;
-use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, OfficerId, OrderId, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, OrderId, WallMs,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -272,7 +274,7 @@ impl OrderState {
 /// One key epoch of a chat as a custodian sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredEpoch {
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub stored_ms: WallMs,
     pub key: KeyId,
 }
@@ -302,6 +304,11 @@ pub fn in_scope(
     next_ms: Option<WallMs>,
     scope: &OrderScope,
 ) -> Option<ScopedEpoch> {
+    let number = match epoch.epoch {
+        KeyEpoch::Content(number) => number,
+        // Admin keys open only deleted texts, which no order covers.
+        KeyEpoch::Admin(_) => return None,
+    };
     let at = epoch.stored_ms;
     let longest = at.saturating_add(EPOCH_RUN_MS_MAX);
     let (from_ms, to_ms) = match next_ms {
@@ -310,9 +317,8 @@ pub fn in_scope(
         Some(next) => (at, next.max(at + 1).min(longest)),
     };
     let overlaps = from_ms < scope.to_ms && to_ms > scope.from_ms;
-    // Keys for admins open only deleted texts, which no order covers.
-    (overlaps && epoch.epoch < crate::grant::ADMIN_EPOCH).then_some(ScopedEpoch {
-        epoch: epoch.epoch,
+    overlaps.then_some(ScopedEpoch {
+        epoch: number,
         key: epoch.key,
         from_ms,
         to_ms,

@@ -175,7 +175,11 @@ fn malformed_orders_are_refused() {
 fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<(u8, bool)> {
     let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
     let one = |(n, at): (usize, &u64)| {
-        let epoch = StoredEpoch { epoch: n as u32, stored_ms: *at, key: KeyId([n as u8; 16]) };
+        let epoch = StoredEpoch {
+            epoch: KeyEpoch::Content(n as u32),
+            stored_ms: *at,
+            key: KeyId([n as u8; 16]),
+        };
         in_scope(&epoch, times.get(n + 1).copied(), &scope)
     };
     let found = times.iter().enumerate().filter_map(one);

@@ -11,7 +11,7 @@
 //! fails to open.
 
 use super::{aead, fields::Fields, labels};
-use crate::types::{ChatId, CustodianId, DeploymentId, KeyId, PolicyId, Secret, Share};
+use crate::types::{ChatId, CustodianId, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share};
 use hpke::aead::{AeadCtxR, AeadCtxS, ExportOnlyAead};
 use hpke::kdf::HkdfSha256;
 use hpke::kem::XWing;
@@ -32,6 +32,7 @@ pub struct ShareBinding {
     pub custodian: CustodianId,
     pub chat: ChatId,
     pub key_id: KeyId,
+    pub purpose: KeyPurpose,
     pub policy: PolicyId,
 }
 
@@ -49,6 +50,7 @@ impl ShareBinding {
             .add(&self.key_id.0)
             .add(self.leaf())
             .add(&self.policy.0)
+            .add(&[self.purpose as u8])
     }
 }
 

@@ -1,7 +1,7 @@
 //! Shares at rest: XChaCha20-Poly1305 under a custodian's wrapping key.
 //!
 //! The associated data contains the wrapping key's version and the [`ShareBinding`], so a stored
-//! share cannot be moved to another key id or chat.
+//! share cannot be moved to another key id, chat or purpose.
 
 use super::{aead, fields::Fields, labels};
 use crate::crypto::seal::ShareBinding;
@@ -81,7 +81,7 @@ mod tests {
             wrap(&WrappingKey(secret([0x66; 32])), 3, &b, [0x55; 24], &Share(secret([0x77; 32])));
         assert_eq!(
             hex::encode(wrapped),
-            "5555555555555555555555555555555555555555555555557923070e9e2f03171f49ee5d8d8e29101ac7136215f069bd350de9e61b88d9ddeb4d23de1db648a3b207423d94776465"
+            "5555555555555555555555555555555555555555555555557923070e9e2f03171f49ee5d8d8e29101ac7136215f069bd350de9e61b88d9dda9175fa37934d4166f0ebd770ea59fa2"
         );
     }
 }

@@ -207,6 +207,8 @@ name_ids! {
 pub type NodeId = u64;
 /// A key epoch's number within its chat, from 0. A restore or a timer can leave gaps.
 pub type EpochNo = u32;
+/// Homes and signed statements use only epoch numbers below this, so sums cannot overflow.
+pub const EPOCHS_MAX: EpochNo = 2_147_483_648;
 /// A message's number within its chat. 0 is the chat's profile record.
 pub type MessageId = u64;
 /// A message's revision: 0 as first written, one more with every edit.

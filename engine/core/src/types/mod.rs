@@ -5,6 +5,7 @@ pub mod content;
 pub mod head;
 pub mod ids;
 pub mod kv;
+pub mod purpose;
 pub mod secret;
 pub mod structure;
 pub mod table;
@@ -12,11 +13,12 @@ pub mod table;
 pub use head::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
-    EpochNo, GrantId, GrantSecretHash, HomeId, IdError, KeyId, LogRoot, MessageId, NodeId, Nonce,
-    OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId, SessionId,
-    StatementHash, write_hex,
+    EPOCHS_MAX, EpochNo, GrantId, GrantSecretHash, HomeId, IdError, KeyId, LogRoot, MessageId,
+    NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId,
+    SessionId, StatementHash, write_hex,
 };
 pub use kv::{Kv, KvError, KvRead};
+pub use purpose::{KeyEpoch, KeyPurpose};
 pub use secret::{DataKey, RootKey, Secret, Share, WrappingKey};
 pub use structure::Structure;
 

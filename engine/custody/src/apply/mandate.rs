@@ -81,8 +81,9 @@ impl Permission for ValidMandate {
     fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow, _: bool) -> Result<(), Denial> {
         self.mandate.decide_author(self.kind, self.member, self.wrote_from)?;
         self.mandate.decide_key(self.kind, self.member, &row.chat, row.epoch)?;
+        let epoch = row.epoch.content().ok_or(MandateRefusal::EpochNotNamed)?;
         // Counted by epoch, so a home gains nothing by storing several keys for one epoch.
-        if let Some(served) = self.row.served.get(&row.epoch) {
+        if let Some(served) = self.row.served.get(&epoch) {
             if served.contains(&self.lease_key) {
                 return Err(MandateRefusal::LeaseKeyUsed.into());
             }
@@ -91,7 +92,7 @@ impl Permission for ValidMandate {
             }
         }
         self.budget.take()?;
-        self.row.served.entry(row.epoch).or_default().insert(self.lease_key);
+        self.row.served.entry(epoch).or_default().insert(self.lease_key);
         Ok(())
     }
 

@@ -164,6 +164,7 @@ impl Run<'_> {
             Ok(Granted {
                 chat,
                 key_id: key.key_id,
+                purpose: row.epoch.purpose(),
                 policy,
                 commitment,
                 version,

@@ -7,10 +7,9 @@ use crate::command::StoreItem;
 use crate::state::erasure::verify_deletion;
 use crate::state::rows::{self, ShareRow};
 use crate::state::{chains, epochs};
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::membership::{ADMIN_KEY_MS_MAX, MembershipDelta, SignedTimer};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{EpochNo, HomeId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, WallMs};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Earlier timers that are searched for the one of an old epoch.
@@ -35,13 +34,16 @@ impl Run<'_> {
     ) -> Result<bool, KvError> {
         // A blocking set has confirmed each genesis, so the other custodians enforce the timer.
         let Some(chat) = chains::chat(self.kv, &item.chat)? else { return Ok(true) };
-        if item.epoch & ADMIN_EPOCH != 0 {
-            let latest_ms = now_ms.saturating_add(ADMIN_KEY_MS_MAX);
-            return Ok(item.expires_ms.is_some_and(|at_ms| at_ms <= latest_ms));
-        }
+        let epoch = match item.epoch {
+            KeyEpoch::Content(epoch) => epoch,
+            KeyEpoch::Admin(_) => {
+                let latest_ms = now_ms.saturating_add(ADMIN_KEY_MS_MAX);
+                return Ok(item.expires_ms.is_some_and(|at_ms| at_ms <= latest_ms));
+            }
+        };
         let mut timer = chat.timer;
         for _ in 0..EARLIER_TIMERS_MAX {
-            let Some(later) = timer.filter(|timer| item.epoch < timer.from_epoch) else { break };
+            let Some(later) = timer.filter(|timer| epoch < timer.from_epoch) else { break };
             let before: Option<MembershipDelta> =
                 rows::get(self.kv, &rows::undo_key(&item.chat, later.number))?;
             timer = before.and_then(|before| before.head.timer);
@@ -52,7 +54,7 @@ impl Run<'_> {
         }
         let deletion_ms = self.exempting_deletion_ms(home, item, &timer, now_ms)?;
         for signed_ms in deletion_ms.into_iter().chain(timer.admitted_ms) {
-            if self.exempt(home, item, signed_ms)? {
+            if self.exempt(home, (&item.chat, epoch), signed_ms)? {
                 return Ok(true);
             }
         }
@@ -78,16 +80,16 @@ impl Run<'_> {
         Ok(fits.then_some(d.at_ms))
     }
 
-    /// Counts the share's epoch for the statement of this date. Returns false if that is used up.
+    /// Counts the epoch for the statement of this date. Returns false if that is used up.
     fn exempt(
         &mut self,
         home: &HomeId,
-        item: &StoreItem,
+        (chat, epoch): (&ChatId, EpochNo),
         signed_ms: WallMs,
     ) -> Result<bool, KvError> {
-        let key = rows::exemptions_key(&item.chat, home);
+        let key = rows::exemptions_key(chat, home);
         let mut all: Exemptions = rows::get(self.kv, &key)?.unwrap_or_default();
-        all.entry(signed_ms).or_default().insert(item.epoch);
+        all.entry(signed_ms).or_default().insert(epoch);
         if all.len() > EXEMPTIONS_MAX {
             all.pop_first();
         }
@@ -100,7 +102,7 @@ impl Run<'_> {
 
 /// Whether the epoch has a key with the same expiry, which a successor has to keep.
 fn replaces_equal_key(kv: &dyn KvRead, home: &HomeId, item: &StoreItem) -> Result<bool, KvError> {
-    let epoch = item.epoch..item.epoch.saturating_add(1);
+    let epoch = item.epoch..=item.epoch;
     for stored in epochs::scan(kv, (home, &item.chat), epoch, EPOCH_KEYS_MAX, true)? {
         let row: Option<ShareRow> = rows::get(kv, &rows::share_key(&stored.key))?;
         if row.is_some_and(|row| row.expires_ms == item.expires_ms) {

@@ -4,7 +4,7 @@ use crate::command::{MovedShare, NewerShare, Wrapped};
 use quorate_authz::chain::ChainId;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::kv::Position;
-use quorate_core::types::{ChatId, KeyId, NodeId, PolicyId, RequestId, StatementHash};
+use quorate_core::types::{ChatId, KeyId, KeyPurpose, NodeId, PolicyId, RequestId, StatementHash};
 use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
 use quorate_protocol::erasure::EraseOutcome;
@@ -148,6 +148,7 @@ pub struct ReleaseGranted {
 pub struct Granted {
     pub chat: ChatId,
     pub key_id: KeyId,
+    pub purpose: KeyPurpose,
     pub policy: PolicyId,
     pub commitment: [u8; 32],
     pub version: u32,

@@ -6,7 +6,7 @@
 use quorate_authz::envelope::Envelope;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::{
-    ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
+    ChatId, CustodianId, HomeId, KeyEpoch, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{KeyRef, Reason};
@@ -37,7 +37,7 @@ pub struct StoreShares {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreItem {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub key_id: KeyId,
     pub policy: PolicyId,
     /// The leader checks the share against this before wrapping it.

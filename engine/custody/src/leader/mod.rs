@@ -26,8 +26,8 @@ use quorate_core::planted::planted;
 use quorate_core::sharing::commitment_holds;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, NodeId, PolicyId, Share,
-    WallMs, WrappingKey,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, KeyPurpose, NodeId,
+    PolicyId, Share, WallMs, WrappingKey,
 };
 use quorate_protocol::erasure::{EraseOutcome, EraseRequest};
 use quorate_protocol::peer::{
@@ -46,12 +46,19 @@ pub struct Place {
 }
 
 impl Place {
-    pub fn binding(&self, chat: ChatId, key_id: KeyId, policy: PolicyId) -> ShareBinding {
+    pub fn binding(
+        &self,
+        chat: ChatId,
+        key_id: KeyId,
+        purpose: KeyPurpose,
+        policy: PolicyId,
+    ) -> ShareBinding {
         ShareBinding {
             deployment: self.deployment,
             custodian: self.custodian.clone(),
             chat,
             key_id,
+            purpose,
             policy,
         }
     }
@@ -196,7 +203,7 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
     let mut early = Vec::with_capacity(request.items.len());
     for item in &request.items {
         let SealedItem { chat, epoch, key_id, policy, commitment, origin, expires_ms, .. } = *item;
-        let binding = place.binding(chat, key_id, policy);
+        let binding = place.binding(chat, key_id, epoch.purpose(), policy);
         let share = receiver.open(&binding, None, &item.sealed).ok();
         let share = share.filter(|s| commitment_holds(&key_id, &place.custodian, s, &commitment));
         early.push(share.is_none().then_some(StoreOutcome::BadShare));
@@ -408,7 +415,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
             return Err(Refusal::RequestMismatch);
         }
         let mut seal_one = |policy, version, wrapped: &Wrapped, commitment: &[u8; 32]| {
-            let binding = place.binding(g.chat, g.key_id, policy);
+            let binding = place.binding(g.chat, g.key_id, g.purpose, policy);
             let mut share = unwrap_checked(keys, version, &binding, wrapped, commitment)?;
             if planted("share-altered") {
                 share.0.expose_mut()[0] ^= 1;
@@ -464,7 +471,7 @@ pub fn rewrap_shares<R: CryptoRng + ?Sized>(
     for (key_id, row) in shares {
         let opened = open_row(place, keys, key_id, row);
         if let Some((new, share)) = keys.wrapping_key(to).zip(opened) {
-            let binding = place.binding(row.chat, *key_id, row.policy);
+            let binding = place.binding(row.chat, *key_id, row.epoch.purpose(), row.policy);
             let wrapped = Wrapped(wrap(new, to, &binding, nonce(rng), &share).to_vec());
             out.push(RewrapItem {
                 key_id: *key_id,
@@ -485,7 +492,7 @@ fn open_row(
     key_id: &KeyId,
     row: &ShareRow,
 ) -> Option<Share> {
-    let binding = place.binding(row.chat, *key_id, row.policy);
+    let binding = place.binding(row.chat, *key_id, row.epoch.purpose(), row.policy);
     unwrap_checked(keys, row.version, &binding, &row.wrapped, &row.commitment)
 }
 

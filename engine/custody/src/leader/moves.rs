@@ -158,7 +158,8 @@ impl Mover<'_> {
     ) -> Result<Vec<Share>, MoveRefusal> {
         let (mut shares, mut damaged) = (Vec::new(), BTreeMap::new());
         for (key, (version, row)) in batch.keys.iter().zip(rows) {
-            let binding = self.place.binding(key.chat, key.key_id, self.route.from.id());
+            let binding =
+                self.place.binding(key.chat, key.key_id, key.epoch.purpose(), self.route.from.id());
             match unwrap_checked(self.keys, *version, &binding, &row.wrapped, &row.commitment) {
                 Some(share) => shares.push(share),
                 None => _ = damaged.insert(key.key_id, KeyRefusal::Damaged),
@@ -403,7 +404,7 @@ impl Mover<'_> {
         let mut shares = Vec::new();
         for (n, key) in delivery.batch.keys.iter().enumerate() {
             let share = reshare::join(from.structure(), parts, n).map_err(invalid)?;
-            let binding = self.place.binding(key.chat, key.key_id, to.id());
+            let binding = self.place.binding(key.chat, key.key_id, key.epoch.purpose(), to.id());
             // With the median, a minority cannot move an epoch into the dates of an order.
             let mut dates: Vec<_> =
                 delivery.dealings.iter().map(|(d, _)| d.body.stored_ms[n]).collect();

@@ -10,8 +10,8 @@
 use crate::state::rows::{self, CHAT_EPOCH, INDEXED};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId};
-use std::ops::{Range, RangeInclusive};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId};
+use std::ops::RangeInclusive;
 
 /// About 2 MiB, so that the newest period stays in the store's cache.
 const ROWS_PER_PERIOD: u64 = 32_768;
@@ -33,20 +33,20 @@ fn periods(kv: &dyn KvRead) -> Result<RangeInclusive<u32>, KvError> {
 pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
 
 /// The epoch and the key id, with which the key of a row ends.
-const SUFFIX_BYTES: usize = size_of::<EpochNo>() + KeyId::LEN;
+const SUFFIX_BYTES: usize = KeyEpoch::LEN + KeyId::LEN;
 
 fn home_prefix(period: u32, (home, chat): HomeChat<'_>) -> Vec<u8> {
     rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0, home.as_str().as_bytes(), &[0]])
 }
 
-fn row_key(period: u32, of: HomeChat<'_>, epoch: EpochNo, key: &KeyId) -> Vec<u8> {
-    [&home_prefix(period, of)[..], &epoch.to_be_bytes(), &key.0].concat()
+fn row_key(period: u32, of: HomeChat<'_>, epoch: KeyEpoch, key: &KeyId) -> Vec<u8> {
+    [&home_prefix(period, of)[..], &epoch.to_bytes(), &key.0].concat()
 }
 
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<StoredEpoch, KvError> {
-    let [a, b, c, d, id @ ..] =
+    let [purpose, a, b, c, d, id @ ..] =
         rows::suffix::<SUFFIX_BYTES>(key, key.len().saturating_sub(SUFFIX_BYTES))?;
-    let epoch = EpochNo::from_be_bytes([a, b, c, d]);
+    let epoch = KeyEpoch::from_bytes([purpose, a, b, c, d]).ok_or_else(|| rows::malformed(key))?;
     Ok(StoredEpoch { epoch, stored_ms: rows::decode(value)?, key: KeyId(id) })
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn insert(
 pub(crate) fn remove(
     kv: &mut dyn Kv,
     of: HomeChat<'_>,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
     id: &KeyId,
 ) -> Result<(), KvError> {
     for period in periods(kv)?.rev() {
@@ -82,11 +82,16 @@ pub(crate) fn remove(
     Ok(())
 }
 
+/// Returns the range for a [`scan`] of the content keys of `first` and all later epochs.
+pub(crate) fn content_from(first: EpochNo) -> RangeInclusive<KeyEpoch> {
+    KeyEpoch::Content(first)..=KeyEpoch::Content(EpochNo::MAX)
+}
+
 /// Returns up to `limit` of a home's keys of a chat, ordered by epoch and key id.
 pub(crate) fn scan(
     kv: &dyn KvRead,
     of: HomeChat<'_>,
-    epochs: Range<EpochNo>,
+    epochs: RangeInclusive<KeyEpoch>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
@@ -97,7 +102,7 @@ pub(crate) fn scan(
 pub(crate) fn scan_all_homes(
     kv: &dyn KvRead,
     chat: &ChatId,
-    epochs: Range<EpochNo>,
+    epochs: RangeInclusive<KeyEpoch>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
@@ -118,14 +123,14 @@ pub(crate) fn scan_all_homes(
 fn merge(
     kv: &dyn KvRead,
     prefixes: impl Iterator<Item = Vec<u8>>,
-    epochs: Range<EpochNo>,
+    epochs: RangeInclusive<KeyEpoch>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
     let mut found = Vec::new();
     for prefix in prefixes.filter(|_| !epochs.is_empty()) {
-        let [start, end] =
-            [epochs.start, epochs.end].map(|epoch| [&prefix[..], &epoch.to_be_bytes()].concat());
+        let start = [&prefix[..], &epochs.start().to_bytes()].concat();
+        let end = [&prefix[..], &epochs.end().to_bytes(), &[0xff; KeyId::LEN + 1]].concat();
         for (key, value) in kv.scan(&start, &end, limit, reverse)? {
             found.push(decode(&key, &value)?);
         }
@@ -148,24 +153,35 @@ mod tests {
         let (mut kv, chat) = (MemKv::default(), ChatId([1; 32]));
         let key = KeyId([0xff; 16]);
         let [home, other]: [HomeId; 2] = ["ae", "ae2"].map(|name| name.parse().unwrap());
-        insert(&mut kv, &other, &[(chat, StoredEpoch { epoch: 1, stored_ms: 0, key })]).unwrap();
+        insert(
+            &mut kv,
+            &other,
+            &[(chat, StoredEpoch { epoch: KeyEpoch::Content(1), stored_ms: 0, key })],
+        )
+        .unwrap();
         // A share may arrive after those of later epochs.
         for (period, epoch) in [(0, 2), (0, 5), (1, 9), (3, 0), (3, 3)] {
             rows::put(&mut kv, &[INDEXED], &(period * ROWS_PER_PERIOD)).unwrap();
+            let epoch = KeyEpoch::Content(epoch);
             let stored = || StoredEpoch { epoch, stored_ms: period, key };
             insert(&mut kv, &home, &[(chat, stored()), (ChatId([2; 32]), stored())]).unwrap();
             assert!(kv.0.contains_key(&row_key(period as u32, (&home, &chat), epoch, &key)));
         }
+        let admin_key = StoredEpoch { epoch: KeyEpoch::Admin(1), stored_ms: 0, key };
+        insert(&mut kv, &home, &[(chat, admin_key)]).unwrap();
         let epochs = |kv: &MemKv, from, limit, reverse| -> Vec<_> {
-            let found = scan(kv, (&home, &chat), from..10, limit, reverse).unwrap();
-            found.iter().map(|e| e.epoch).collect()
+            let found = scan(kv, (&home, &chat), content_from(from), limit, reverse).unwrap();
+            found.iter().map(|e| e.epoch.ignoring_purpose()).collect()
         };
         assert_eq!(epochs(&kv, 0, 9, false), [0, 2, 3, 5, 9]);
         assert_eq!(epochs(&kv, 1, 2, false), [2, 3]);
         assert_eq!(epochs(&kv, 0, 3, true), [9, 5, 3]);
-        let all = scan_all_homes(&kv, &chat, 0..10, 9, false).unwrap();
-        assert_eq!(Vec::from_iter(all.iter().map(|e| e.epoch)), [0, 1, 2, 3, 5, 9]);
-        remove(&mut kv, (&home, &chat), 2, &key).unwrap();
+        let all = scan_all_homes(&kv, &chat, content_from(0), 9, false).unwrap();
+        assert_eq!(
+            Vec::from_iter(all.iter().map(|e| e.epoch.ignoring_purpose())),
+            [0, 1, 2, 3, 5, 9]
+        );
+        remove(&mut kv, (&home, &chat), KeyEpoch::Content(2), &key).unwrap();
         assert_eq!(epochs(&kv, 0, 2, false), [0, 3]);
     }
 }

@@ -4,7 +4,6 @@ use crate::state::erasure::pending::pending;
 use crate::state::view::{self, Held};
 use crate::state::{chains, epochs, rows};
 use quorate_authz::chain::ChainId;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, HomeId, KeyId};
@@ -23,9 +22,9 @@ fn state(kv: &dyn KvRead, home: &HomeId, key: &KeyId) -> Result<ShareState, KvEr
     })
 }
 
-/// Returns a chat's keys, the newest epoch first, or none unless one is held for `home`.
+/// Returns a chat's content keys, the newest epoch first, or none unless one is held for `home`.
 fn keys_of(kv: &dyn KvRead, home: &HomeId, chat: &ChatId) -> Result<Vec<StoredEpoch>, KvError> {
-    let stored = epochs::scan(kv, (home, chat), 0..ADMIN_EPOCH, INVENTORY_KEYS_MAX, true)?;
+    let stored = epochs::scan(kv, (home, chat), epochs::content_from(0), INVENTORY_KEYS_MAX, true)?;
     for one in &stored {
         if state(kv, home, &one.key)? == ShareState::Held {
             return Ok(stored);
@@ -48,7 +47,10 @@ pub fn inventory(
     let recent = stored.iter().filter(|one| one.stored_ms >= asked.since_ms);
     Ok(Inventory {
         keys,
-        recent: recent.map(|one| (one.epoch, one.key)).take(RECENT_KEYS_MAX).collect(),
+        recent: recent
+            .filter_map(|one| Some((one.epoch.content()?, one.key)))
+            .take(RECENT_KEYS_MAX)
+            .collect(),
         holds_any: true,
         statements: chains::statements(kv, &ChainId::Chat(asked.chat), asked.from_statement)?,
     })

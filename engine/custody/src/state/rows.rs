@@ -15,7 +15,8 @@ use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, DeviceId, EpochNo, GrantId, HomeId,
-    KeyId, NodeId, OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
+    KeyEpoch, KeyId, NodeId, OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash,
+    WallMs,
 };
 use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
 use quorate_protocol::reshare::Generation;
@@ -182,7 +183,7 @@ pub struct ShareRow {
     /// The home that stored the share. No other home can obtain it.
     pub home: HomeId,
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub policy: PolicyId,
     pub commitment: [u8; 32],
     /// The wrapping key version.
@@ -256,7 +257,7 @@ pub(crate) struct PendingRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestroyedShare {
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// The policy of `generation`, the newest one known here.
     pub policy: PolicyId,
     pub generation: Generation,

@@ -10,14 +10,15 @@ use crate::state::rows::{
 use crate::state::waiting::order_status;
 use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster};
 use quorate_authz::orders::{
     EPOCH_RUN_MS_MAX, Order, OrderScope, OrderState, ScopedEpoch, StoredEpoch, in_scope,
 };
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AuditorId, ChatId, EpochNo, KeyId, NodeId, OrderId, PolicyId, WallMs};
+use quorate_core::types::{
+    AuditorId, ChatId, EpochNo, KeyEpoch, KeyId, NodeId, OrderId, PolicyId, WallMs,
+};
 use quorate_log::Log;
 use quorate_protocol::peer::{Feed, FreezeScope, OrderAccountsReply, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
@@ -296,11 +297,12 @@ fn first_store_ms(
     chat: &ChatId,
     epoch: EpochNo,
 ) -> Result<Option<WallMs>, KvError> {
-    let Some(first) = epochs::scan_all_homes(kv, chat, epoch..ADMIN_EPOCH, 1, false)?.pop() else {
+    let Some(first) =
+        epochs::scan_all_homes(kv, chat, epochs::content_from(epoch), 1, false)?.pop()
+    else {
         return Ok(None);
     };
-    let keys =
-        epochs::scan_all_homes(kv, chat, first.epoch..first.epoch + 1, EPOCHS_READ_MAX, false)?;
+    let keys = epochs::scan_all_homes(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
     Ok(keys.iter().map(|e| e.stored_ms).min())
 }
 
@@ -308,11 +310,12 @@ fn first_store_ms(
 pub(crate) fn scoped_epoch(
     kv: &dyn KvRead,
     chat: &ChatId,
-    (epoch, key): (EpochNo, KeyId),
+    (epoch, key): (KeyEpoch, KeyId),
     scope: &OrderScope,
 ) -> Result<Option<ScopedEpoch>, KvError> {
-    let Some(stored_ms) = first_store_ms(kv, chat, epoch)? else { return Ok(None) };
-    let next_ms = first_store_ms(kv, chat, epoch + 1)?;
+    let Some(number) = epoch.content() else { return Ok(None) };
+    let Some(stored_ms) = first_store_ms(kv, chat, number)? else { return Ok(None) };
+    let next_ms = number.checked_add(1).map_or(Ok(None), |next| first_store_ms(kv, chat, next))?;
     Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, next_ms, scope))
 }
 
@@ -371,12 +374,13 @@ pub fn order_scope(
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
         // Newest first, because most orders ask for recent messages.
-        let mut found = epochs::scan_all_homes(kv, chat, 0..ADMIN_EPOCH, EPOCHS_READ_MAX, true)?;
+        let mut found =
+            epochs::scan_all_homes(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
         found.reverse();
         let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
         // Looking up each epoch again would cost a seek in every period of the index.
-        let first_ms = |epoch| {
-            let later = &found[found.partition_point(|e| e.epoch < epoch)..];
+        let first_ms = |at: usize| {
+            let later = &found[at..];
             later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()
         };
         for stored in found.iter().rev() {
@@ -389,9 +393,11 @@ pub fn order_scope(
                 break;
             }
             if matches!(share(kv, &stored.key)?, Held::Share(_)) {
-                let stored_ms = first_ms(stored.epoch).unwrap_or(stored.stored_ms);
+                let own = found.partition_point(|e| e.epoch < stored.epoch);
+                let next = found.partition_point(|e| e.epoch <= stored.epoch);
+                let stored_ms = first_ms(own).unwrap_or(stored.stored_ms);
                 let first = StoredEpoch { stored_ms, ..*stored };
-                epochs.extend(in_scope(&first, first_ms(stored.epoch + 1), scope));
+                epochs.extend(in_scope(&first, first_ms(next), scope));
             }
         }
         epochs.reverse();

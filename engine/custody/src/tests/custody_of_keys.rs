@@ -176,6 +176,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
             custodian: place.custodian.clone(),
             chat: chat(1),
             key_id: key(k),
+            purpose: KeyPurpose::Content,
             policy: policy().id(),
         };
         let wrapped =
@@ -183,7 +184,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
         let row = ShareRow {
             home: home("ae"),
             chat: chat(1),
-            epoch: EPOCH,
+            epoch: KeyEpoch::Content(EPOCH),
             policy: policy().id(),
             commitment: quorate_core::sharing::commitment(&key(k), &place.custodian, &share_of(k)),
             version: 1,

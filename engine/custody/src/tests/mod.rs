@@ -332,7 +332,7 @@ fn item(c: u8, k: u8, share: u8) -> StoreItem {
     StoreItem {
         origin: [0; 16],
         chat: chat(c),
-        epoch: EPOCH,
+        epoch: KeyEpoch::Content(EPOCH),
         key_id: key(k),
         policy: policy().id(),
         commitment: [share; 32],

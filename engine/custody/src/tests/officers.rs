@@ -269,7 +269,7 @@ pub(super) fn order_release(request: u8, id: OrderId, keys: Vec<KeyRef>) -> Comm
 
 /// Key `k` of chat `c`, of the epoch with that number.
 fn epoch(c: u8, k: u8) -> StoreItem {
-    StoreItem { epoch: k.into(), ..item(c, k, k) }
+    StoreItem { epoch: KeyEpoch::Content(k.into()), ..item(c, k, k) }
 }
 
 #[test]

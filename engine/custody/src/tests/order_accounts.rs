@@ -48,7 +48,7 @@ fn in_force(b: &mut Bench, signed_statement: &Envelope) -> OrderId {
 }
 
 fn stored(b: &mut Bench, chat: ChatId, k: u8) -> KeyRef {
-    let key = |k| StoreItem { chat, epoch: k, ..item(1, k as u8, k as u8) };
+    let key = |k| StoreItem { chat, epoch: KeyEpoch::Content(k), ..item(1, k as u8, k as u8) };
     b.effect(store(1, vec![key(k.into())]));
     KeyRef { chat, key_id: super::key(k) }
 }

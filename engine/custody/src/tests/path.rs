@@ -53,12 +53,13 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
             custodian: place.custodian.clone(),
             chat: chat(1),
             key_id: key(k),
+            purpose: KeyPurpose::Content,
             policy,
         };
         SealedItem {
             origin: [0; 16],
             chat: chat(1),
-            epoch: EPOCH,
+            epoch: KeyEpoch::Content(EPOCH),
             key_id: key(k),
             policy,
             commitment: commitment(&key(k), &place.custodian, &shares[n]),
@@ -172,6 +173,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
         custodian: place.custodian.clone(),
         chat: chat(1),
         key_id: key(1),
+        purpose: KeyPurpose::Content,
         policy,
     };
     let context =

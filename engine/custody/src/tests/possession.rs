@@ -80,7 +80,7 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
     let policy = policy().id();
     let mut b = Bench::ready();
     let stored = |n: u8| {
-        let binding = place.binding(chat(1), key(n), policy);
+        let binding = place.binding(chat(1), key(n), KeyPurpose::Content, policy);
         let wrapped = wrap(&keys.0, 1, &binding, [n; 24], &share(n));
         StoreItem {
             origin: [0; 16],

@@ -35,7 +35,7 @@ fn stores_are_write_once() {
     let row = b.kv.0[&rows::share_key(&key(1))].clone();
     let other_chat = StoreItem { chat: chat(3), ..item(1, 1, 1) };
     let other_expiry = StoreItem { expires_ms: Some(T0 + 9), ..item(1, 1, 1) };
-    let other_epoch = StoreItem { epoch: EPOCH + 1, ..item(1, 1, 1) };
+    let other_epoch = StoreItem { epoch: KeyEpoch::Content(EPOCH + 1), ..item(1, 1, 1) };
     let rewrapped = StoreItem { wrapped: Wrapped(vec![0xee; 72]), ..item(1, 1, 1) };
     assert_eq!(
         b.effect(store(1, vec![item(1, 1, 9), other_chat, other_expiry, other_epoch, rewrapped])),
@@ -198,7 +198,7 @@ fn shredding_deletes_the_bytes_and_leaves_a_tombstone() {
             time_ms: T0,
             held: Some(DestroyedShare {
                 chat: chat(1),
-                epoch: EPOCH,
+                epoch: KeyEpoch::Content(EPOCH),
                 policy: policy().id(),
                 generation: 0,
                 earlier: Vec::new(),

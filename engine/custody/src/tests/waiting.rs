@@ -296,7 +296,7 @@ fn a_waiting_permission_is_checked_again_when_it_takes_effect() {
 fn an_order_releases_nothing_until_its_approvals_are_cosigned() {
     let mut b = watched(Bench::ready());
     b.clock += DAY;
-    b.effect(store(1, vec![StoreItem { epoch: EPOCH + 1, ..item(1, 2, 2) }]));
+    b.effect(store(1, vec![StoreItem { epoch: KeyEpoch::Content(EPOCH + 1), ..item(1, 2, 2) }]));
     let signed_statement = order(T0, T0 + HOUR, &[1]);
     let id = order_id(&signed_statement);
     b.effect(submit_signed(signed_statement));

@@ -258,12 +258,9 @@ pub(super) fn retire_lost_epochs(
     mandate: &Mandate,
 ) -> KvResult<BTreeSet<EpochNo>> {
     let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
-    for orphan in erasure::orphans(cx, &d.chat, None)? {
-        if d.covers(orphan.epoch)
-            && !has_key(cx, &d.chat, orphan.epoch)?
-            && lost.insert(orphan.epoch)
-        {
-            erasure::retire_orphans(cx, &d.chat, Some(orphan.epoch), &[id_of(mandate)])?;
+    for (epoch, _) in erasure::orphans(cx, &d.chat, None)? {
+        if d.covers(epoch) && !has_key(cx, &d.chat, epoch)? && lost.insert(epoch) {
+            erasure::retire_orphans(cx, &d.chat, Some(epoch), &[id_of(mandate)])?;
         }
     }
     Ok(lost)

@@ -15,10 +15,11 @@ use crate::rows::{
     self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
     SplitHistory, missing, table,
 };
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::crypto::labels;
 use quorate_core::planted::planted;
-use quorate_core::types::{CustodianId, EpochNo, KeyId, MessageId, codec};
+use quorate_core::types::{
+    CustodianId, EPOCHS_MAX, EpochNo, KeyEpoch, KeyId, KeyPurpose, MessageId, codec,
+};
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::MovedKey;
 use std::collections::BTreeSet;
@@ -36,19 +37,19 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictReason::Intent) });
     }
     let next = chat.next_epoch();
-    if next >= ADMIN_EPOCH {
+    if next >= EPOCHS_MAX {
         return Ok(Reply::invalid("the chat has used up its epoch numbers"));
     }
     if chat.intent.is_some()
         || chat.last.map(|(_, key)| key) != intent.previous
-        || intent.epoch != next
+        || intent.epoch != KeyEpoch::Content(next)
     {
         return Ok(conflict(&chat, ConflictReason::Intent));
     }
     if let Some(reason) = validate(cx, &intent)? {
         return Ok(Reply::invalid(reason));
     }
-    let row = store_split(cx, intent, hash)?;
+    let row = store_split(cx, next, intent, hash)?;
     rows::put(cx.kv, &rows::epoch_key(&key.chat, next), &row)?;
     cx.kv.put(&rows::key(table::INTENT, &[&key.chat.0]), &[])?;
     chat.intent = Some((next, key.key_id));
@@ -56,13 +57,14 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
     Ok(Reply::Intent(key))
 }
 
-/// Puts a key split's shares into the outbox, and uses up its key id.
+/// Puts a content key's shares into the outbox, and uses up its key id.
 pub(super) fn store_split(
     cx: &mut Context<'_>,
+    epoch: EpochNo,
     intent: EpochIntent,
     hash: [u8; 32],
 ) -> KvResult<EpochRow> {
-    let key_split = KeySplitRow { chat: intent.chat, epoch: intent.epoch, abandoned_ms: None };
+    let key_split = KeySplitRow { chat: intent.chat, epoch, abandoned_ms: None };
     rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
     new_split(cx, intent, hash)
 }
@@ -122,15 +124,24 @@ pub(super) fn new_split(
     Ok(row)
 }
 
+/// Whether a missing share of such a key is a loss that operators are told about.
+fn counts_as_lost(epoch: KeyEpoch) -> bool {
+    match epoch.purpose() {
+        KeyPurpose::Content => true,
+        // These shares have no outbox, so each of them is missing at first.
+        KeyPurpose::Admin => false,
+    }
+}
+
 fn add_missing(cx: &mut Context<'_>, custodian: &CustodianId, key: &MovedKey) -> KvResult<()> {
-    cx.meta.lost += u64::from(key.epoch & ADMIN_EPOCH == 0);
+    cx.meta.lost += u64::from(counts_as_lost(key.epoch));
     rows::put(cx.kv, &missing_key(custodian, &key.key_id), key)
 }
 
 fn remove_missing(cx: &mut Context<'_>, custodian: &CustodianId, key_id: &KeyId) -> KvResult<()> {
     let row_key = missing_key(custodian, key_id);
     let Some(key) = rows::get::<MovedKey>(cx.kv, &row_key)? else { return Ok(()) };
-    cx.meta.lost = cx.meta.lost.saturating_sub(u64::from(key.epoch & ADMIN_EPOCH == 0));
+    cx.meta.lost = cx.meta.lost.saturating_sub(u64::from(counts_as_lost(key.epoch)));
     cx.kv.delete(&row_key)
 }
 
@@ -223,7 +234,9 @@ fn admin_key_of(cx: &Context<'_>, ack: &EpochAck) -> KvResult<Option<(MovedKey, 
     let first = ack.acked.first().or(ack.lost.first().map(|(custodian, _)| custodian));
     let Some(custodian) = first else { return Ok(None) };
     let key = rows::get::<MovedKey>(cx.kv, &missing_key(custodian, &ack.key.key_id))?;
-    let Some(key) = key.filter(|key| key.epoch & ADMIN_EPOCH != 0) else { return Ok(None) };
+    let Some(key) = key.filter(|key| key.epoch.purpose() == KeyPurpose::Admin) else {
+        return Ok(None);
+    };
     Ok(state::live_split(cx.kv, &key)?.map(|row| (key, row)))
 }
 
@@ -330,7 +343,7 @@ pub(super) fn expire_leaf(
 pub(super) fn stop_delivery(
     cx: &mut Context<'_>,
     key: &KeyRef,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
     split: &mut EpochRow,
 ) -> KvResult<()> {
     for leaf in split.leaves.iter().filter(|leaf| leaf.state != LeafState::Acked) {
@@ -343,7 +356,9 @@ pub(super) fn stop_delivery(
             cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
         }
     }
-    if std::mem::take(&mut split.under_replicated) {
+    if std::mem::take(&mut split.under_replicated)
+        && let Some(epoch) = epoch.content()
+    {
         mark_replicated(cx, key, epoch)?;
     }
     Ok(())

@@ -5,17 +5,16 @@
 
 use super::list::{Ciphertext, Opener};
 use super::read::retired_id;
-use super::rows::{DeletionRow, epoch_prefix, retired_suffix};
+use super::rows::{DeletionRow, epoch_prefix, retired_prefix, retired_suffix};
 use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, field, table};
 use quorate_authz::deletion::Deletion;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId, Revision, WallMs,
+    ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId, Revision, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -53,7 +52,7 @@ fn text_id(key: &[u8], at: usize) -> KvResult<TextId> {
 }
 
 pub fn admin_key_id(chat: ChatId, epoch: EpochNo, key_id: KeyId) -> RetiredKeyId {
-    RetiredKeyId { chat, epoch: epoch | ADMIN_EPOCH, covers: 0, key_id }
+    RetiredKeyId { chat, epoch: KeyEpoch::Admin(epoch), covers: 0, key_id }
 }
 
 pub(crate) fn admin_row_key(id: &RetiredKeyId) -> Vec<u8> {
@@ -73,7 +72,7 @@ pub(crate) fn admin_keys(
     epoch: EpochNo,
     limit: usize,
 ) -> KvResult<Vec<RetiredKeyId>> {
-    let prefix = epoch_prefix(table, chat, epoch | ADMIN_EPOCH);
+    let prefix = retired_prefix(table, chat, KeyEpoch::Admin(epoch));
     rows::scan(kv, &prefix, None, limit, |key, _| retired_id(key, 1))
 }
 
@@ -101,7 +100,7 @@ fn text(kv: &dyn KvRead, chat: &ChatId, id: TextId) -> KvResult<Option<ListedTex
 }
 
 /// Each record key is a list of its own, so that a text can be opened without the others.
-fn binding(deployment: DeploymentId, chat: ChatId, epoch: EpochNo, key_id: KeyId) -> ListBinding {
+fn binding(deployment: DeploymentId, chat: ChatId, epoch: KeyEpoch, key_id: KeyId) -> ListBinding {
     ListBinding { deployment, chat, epoch, key_id, part: 0, parts: 1, removals: 0 }
 }
 
@@ -109,7 +108,7 @@ impl RemovedRow {
     /// Returns an opener for the text, given its admin key.
     pub fn opener(&self, deployment: DeploymentId, chat: ChatId, key: &DataKey) -> Option<Opener> {
         Opener::of_part(
-            &binding(deployment, chat, self.epoch | ADMIN_EPOCH, self.admin_key?),
+            &binding(deployment, chat, KeyEpoch::Admin(self.epoch), self.admin_key?),
             key,
             &self.sealed,
         )

@@ -3,12 +3,12 @@
 //! A later deletion in the same epoch waits for that key too, so no signer may be able to block it.
 
 use super::read::deletion;
-use super::rows::{RetiredRow, epoch_prefix};
+use super::rows::{RetiredRow, retired_prefix};
 use crate::rows::{self, KvResult, table};
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::{ChatId, KeyEpoch};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -23,14 +23,14 @@ const STATEMENTS_MAX: usize = 16;
 pub fn later_statements(
     kv: &dyn KvRead,
     chat: &ChatId,
-    epochs: &BTreeSet<EpochNo>,
+    epochs: &BTreeSet<KeyEpoch>,
     keys_max: usize,
 ) -> KvResult<Vec<Mandate>> {
     let retried = rows::key(table::RETRIED_DELETION, &[&chat.0]);
     let mut found: Vec<Envelope> = rows::scan(kv, &retried, None, RETRIES_READ_MAX, rows::decode)?;
     let mut causes = BTreeSet::new();
     for epoch in epochs {
-        let prefix = epoch_prefix(table::RETIRED, chat, *epoch);
+        let prefix = retired_prefix(table::RETIRED, chat, *epoch);
         for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), keys_max, true)? {
             causes.extend(rows::decode::<RetiredRow>(&key, &value)?.causes);
         }
@@ -39,7 +39,7 @@ pub fn later_statements(
         found.extend(deletion(kv, chat, id)?.map(|row| row.statement));
     }
     let mut mandates = Vec::from_iter(found.iter().filter_map(|s| Mandate::read(s).ok()));
-    mandates.retain(|mandate| epochs.iter().any(|epoch| mandate.deletion().covers(*epoch)));
+    mandates.retain(|mandate| epochs.iter().any(|epoch| mandate.deletion().covers_key(*epoch)));
     mandates.sort_by_key(|mandate| Reverse(mandate.deletion().at_ms));
     mandates.truncate(STATEMENTS_MAX);
     Ok(mandates)

@@ -12,7 +12,9 @@ use quorate_core::crypto::message::record_keys::{
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId};
+use quorate_core::types::{
+    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId,
+};
 use quorate_protocol::peer::KeyRef;
 use rand_core::CryptoRng;
 use std::ops::Range;
@@ -101,6 +103,7 @@ impl Opener {
         let mut total = 0;
         for (key, value) in found {
             let ListPartRow { epoch, part, parts, removals, sealed } = rows::decode(&key, &value)?;
+            let epoch = KeyEpoch::Content(epoch);
             let at = ListBinding { deployment, chat, epoch, key_id, part, parts, removals };
             let damaged =
                 |_| KvError(format!("part {part} of the list of key {key_id} is damaged"));

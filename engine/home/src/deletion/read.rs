@@ -12,7 +12,7 @@ use crate::rows::{self, KvResult, field, table, tail};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, StatementHash, WallMs,
 };
 use quorate_protocol::erasure::{EraseKey, EraseOutcome};
 use std::collections::BTreeSet;
@@ -202,12 +202,30 @@ pub fn retired_ids(
 }
 
 pub(crate) fn retired_id(key: &[u8], at: usize) -> KvResult<RetiredKeyId> {
+    let chat = ChatId(field(key, at)?);
+    let epoch = KeyEpoch::from_bytes(field(key, at + 32)?);
     Ok(RetiredKeyId {
-        chat: ChatId(field(key, at)?),
-        epoch: u32::from_be_bytes(field(key, at + 32)?),
-        covers: u64::from_be_bytes(field(key, at + 36)?),
-        key_id: KeyId(tail(key, at + 44)?),
+        chat,
+        epoch: epoch.ok_or_else(|| rows::missing("known key purpose", &chat))?,
+        covers: u64::from_be_bytes(field(key, at + 37)?),
+        key_id: KeyId(tail(key, at + 45)?),
     })
+}
+
+/// Returns the key that now opens what is left of a retired key's records.
+pub(crate) fn successor(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<KeyId>> {
+    match id.epoch {
+        KeyEpoch::Content(epoch) => read::current_key(kv, &id.chat, epoch),
+        KeyEpoch::Admin(_) => Ok(None),
+    }
+}
+
+/// Returns the deletion that ended a retired key's epoch, if the key's row may lack it.
+pub(crate) fn ended_by(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<DeletionId>> {
+    match id.epoch {
+        KeyEpoch::Content(epoch) => Ok(rekey(kv, &id.chat, epoch)?.ended_by),
+        KeyEpoch::Admin(_) => Ok(None),
+    }
 }
 
 /// Returns the request for an erasable key, and the deletions that permit it, the best first.
@@ -216,9 +234,8 @@ pub fn erasure(
     id: &RetiredKeyId,
 ) -> KvResult<Option<(EraseKey, Vec<DeletionId>)>> {
     let Some(row) = retired(kv, id)?.filter(|row| row.erasable) else { return Ok(None) };
-    let RetiredKeyId { chat, epoch, key_id, .. } = *id;
-    let successor = read::current_key(kv, &chat, epoch)?;
-    let causes = rekey(kv, &chat, epoch)?.ended_by.into_iter().chain(row.causes.into_iter().rev());
+    let (RetiredKeyId { epoch, key_id, .. }, successor) = (*id, successor(kv, id)?);
+    let causes = ended_by(kv, id)?.into_iter().chain(row.causes.into_iter().rev());
     Ok(Some((EraseKey { epoch, key_id, successor }, causes.collect())))
 }
 

@@ -6,7 +6,8 @@ use crate::rows::{EpochRow, OpenEpoch, key, table};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, PolicyId, StatementHash,
+    WallMs,
 };
 use quorate_protocol::erasure::EraseOutcome;
 use serde::{Deserialize, Serialize};
@@ -194,8 +195,11 @@ pub(crate) fn former_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
 pub(crate) fn hidden_key(chat: &ChatId, account: &AccountId, last: MessageId) -> Vec<u8> {
     key(table::HIDDEN, &[&chat.0, &account.0, &last.to_be_bytes()])
 }
+pub(crate) fn retired_prefix(table: u8, chat: &ChatId, epoch: KeyEpoch) -> Vec<u8> {
+    key(table, &[&chat.0, &epoch.to_bytes()])
+}
 pub(crate) fn retired_suffix(id: &RetiredKeyId) -> Vec<u8> {
-    [&id.chat.0[..], &id.epoch.to_be_bytes(), &id.covers.to_be_bytes(), &id.key_id.0].concat()
+    [&id.chat.0[..], &id.epoch.to_bytes(), &id.covers.to_be_bytes(), &id.key_id.0].concat()
 }
 pub(crate) fn retired_key(id: &RetiredKeyId) -> Vec<u8> {
     key(table::RETIRED, &[&retired_suffix(id)])

@@ -2,14 +2,14 @@
 
 use super::admin_list::admin_key;
 use super::read::{answer, rekey, retired_id};
-use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow, epoch_prefix};
+use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow, retired_prefix};
 use crate::command::RetiredKeyId;
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
 use crate::rows::{self, KvResult, missing, table};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, WallMs};
+use quorate_core::types::{ChatId, KeyEpoch, WallMs};
 use quorate_protocol::api::{KeyStage, OldKey, OtherSplit, ShareStatus};
 use quorate_protocol::erasure::{Attestation, EraseOutcome, KeptReason};
 use std::collections::BTreeMap;
@@ -38,6 +38,7 @@ pub fn old_keys(
     for (epoch, removals) in deletion.all_epochs() {
         // After a restore, an epoch may have retired keys but no row.
         let (current, state) = (read::epoch(kv, chat, epoch)?, rekey(kv, chat, epoch)?);
+        let epoch = KeyEpoch::Content(epoch);
         let is_replaced = state.covers >= removals;
         let mut reduced_fault_tolerance = None;
         if let Some(row) = current.as_ref().filter(|row| is_replaced && row.under_replicated) {
@@ -63,7 +64,7 @@ pub fn old_keys(
             };
             keys.push((old_key(current.key_id, policy_of(current.policy)?, stage), Vec::new()));
         }
-        let from = epoch_prefix(table::RETIRED, chat, epoch);
+        let from = retired_prefix(table::RETIRED, chat, epoch);
         let to = [&from[..], &removals.to_be_bytes()].concat();
         for (place, value) in kv.scan(&from, &to, RETIRED_MAX, true)? {
             let row: RetiredRow = rows::decode(&place, &value)?;

@@ -29,7 +29,7 @@ use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, KeyId, Mono, SessionId, WallMs,
+    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, Mono, SessionId, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_core::CryptoRng;
@@ -106,7 +106,7 @@ impl CommittedSession {
 pub struct EpochTarget {
     pub deployment: DeploymentId,
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// The key id of the chat's last opened epoch.
     pub previous: Option<KeyId>,
     /// The time that the new key id begins with.
@@ -158,6 +158,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
                 custodian: custodian.clone(),
                 chat: cx.chat,
                 key_id,
+                purpose: cx.epoch.purpose(),
                 policy: policy.id(),
             };
             let mut nonce = [0; 24];
@@ -225,6 +226,9 @@ impl PreparedIntent {
             Reply::Conflict(c) => return Err(IntentError::Conflict(*c)),
             other => return Err(IntentError::Refused(other.clone())),
         }
+        // A shard confirms only the intent of a content key.
+        let number =
+            self.intent.epoch.content().ok_or_else(|| IntentError::Refused(reply.clone()))?;
         let (key, origin) = (self.key(), self.intent.origin());
         let EpochIntent { chat, epoch, key_id, expires_ms, exemption, .. } = self.intent;
         let pending = self.intent.leaves.into_iter().map(|leaf| {
@@ -248,7 +252,7 @@ impl PreparedIntent {
             (leaf.custodian, Leaf::new(share, LeafState::Expired, now))
         });
         let leaves = pending.collect();
-        Ok(Opening::new(key, epoch, leaves, policy, margins, Some(self.key), now))
+        Ok(Opening::new(key, number, leaves, policy, margins, Some(self.key), now))
     }
 }
 

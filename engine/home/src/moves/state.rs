@@ -1,11 +1,12 @@
 //! The rows of a move, and queries on them.
 
-use crate::command::StartMove;
+use crate::command::{RetiredKeyId, StartMove};
+use crate::deletion::admin_list::{admin_key_id, admin_row_key};
+use crate::deletion::read::retired_id;
 use crate::read;
-use crate::rows::{self, EpochRow, KeySplitRow, KvResult, MoveMark, field, table, tail};
-use quorate_authz::grant::ADMIN_EPOCH;
+use crate::rows::{self, EpochRow, KeySplitRow, KvResult, MoveMark, table, tail};
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use serde::{Deserialize, Serialize};
@@ -76,14 +77,14 @@ pub(crate) fn split_key(key: &MovedKey) -> Vec<u8> {
     row_key(&key.chat, key.epoch, &key.key_id)
 }
 
-fn row_key(chat: &ChatId, epoch: EpochNo, key_id: &KeyId) -> Vec<u8> {
-    match epoch & ADMIN_EPOCH {
-        0 => rows::epoch_key(chat, epoch),
-        _ => rows::key(table::ADMIN_KEY, &[&chat.0, &epoch.to_be_bytes(), &[0; 8], &key_id.0]),
+fn row_key(chat: &ChatId, epoch: KeyEpoch, key_id: &KeyId) -> Vec<u8> {
+    match epoch {
+        KeyEpoch::Content(epoch) => rows::epoch_key(chat, epoch),
+        KeyEpoch::Admin(epoch) => admin_row_key(&admin_key_id(*chat, epoch, *key_id)),
     }
 }
 
-pub fn describe(chat: ChatId, epoch: EpochNo, row: &EpochRow) -> MovedKey {
+pub fn describe(chat: ChatId, epoch: KeyEpoch, row: &EpochRow) -> MovedKey {
     let (origin, generation) = (row.history.origin, row.history.generation);
     MovedKey { chat, epoch, key_id: row.key_id, expires_ms: row.expires_ms, origin, generation }
 }
@@ -96,7 +97,7 @@ pub fn live_split(kv: &dyn KvRead, key: &MovedKey) -> KvResult<Option<EpochRow>>
 fn live_row(
     kv: &dyn KvRead,
     chat: &ChatId,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
     key_id: &KeyId,
 ) -> KvResult<Option<EpochRow>> {
     let row = rows::get::<EpochRow>(kv, &row_key(chat, epoch, key_id))?;
@@ -135,11 +136,12 @@ pub fn next_splits(
     for (key, value) in &found {
         let (chat, epoch, key_id) = if key[0] == table::KEY_SPLIT {
             let KeySplitRow { chat, epoch, .. } = rows::decode(key, value)?;
-            (chat, epoch, tail(key, 1)?)
+            (chat, KeyEpoch::Content(epoch), KeyId(tail(key, 1)?))
         } else {
-            (ChatId(field(key, 1)?), u32::from_be_bytes(field(key, 33)?), tail(key, 45)?)
+            let RetiredKeyId { chat, epoch, key_id, .. } = retired_id(key, 1)?;
+            (chat, epoch, key_id)
         };
-        let row = live_row(kv, &chat, epoch, &KeyId(key_id))?;
+        let row = live_row(kv, &chat, epoch, &key_id)?;
         live.extend(row.map(|row| (describe(chat, epoch, &row), row)));
     }
     Ok(live)

@@ -12,7 +12,7 @@ use crate::opening::*;
 use crate::read;
 use quorate_core::crypto::subkeys;
 use quorate_core::sharing;
-use quorate_core::types::{ChatId, CustodianId, Mono};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, Mono};
 use quorate_protocol::peer::KeyRef;
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -87,7 +87,7 @@ impl CrashWorld {
             now_ms: 0,
             deployment: DEPLOYMENT,
             chat: self.chat,
-            epoch: chat.last.map_or(0, |(e, _)| e + 1),
+            epoch: KeyEpoch::Content(chat.last.map_or(0, |(e, _)| e + 1)),
             previous: chat.last.map(|(_, k)| k),
             expires_ms: None,
         };

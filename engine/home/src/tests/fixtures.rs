@@ -16,8 +16,8 @@ use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing;
 use quorate_core::types::kv::{MemKv, Position};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyId, Nonce, PublicKey, Secret,
-    SessionId, Share, Structure, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyEpoch, KeyId, Nonce, PublicKey,
+    Secret, SessionId, Share, Structure, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
@@ -168,7 +168,7 @@ pub fn fake_intent(chat: ChatId, epoch: u32, previous: Option<KeyId>, key: u8) -
     });
     EpochIntent {
         chat,
-        epoch,
+        epoch: KeyEpoch::Content(epoch),
         previous,
         key_id: KeyId([key; 16]),
         policy: policy.id(),
@@ -234,6 +234,7 @@ impl FakeCustodian {
             custodian: self.id.clone(),
             chat: item.chat,
             key_id: item.key_id,
+            purpose: item.epoch.purpose(),
             policy: item.policy,
         };
         let share = Receiver::new(&self.sealing, &session.encapsulated, &info)

@@ -5,7 +5,7 @@ use crate::command::*;
 use crate::opening::*;
 use crate::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX, read};
 use quorate_core::policy::Margins;
-use quorate_core::types::{ChatId, CustodianId};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch};
 use quorate_protocol::peer::{KeyRef, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -39,7 +39,7 @@ impl World {
             now_ms: 0,
             deployment: DEPLOYMENT,
             chat: self.chat,
-            epoch: 0,
+            epoch: KeyEpoch::Content(0),
             previous: None,
             expires_ms: None,
         };

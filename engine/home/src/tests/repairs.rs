@@ -6,7 +6,7 @@ use crate::moves::repair::{is_owed, missing_shares, outcome_of};
 use crate::moves::state::live_split;
 use crate::read;
 use crate::rows::EpochRow;
-use quorate_authz::grant::ADMIN_EPOCH;
+use quorate_core::types::KeyEpoch;
 use quorate_protocol::peer::{KeyRef, StoreOutcome};
 use quorate_protocol::reshare::Holding;
 
@@ -72,7 +72,11 @@ fn a_key_that_is_given_up_needs_no_repair() {
 fn the_shares_of_an_admin_key_are_missing_until_they_are_confirmed_or_expire() {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
-    let mut split = EpochIntent { expires_ms: Some(99), ..fake_intent(chat, ADMIN_EPOCH, None, 1) };
+    let mut split = EpochIntent {
+        epoch: KeyEpoch::Admin(0),
+        expires_ms: Some(99),
+        ..fake_intent(chat, 0, None, 1)
+    };
     split.leaves.iter_mut().for_each(|leaf| leaf.sealed = None);
     let key = KeyRef { chat, key_id: split.key_id };
     shard.apply(20, Command::Timer(TimerStep::AdminKey { split, keys: vec![] }));

@@ -1,7 +1,7 @@
 //! The operator plane's JSON for the erasures that a custodian has accepted and not carried out.
 
 use quorate_authz::officers::ErasureBudget;
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, StatementHash};
+use quorate_core::types::{ChatId, HomeId, KeyEpoch, KeyId, StatementHash};
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/erasures` and `GET /v1/erasures/{after}`
@@ -36,7 +36,7 @@ pub struct PendingErasure {
     pub key: KeyId,
     pub home: HomeId,
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// The log entry of the request. Its disclosed fields name the signer, or else the chat's creator.
     pub entry: u64,
     /// The time of that entry, Unix milliseconds.

@@ -23,7 +23,7 @@ use quorate_authz::officers::HOLD_MS;
 use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
-    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyId,
+    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId,
     OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_custody::ReleaseBudget;
@@ -41,7 +41,7 @@ pub(crate) struct Share {
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
     /// From when it may be destroyed, by its expiry or by a deletion.
     due_ms: Option<WallMs>,
     /// Whether a deletion covers it.
@@ -384,7 +384,7 @@ impl Replay {
                 self.find(Code::ReleaseDestroyed, entry, what);
             }
             let chat = fields.chat(line.chat.into());
-            let epoch = line.epoch.unwrap_or(0);
+            let epoch = line.epoch.unwrap_or(KeyEpoch::Content(0));
             let share = Share {
                 home,
                 chat,

@@ -5,11 +5,10 @@
 //! does not enforce a larger quorum or notice that an approving officer has left.
 
 use super::disclosed_fields::DisclosedFields;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::orders::{
     APPROVALS_MIN, COOL_OFF_MS_MIN, Order, OrderScope, StoredEpoch, in_scope,
 };
-use quorate_core::types::{ChatId, EpochNo, KeyId, OfficerId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, WallMs};
 use quorate_log::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +101,7 @@ impl OrderState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredKey {
     pub(super) key: KeyId,
-    pub(super) epoch: EpochNo,
+    pub(super) epoch: KeyEpoch,
     pub(super) at_ms: WallMs,
     /// The home abandoned the key before its epoch opened.
     pub(super) abandoned: bool,
@@ -120,14 +119,15 @@ pub(super) enum DateMatch {
 /// Compares the epoch of `key` with an order's dates. `stored` lists the chat's shares.
 pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> DateMatch {
     let first_store_ms = |from: EpochNo| {
-        let later =
-            stored.iter().filter(|s| !s.abandoned && (from..ADMIN_EPOCH).contains(&s.epoch));
+        let later = stored.iter().filter(|s| !s.abandoned && s.epoch.content() >= Some(from));
         later.map(|s| (s.epoch, s.at_ms)).min().map(|(_, at_ms)| at_ms)
     };
     let scoped =
         stored.iter().find(|s| s.key == *key).and_then(|&StoredKey { key, epoch, .. }| {
-            let own = StoredEpoch { epoch, stored_ms: first_store_ms(epoch)?, key };
-            in_scope(&own, first_store_ms(epoch + 1), scope).filter(|e| e.closed)
+            let number = epoch.content()?;
+            let own = StoredEpoch { epoch, stored_ms: first_store_ms(number)?, key };
+            in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope)
+                .filter(|e| e.closed)
         });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,

@@ -87,7 +87,8 @@ impl Line {
         let chat = self.chat(chat);
         for k in keys {
             // Keys from 100 on replace those with the same last two digits.
-            let epoch = (outcome == KeyOutcome::Stored).then_some(u32::from(*k) % 100);
+            let epoch =
+                (outcome == KeyOutcome::Stored).then_some(KeyEpoch::Content(u32::from(*k) % 100));
             self.entry.keys.push(KeyLine { epoch, ..KeyLine::new(key(*k), chat, outcome, None) });
         }
     }

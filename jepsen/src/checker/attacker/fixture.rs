@@ -6,7 +6,7 @@ use crate::checker::testing::Directory;
 use quorate_core::crypto::seal::ShareBinding;
 use quorate_core::crypto::{vault, wrap};
 use quorate_core::sharing::split;
-use quorate_core::types::{RootKey, Secret, WrappingKey, codec};
+use quorate_core::types::{KeyPurpose, RootKey, Secret, WrappingKey, codec};
 use quorate_custody::unlock::{Provider, SlotPublic, SlotTable};
 use quorate_custody::{KeyKind, Place};
 use rand_core::{TryCryptoRng, TryRng};
@@ -84,15 +84,30 @@ pub(crate) fn deployment(dir: &Directory, stolen: &[&str]) -> Json {
         let file = codec::encode(2, &(serde_bytes::ByteBuf::from(table.encode()), vec![entry]));
         dir.write(&format!("{custodian}/keys.vault"), file);
         dir.write(&format!("{custodian}/key"), hex::encode([10 + i; 32]) + "\n");
-        let binding =
-            ShareBinding { deployment, custodian: custodian.clone(), chat, key_id, policy };
+        let binding = ShareBinding {
+            deployment,
+            custodian: custodian.clone(),
+            chat,
+            key_id,
+            purpose: KeyPurpose::Content,
+            policy,
+        };
         let wrapped = wrap::wrap(&WrappingKey(wrapping), 3, &binding, [7; 24], &share);
         let junk = [0xaa; 1000];
         // The last custodian uses the store's row layout, the others the raft log's.
-        let log = [&chat.0[..], &[5], &key_id.0, &policy.0, &[0; 32], &[72], &wrapped].concat();
-        let row =
-            [&[0x10][..], &key_id.0, &junk, &chat.0, &[5], &policy.0, &[0; 32], &[3, 72], &wrapped]
-                .concat();
+        let log = [&chat.0[..], &[0, 5], &key_id.0, &policy.0, &[0; 32], &[72], &wrapped].concat();
+        let row = [
+            &[0x10][..],
+            &key_id.0,
+            &junk,
+            &chat.0,
+            &[0, 5],
+            &policy.0,
+            &[0; 32],
+            &[3, 72],
+            &wrapped,
+        ]
+        .concat();
         let image = [&junk[..], if i == 2 { &row } else { &log }, &junk].concat();
         dir.write(&format!("images/{custodian}.img"), image);
     }

@@ -7,7 +7,8 @@ use super::{VaultFile, read};
 use quorate_core::crypto::seal::ShareBinding;
 use quorate_core::crypto::{vault, wrap};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, KeyId, PolicyId, Secret, Share, WrappingKey, codec,
+    ChatId, CustodianId, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share, WrappingKey,
+    codec,
 };
 use quorate_custody::unlock::{Provider, SlotTable};
 use quorate_custody::{KeyKind, Place};
@@ -79,23 +80,32 @@ pub(super) struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    fn share_at(&self, at: usize, split: SplitId, key: &(u32, WrappingKey)) -> Option<Share> {
+    fn share_at(
+        &self,
+        at: usize,
+        (split, purpose): (SplitId, KeyPurpose),
+        key: &(u32, WrappingKey),
+    ) -> Option<Share> {
         let SplitId { chat, key_id, policy } = split;
         let (deployment, custodian) = (self.deployment, self.custodian.clone());
-        let binding = ShareBinding { deployment, custodian, chat, key_id, policy };
+        let binding = ShareBinding { deployment, custodian, chat, key_id, purpose, policy };
         wrap::unwrap(&key.1, key.0, &binding, self.bytes.get(at..at + wrap::WRAPPED_LEN)?).ok()
     }
 
-    /// Finds the shares of a known key split near an occurrence of its chat id.
+    /// Finds the shares of a known content key near an occurrence of its chat id.
     pub(super) fn around(&self, at: usize, split: SplitId) -> Vec<Share> {
-        let shares = |at| self.keys.iter().filter_map(move |key| self.share_at(at, split, key));
+        let shares = |at| {
+            self.keys
+                .iter()
+                .filter_map(move |key| self.share_at(at, (split, KeyPurpose::Content), key))
+        };
         (at.saturating_sub(NEAR)..=at + NEAR).flat_map(shares).collect()
     }
 
     /// Finds shares of unknown key splits by their layout.
     ///
-    /// - Log: chat (32), epoch, key id (16), policy (32), commitment (32), length, share.
-    /// - Store: chat (32), epoch, policy (32), commitment (32), wrapping version, length, share.
+    /// - Log: chat (32), key epoch, key id (16), policy (32), commitment (32), length, share.
+    /// - Store: chat (32), key epoch, policy (32), commitment (32), wrapping version, length, share.
     ///   The key id is the row's key, earlier in the same page.
     pub(super) fn discover(&self) -> Vec<(SplitId, Share)> {
         let bytes = self.bytes;
@@ -109,9 +119,10 @@ impl Scan<'_> {
                         key_id: KeyId(*key_id.first_chunk()?),
                         policy: PolicyId(*bytes[policy_at..].first_chunk()?),
                     };
-                    Some((split, self.share_at(at + 1, split, key)?))
+                    let purpose = KeyPurpose::from_repr(bytes[chat_end])?;
+                    Some((split, self.share_at(at + 1, (split, purpose), key)?))
                 };
-                for epoch_bytes in [1, 3, 5] {
+                for epoch_bytes in [2, 4, 6] {
                     out.extend(attempt(at - 80 - epoch_bytes, &bytes[at - 80..], at - 64));
                     // Versions above 250 take more than one byte, but no test has that many.
                     if *version <= 250 && u32::from(bytes[at - 1]) == *version {

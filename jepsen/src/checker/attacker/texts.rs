@@ -9,7 +9,7 @@ use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey,
 use quorate_core::crypto::message::{self, RECORD_OVERHEAD, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::sharing::combine;
-use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyId, Share, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DataKey, KeyEpoch, KeyId, Share, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -29,7 +29,7 @@ const LIST_ENTRY_BYTES: usize = 45;
 pub struct KeyRecord {
     pub key: KeyId,
     chat: ChatId,
-    epoch: EpochNo,
+    epoch: KeyEpoch,
     /// The custodians that still have a share.
     holders: BTreeSet<CustodianId>,
     /// When the home stopped using it.

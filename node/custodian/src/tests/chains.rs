@@ -10,6 +10,7 @@ use quorate_authz::identity::{
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
 use quorate_core::crypto::seal::{parts_info, seal_parts};
+use quorate_core::types::KeyEpoch;
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
 use quorate_protocol::peer::ReshareRequest;
 use quorate_protocol::reshare::{
@@ -276,7 +277,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
 fn delivery(from: &Policy, to: &Custodian) -> Delivery {
     let keys = vec![MovedKey {
         chat: chat_id(&chat_of(1)),
-        epoch: 0,
+        epoch: KeyEpoch::Content(0),
         key_id: key(1),
         expires_ms: None,
         origin: [0; 16],

@@ -334,6 +334,7 @@ fn binding(chat: ChatId, key_id: KeyId, policy: PolicyId) -> ShareBinding {
         custodian: place().custodian,
         chat,
         key_id,
+        purpose: KeyPurpose::Content,
         policy,
     }
 }
@@ -429,7 +430,7 @@ impl Home {
             SealedItem {
                 origin: [0; 16],
                 chat,
-                epoch: EPOCH,
+                epoch: KeyEpoch::Content(EPOCH),
                 key_id,
                 policy: self.policy,
                 commitment: commitment(&key_id, &place().custodian, &share),

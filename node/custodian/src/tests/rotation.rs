@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::key_versions::vault::draw;
+use quorate_core::types::KeyEpoch;
 use quorate_custody::{VersionState, WrappingKeys};
 use quorate_log::{Entry, EntryKind};
 use quorate_protocol::api::keys::{KeysStep, RotateRequest};
@@ -281,7 +282,7 @@ async fn a_destroyed_share_is_purged_only_when_every_node_confirms_that_its_keys
         deployment: place().deployment,
         chat,
         cause: EraseCause::Expiry,
-        keys: vec![EraseKey { epoch: EPOCH, key_id: key(1), successor: None }],
+        keys: vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id: key(1), successor: None }],
     });
     let is_purged = async || {
         let reply = c.answer(&home_node(), request.clone()).await;

@@ -18,7 +18,7 @@ use quorate_authz::membership::ChatAction;
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::planted::planted;
-use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, PublicKey, ServiceId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, KeyEpoch, PublicKey, ServiceId};
 use quorate_home::apply::rights;
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
@@ -92,7 +92,7 @@ impl AuthorizedCaller {
             Some((of, standing)) if of == chat => *standing,
             _ => MemberStanding::UnknownChat,
         };
-        decide_key(&self.grant, member, chat, epoch).map_err(denied)
+        decide_key(&self.grant, member, chat, KeyEpoch::Content(epoch)).map_err(denied)
     }
 }
 

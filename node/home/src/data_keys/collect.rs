@@ -11,7 +11,7 @@ use quorate_authz::grant::Grant;
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
-use quorate_core::types::{CustodianId, KeyId, OrderId, PolicyId, RequestId};
+use quorate_core::types::{CustodianId, KeyId, KeyPurpose, OrderId, PolicyId, RequestId};
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, MandateReleaseRequest, OrderReleaseRequest, Reason,
@@ -57,7 +57,7 @@ struct Collection {
     cx: Arc<Context>,
     lease_key: Arc<RecipientKey>,
     authority: Authority,
-    policies: BTreeMap<KeyId, (PolicyId, Generation)>,
+    expected: BTreeMap<KeyId, (KeyPurpose, PolicyId, Generation)>,
 }
 
 /// Collects the shares of up to [`KEYS_MAX`](quorate_home::quorum::KEYS_MAX) keys.
@@ -103,8 +103,11 @@ async fn collect(
 ) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
     let asked = cx.clock.mono();
     let wanted = splits.iter().map(KeySplit::wanted).collect();
-    let policies = splits.iter().map(|d| (d.key.key_id, (d.policy.id(), d.generation))).collect();
-    let collection = Arc::new(Collection { lease_key, cx: cx.clone(), authority, policies });
+    let expected = splits
+        .iter()
+        .map(|d| (d.key.key_id, (d.epoch.purpose(), d.policy.id(), d.generation)))
+        .collect();
+    let collection = Arc::new(Collection { lease_key, cx: cx.clone(), authority, expected });
     let mut collector =
         Collector::new(asked, CollectorConfig::default(), wanted, hints(cx, &splits));
     let mut calls = FuturesUnordered::new();
@@ -241,13 +244,16 @@ impl Collection {
             lease_key: self.lease_key.public().hash(),
         };
         let answers = ask.keys.iter().zip(reply.shares).map(|(key, share)| {
-            let (policy, generation) = self.policies.get(&key.key_id).copied().unwrap_or_default();
+            let Some(&(purpose, policy, generation)) = self.expected.get(&key.key_id) else {
+                return Answer::Garbled;
+            };
             share.sealed(generation).map_or_else(Answer::Refused, |sealed| {
                 let place = ShareBinding {
                     deployment: config.deployment,
                     custodian: ask.custodian.clone(),
                     chat: key.chat,
                     key_id: key.key_id,
+                    purpose,
                     policy,
                 };
                 let share =

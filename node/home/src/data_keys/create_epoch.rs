@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, SessionId};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, SessionId};
 use quorate_home::command::EpochAck;
 use quorate_home::deletion::timers::{Deadline, Writing, expiry_fits};
 use quorate_home::lease::NewLease;
@@ -151,7 +151,7 @@ async fn open_next(
         now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
         chat: *chat,
-        epoch: row.next_epoch(),
+        epoch: KeyEpoch::Content(row.next_epoch()),
         previous: row.last.map(|(_, key)| key),
         expires_ms: deadline.map(Deadline::key_expires_ms),
     };

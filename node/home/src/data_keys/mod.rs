@@ -23,7 +23,7 @@ use futures::future::join_all;
 use openings::Openings;
 use quorate_authz::grant::{Grant, decide_key};
 use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{ChatId, EpochNo, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId};
 use quorate_protocol::peer::{KeyRef, Reason};
 use seal_sessions::SealSessions;
 use std::collections::BTreeMap;
@@ -81,7 +81,9 @@ impl DataKeys {
     pub fn prefetch(&self, grant: &Arc<Grant>, key: KeyRef, epoch: EpochNo, reason: Reason) {
         // The custodians check the real membership.
         let member = MemberStanding::Member { role: Role::Member, from_epoch: 0 };
-        if decide_key(grant, member, &key.chat, epoch).is_err() || self.leases.get(&key).is_some() {
+        if decide_key(grant, member, &key.chat, KeyEpoch::Content(epoch)).is_err()
+            || self.leases.get(&key).is_some()
+        {
             return;
         }
         // If the queue is full, the reader requests the key later.

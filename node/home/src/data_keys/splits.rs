@@ -5,7 +5,7 @@ use crate::error::{Result, not_done};
 use quorate_core::crypto::subkeys;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
-use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo};
+use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyEpoch};
 use quorate_home::moves::decide::HeldSplit;
 use quorate_home::moves::state::{describe, live_split};
 use quorate_home::quorum::{NoQuorum, Quorum, WantedKey};
@@ -23,7 +23,7 @@ type Set = BTreeSet<CustodianId>;
 /// A key to collect.
 pub struct KeySplit {
     pub key: KeyRef,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     pub policy: Arc<Policy>,
     pub generation: Generation,
     /// The custodians that may be asked. Empty means all.
@@ -41,7 +41,7 @@ pub struct KeySplit {
     failed: Set,
 }
 
-/// A data key that is not leased. Dropping it wipes it.
+/// A content key that is not leased. Dropping it wipes it.
 pub struct UnleasedKey {
     pub epoch: EpochNo,
     pub data_key: DataKey,
@@ -56,10 +56,10 @@ fn commitments(leaves: Vec<LeafRow>) -> BTreeMap<CustodianId, [u8; 32]> {
 impl KeySplit {
     pub fn load(cx: &Context, key: KeyRef) -> Result<Self> {
         let (epoch, row) = cx.shard(&key.chat).epoch_of(&key)?;
-        Self::of(cx, key.chat, epoch, row)
+        Self::of(cx, key.chat, KeyEpoch::Content(epoch), row)
     }
 
-    pub fn of(cx: &Context, chat: ChatId, epoch: EpochNo, row: EpochRow) -> Result<Self> {
+    pub fn of(cx: &Context, chat: ChatId, epoch: KeyEpoch, row: EpochRow) -> Result<Self> {
         let (only, entries, wrong, failed) = Default::default();
         Ok(Self {
             key: KeyRef { chat, key_id: row.key_id },
@@ -115,14 +115,27 @@ impl KeySplit {
         Ok(data_key)
     }
 
-    /// Combines the shares and checks the resulting key.
-    pub async fn combine(&self, cx: &Context, quorum: &Quorum) -> Result<UnleasedKey> {
+    /// Returns the epoch of a content key, and fails for any other key.
+    pub fn content_epoch(&self) -> Result<EpochNo> {
+        self.epoch
+            .content()
+            .ok_or_else(|| not_done(format!("key {} is not a content key", self.key.key_id)))
+    }
+
+    /// Combines the shares of a key of any purpose, and checks the result.
+    pub async fn open(&self, cx: &Context, quorum: &Quorum) -> Result<DataKey> {
         let data_key = self.data_key(quorum)?;
         // A freeze that arrived meanwhile overrides any grant, order or mandate.
         cx.wait_usable(&self.policy, &self.key.chat).await?;
+        Ok(data_key)
+    }
+
+    /// Like [`Self::open`], for a content key.
+    pub async fn combine(&self, cx: &Context, quorum: &Quorum) -> Result<UnleasedKey> {
+        let (epoch, data_key) = (self.content_epoch()?, self.open(cx, quorum).await?);
         let releases =
             quorum.shares.iter().filter_map(|(c, _)| Some((c.clone(), *self.entries.get(c)?)));
-        Ok(UnleasedKey { epoch: self.epoch, data_key, releases: releases.collect() })
+        Ok(UnleasedKey { epoch, data_key, releases: releases.collect() })
     }
 
     /// Changes to other shares if `result` does not open the key and they might. Returns whether it did.

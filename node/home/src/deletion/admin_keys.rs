@@ -9,9 +9,9 @@ use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{Result, not_done, rejected};
 use crate::shard::Shard;
 use futures::StreamExt;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::membership::ADMIN_KEY_MS_MAX;
 use quorate_core::policy::Policy;
+use quorate_core::types::KeyEpoch;
 use quorate_home::command::{EpochIntent, Reply, SplitLeaf, TimerStep};
 use quorate_home::deletion::admin_list::UnsealedKeys;
 use quorate_home::opening::{self, EpochTarget};
@@ -34,7 +34,8 @@ pub async fn seal(
     }
     // A clock that was ahead may have dated the texts later than custodians allow.
     let latest_ms = cx.clock.wall() + ADMIN_LIST_MS.midpoint(ADMIN_KEY_MS_MAX);
-    let (epoch, expires_ms) = (rekey.epoch | ADMIN_EPOCH, Some(unsealed.until_ms.min(latest_ms)));
+    let epoch = KeyEpoch::Admin(rekey.epoch.ignoring_purpose());
+    let expires_ms = Some(unsealed.until_ms.min(latest_ms));
     let target = EpochTarget { epoch, expires_ms, ..rekey };
     let sessions = cx.sessions.ensure(cx, shard, policy).await?;
     let (mut split, keys) = {

@@ -6,7 +6,7 @@ use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_authz::deletion::MandateRefusal;
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
 use quorate_home::deletion::later_statements::later_statements;
@@ -140,6 +140,7 @@ pub async fn too_early(
     epoch: EpochNo,
 ) -> Result<()> {
     let row = shard.view(|kv| rekey(kv, &chat, epoch))?;
+    let epoch = KeyEpoch::Content(epoch);
     let key = EraseKey { epoch, key_id, successor: row.successor.map(|next| next.split.key_id) };
     let (id, causes) =
         (RetiredKeyId { chat, epoch, covers: 0, key_id }, row.pending.unwrap_or_default().causes);
@@ -249,7 +250,7 @@ impl Eraser<'_> {
         }
         for mandate in self.shard.view(|kv| later_statements(kv, &chat, &epochs, keys_max))? {
             if tried.iter().all(|id| id.hash != mandate.id()) {
-                let named = keys.iter().filter(|(id, _)| mandate.deletion().covers(id.epoch));
+                let named = keys.iter().filter(|(id, _)| mandate.deletion().covers_key(id.epoch));
                 let named = Vec::from_iter(named.copied());
                 let cause = EraseCause::Statement(mandate.envelope().clone());
                 self.present(chat, cause, &named, best).await?;

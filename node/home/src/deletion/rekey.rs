@@ -16,7 +16,7 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, EpochNo, KeyId, Mono, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, Mono, WallMs};
 use quorate_home::command::{DeletionStep, EpochAck, Reply};
 use quorate_home::deletion::Opener;
 use quorate_home::deletion::admin_list::UnsealedKeys;
@@ -203,8 +203,14 @@ impl RekeyJob<'_> {
         let (survivors, unsealed, listed_ms) = self.survivors(opener).await?;
         let now_ms = listed_ms.clamp(wall_ms, wall_ms + STATEMENT_AHEAD_MS_MAX);
         let (deployment, expires_ms) = (cx.config.deployment, self.row.expires_ms);
-        let target =
-            EpochTarget { now_ms, deployment, chat: old.chat, epoch, previous: None, expires_ms };
+        let target = EpochTarget {
+            now_ms,
+            deployment,
+            chat: old.chat,
+            epoch: KeyEpoch::Content(epoch),
+            previous: None,
+            expires_ms,
+        };
         admin_keys::seal(cx, shard, target, &policy.0, unsealed).await?;
         let exemption = self.exemption()?;
         let intent = {

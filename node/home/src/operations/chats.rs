@@ -12,7 +12,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, decide_key};
 use quorate_authz::membership::{ChatAction, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_head};
 use quorate_home::rows::ChatRow;
@@ -172,7 +172,7 @@ fn check_genesis(
         return Err(invalid("the genesis and the grant are signed by different devices"));
     }
     let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
-    decide_key(&who.grant, creator, id, 0).map_err(access::denied)
+    decide_key(&who.grant, creator, id, KeyEpoch::Content(0)).map_err(access::denied)
 }
 
 /// Registers the chat at the custodians first, because they release no keys of an unknown chat.

@@ -73,11 +73,11 @@ impl LeaderOperation for DrillChat {
                 let key =
                     split.combine(leader, quorum).await.map_err(OperationError::without_retry)?;
                 opened.insert(
-                    split.epoch,
+                    key.epoch,
                     Opener::new(leader.config.deployment, split.key, &key.data_key),
                 );
             }
-            keys.push(report(&split, &result, nonce));
+            keys.push(report(&split, &result, nonce)?);
         }
         let messages = open(leader, chat, who.account(), opened).await?;
         Ok((leader.index, Drilled { keys, messages }))
@@ -104,7 +104,7 @@ fn epochs(shard: &Shard, chat: &ChatId) -> Result<Vec<(u32, KeyId)>> {
 }
 
 /// Reports how each custodian answered for one key.
-fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> DrilledKey {
+fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> Result<DrilledKey> {
     let id = split.key.key_id;
     let answer = |custodian: &CustodianId, told| {
         let entry = split.entries.get(custodian).copied();
@@ -130,14 +130,14 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
             shares.extend(silent.map(|c| answer(c, ShareAnswer::Unreachable)));
         }
     }
-    DrilledKey {
+    Ok(DrilledKey {
         key: id,
-        epoch: split.epoch,
+        epoch: split.content_epoch()?,
         policy: split.policy.id(),
         opened: result.is_ok(),
         why: result.as_ref().err().map(ToString::to_string),
         shares,
-    }
+    })
 }
 
 /// Decrypts those of the chat's first messages whose keys were obtained.

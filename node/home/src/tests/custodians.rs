@@ -9,7 +9,9 @@ use quorate_authz::officers::{Action, testkit as officers};
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::kv::MemKv;
-use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, KeyId, NodeId, Secret, Share};
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, HomeId, KeyId, KeyPurpose, NodeId, Secret, Share,
+};
 use quorate_custodian_node::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use quorate_custodian_node::{Custodian, CustodianOptions, Parts, SigningKeys, Vault};
 use quorate_custody::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Held, Place, ReleaseBudget};
@@ -218,8 +220,14 @@ impl TestCustodian {
         for (&KeyRef { chat, key_id }, result) in request.keys.iter().zip(&mut reply.shares) {
             if let ShareResult::Share { sealed } = result {
                 let (custodian, policy) = (id.clone(), policy().id());
-                let share =
-                    ShareBinding { deployment: DEPLOYMENT, custodian, chat, key_id, policy };
+                let share = ShareBinding {
+                    deployment: DEPLOYMENT,
+                    custodian,
+                    chat,
+                    key_id,
+                    purpose: KeyPurpose::Content,
+                    policy,
+                };
                 *sealed =
                     sender.seal(&share, Some(&release), rand::random(), &Share::generate(rng));
             }

@@ -17,7 +17,7 @@ pub mod world;
 use accounts::ANNA;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::officers::{Action, ThawScope};
-use quorate_core::types::Outcome;
+use quorate_core::types::{KeyEpoch, Outcome};
 use quorate_custody::Held;
 use quorate_home::command::Command;
 use quorate_home::opening::{self, EpochTarget};
@@ -239,7 +239,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
             now_ms: 0,
             deployment: world::DEPLOYMENT,
             chat,
-            epoch: last.0 + 1,
+            epoch: KeyEpoch::Content(last.0 + 1),
             previous: Some(last.1),
             expires_ms: None,
         };

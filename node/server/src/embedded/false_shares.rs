@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{CustodianId, DeploymentId, PolicyId, Share, codec};
+use quorate_core::types::{CustodianId, DeploymentId, KeyPurpose, PolicyId, Share, codec};
 use quorate_net::config::Config;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
@@ -73,6 +73,7 @@ impl FalseShares {
                 custodian: self.custodian.clone(),
                 chat: key.chat,
                 key_id: key.key_id,
+                purpose: KeyPurpose::Content,
                 policy: self.policy,
             };
             let sealed =

@@ -15,7 +15,8 @@ use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, deal_info};
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    ChatId, DeploymentId, EpochNo, KeyId, Nonce, RequestId, Secret, SessionId, Share, codec,
+    ChatId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
+    SessionId, Share, codec,
 };
 use quorate_home::backup::incarnation::Incarnation;
 use quorate_net::config::Config;
@@ -338,11 +339,17 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
         let SealingKeyStatement { custodian, version, expires_ms, public, .. } = statement;
         let info = deal_info(&deployment, &custodian, version);
         let (sender, encapsulated) = Sender::new(&public, &info, &mut rand::rng()).unwrap();
-        let binding =
-            ShareBinding { deployment, custodian: custodian.clone(), chat: id, key_id, policy };
+        let binding = ShareBinding {
+            deployment,
+            custodian: custodian.clone(),
+            chat: id,
+            key_id,
+            purpose: KeyPurpose::Content,
+            policy,
+        };
         let item = SealedItem {
             chat: id,
-            epoch: EPOCH,
+            epoch: KeyEpoch::Content(EPOCH),
             key_id,
             policy,
             commitment: commitment(&key_id, &custodian, &share),
@@ -432,7 +439,11 @@ fn request_erasure(
         nonce: Nonce(rand::random()),
     };
     let cause = EraseCause::Statement(deletion.sign(&signer.key().unwrap()).unwrap());
-    let keys = keys.into_iter().map(|(epoch, key_id)| EraseKey { epoch, key_id, successor: None });
+    let keys = keys.into_iter().map(|(epoch, key_id)| EraseKey {
+        epoch: KeyEpoch::Content(epoch),
+        key_id,
+        successor: None,
+    });
     let request =
         EraseRequest { home: deletion.home, deployment, chat: id, cause, keys: keys.collect() };
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));

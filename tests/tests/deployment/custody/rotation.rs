@@ -96,7 +96,7 @@ impl Disk {
         let ring = Ring::of(vault);
         let open = |(key_id, row): (KeyId, ShareRow)| {
             let key = ring.wrapping_key(row.version)?;
-            let binding = self.place.binding(row.chat, key_id, row.policy);
+            let binding = self.place.binding(row.chat, key_id, row.epoch.purpose(), row.policy);
             let share = unwrap(key, row.version, &binding, &row.wrapped.0).ok()?;
             Some((key_id, share))
         };

@@ -13,7 +13,7 @@ use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey,
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::sharing::combine;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, CustodianId, KeyId, Share};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, Share};
 use quorate_home::deletion::rows::ListPartRow;
 use quorate_home::read;
 use quorate_home::rows::{self, table};
@@ -73,7 +73,15 @@ impl Target {
             let Ok(key) = combine(structure, &shares) else { continue };
             data_keys.push(Subkeys::derive(&key));
             for &ListPartRow { epoch, part, parts, removals, ref sealed } in &self.list {
-                let at = ListBinding { deployment, chat, epoch, key_id, part, parts, removals };
+                let at = ListBinding {
+                    deployment,
+                    chat,
+                    epoch: KeyEpoch::Content(epoch),
+                    key_id,
+                    part,
+                    parts,
+                    removals,
+                };
                 let keys = ListKey::derive(&key).open(&at, sealed).unwrap_or_default();
                 listed.extend(keys.into_iter().map(|(_, key)| key));
             }

@@ -101,7 +101,7 @@ fn check_clearing_ends_the_admin_list(world: &World) {
     act(world, TESTER, &["message", "delete", chat, "2", "--now", "--wait", "unreadable"]);
     assert_eq!(removed(world, 0, chat), ["old"]);
     let cleared = act(world, TESTER, &["chat", "clear", chat, "--yes", "--wait", "unreadable"]);
-    assert!(texts(&cleared["keys"], "/epoch").contains(&json!(1_u32 << 31)), "{cleared}");
+    assert!(texts(&cleared["keys"], "/epoch").contains(&json!({"admin": 0})), "{cleared}");
     assert!(removed(world, 0, chat).is_empty());
 }
 
@@ -231,7 +231,7 @@ fn timers_end_on_time_despite_wrong_clocks_and_the_home_forgets_within_a_year() 
     let shown = poll(world, ("bo", 49), &["deletion", "show", group, deletion], |v| {
         v["level"] == "unreadable"
     });
-    assert!(texts(&shown["keys"], "/epoch").contains(&json!(1_u32 << 31)), "{shown}");
+    assert!(texts(&shown["keys"], "/epoch").contains(&json!({"admin": 0})), "{shown}");
 
     check_metadata_after_a_year(world, timed, deletion);
 }

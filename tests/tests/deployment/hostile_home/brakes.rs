@@ -6,7 +6,7 @@ use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
 use anyhow::ensure;
 use quorate_authz::deletion::DeletionScope;
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, KeyEpoch};
 use quorate_protocol::api::DeletionTarget;
 use quorate_protocol::backup::InventoryRequest;
 use quorate_protocol::erasure::*;
@@ -26,7 +26,13 @@ fn attack(world: &World, custodian: &str, chat: &str, what: DeletionScope) -> Ve
         }
     });
     let keys = found.unwrap().into_iter();
-    let keys = keys.map(|(epoch, key_id)| EraseKey { epoch, key_id, successor: None }).collect();
+    let keys = keys
+        .map(|(epoch, key_id)| EraseKey {
+            epoch: KeyEpoch::Content(epoch),
+            key_id,
+            successor: None,
+        })
+        .collect();
     let (messages, epochs) = if what.ends_epochs() { (vec![], vec![]) } else { (vec![1], vec![0]) };
     let statement = world.person().deletion(chat, &DeletionTarget::new(what, &messages), epochs);
     let cause = EraseCause::Statement(statement.unwrap());

@@ -8,9 +8,9 @@ use crate::failures::old_disks::{head, image, not_ready, put_back};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
 use anyhow::ensure;
 use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, MandateRefusal};
-use quorate_authz::grant::{ADMIN_EPOCH, GrantRefusal};
+use quorate_authz::grant::GrantRefusal;
 use quorate_authz::membership::chat_id;
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{ChatId, KeyEpoch, KeyId};
 use quorate_custodian_node::GROUP;
 use quorate_net::pki::{CertSource, Descriptor};
 use quorate_protocol::api::{DeletionProof, DeletionTarget};
@@ -30,7 +30,8 @@ fn erase(
     key_id: KeyId,
     successor: Option<KeyId>,
 ) -> Result<Attestation, KeptReason> {
-    let (cause, keys) = (cause.clone(), vec![EraseKey { epoch: 0, key_id, successor }]);
+    let (cause, keys) =
+        (cause.clone(), vec![EraseKey { epoch: KeyEpoch::Content(0), key_id, successor }]);
     let request = EraseRequest { home: home(), deployment: h.deployment, chat, cause, keys };
     let CustodianReply::Erased(mut outcomes) = h.ask("ch", &CustodianRequest::Erase(request))
     else {
@@ -149,7 +150,10 @@ fn attack(world: &World) -> ChatId {
     // The home asks for an admin key with a member's grant. Control: with the creator's.
     let (admin_key, of_member) = (KeyId(draw()), h.grant(&bob, h.claims(&bob, chat)));
     let expires_ms = Some(quorate_client::now_ms() + 48 * 3_600_000);
-    assert_eq!(ch.store_key(&h, chat, (admin_key, ADMIN_EPOCH), expires_ms), StoreOutcome::Stored);
+    assert_eq!(
+        ch.store_key(&h, chat, (admin_key, KeyEpoch::Admin(0)), expires_ms),
+        StoreOutcome::Stored
+    );
     assert_eq!(
         ch.release(&h, &of_member, chat, admin_key).map(drop),
         Err(Refusal::Grant(GrantRefusal::ActionNotGranted))

@@ -15,8 +15,9 @@ use quorate_core::crypto::seal::{
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::sharing::commitment;
 use quorate_core::types::{
-    AccountId, AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyId, Nonce,
-    PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash, codec,
+    AccountId, AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyEpoch, KeyId,
+    KeyPurpose, Nonce, PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash,
+    codec,
 };
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::client::PeerClientOptions;
@@ -339,12 +340,19 @@ impl Dealt {
         }
     }
 
-    pub(super) fn binding(&self, h: &Hostile<'_>, chat: ChatId, key_id: KeyId) -> ShareBinding {
+    pub(super) fn binding(
+        &self,
+        h: &Hostile<'_>,
+        chat: ChatId,
+        key_id: KeyId,
+        purpose: KeyPurpose,
+    ) -> ShareBinding {
         ShareBinding {
             deployment: h.deployment,
             custodian: self.custodian.clone(),
             chat,
             key_id,
+            purpose,
             policy: h.policy,
         }
     }
@@ -365,7 +373,9 @@ impl Dealt {
         chat: ChatId,
         items: &[(KeyId, u32, Share)],
     ) -> Vec<StoreOutcome> {
-        self.store_expiring(h, policy, chat, items, None)
+        let items =
+            items.iter().map(|(key, epoch, share)| (*key, KeyEpoch::Content(*epoch), share));
+        self.store_expiring(h, policy, chat, &Vec::from_iter(items), None)
     }
 
     /// Stores a new key, and returns the outcome.
@@ -373,10 +383,10 @@ impl Dealt {
         &self,
         h: &Hostile<'_>,
         chat: ChatId,
-        (key, epoch): (KeyId, u32),
+        (key, epoch): (KeyId, KeyEpoch),
         expires_ms: Option<u64>,
     ) -> StoreOutcome {
-        self.store_expiring(h, h.policy, chat, &[(key, epoch, share(&key))], expires_ms)[0]
+        self.store_expiring(h, h.policy, chat, &[(key, epoch, &share(&key))], expires_ms)[0]
     }
 
     fn store_expiring(
@@ -384,18 +394,18 @@ impl Dealt {
         h: &Hostile<'_>,
         policy: PolicyId,
         chat: ChatId,
-        items: &[(KeyId, u32, Share)],
+        items: &[(KeyId, KeyEpoch, &Share)],
         expires_ms: Option<u64>,
     ) -> Vec<StoreOutcome> {
-        let seal = |(key_id, epoch, share): &(KeyId, u32, Share)| SealedItem {
+        let seal = |&(key_id, epoch, share): &(KeyId, KeyEpoch, &Share)| SealedItem {
             origin: [0; 16],
             chat,
-            epoch: *epoch,
-            key_id: *key_id,
+            epoch,
+            key_id,
             policy,
-            commitment: commitment(key_id, &self.custodian, share),
+            commitment: commitment(&key_id, &self.custodian, share),
             sealed: {
-                let mut binding = self.binding(h, chat, *key_id);
+                let mut binding = self.binding(h, chat, key_id, epoch.purpose());
                 binding.policy = policy;
                 self.sender.seal(&binding, None, draw(), share)
             },
@@ -486,8 +496,14 @@ impl Dealt {
                 let opener = Receiver::new(lease, &reply.encapsulated, &info).unwrap();
                 let context =
                     ReleaseBinding { authority, node: 1, lease_key: lease.public().hash() };
-                let binding = self.binding(h, key.chat, key.key_id);
-                let share = opener.open(&binding, Some(&context), sealed).unwrap();
+                let open = |purpose| {
+                    opener.open(
+                        &self.binding(h, key.chat, key.key_id, purpose),
+                        Some(&context),
+                        sealed,
+                    )
+                };
+                let share = open(KeyPurpose::Content).or_else(|_| open(KeyPurpose::Admin)).unwrap();
                 (Ok(share), "released".to_owned())
             }
         };

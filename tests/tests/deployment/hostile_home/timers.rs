@@ -5,7 +5,7 @@ use crate::audits::audit::value;
 use crate::world::{CUSTODIANS, TESTER, World, content, eventually, node, topology};
 use anyhow::ensure;
 use quorate_authz::deletion::DeletionScope;
-use quorate_core::types::KeyId;
+use quorate_core::types::{KeyEpoch, KeyId};
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{DeletionTarget, Edit, EditMessage};
 use quorate_protocol::peer::StoreOutcome::{self, Stored, TimerMismatch};
@@ -17,7 +17,9 @@ const DAY_MS: u64 = 24 * 3_600_000;
 fn offer(world: &World, chat: &str, life_ms: Option<u64>) -> [StoreOutcome; 3] {
     let (h, key) = (Hostile::new(world), KeyId::generate(now_ms(), &mut rand::rng()));
     let (chat, expires_ms) = (chat.parse().unwrap(), life_ms.map(|ms| now_ms() + ms));
-    CUSTODIANS.map(|name| Dealt::meet(&h, name).store_key(&h, chat, (key, 99), expires_ms))
+    CUSTODIANS.map(|name| {
+        Dealt::meet(&h, name).store_key(&h, chat, (key, KeyEpoch::Content(99)), expires_ms)
+    })
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::crypto::subkeys::{self, Subkeys};
 use crate::crypto::{aead, fields::Fields, labels};
 use crate::types::table::KeyPart;
 use crate::types::{
-    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyId, MessageId, Revision, Secret,
+    BlobId, ChatId, DataKey, DeploymentId, KeyEpoch, KeyId, MessageId, Revision, Secret,
 };
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -102,7 +102,7 @@ impl RecordKey {
 pub struct ListBinding {
     pub deployment: DeploymentId,
     pub chat: ChatId,
-    pub epoch: EpochNo,
+    pub epoch: KeyEpoch,
     /// The data key that seals the list.
     pub key_id: KeyId,
     pub part: u32,
@@ -116,7 +116,7 @@ impl ListBinding {
         Fields::new(labels::RECORD_KEYS)
             .add(&self.deployment.0)
             .add(&self.chat.0)
-            .add(&self.epoch.to_le_bytes())
+            .add(&self.epoch.to_bytes())
             .add(&self.key_id.0)
             .add(&self.part.to_le_bytes())
             .add(&self.parts.to_le_bytes())
@@ -203,20 +203,29 @@ mod tests {
     #[test]
     fn a_part_opens_only_with_its_key_and_binding() {
         let RecordBinding { deployment, chat, key_id, .. } = RECORD;
-        let at = ListBinding { deployment, chat, epoch: 2, key_id, part: 0, parts: 1, removals: 3 };
+        let at = ListBinding {
+            deployment,
+            chat,
+            epoch: KeyEpoch::Content(2),
+            key_id,
+            part: 0,
+            parts: 1,
+            removals: 3,
+        };
         let items = [ListItem::Record(7, 1), ListItem::Object(BlobId([0x66; 16]))];
         let list = ListKey::derive(&data_key(0x44));
         let sealed = list.seal(&at, [0x55; 24], &items.map(|i| (i, RecordKey(data_key(0x77).0))));
         assert_eq!(sealed.len(), aead::OVERHEAD + 45 + 53);
         let tag = hex::encode(sealed.last_chunk::<16>().unwrap());
-        assert_eq!(tag, "220421bc55e7586d5263ca42750ba461");
+        assert_eq!(tag, "1655e913f709aac0b769929397cc648b");
         let opened = list.open(&at, &sealed).unwrap();
         assert!(opened.iter().map(|(i, k)| (*i, *k.0.expose())).eq(items.map(|i| (i, [0x77; 32]))));
         assert!(ListKey::derive(&data_key(0x45)).open(&at, &sealed).is_err());
         for other in [
             ListBinding { deployment: DeploymentId([0; 16]), ..at },
             ListBinding { chat: ChatId([0; 32]), ..at },
-            ListBinding { epoch: 3, ..at },
+            ListBinding { epoch: KeyEpoch::Content(3), ..at },
+            ListBinding { epoch: KeyEpoch::Admin(2), ..at },
             ListBinding { key_id: KeyId([0; 16]), ..at },
             ListBinding { part: 1, ..at },
             ListBinding { parts: 2, ..at },

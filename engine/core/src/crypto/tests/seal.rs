@@ -8,6 +8,7 @@ use rand_chacha::ChaCha20Rng;
 /// Bindings for the tests of this module and of `wrap`.
 pub(crate) mod testing {
     use super::*;
+    use strum::IntoEnumIterator;
 
     pub(crate) fn binding() -> impl Strategy<Value = ShareBinding> {
         (
@@ -22,6 +23,7 @@ pub(crate) mod testing {
                 custodian: CustodianId::new(&custodian).unwrap(),
                 chat: ChatId(c),
                 key_id: KeyId(k),
+                purpose: KeyPurpose::Content,
                 policy: PolicyId(p),
             })
     }
@@ -33,6 +35,7 @@ pub(crate) mod testing {
             custodian: CustodianId::new("ch").unwrap(),
             chat: ChatId([0x22; 32]),
             key_id: KeyId([0x33; 16]),
+            purpose: KeyPurpose::Content,
             policy: PolicyId([0x44; 32]),
         }
     }
@@ -49,6 +52,8 @@ pub(crate) mod testing {
         flip(&mut all[2].chat.0);
         flip(&mut all[3].key_id.0);
         flip(&mut all[4].policy.0);
+        let others = KeyPurpose::iter().filter(|purpose| *purpose != b.purpose);
+        all.extend(others.map(|purpose| ShareBinding { purpose, ..b.clone() }));
         all
     }
 }
@@ -199,11 +204,11 @@ fn frozen_vector() {
     );
     assert_eq!(
         hex::encode(sender.seal(&b, None, [0x55; 24], &share(0x77))),
-        "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d884dcc7b57d52ebf903f4e47b30dff0ea7"
+        "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d883a40615278b75b46ff9b948d3696fa23"
     );
     let r = ReleaseBinding { authority: [0xbb; 32], node: 2, lease_key: [0xcc; 32] };
     assert_eq!(
         hex::encode(sender.seal(&b, Some(&r), [0x55; 24], &share(0x77))),
-        "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d888c4451c7bc57615b7de2a50da03cd050"
+        "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d887adc778e4712fe96f158dc2a69c0e838"
     );
 }

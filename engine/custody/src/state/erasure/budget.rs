@@ -7,7 +7,6 @@
 
 use crate::state::rows::{self, BUDGET, CHARGED_EPOCH, HOME_ERASURES, ShareRow, get};
 use crate::state::view::approved_policy;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::officers::ErasureBudget;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -193,7 +192,7 @@ impl Charge {
         payer: Payer,
         (due_ms, now_ms): (WallMs, WallMs),
     ) -> Result<Affordable, KvError> {
-        let (home, hour, epoch) = (&share.home, due_ms / HOUR_MS, share.epoch & !ADMIN_EPOCH);
+        let (home, hour, epoch) = (&share.home, due_ms / HOUR_MS, share.epoch.ignoring_purpose());
         let epoch_key = rows::keyed(
             CHARGED_EPOCH,
             &[&hour.to_be_bytes(), &share.chat.0, &epoch.to_be_bytes(), home.as_str().as_bytes()],

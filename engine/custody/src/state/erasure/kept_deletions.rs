@@ -8,7 +8,7 @@ use crate::state::view::{self, Held};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, HomeId, WallMs};
+use quorate_core::types::{ChatId, HomeId, KeyEpoch, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
 
 /// Beyond this many destroyed keys, an earlier one is assumed to exist.
@@ -24,8 +24,9 @@ impl ValidDeletion {
             let names_earlier = d.epochs.iter().any(|epoch| *epoch < self.from_epoch);
             return Ok(d.what == DeletionScope::Anyone && names_earlier);
         }
-        let earlier =
-            epochs::scan(kv, (&d.home, &d.chat), 0..self.from_epoch, KEYS_READ_MAX, true)?;
+        let Some(last) = self.from_epoch.checked_sub(1) else { return Ok(false) };
+        let unreadable = KeyEpoch::Content(0)..=KeyEpoch::Content(last);
+        let earlier = epochs::scan(kv, (&d.home, &d.chat), unreadable, KEYS_READ_MAX, true)?;
         for stored in &earlier {
             if let Held::Share(row) = view::share(kv, &stored.key)?
                 && row.expires_ms.is_none_or(|at_ms| now_ms < at_ms)

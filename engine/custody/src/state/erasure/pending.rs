@@ -8,7 +8,7 @@ use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, Tombs
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, StatementHash, WallMs};
+use quorate_core::types::{ChatId, HomeId, KeyEpoch, KeyId, StatementHash, WallMs};
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ const RENEW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 pub(crate) struct AcceptedErasure {
     pub(crate) home: HomeId,
     pub(crate) chat: ChatId,
-    pub(crate) epoch: EpochNo,
+    pub(crate) epoch: KeyEpoch,
     pub(crate) entry: u64,
     pub(crate) since_ms: WallMs,
     /// When the home last asked, or up to [`RENEW_MS`] earlier.

@@ -1,9 +1,8 @@
 //! Lists the keys that remain after an erasure, and keeps older ones from arriving later.
 
 use crate::state::{epochs, rows};
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId, WallMs};
 use quorate_protocol::erasure::{EraseOutcome, REMAINING_KEYS_MAX, RemainingKeys};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -40,10 +39,9 @@ pub fn add_remaining_keys(
 fn keys_of_epoch(
     kv: &dyn KvRead,
     (home, chat): (&HomeId, &ChatId),
-    epoch: EpochNo,
+    epoch: KeyEpoch,
 ) -> Result<(Vec<KeyId>, bool), KvError> {
-    let all =
-        epochs::scan(kv, (home, chat), epoch..epoch.saturating_add(1), EPOCH_KEYS_MAX, false)?;
+    let all = epochs::scan(kv, (home, chat), epoch..=epoch, EPOCH_KEYS_MAX, false)?;
     let mut held = Vec::new();
     for stored in &all {
         if is_held(kv, &stored.key)? {
@@ -62,10 +60,10 @@ fn first_epochs(
 ) -> Result<Option<Vec<EpochNo>>, KvError> {
     for limit in CHAT_KEYS_MAX {
         let (all, mut found) =
-            (epochs::scan(kv, (home, chat), 0..ADMIN_EPOCH, limit, false)?, Vec::new());
+            (epochs::scan(kv, (home, chat), epochs::content_from(0), limit, false)?, Vec::new());
         for stored in &all {
-            if found.last() != Some(&stored.epoch) && is_held(kv, &stored.key)? {
-                found.push(stored.epoch);
+            if found.last().copied() != stored.epoch.content() && is_held(kv, &stored.key)? {
+                found.extend(stored.epoch.content());
             }
             if found.len() == 2 {
                 return Ok(Some(found));
@@ -78,17 +76,23 @@ fn first_epochs(
     Ok(None)
 }
 
+/// Returns the epoch in which a newer key replaces this one, if its purpose has successors.
+fn replaced_in(epoch: KeyEpoch) -> Option<EpochNo> {
+    match epoch {
+        KeyEpoch::Content(epoch) => Some(epoch),
+        // Admin keys do not replace each other: an older one may still be in use.
+        KeyEpoch::Admin(_) => None,
+    }
+}
+
 /// Records the erasure of a key that existed at `known_ms`, whatever date its id has.
 pub(crate) fn record_erasure(
     kv: &mut dyn Kv,
-    (home, chat, epoch): (&HomeId, &ChatId, EpochNo),
+    (home, chat, epoch): (&HomeId, &ChatId, KeyEpoch),
     id: &KeyId,
     known_ms: WallMs,
 ) -> Result<(), KvError> {
-    // Admin keys do not replace each other: an older one may still be in use.
-    if epoch & ADMIN_EPOCH != 0 {
-        return Ok(());
-    }
+    let Some(epoch) = replaced_in(epoch) else { return Ok(()) };
     let key = rows::erased_epoch_key(chat, epoch, home);
     let before: WallMs = rows::get(&*kv, &key)?.unwrap_or(0);
     rows::put(kv, &key, &before.max(id.made_ms().min(known_ms)))
@@ -97,9 +101,10 @@ pub(crate) fn record_erasure(
 /// Whether a key is older than one of its epoch that was erased here.
 pub(crate) fn precedes_erasure(
     kv: &dyn KvRead,
-    (home, chat, epoch): (&HomeId, &ChatId, EpochNo),
+    (home, chat, epoch): (&HomeId, &ChatId, KeyEpoch),
     id: &KeyId,
 ) -> Result<bool, KvError> {
+    let Some(epoch) = replaced_in(epoch) else { return Ok(false) };
     let erased_ms: Option<WallMs> = rows::get(kv, &rows::erased_epoch_key(chat, epoch, home))?;
     Ok(erased_ms.is_some_and(|made_ms| id.made_ms() < made_ms))
 }

@@ -55,8 +55,12 @@ fn set_budget(b: &mut Bench, keys: u32, percent: u8) {
 }
 
 fn fill(b: &mut Bench, epochs: Range<EpochNo>, successor: u8, expires_ms: Option<WallMs>) {
-    let item =
-        |epoch| StoreItem { epoch, key_id: key_of(epoch, successor), expires_ms, ..item(1, 1, 1) };
+    let item = |epoch| StoreItem {
+        epoch: KeyEpoch::Content(epoch),
+        key_id: key_of(epoch, successor),
+        expires_ms,
+        ..item(1, 1, 1)
+    };
     for items in Vec::from_iter(epochs.map(item)).chunks(256) {
         b.effect(store(1, items.to_vec()));
     }
@@ -75,7 +79,7 @@ fn ask_to_erase(
     for epochs in Vec::from_iter(epochs).chunks(256) {
         let d = Deletion { account: AccountId([by; 32]), epochs: epochs.to_vec(), at_ms, ..good() };
         let key = |&epoch: &EpochNo| EraseKey {
-            epoch,
+            epoch: KeyEpoch::Content(epoch),
             key_id: key_of(epoch, old),
             successor: successor.map(|n| key_of(epoch, n)),
         };
@@ -166,7 +170,10 @@ fn a_key_under_a_cheaper_policy_does_not_pay_for_its_epoch() {
     assert_eq!(b.effect(approve(all_needed.canonical())), Effect::Done);
     (1..=2).for_each(|successor| fill(&mut b, 0..1, successor, None));
     let (key_id, policy) = (key_of(0, 0), all_needed.id());
-    b.effect(store(1, vec![StoreItem { epoch: 0, key_id, policy, ..item(1, 1, 1) }]));
+    b.effect(store(
+        1,
+        vec![StoreItem { epoch: KeyEpoch::Content(0), key_id, policy, ..item(1, 1, 1) }],
+    ));
     for (old, used) in [(1, 2), (0, 3)] {
         assert_eq!(ask_to_erase(&mut b, (1, T0), 0..1, (old, Some(2))), []);
         assert_eq!(budget(&b).0, used);
@@ -188,11 +195,20 @@ fn a_closed_account_with_many_epochs_delays_only_the_chats_that_it_created() {
     let chats = [1, 2].map(|by| w.chat_by(by, ChatKind::Group));
     let mut waiting = Vec::new();
     for ((creator, chat), epochs) in w.accounts.into_iter().zip(chats).zip([0..8, 8..9]) {
-        let item = |epoch| StoreItem { chat, epoch, key_id: key_of(epoch, 0), ..item(1, 1, 1) };
+        let item = |epoch| StoreItem {
+            chat,
+            epoch: KeyEpoch::Content(epoch),
+            key_id: key_of(epoch, 0),
+            ..item(1, 1, 1)
+        };
         w.b.effect(store(1, epochs.clone().map(item).collect()));
         CLOSURES.close(&mut w.b.kv, &creator).unwrap();
         CLOSURES.update(&mut w.b.kv, &chat, &creator).unwrap();
-        let key = |epoch| EraseKey { epoch, key_id: key_of(epoch, 0), successor: None };
+        let key = |epoch| EraseKey {
+            epoch: KeyEpoch::Content(epoch),
+            key_id: key_of(epoch, 0),
+            successor: None,
+        };
         let (cause, keys) = (EraseCause::AccountsClosed, epochs.clone().map(key).collect());
         w.b.effect(Command::Erase(Erase { home: home("ae"), ca: CA, chat, cause, keys }));
         let fields = quorate_log::openings(&w.b.kv, w.b.last_entry().index).unwrap();
@@ -240,7 +256,7 @@ fn an_erasure_waits_for_the_budget_beyond_sixty_days_and_only_while_the_home_ask
     assert_eq!(ask_to_erase(&mut b, (1, T0), 0..3, (0, Some(1))), [KeptReason::Budget; 2]);
     let page = pending_erasures(&b.kv, Some(key_of(1, 0)), b.clock).unwrap().erasures;
     assert_eq!(
-        Vec::from_iter(page.iter().map(|e| (e.epoch, e.state))),
+        Vec::from_iter(page.iter().map(|e| (e.epoch.content().unwrap(), e.state))),
         [(2, ErasureState::OverBudget)]
     );
 

@@ -8,18 +8,19 @@ use crate::tests::waiting::{cosign, watched};
 use crate::tests::witness::beside;
 use quorate_authz::chain::Source;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::HOLD_MS;
 use quorate_authz::orders::OrderScope;
+use quorate_core::types::KeyEpoch::{Admin, Content};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
 use quorate_protocol::takeover::Takeover;
 
 pub(super) const DELAYED: Option<KeptReason> = Some(KeptReason::Delayed { until_ms: T0 + DAY });
 
 pub(super) fn erase(d: &Deletion, old: u8, successor: Option<u8>) -> Erase {
-    let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor: successor.map(key) }];
+    let keys =
+        vec![EraseKey { epoch: Content(EPOCH), key_id: key(old), successor: successor.map(key) }];
     Erase { home: home("ae"), ca: CA, chat: d.chat, cause: EraseCause::Statement(sign(d)), keys }
 }
 
@@ -172,21 +173,21 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
 fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     let mut b = Bench::ready();
     let of_epoch = |epoch, k| store(1, vec![StoreItem { epoch, ..item(1, k, k) }]);
-    b.effect(of_epoch(EPOCH, 200));
+    b.effect(of_epoch(Content(EPOCH), 200));
     b.clock += DAY;
-    b.effect(of_epoch(EPOCH + 1, 201));
+    b.effect(of_epoch(Content(EPOCH + 1), 201));
     b.clock += 30 * DAY;
-    b.effects((0..40).map(|k| of_epoch(EPOCH + u32::from(k % 2), k)).collect());
-    b.effect(of_epoch(EPOCH | ADMIN_EPOCH, 50));
+    b.effects((0..40).map(|k| of_epoch(Content(EPOCH + u32::from(k % 2)), k)).collect());
+    b.effect(of_epoch(Admin(EPOCH), 50));
     assert_eq!(kept(&mut b, erase(&good(), 200, Some(0))), None);
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
     let dates = |epoch, k| {
         let scoped = scoped_epoch(&b.kv, &chat(1), (epoch, key(k)), &scope).unwrap();
         scoped.map(|e| (e.from_ms, e.to_ms, e.closed))
     };
-    assert_eq!(dates(EPOCH, 0), Some((T0, T0 + DAY, true)));
-    assert_eq!(dates(EPOCH + 1, 1), Some((T0 + DAY, T0 + 8 * DAY, false)));
-    assert_eq!(dates(EPOCH | ADMIN_EPOCH, 50), None);
+    assert_eq!(dates(Content(EPOCH), 0), Some((T0, T0 + DAY, true)));
+    assert_eq!(dates(Content(EPOCH + 1), 1), Some((T0 + DAY, T0 + 8 * DAY, false)));
+    assert_eq!(dates(Admin(EPOCH), 50), None);
 }
 
 #[test]
@@ -220,7 +221,7 @@ fn a_statement_destroys_no_key_that_was_made_after_its_day() {
     assert_eq!(kept(&mut b, erase(&good(), 3, Some(2))), None, "a successor that was given up");
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(4))), too_new, "the successor in use");
 
-    let later = StoreItem { epoch: EPOCH + 1, ..item(1, 7, 7) };
+    let later = StoreItem { epoch: Content(EPOCH + 1), ..item(1, 7, 7) };
     b.effect(store(1, vec![later]));
     b.clock += 1;
     let (home, cluster) = (home("ae"), quorate_log::HexBytes([1; 32]));
@@ -230,7 +231,7 @@ fn a_statement_destroys_no_key_that_was_made_after_its_day() {
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(5))), None, "the lost cluster's successor");
     assert_eq!(kept(&mut b, erase(&good(), 5, Some(4))), too_new, "the restored cluster's");
     let mut of_later_epoch = erase(&Deletion { epochs: vec![EPOCH + 1], ..clear }, 7, None);
-    of_later_epoch.keys[0].epoch = EPOCH + 1;
+    of_later_epoch.keys[0].epoch = Content(EPOCH + 1);
     assert_eq!(kept(&mut b, of_later_epoch), too_new);
 }
 
@@ -287,12 +288,16 @@ fn a_custodian_that_a_move_replaces_waits_for_no_successor() {
 #[test]
 fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
     let made = |at_ms: u64| KeyId((u128::from(at_ms) << 80).to_be_bytes());
-    let of = |epoch, at_ms| StoreItem { epoch, key_id: made(at_ms), ..item(1, 1, 1) };
+    let of =
+        |epoch, at_ms| StoreItem { epoch: Content(epoch), key_id: made(at_ms), ..item(1, 1, 1) };
     let mut b = Bench::ready();
     b.effect(store(1, vec![of(EPOCH, T0 - 5), of(EPOCH, T0 - 3), of(EPOCH + 2, T0)]));
     let mut request = erase(&good(), 1, None);
-    request.keys =
-        vec![EraseKey { epoch: EPOCH, key_id: made(T0 - 5), successor: Some(made(T0 - 3)) }];
+    request.keys = vec![EraseKey {
+        epoch: Content(EPOCH),
+        key_id: made(T0 - 5),
+        successor: Some(made(T0 - 3)),
+    }];
     let Effect::SharesErased(mut outcomes) = b.effect(Command::Erase(request)) else { panic!() };
     let mut remaining = |b: &Bench| {
         add_remaining_keys(&b.kv, (&home("ae"), &chat(1)), &mut outcomes).unwrap();

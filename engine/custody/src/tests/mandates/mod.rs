@@ -57,7 +57,7 @@ fn no<T>(why: MandateRefusal) -> Result<T, Refusal> {
 /// Epoch 5 of chat 1 under keys 1 and 2, epoch 6 under key 4; epoch 5 of chat 2 under key 3.
 fn stored() -> Bench {
     let mut b = Bench::ready();
-    let later = StoreItem { epoch: EPOCH + 1, ..item(1, 4, 4) };
+    let later = StoreItem { epoch: KeyEpoch::Content(EPOCH + 1), ..item(1, 4, 4) };
     let items = vec![item(1, 1, 1), item(1, 2, 2), item(2, 3, 3), later];
     b.effect(store(1, items));
     b

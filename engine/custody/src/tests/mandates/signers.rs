@@ -79,7 +79,7 @@ impl Scene {
 
     fn ask(&mut self, statement: &Envelope, old: u8) -> Option<KeptReason> {
         let successor = Some(key(self.new_key()));
-        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(old), successor }];
+        let keys = vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id: key(old), successor }];
         let cause = EraseCause::Statement(statement.clone());
         kept(&mut self.w.b, Erase { home: home("ae"), ca: CA, chat: self.chat, cause, keys })
     }

@@ -4,9 +4,9 @@ use super::*;
 use crate::tests::chains::{World, of_chat, public, signer};
 use crate::tests::officers::DAY;
 use quorate_authz::chain::Source;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::ChatChange;
+use quorate_core::types::KeyEpoch::{Admin, Content};
 
 struct Scene {
     w: World,
@@ -32,7 +32,7 @@ impl Scene {
     }
 
     /// Returns whether a new key is stored that expires after `life_ms`.
-    fn stores(&mut self, epoch: EpochNo, life_ms: Option<u64>, by: Option<&Envelope>) -> bool {
+    fn stores(&mut self, epoch: KeyEpoch, life_ms: Option<u64>, by: Option<&Envelope>) -> bool {
         self.keys += 1;
         let (expires_ms, exemption) = (life_ms.map(|ms| T0 + ms), by.cloned());
         let new =
@@ -58,19 +58,19 @@ fn each_epoch_follows_the_timer_that_was_signed_for_it() {
     s.set_timer(Some(8), 20);
     s.set_timer(None, 30);
     for (epoch, life_ms, is_stored) in [
-        (9, Some(DAY), false),
-        (9, None, true),
-        (10, None, false),
-        (10, Some(DAY - 1), false),
-        (10, Some(DAY + 4 * HOUR), false),
-        (10, Some(DAY + 3 * HOUR), true),
-        (20, Some(DAY), false),
-        (29, Some(9 * DAY), true),
-        (30, Some(9 * DAY), false),
-        (30, None, true),
-        (ADMIN_EPOCH | 9, None, false),
-        (ADMIN_EPOCH | 9, Some(4 * DAY), false),
-        (ADMIN_EPOCH | 9, Some(2 * DAY), true),
+        (Content(9), Some(DAY), false),
+        (Content(9), None, true),
+        (Content(10), None, false),
+        (Content(10), Some(DAY - 1), false),
+        (Content(10), Some(DAY + 4 * HOUR), false),
+        (Content(10), Some(DAY + 3 * HOUR), true),
+        (Content(20), Some(DAY), false),
+        (Content(29), Some(9 * DAY), true),
+        (Content(30), Some(9 * DAY), false),
+        (Content(30), None, true),
+        (Admin(9), None, false),
+        (Admin(9), Some(4 * DAY), false),
+        (Admin(9), Some(2 * DAY), true),
     ] {
         assert_eq!(s.stores(epoch, life_ms, None), is_stored, "{epoch} {life_ms:?}");
     }
@@ -80,20 +80,20 @@ fn each_epoch_follows_the_timer_that_was_signed_for_it() {
 fn only_a_members_statement_exempts_an_epoch_and_only_a_few() {
     let mut s = Scene::new();
     let (edit, of_stranger) = (s.edit(1, T0), s.edit(2, T0));
-    assert!(!s.stores(1, Some(DAY), Some(&edit)), "the chat never had a timer");
+    assert!(!s.stores(Content(1), Some(DAY), Some(&edit)), "the chat never had a timer");
     s.set_timer(Some(1), 1);
-    assert!(!s.stores(1, None, Some(&of_stranger)));
-    let exempted = (1..20).filter(|epoch| s.stores(*epoch, None, Some(&edit))).count();
+    assert!(!s.stores(Content(1), None, Some(&of_stranger)));
+    let exempted = (1..20).filter(|epoch| s.stores(Content(*epoch), None, Some(&edit))).count();
     assert_eq!(exempted, 8);
-    assert!(s.stores(8, None, None), "a successor keeps the expiry of its epoch");
+    assert!(s.stores(Content(8), None, None), "a successor keeps the expiry of its epoch");
     let next_edit = s.edit(1, T0 + 1);
-    assert!(s.stores(20, None, Some(&next_edit)));
+    assert!(s.stores(Content(20), None, Some(&next_edit)));
 
     s.w.b.clock += 2;
-    assert!(!s.stores(21, None, None));
+    assert!(!s.stores(Content(21), None, None));
     s.submit(s.w.add(s.chat));
-    assert!(s.stores(21, None, None), "the new member needs the profile");
+    assert!(s.stores(Content(21), None, None), "the new member needs the profile");
     s.w.b.clock += DAY;
     s.set_timer(Some(1), 22);
-    assert!(!s.stores(22, None, Some(&next_edit)), "both precede this timer");
+    assert!(!s.stores(Content(22), None, Some(&next_edit)), "both precede this timer");
 }

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod freezes;
+mod purposes;
 mod repairs;
 mod rules;
 
@@ -82,8 +83,13 @@ impl Member {
     fn item(&self, key: &MovedKey, share: &Share) -> StoreItem {
         let (MovedKey { chat, epoch, key_id, expires_ms, origin, .. }, policy) =
             (*key, any(3, OLD).id());
-        let wrapped =
-            wrap(&self.keys.0, 1, &self.place.binding(chat, key_id, policy), [1; 24], share);
+        let wrapped = wrap(
+            &self.keys.0,
+            1,
+            &self.place.binding(chat, key_id, epoch.purpose(), policy),
+            [1; 24],
+            share,
+        );
         let (commitment, wrapped) =
             (commitment(&key_id, &self.place.custodian, share), Wrapped(wrapped.to_vec()));
         StoreItem {
@@ -112,7 +118,7 @@ impl Member {
 
     fn share(&self, k: u8, generation: Generation) -> Option<Share> {
         let row = self.rows(k).into_iter().find(|row| row.generation == generation)?;
-        let binding = self.place.binding(row.chat, key(k), row.policy);
+        let binding = self.place.binding(row.chat, key(k), row.epoch.purpose(), row.policy);
         unwrap(&self.keys.0, row.version, &binding, &row.wrapped.0).ok()
     }
 }
@@ -134,6 +140,10 @@ impl Scene {
 
     /// Only `holders` get shares. `liar` gets a wrong share of key 2, which it cannot notice.
     fn unapproved(holders: &str, liar: Option<char>) -> Self {
+        Self::with_keys_of(KeyEpoch::Content(EPOCH), holders, liar)
+    }
+
+    fn with_keys_of(epoch: KeyEpoch, holders: &str, liar: Option<char>) -> Self {
         let mut members: BTreeMap<_, _> = "abcdex".chars().map(|n| (n, Member::new(n))).collect();
         let (old, mut keys, mut commitments) = (any(3, OLD), Vec::new(), Vec::new());
         OLD.chars().for_each(|n| members.get_mut(&n).unwrap().decide(kit::approve_policy(&old)));
@@ -150,7 +160,7 @@ impl Scene {
                 (reshare::origin(&old.id(), all.clone()), (k == 2).then_some(EXPIRES_MS));
             let moved = MovedKey {
                 chat: chat(k),
-                epoch: EPOCH,
+                epoch,
                 key_id: key(k),
                 expires_ms,
                 origin,

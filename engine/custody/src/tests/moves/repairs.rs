@@ -11,7 +11,7 @@ impl Scene {
         s
     }
 
-    fn deal_for_repair(&mut self) -> Vec<Dealt> {
+    pub(super) fn deal_for_repair(&mut self) -> Vec<Dealt> {
         let mut request = self.deal_request();
         request.sealing_keys.retain(|key| ids(HOLDERS).contains(&key.custodian));
         let request = ReshareRequest::Deal(request);
@@ -21,11 +21,11 @@ impl Scene {
         }))
     }
 
-    fn sealing_key(&self, name: char) -> SealingKeyStatement {
+    pub(super) fn sealing_key(&self, name: char) -> SealingKeyStatement {
         self.deal_request().sealing_keys.into_iter().find(|key| key.custodian == id(name)).unwrap()
     }
 
-    fn parts_for(
+    pub(super) fn parts_for(
         &mut self,
         absent: &SealingKeyStatement,
         dealt: &[Dealt],
@@ -40,7 +40,11 @@ impl Scene {
         Ok(Delivery { batch: self.batch.clone(), dealings })
     }
 
-    fn store_repair(&mut self, name: char, parts: Delivery) -> Result<ReshareReply, MoveRefusal> {
+    pub(super) fn store_repair(
+        &mut self,
+        name: char,
+        parts: Delivery,
+    ) -> Result<ReshareReply, MoveRefusal> {
         self.ask(name, &ReshareRequest::Repair(parts, self.commitments.clone()))
     }
 
@@ -118,8 +122,13 @@ fn a_repair_bypasses_no_freeze_and_undoes_no_shred() {
 fn a_repair_brings_no_key_that_is_older_than_an_erased_one_of_its_epoch() {
     use crate::state::erasure::remaining::record_erasure;
     let mut s = Scene::incomplete(None);
-    record_erasure(&mut s.at('d').bench.kv, (&home("ae"), &chat(1), EPOCH), &key(9), WallMs::MAX)
-        .unwrap();
+    record_erasure(
+        &mut s.at('d').bench.kv,
+        (&home("ae"), &chat(1), KeyEpoch::Content(EPOCH)),
+        &key(9),
+        WallMs::MAX,
+    )
+    .unwrap();
     assert_eq!(s.repair('d'), refused_keys(&[1], KeyRefusal::Destroyed));
 }
 

@@ -94,10 +94,10 @@ fn a_new_custodian_inherits_dates_and_attestations_name_all_policies() {
     dealt[0].dealing = Signed::new(&s.batch.hash(), id('a'), backdated, &kit::key(b'a'));
     let checks = s.check(NEW, &dealt).unwrap();
     let confirmations = s.store(NEW, &(dealt, checks)).unwrap();
+    let all = crate::state::epochs::content_from(0);
     let indexed =
-        crate::state::epochs::scan_all_homes(&s.at('x').bench.kv, &chat(1), 0..9, 9, false)
-            .unwrap();
-    assert_eq!((indexed[0].epoch, indexed[0].stored_ms), (EPOCH, T0));
+        crate::state::epochs::scan_all_homes(&s.at('x').bench.kv, &chat(1), all, 9, false).unwrap();
+    assert_eq!((indexed[0].epoch, indexed[0].stored_ms), (KeyEpoch::Content(EPOCH), T0));
     let abandoned = s.at('x').bench.effect(abandon(vec![key_ref(1, 1)]));
     assert_eq!(abandoned, Effect::Abandoned(vec![AbandonOutcome::Refused]));
     s.retire("e", &confirmations, false).unwrap();
@@ -107,7 +107,8 @@ fn a_new_custodian_inherits_dates_and_attestations_name_all_policies() {
         Effect::Expired { destroyed: 1, more: false }
     );
     for (name, earlier) in [('a', vec![any(3, OLD).id()]), ('e', vec![])] {
-        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(2), successor: None }];
+        let keys =
+            vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id: key(2), successor: None }];
         let erase =
             Erase { home: home("ae"), ca: CA, chat: chat(2), cause: EraseCause::Expiry, keys };
         let Effect::SharesErased(all) = s.at(name).bench.effect(Command::Erase(erase)) else {
@@ -184,7 +185,8 @@ fn a_custodian_that_left_can_return_but_old_messages_cannot() {
 #[test]
 fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     let mut s = Scene::new();
-    let (epoch, expires_ms, first) = (EpochNo::MAX, Some(WallMs::MAX), s.batch.keys[0]);
+    let (epoch, expires_ms, first) =
+        (KeyEpoch::Admin(EpochNo::MAX), Some(WallMs::MAX), s.batch.keys[0]);
     s.batch.keys = (0..=255)
         .map(|k| MovedKey { chat: chat(k), key_id: key(k), epoch, expires_ms, ..first })
         .collect();
@@ -206,7 +208,8 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
 fn a_dealer_attests_the_new_policy_until_the_move_is_confirmed() {
     let attested = |s: &mut Scene, name: char| {
         s.at(name).bench.clock = EXPIRES_MS;
-        let keys = vec![EraseKey { epoch: EPOCH, key_id: key(2), successor: None }];
+        let keys =
+            vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id: key(2), successor: None }];
         let erase =
             Erase { home: home("ae"), ca: CA, chat: chat(2), cause: EraseCause::Expiry, keys };
         let effect = s.at(name).bench.effect(Command::Erase(erase));

@@ -14,8 +14,7 @@ use crate::deletion::timers::{Timer, Writing};
 use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
 use crate::read;
 use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, table};
-use quorate_authz::grant::ADMIN_EPOCH;
-use quorate_core::types::{ChatId, EpochNo, MessageId};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, MessageId};
 
 /// Admin keys of an epoch that one command retires. A command may end many epochs.
 const RETIRED_KEYS_MAX: usize = 16;
@@ -55,7 +54,9 @@ pub fn store_key(
     let Some(expires_ms) = split.expires_ms.filter(|_| keys.len() <= TEXTS_MAX) else {
         return Ok(Reply::invalid("an admin key must expire, and seal the texts of one epoch"));
     };
-    let (chat, epoch) = (split.chat, split.epoch & !ADMIN_EPOCH);
+    let (chat, KeyEpoch::Admin(epoch)) = (split.chat, split.epoch) else {
+        return Ok(Reply::invalid("the key was not split as an admin key"));
+    };
     for SealedRecordKey { id, revision, sealed } in keys {
         let about = text_key(table::REMOVED, &chat, (id, revision));
         if let Some(row) = rows::get::<RemovedRow>(cx.kv, &about)? {

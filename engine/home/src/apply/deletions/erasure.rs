@@ -4,10 +4,12 @@ use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
 use crate::deletion::later_statements::later_statements;
-use crate::deletion::read::{answer, backed_up, deletion, has_waited, retired, unreplicated};
+use crate::deletion::read::{
+    answer, backed_up, deletion, ended_by, has_waited, retired, successor, unreplicated,
+};
 use crate::deletion::rows::{
     DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
-    retired_suffix,
+    retired_prefix, retired_suffix,
 };
 use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
@@ -99,7 +101,7 @@ pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
 fn opens_what_stays(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<bool> {
     let is_partly_deleted = row.is_orphan
         && statements(cx, &id.chat, &row.causes)?.iter().any(|d| !d.what.ends_epochs());
-    Ok(is_partly_deleted || !row.expired && read::current_key(cx.kv, &id.chat, id.epoch)?.is_some())
+    Ok(is_partly_deleted || !row.expired && successor(cx.kv, id)?.is_some())
 }
 
 fn statements(cx: &Context<'_>, chat: &ChatId, ids: &[DeletionId]) -> KvResult<Vec<Deletion>> {
@@ -121,16 +123,16 @@ pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
     Ok(())
 }
 
-fn orphan_key(id: &RetiredKeyId) -> Vec<u8> {
-    [&epoch_prefix(table::ORPHAN, &id.chat, id.epoch)[..], &id.key_id.0].concat()
+fn orphan_key(chat: &ChatId, epoch: EpochNo, key_id: &KeyId) -> Vec<u8> {
+    [&epoch_prefix(table::ORPHAN, chat, epoch)[..], &key_id.0].concat()
 }
 
 /// Stores the keys that a lost home split, unless they are retired already.
 pub fn note_orphans(cx: &mut Context<'_>, chat: ChatId, keys: &[(EpochNo, KeyId)]) -> KvResult<()> {
     for &(epoch, key_id) in keys {
-        let id = RetiredKeyId { chat, epoch, covers: 0, key_id };
+        let id = RetiredKeyId::of_content(chat, epoch, 0, key_id);
         if retired(cx.kv, &id)?.is_none() {
-            cx.kv.put(&orphan_key(&id), &[])?;
+            cx.kv.put(&orphan_key(&chat, epoch, &key_id), &[])?;
         }
     }
     Ok(())
@@ -156,13 +158,11 @@ pub fn orphans(
     cx: &Context<'_>,
     chat: &ChatId,
     epoch: Option<EpochNo>,
-) -> KvResult<Vec<RetiredKeyId>> {
+) -> KvResult<Vec<(EpochNo, KeyId)>> {
     let whole = rows::key(table::ORPHAN, &[&chat.0]);
     let prefix = epoch.map_or(whole, |epoch| epoch_prefix(table::ORPHAN, chat, epoch));
     rows::scan(cx.kv, &prefix, None, RECENT_KEYS_MAX, |key, _| {
-        let (epoch, key_id) =
-            (EpochNo::from_be_bytes(rows::field(key, 33)?), KeyId(rows::tail(key, 37)?));
-        Ok(RetiredKeyId { chat: *chat, epoch, covers: 0, key_id })
+        Ok((EpochNo::from_be_bytes(rows::field(key, 33)?), KeyId(rows::tail(key, 37)?)))
     })
 }
 
@@ -174,8 +174,9 @@ pub fn retire_orphans(
     causes: &[DeletionId],
 ) -> KvResult<()> {
     let Some(policy) = cx.meta.policy else { return Ok(()) };
-    for id in orphans(cx, chat, epoch)? {
-        cx.kv.delete(&orphan_key(&id))?;
+    for (epoch, key_id) in orphans(cx, chat, epoch)? {
+        cx.kv.delete(&orphan_key(chat, epoch, &key_id))?;
+        let id = RetiredKeyId::of_content(*chat, epoch, 0, key_id);
         mark_retired(cx, id, (policy, state::Holders::new(), None), causes, true)?;
     }
     Ok(())
@@ -210,8 +211,13 @@ pub fn erased(
         if let Some(queue) = EraseQueue::of(Some(outcome)) {
             cx.kv.put(&queue.key(custodian, id), &[])?;
         }
-        if row.is_orphan && *outcome == REVOKED && follows_its_deletions(cx, id, &row)? {
-            postpone_orphan(cx, id, &row)?;
+        if row.is_orphan
+            && *outcome == REVOKED
+            && let Some(epoch) = id.epoch.content()
+            && follows_its_deletions(cx, id, &row)?
+        {
+            cancel_retirement(cx, id, &row)?;
+            cx.kv.put(&orphan_key(&id.chat, epoch, &id.key_id), &[])?;
         }
     }
     Ok(Reply::Done)
@@ -233,7 +239,7 @@ fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) 
     {
         return Ok(false);
     }
-    let ended_by = cx.rekey(&id.chat, id.epoch)?.ended_by;
+    let ended_by = ended_by(cx.kv, id)?;
     let mut all = statements(cx, &id.chat, &[&row.causes[..], ended_by.as_slice()].concat())?;
     let later = later_statements(cx.kv, &id.chat, &[id.epoch].into(), 1)?;
     all.extend(later.iter().map(|mandate| mandate.deletion().clone()));
@@ -241,7 +247,7 @@ fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) 
 }
 
 /// Takes back the retirement of an orphan, so that it waits for the next deletion in its epoch.
-fn postpone_orphan(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<()> {
+fn cancel_retirement(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<()> {
     let timer = Timer::Retired(*id).keys(row.retired_ms.saturating_add(METADATA_MS_MAX));
     let mut keys = Vec::from_iter(timer.chain([retired_key(id)]));
     for custodian in custodians(cx, row)? {
@@ -249,8 +255,7 @@ fn postpone_orphan(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) ->
         keys.extend(queue.map(|queue| queue.key(&custodian, id)));
         keys.push(answer_key(&id.key_id, &custodian));
     }
-    keys.iter().try_for_each(|key| cx.kv.delete(key))?;
-    cx.kv.put(&orphan_key(id), &[])
+    keys.iter().try_for_each(|key| cx.kv.delete(key))
 }
 
 /// Removes the rows of a key that was retired a year ago, and with the last one an ended epoch's.
@@ -259,8 +264,9 @@ fn postpone_orphan(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) ->
 pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
     let Some(row) = retired(cx.kv, &id)? else { return Ok(()) };
     let RetiredKeyId { chat, epoch, key_id, .. } = id;
-    let is_last_key = read::epoch(cx.kv, &chat, epoch)?.is_some_and(|row| row.key_id == key_id);
-    if is_last_key {
+    if let Some(epoch) = epoch.content()
+        && read::epoch(cx.kv, &chat, epoch)?.is_some_and(|row| row.key_id == key_id)
+    {
         cx.put_rekey(&chat, epoch, &RekeyRow { ended_by: None, ..cx.rekey(&chat, epoch)? })?;
     }
     let mut keys = vec![retired_key(&id), rows::key(table::KEY_SPLIT, &[&key_id.0])];
@@ -272,8 +278,11 @@ pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
         keys.push(answer_key(&key_id, &custodian));
     }
     let retired_keys =
-        rows::scan(cx.kv, &epoch_prefix(table::RETIRED, &chat, epoch), None, 2, |_, _| Ok(()))?;
-    if retired_keys.len() == 1 && read::current_key(cx.kv, &chat, epoch)?.is_none() {
+        rows::scan(cx.kv, &retired_prefix(table::RETIRED, &chat, epoch), None, 2, |_, _| Ok(()))?;
+    if retired_keys.len() == 1
+        && let Some(epoch) = epoch.content()
+        && read::current_key(cx.kv, &chat, epoch)?.is_none()
+    {
         keys.extend([table::EPOCH, table::REKEY].map(|table| epoch_prefix(table, &chat, epoch)));
     }
     keys.iter().try_for_each(|key| cx.kv.delete(key))

@@ -102,7 +102,8 @@ pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
 
 pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
     let RekeyIntent { split, removals, list } = c;
-    let (chat, epoch, key_id) = (split.chat, split.epoch, split.key_id);
+    let (chat, key_id) = (split.chat, split.key_id);
+    let Some(epoch) = split.epoch.content() else { return Ok(Reply::NotFound) };
     let mut row = cx.rekey(&chat, epoch)?;
     let (Some(old), Some(pending)) = (read::epoch(cx.kv, &chat, epoch)?, row.pending.clone())
     else {
@@ -131,8 +132,10 @@ pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
         let value = ListPartRow { epoch, part, parts, removals, sealed: one.sealed };
         rows::put(cx.kv, &list_key(&key_id, one.last), &value)?;
     }
-    row.successor =
-        Some(Successor { split: epochs::store_split(cx, split, [0; 32])?, covers: removals });
+    row.successor = Some(Successor {
+        split: epochs::store_split(cx, epoch, split, [0; 32])?,
+        covers: removals,
+    });
     cx.put_rekey(&chat, epoch, &row)?;
     Ok(Reply::Intent(KeyRef { chat, key_id }))
 }
@@ -146,12 +149,7 @@ fn retire_successor(
     causes: &[DeletionId],
 ) -> KvResult<()> {
     let Some(Successor { mut split, covers }) = row.successor.take() else { return Ok(()) };
-    retire(
-        cx,
-        RetiredKeyId { chat: *chat, epoch, covers, key_id: split.key_id },
-        &mut split,
-        causes,
-    )
+    retire(cx, RetiredKeyId::of_content(*chat, epoch, covers, split.key_id), &mut split, causes)
 }
 
 pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<Reply> {
@@ -164,7 +162,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     let Some(Successor { split, covers }) = row.successor.take().filter(|_| is_ready) else {
         return Ok(Reply::invalid("too few custodians have stored the new key"));
     };
-    let id = RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id: old.key_id };
+    let id = RetiredKeyId::of_content(*chat, epoch, row.covers, old.key_id);
     retire(cx, id, &mut old, &pending.causes)?;
     retire_orphans(cx, chat, Some(epoch), &pending.causes)?;
     let EpochRow { key_id, policy, check, leaves, history, .. } = split;
@@ -234,7 +232,7 @@ pub fn end_epoch(
         take_pending(cx, chat, epoch, &mut row)?;
         retire_successor(cx, chat, epoch, &mut row, &[])?;
         admin_list::clear(cx, chat, epoch, cause)?;
-        retire(cx, RetiredKeyId { chat: *chat, epoch, covers: row.covers, key_id }, &mut old, &[])?;
+        retire(cx, RetiredKeyId::of_content(*chat, epoch, row.covers, key_id), &mut old, &[])?;
         rows::put(cx.kv, &rows::epoch_key(chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
         cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;

@@ -13,8 +13,8 @@ use crate::rows::{self, KvResult, RecordHead, table};
 use crate::tests::fixtures::{account, fake_intent, record, write};
 use proptest::prelude::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::membership::ChatKind;
+use quorate_core::types::KeyEpoch;
 use quorate_core::types::kv::{Kv, KvRead, MemKv, Position, Row};
 use quorate_protocol::api::KeyStage;
 use std::cell::Cell;
@@ -124,8 +124,9 @@ fn admin_keys_are_retired_in_small_steps_and_the_deletion_waits_for_the_last() {
         let mut s = Scene::new(ChatKind::Group);
         s.write(1, "goes");
         for n in 100..140 {
-            let split = fake_intent(s.chat, ADMIN_EPOCH, None, n);
-            let split = EpochIntent { expires_ms: Some(u64::MAX), ..split };
+            let split = fake_intent(s.chat, 0, None, n);
+            let split =
+                EpochIntent { epoch: KeyEpoch::Admin(0), expires_ms: Some(u64::MAX), ..split };
             s.apply(Command::Timer(TimerStep::AdminKey { split, keys: vec![] }));
         }
         let (statement, id) = (s.statement(1, what, &[]), s.delete(1, what, &[]));

@@ -9,9 +9,8 @@ use crate::moves::state;
 use crate::read;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_core::policy::Policy;
-use quorate_core::types::HomeId;
+use quorate_core::types::{HomeId, KeyEpoch};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
 use quorate_protocol::api::moves::{MovePace, MoveProgress, MoveState};
 use quorate_protocol::peer::KeyRef;
@@ -250,8 +249,11 @@ fn a_move_finds_every_live_key_in_the_order_of_ids_and_then_the_admin_keys() {
     s.write(1, "goes");
     s.delete(1, Anyone, &[1]);
     s.finish();
-    let admin =
-        EpochIntent { expires_ms: Some(s.now + 1), ..fake_intent(s.chat, ADMIN_EPOCH, None, 99) };
+    let admin = EpochIntent {
+        epoch: KeyEpoch::Admin(0),
+        expires_ms: Some(s.now + 1),
+        ..fake_intent(s.chat, 0, None, 99)
+    };
     let mut expected = vec![s.open_key().key_id, admin.key_id];
     assert_eq!(
         s.apply(Command::Timer(TimerStep::AdminKey { split: admin, keys: vec![] })),

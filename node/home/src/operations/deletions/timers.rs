@@ -160,7 +160,7 @@ async fn fetch_admin_keys(
     let (authority, mut keys) =
         (Authority::Grant(who.grant.clone(), Reason::Read), BTreeMap::new());
     for (split, quorum) in gather(leader, new_lease_key(), authority, splits).await {
-        keys.insert(split.key.key_id, split.combine(leader, &quorum?).await?.data_key);
+        keys.insert(split.key.key_id, split.open(leader, &quorum?).await?);
     }
     Ok(keys)
 }

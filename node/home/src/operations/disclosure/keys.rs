@@ -44,7 +44,7 @@ pub async fn obtain_keys(
                 opened.insert(split.key.key_id, key);
             }
             Err(e) => match withheld_reason(&split.policy, &e) {
-                Some(why) => drop(withheld.insert(split.key.key_id, (split.epoch, why))),
+                Some(why) => drop(withheld.insert(split.key.key_id, (split.content_epoch()?, why))),
                 None => return Err(too_few_releases(&id, &split.policy, &e)),
             },
         }

@@ -3,7 +3,7 @@
 //! The home uses this for its replies, and a client for the attestations that it has verified.
 
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, KeyId};
+use quorate_core::types::{CustodianId, KeyEpoch, KeyId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -100,7 +100,9 @@ impl ShareStatus {
 /// A data key that can decrypt deleted content, and therefore has to be destroyed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OldKey {
-    pub epoch: u32,
+    /// The number of its epoch. For an admin key, `{"admin": number}`.
+    #[schema(value_type = Value)]
+    pub epoch: KeyEpoch,
     #[schema(value_type = String)]
     pub key_id: KeyId,
     /// The policy that it was split under: its canonical form, in hex.

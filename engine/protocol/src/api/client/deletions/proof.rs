@@ -9,11 +9,12 @@ use crate::erasure::Attestation;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::ADMIN_EPOCH;
 use quorate_authz::identity::device_id;
 use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_DELETION_REPORT};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, EpochNo, KeyId, PublicKey};
+use quorate_core::types::{
+    CustodianId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, PublicKey,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -151,9 +152,10 @@ impl ProofCheck<'_> {
     /// Describes a key from before the deletion that the custodian holds and the report lacks.
     fn unreported_key(&self, a: &Attestation) -> Option<String> {
         let epoch = self.keys.get(&a.key_id)?.epoch;
-        // An epoch has several admin keys for different texts, and all of them expire.
-        if epoch & ADMIN_EPOCH != 0 {
-            return None;
+        match epoch.purpose() {
+            KeyPurpose::Content => {}
+            // An epoch has several admin keys for different texts, and all of them expire.
+            KeyPurpose::Admin => return None,
         }
         let held = &a.remaining.of_epoch;
         let is_listed = |id: &KeyId| self.keys.get(id).is_some_and(|key| key.epoch == epoch);
@@ -194,8 +196,9 @@ impl ProofCheck<'_> {
             BTreeSet::from_iter(claimed.keys.iter().filter(is_unreplaced).map(|key| key.epoch));
         // A statement also names the epochs of former revisions, whose keys an edit has replaced
         // already. The content's own epoch needs a new key. A profile's may precede its editor.
-        let may_be_own =
-            |epoch| signed.covers(epoch) || (signed.messages == [0] && epoch < ADMIN_EPOCH);
+        let may_be_own = |epoch: KeyEpoch| {
+            signed.covers_key(epoch) || (signed.messages == [0] && epoch.content().is_some())
+        };
         let is_replaced = |key: &OldKey| may_be_own(key.epoch) && !earlier.contains(&key.epoch);
         if signed.what.ends_epochs() || !claimed.keys.iter().any(is_replaced) {
             earlier.clear();
@@ -224,11 +227,12 @@ impl ProofCheck<'_> {
             if !is_credible(&key.policy, holders.clone(), self.policies) {
                 missing.insert(format!("the policy of epoch {} in your policy.toml", key.epoch));
             }
-            held.extend(holders.filter(|a| signed.covers(a.epoch)));
+            held.extend(holders.filter(|a| signed.covers_key(a.epoch)));
             keys.push(as_attested(key, &attestations));
         }
         let named = signed.epochs.iter().filter(|_| !signed.what.ends_epochs());
-        let unattested = named.filter(|epoch| held.iter().all(|a| a.epoch != **epoch));
+        let unattested =
+            named.filter(|epoch| held.iter().all(|a| a.epoch != KeyEpoch::Content(**epoch)));
         missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
         if !held.iter().any(|a| self.follows_statement(a)) {
             missing.insert("an attestation from after the statement".to_owned());
@@ -263,7 +267,8 @@ impl ProofCheck<'_> {
         let signed = self.mandate.deletion();
         // A cleared chat keeps the epoch of its profile, with a new key.
         let kept_max = usize::from(signed.what == DeletionScope::Clear);
-        let is_reported = |epoch: &EpochNo| self.keys.values().any(|key| key.epoch == *epoch);
+        let is_reported =
+            |epoch: &EpochNo| self.keys.values().any(|key| key.epoch == KeyEpoch::Content(*epoch));
         let (mut recent, mut empty, mut unsure) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for a in all.iter().filter(|a| a.chat == signed.chat && self.follows_statement(a)) {

@@ -6,7 +6,8 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::sharing::{combine, split};
 use quorate_core::types::{
-    CustodianId, DataKey, DeploymentId, HomeId, KeyId, Nonce, PublicKey, Secret, Structure,
+    CustodianId, DataKey, DeploymentId, HomeId, KeyEpoch, KeyId, Nonce, PublicKey, Secret,
+    Structure,
 };
 use quorate_log::HexBytes;
 use rand::SeedableRng;
@@ -33,7 +34,7 @@ fn old_key(structure: Structure) -> OldKey {
     let identity = |c: &CustodianId| (c.clone(), [c.as_str().as_bytes()[1]; 32]);
     let identities = structure.leaves().into_iter().map(identity).collect();
     OldKey {
-        epoch: 4,
+        epoch: KeyEpoch::Content(4),
         key_id: KeyId([3; 16]),
         policy: Policy::new(structure, identities).unwrap(),
         stage: KeyStage::Erasing,
@@ -174,8 +175,8 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
     assert_eq!(level(&unreported), hidden, "shares from before a move");
     assert_eq!(level(&proof(3, |a| a.chat = ChatId([0; 32]))), hidden);
 
-    let mut other_epoch = proof(3, |a| a.epoch = 5);
-    other_epoch.deletion.keys[0].epoch = 5;
+    let mut other_epoch = proof(3, |a| a.epoch = KeyEpoch::Content(5));
+    other_epoch.deletion.keys[0].epoch = KeyEpoch::Content(5);
     assert_eq!(level(&other_epoch), hidden);
     let mut repeated = proof(1, |_| {});
     repeated.attestations.extend_from_within(..);
@@ -278,7 +279,7 @@ fn one_bad_attestation_is_left_out_and_named() {
     let (known, unknown) = (other_policy.id(), quorate_core::types::PolicyId([1; 32]));
     let faults: [&dyn Fn(&mut Attestation); 7] = [
         &|a| a.chat = ChatId([0; 32]),
-        &|a| a.epoch = 5,
+        &|a| a.epoch = KeyEpoch::Content(5),
         &|a| a.policy = Some(unknown),
         &|a| a.earlier = vec![unknown],
         &|a| a.dealt_into = vec![unknown],
@@ -307,9 +308,14 @@ fn one_bad_attestation_is_left_out_and_named() {
 fn an_old_key_in_a_further_epoch_is_shown_as_the_homes_claim() {
     let mut both = proof(3, |_| {});
     let former = proof(3, |a| {
-        (a.epoch, a.key_id, a.remaining.of_epoch) = (3, KeyId([4; 16]), vec![key_made_at(1)])
+        (a.epoch, a.key_id, a.remaining.of_epoch) =
+            (KeyEpoch::Content(3), KeyId([4; 16]), vec![key_made_at(1)])
     });
-    let key = OldKey { epoch: 3, key_id: KeyId([4; 16]), ..former.deletion.keys[0].clone() };
+    let key = OldKey {
+        epoch: KeyEpoch::Content(3),
+        key_id: KeyId([4; 16]),
+        ..former.deletion.keys[0].clone()
+    };
     both.deletion.keys.push(key);
     both.attestations.extend(former.attestations);
     let verified = verify(&both).unwrap();
