@@ -17,9 +17,10 @@ use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId, Sessio
 use quorate_net::layout::Layout;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, Reason, SealSession,
-    SealedItem, StatementRequest, StoreOutcome, StoreRequest,
+    CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, Reason, SealSession, SealedItem,
+    StatementRequest, StoreOutcome, StoreRequest, to_custodian,
 };
+use quorate_protocol::request::Request;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -112,8 +113,8 @@ impl CustodianBench {
             let signer = Signer::new(account_id(&genesis), key, deployment, home.clone());
             let (chat, statement) = signer.sign_chat_genesis(false);
             let request = StatementRequest { home: home.clone(), deployment, statement };
-            let reply = self.ask(CustodianRequest::ChatStatement(request)).await?;
-            if !matches!(reply, CustodianReply::Statement(Ok(_))) {
+            let reply = self.ask(to_custodian::ChatStatement(request)).await?;
+            if reply.is_err() {
                 return Err(failed("the custodian did not accept a new chat"));
             }
             let grant = signer.token(&Access::read(vec![chat])).map_err(failed)?.grant().into();
@@ -123,8 +124,8 @@ impl CustodianBench {
         Ok(Self { accounts, ..self })
     }
 
-    async fn ask(&self, request: CustodianRequest) -> Result<CustodianReply, Failure> {
-        self.home.ask(&self.custodian, &request).await.map_err(failed)
+    async fn ask<R: Request<CustodianRequest>>(&self, request: R) -> Result<R::Reply, Failure> {
+        self.home.ask(&self.custodian, request).await.map_err(failed)
     }
 
     /// Stores shares of `count` new keys of `chat` in one request.
@@ -153,8 +154,8 @@ impl CustodianBench {
         let (home, deployment) = (self.home.home.clone(), self.home.deployment);
         let request = StoreRequest { home, deployment, session: self.session.clone(), items };
         let stored = |o: &_| matches!(o, StoreOutcome::Stored | StoreOutcome::AlreadyStored);
-        match self.ask(CustodianRequest::Store(request)).await? {
-            CustodianReply::Store(all) if all.len() == count && all.iter().all(stored) => Ok(keys),
+        match self.ask(to_custodian::Store(request)).await? {
+            all if all.len() == count && all.iter().all(stored) => Ok(keys),
             _ => Err(failed("the custodian did not store all shares")),
         }
     }

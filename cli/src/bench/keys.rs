@@ -18,9 +18,7 @@ use quorate_home_node::shard::{Clock, Shard};
 use quorate_net::config::Config;
 use quorate_net::layout::Layout;
 use quorate_node::server::Node;
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, StoreRequest,
-};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, StoreRequest, to_custodian};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -105,10 +103,8 @@ async fn open_epochs(
     let stores = items.into_iter().map(async |(id, items): (CustodianId, _)| {
         let session = sessions[&id].session().clone();
         let request = StoreRequest { home: home.home.clone(), deployment, session, items };
-        match home.ask(&id, &CustodianRequest::Store(request)).await.map_err(failed)? {
-            CustodianReply::Store(outcomes) => Ok((id, outcomes)),
-            _ => Err(failed(format!("{id} did not store the shares"))),
-        }
+        let outcomes = home.ask(&id, to_custodian::Store(request)).await;
+        outcomes.map(|outcomes| (id, outcomes)).map_err(failed)
     });
     for (id, outcomes) in try_join_all(stores).await? {
         acks.iter_mut().zip(outcomes).for_each(|(ack, outcome)| ack.add(id.clone(), outcome));

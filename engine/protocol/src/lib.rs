@@ -12,6 +12,7 @@ pub mod erasure;
 pub mod peer;
 pub mod program;
 pub mod releases;
+pub mod request;
 pub mod reshare;
 pub mod statement;
 pub mod takeover;

@@ -8,7 +8,10 @@ use crate::backup::{DeletionCursor, HeldChats, Inventory, InventoryRequest};
 use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
-use crate::reshare::{Batch, Check, Delivery, Generation, ReshareReply, RetireRequest, Signed};
+use crate::reshare::{
+    Batch, Check, Dealt, Delivery, Generation, Holdings, MoveRefusal, RetireRequest, Retirement,
+    SealedParts, Signed, StoredBatch,
+};
 use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
@@ -41,67 +44,91 @@ pub const CHATS_PER_LOOKUP_MAX: usize = 64;
 /// Most keys in one request. This keeps a `Release` log entry below 60 KiB.
 pub const KEYS_PER_REQUEST_MAX: usize = 256;
 
-/// A request from a home node to a custodian's leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CustodianRequest {
-    SealingKey,
-    Store(StoreRequest),
-    Release(ReleaseRequest),
-    /// Tombstones the keys of epochs that never opened.
-    Abandon(AbandonRequest),
-    /// Polls for freezes, which end leases, and for changes of accounts and chats.
-    Feed {
-        /// The feed position that the home knows. Without news, the reply is delayed by up to
-        /// [`FEED_HOLD_MS`]. Position 0 is answered at once.
-        since: u64,
-    },
-    ChatStatement(StatementRequest),
-    AccountStatement(StatementRequest),
-    Lookup(LookupRequest),
-    OrderRelease(OrderReleaseRequest),
-    MandateRelease(MandateReleaseRequest),
-    AccountChain(ChainRequest),
-    OrderAccounts(OrderAccountsRequest),
-    /// Asks which program each node reports to run.
-    Programs,
-    /// Asks for proof that the entries named in receipts are in the log.
-    Prove(ProveRequest),
-    /// Records an entry of the home's register of metadata disclosures.
-    Disclosure(DisclosureRequest),
-    /// Asks whether an account statement would be accepted. If so, the reply has the present tip.
-    ///
-    /// The statement comes [without signatures](Envelope::without_signatures).
-    CheckAccountStatement(StatementRequest),
-    Erase(EraseRequest),
-    /// Asks for the closed accounts in order of closing, without the first `skip`.
-    ClosedAccounts {
-        skip: u64,
-    },
-    /// Asks for an account's releases to this home, from log entry `from` on.
-    KeyReleases {
-        account: AccountId,
-        from: u64,
-    },
-    Reshare(Box<ReshareRequest>),
-    Inventory(InventoryRequest),
-    HeldChats {
-        after: Option<ChatId>,
-    },
-    /// Hands over deletion statements that no backup has yet, so that a restore can repeat them.
-    KeepDeletions(Vec<Envelope>),
-    /// Asks for the next page of a chat's kept deletion statements.
-    KeptDeletions {
-        chat: ChatId,
-        after: DeletionCursor,
-    },
-    /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
-    Takeover(Option<Box<SignedTakeover>>),
+crate::requests! {
+    /// A request from a home node to a custodian's leader.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum CustodianRequest, typed in to_custodian, handled as CustodianCall;
+    wrapped in
     /// Another request, from a cluster that has a token. It is encoded, so that it cannot nest.
     WithToken {
         token: ClusterToken,
         #[serde(with = "serde_bytes")]
         request: Vec<u8>,
-    },
+    };
+    /// A custodian's reply to a home.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum CustodianReply {
+        /// This node is not the leader. Ask `leader`, if it is known.
+        NotLeader {
+            leader: Option<NodeId>,
+            /// The leader's address, for homes whose descriptor does not list that node yet.
+            address: Option<String>,
+        },
+        /// Nothing was done; asking again later may help.
+        Busy { reason: String, retry_ms: u64 },
+        /// The outcome is unknown, for example because leadership was lost after the proposal.
+        Unknown { reason: String },
+        /// The request is invalid and will never succeed.
+        Invalid { reason: String },
+        /// Nothing was done, because the custodian serves another cluster of this home.
+        Replaced(Box<Takeovers>),
+    }
+
+    SealingKey => SealingKey(SealingKeyStatement),
+    /// Stores shares. The reply has one outcome per item, in order.
+    Store(request: StoreRequest) => Store(Vec<StoreOutcome>),
+    Release(request: ReleaseRequest)
+    | OrderRelease(request: OrderReleaseRequest)
+    | MandateRelease(request: MandateReleaseRequest) => Release(ReleaseReply),
+    /// Tombstones the keys of epochs that never opened. One outcome per key, in order.
+    Abandon(request: AbandonRequest) => Abandon(Vec<AbandonOutcome>),
+    /// Polls for freezes, which end leases, and for changes of accounts and chats.
+    Feed {
+        /// The feed position that the home knows. Without news, the reply is delayed by up to
+        /// [`FEED_HOLD_MS`]. Position 0 is answered at once.
+        since: u64,
+    } => Feed(Feed),
+    ChatStatement(request: StatementRequest)
+    | AccountStatement(request: StatementRequest)
+    |
+    /// Asks whether an account statement would be accepted. If so, the reply has the present tip.
+    ///
+    /// The statement comes [without signatures](Envelope::without_signatures).
+    CheckAccountStatement(request: StatementRequest) => Statement(Result<SignedTip, StatementRefused>),
+    Lookup(request: LookupRequest) => Lookup(LookupReply),
+    /// Asks for an account's statements. The reply is `None` if the account is unknown.
+    AccountChain(request: ChainRequest) => AccountChain(Option<ChainReply>),
+    /// The reply is `None` if this custodian releases nothing under the order.
+    OrderAccounts(request: OrderAccountsRequest) => OrderAccounts(Option<OrderAccountsReply>),
+    /// Asks which program each node reports to run.
+    Programs => Programs(Vec<(NodeId, StartedRow)>),
+    /// Asks for proof that the entries named in receipts are in the log.
+    ///
+    /// The reply is `None` if no checkpoint is cosigned yet.
+    Prove(request: ProveRequest) => Proven(Option<LogProof>),
+    /// Records an entry of the home's register of metadata disclosures.
+    ///
+    /// The reply is the newest register entry that this custodian recorded, if any.
+    Disclosure(request: DisclosureRequest) => Disclosure(Option<DisclosureSeen>),
+    /// Destroys shares after a deletion. One outcome per key, in order.
+    Erase(request: EraseRequest) => Erased(Vec<EraseOutcome>),
+    /// Asks for the closed accounts in order of closing, without the first `skip`.
+    ///
+    /// The reply has at most [`ACCOUNTS_PER_PAGE`].
+    ClosedAccounts { skip: u64 } => ClosedAccounts(Vec<AccountId>),
+    /// Asks for an account's releases to this home, from log entry `from` on.
+    KeyReleases { account: AccountId, from: u64 } => KeyReleases(KeyReleases),
+    Reshare(step: Box<ReshareRequest>) => Reshare(Box<ReshareReply>),
+    Inventory(request: InventoryRequest) => Inventory(Inventory),
+    HeldChats { after: Option<ChatId> } => HeldChats(HeldChats),
+    /// Hands over deletion statements that no backup has yet, so that a restore can repeat them.
+    ///
+    /// The reply says for each whether it is durable. If not, it is invalid or its chains are behind.
+    KeepDeletions(statements: Vec<Envelope>) => DeletionsKept(Vec<bool>),
+    /// Asks for the next page of a chat's kept deletion statements. An empty page is the end.
+    KeptDeletions { chat: ChatId, after: DeletionCursor } => KeptDeletions(Vec<Envelope>),
+    /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
+    Takeover(step: Option<Box<SignedTakeover>>) => Takeovers(Box<Takeovers>),
 }
 
 impl CustodianRequest {
@@ -121,27 +148,35 @@ impl CustodianRequest {
     }
 }
 
-/// A step in [moving shares](crate::reshare).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReshareRequest {
+crate::requests! {
+    /// A step in [moving shares](crate::reshare).
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ReshareRequest, typed in reshare_step, handled as ReshareCall;
+    /// A custodian's reply to a step in moving shares.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ReshareReply {
+        /// Nothing was done.
+        Refused(MoveRefusal),
+    }
+
     /// Asks whether the custodian would take part in a move between two canonical policies.
     Ready {
         from: Vec<u8>,
         to: Vec<u8>,
         /// The old custodians that the home would ask to deal.
-        dealers: std::collections::BTreeSet<CustodianId>,
-    },
+        dealers: BTreeSet<CustodianId>,
+    } => Ready(()),
     /// Asks which generations it holds of up to [`KEYS_PER_REQUEST_MAX`] keys.
-    Holdings(Vec<KeyRef>),
-    Deal(DealRequest),
-    Check(Delivery),
+    Holdings(keys: Vec<KeyRef>) => Holdings(Holdings),
+    Deal(request: DealRequest) => Dealt(Dealt),
+    Check(delivery: Delivery) => Checked(Signed<Check>),
     /// Needs the checks of all new custodians.
-    Store(Delivery, Vec<Signed<Check>>),
-    Retire(RetireRequest),
+    Store(delivery: Delivery, checks: Vec<Signed<crate::reshare::Check>>) => Stored(StoredBatch),
+    Retire(request: RetireRequest) => Retired(Signed<Retirement>),
     /// Asks a dealer for parts of the shares that the owner of this sealing key lacks.
-    RepairParts(Delivery, SealingKeyStatement),
+    RepairParts(delivery: Delivery, absent: SealingKeyStatement) => RepairParts(SealedParts),
     /// Has each dealer's answer in the place of its parts, and the commitments of each key's shares.
-    Repair(Delivery, Vec<Vec<[u8; 32]>>),
+    Repair(delivery: Delivery, commitments: Vec<Vec<[u8; 32]>>) => Repaired(()),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,64 +186,6 @@ pub struct DealRequest {
     pub sealing_keys: Vec<SealingKeyStatement>,
     /// For each key, the commitments of all shares if generation 0 is dealt, or else nothing.
     pub commitments: Vec<Vec<[u8; 32]>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CustodianReply {
-    SealingKey(SealingKeyStatement),
-    /// One outcome per item, in order.
-    Store(Vec<StoreOutcome>),
-    /// Answers `Release`, `OrderRelease` and `MandateRelease`.
-    Release(ReleaseReply),
-    /// One outcome per key, in order.
-    Abandon(Vec<AbandonOutcome>),
-    Feed(Feed),
-    /// Answers `ChatStatement`, `AccountStatement` and `CheckAccountStatement`.
-    Statement(Result<SignedTip, StatementRefused>),
-    Lookup(LookupReply),
-    /// This node is not the leader. Ask `leader`, if it is known.
-    NotLeader {
-        leader: Option<NodeId>,
-        /// The leader's address, for homes whose descriptor does not list that node yet.
-        address: Option<String>,
-    },
-    /// Nothing was done; asking again later may help.
-    Busy {
-        reason: String,
-        retry_ms: u64,
-    },
-    /// The outcome is unknown, for example because leadership was lost after the proposal.
-    Unknown {
-        reason: String,
-    },
-    /// The request is invalid and will never succeed.
-    Invalid {
-        reason: String,
-    },
-    /// `None` if the account is unknown.
-    AccountChain(Option<ChainReply>),
-    /// `None` if this custodian releases nothing under the order.
-    OrderAccounts(Option<OrderAccountsReply>),
-    Programs(Vec<(NodeId, StartedRow)>),
-    /// `None` if no checkpoint is cosigned yet.
-    Proven(Option<LogProof>),
-    /// The newest register entry that this custodian recorded, if any.
-    Disclosure(Option<DisclosureSeen>),
-    /// One outcome per key, in order.
-    Erased(Vec<EraseOutcome>),
-    /// At most [`ACCOUNTS_PER_PAGE`].
-    ClosedAccounts(Vec<AccountId>),
-    KeyReleases(KeyReleases),
-    Reshare(Box<ReshareReply>),
-    Inventory(Inventory),
-    HeldChats(HeldChats),
-    /// For each statement, whether it is durable. If not, it is invalid or its chains are behind.
-    DeletionsKept(Vec<bool>),
-    /// In order. An empty page is the end.
-    KeptDeletions(Vec<Envelope>),
-    Takeovers(Box<Takeovers>),
-    /// Nothing was done, because the custodian serves another cluster of this home.
-    Replaced(Box<Takeovers>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -271,27 +271,21 @@ pub struct Holding {
     pub shares: Vec<(Generation, PolicyId, [u8; 32])>,
 }
 
+/// The shares that a custodian holds of some keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReshareReply {
-    Ready,
-    Holdings {
-        /// One for each key, in order.
-        keys: Vec<Option<Holding>>,
-        /// The canonical form of their policies.
-        policies: Vec<Vec<u8>>,
-    },
-    Dealt(Dealt),
-    Checked(Signed<Check>),
-    Stored {
-        confirmation: Signed<Confirmation>,
-        /// The commitment to each new share, in order.
-        commitments: Vec<[u8; 32]>,
-    },
-    Retired(Signed<Retirement>),
-    /// Nothing was done.
-    Refused(MoveRefusal),
-    RepairParts(SealedParts),
-    Repaired,
+pub struct Holdings {
+    /// One for each key, in order.
+    pub keys: Vec<Option<Holding>>,
+    /// The canonical form of their policies.
+    pub policies: Vec<Vec<u8>>,
+}
+
+/// A custodian's answer after it has stored the new shares of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredBatch {
+    pub confirmation: Signed<Confirmation>,
+    /// The commitment to each new share, in order.
+    pub commitments: Vec<[u8; 32]>,
 }
 
 /// Why a custodian refuses a whole batch.

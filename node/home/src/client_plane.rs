@@ -6,7 +6,7 @@ use crate::admin::backup;
 use crate::admin::status::{Audience, is_available, status};
 use crate::error::{not_found, unavailable};
 use crate::events;
-use crate::forward::{Home, Request};
+use crate::forward::{Home, to_node};
 use crate::objects::service::Chunks;
 use crate::operations::accounts::NumberAccountStatement;
 use crate::operations::chats::ListShardChats;
@@ -29,7 +29,7 @@ use quorate_protocol::api::{
     ListChats, StatementAcks, Status, SubmitAccountStatement,
 };
 use quorate_protocol::operation::{Operation, PageLimit};
-use quorate_protocol::peer::{ChainId, CustodianReply, CustodianRequest};
+use quorate_protocol::peer::{ChainId, to_custodian};
 use quorate_protocol::releases::{KeyReleases, ListKeyReleases};
 
 /// Timeout for asking another node about one of its sessions or streams.
@@ -171,10 +171,10 @@ impl Perform<ListKeyReleases> for Home {
         let mut all = self.parts.current_policy().custodians().into_iter();
         let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
         let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
-        let request = CustodianRequest::KeyReleases { account, from: query.from.unwrap_or(0) };
-        match self.parts.custodians.ask(&custodian, &request, RELEASES_MS_MAX).await {
-            Ok(CustodianReply::KeyReleases(page)) => Ok(without_position(page)),
-            _ => Err(unavailable(format!("custodian {custodian} does not answer")).into()),
+        let request = to_custodian::KeyReleases { account, from: query.from.unwrap_or(0) };
+        match self.parts.custodians.ask(&custodian, request, RELEASES_MS_MAX).await {
+            Ok(page) => Ok(without_position(page)),
+            Err(_) => Err(unavailable(format!("custodian {custodian} does not answer")).into()),
         }
     }
 }
@@ -189,8 +189,8 @@ impl Perform<RenewStream> for Home {
         if node == self.parts.config.node {
             return self.events.renew(caller, id).await.map(without_position);
         }
-        let renewed = self.ask(node, &Request::Renew(caller, id), SESSION_MS_MAX).await;
-        let renewed: Result<StreamRenewed, HomeError> =
+        let renewed = self.ask(node, to_node::Renew(caller, id), SESSION_MS_MAX).await;
+        let renewed =
             renewed.map_err(|e| unavailable(format!("node {node}, which has the stream: {e}")))?;
         renewed.map(without_position)
     }
@@ -253,7 +253,7 @@ impl HomeApi for Home {
         if !config.nodes.contains(&node) {
             return None;
         }
-        self.ask(node, &Request::Session(hash), SESSION_MS_MAX).await.ok()?
+        self.ask(node, to_node::Session(hash), SESSION_MS_MAX).await.ok()?
     }
 
     async fn events(

@@ -23,8 +23,10 @@ use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
 use quorate_net::clock::NodeClock;
 use quorate_net::peer::{CallError, PeerIdentity, Service, ServiceError, services};
+use quorate_protocol::api::events::StreamRenewed;
 use quorate_protocol::api::operator::WorkerStatus;
 use quorate_protocol::peer::ChainId;
+use quorate_protocol::request::{self, Replied};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -54,11 +56,27 @@ pub struct Home {
 /// A request between nodes of one home.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
+    /// Its reply has the type that the operation names.
     Operation(Caller, AnyOperation),
-    Node,
-    Forget(ChainId),
-    Session(TokenHash),
-    Renew(Caller, StreamId),
+    Node(NodeRequest),
+}
+
+quorate_protocol::requests! {
+    /// A request about the memory of one node, which need not lead.
+    #[derive(Serialize, Deserialize)]
+    pub enum NodeRequest, typed in to_node, handled as NodeCall;
+    /// A node's reply.
+    #[derive(Serialize, Deserialize)]
+    pub enum NodeReply {}
+
+    /// Asks for the node's contribution to the status.
+    Report => Report(NodeReport),
+    /// Invalidates what the node has cached of a chain.
+    Forget(chain: ChainId) => Forgotten(()),
+    /// Asks for the grant of a browser session.
+    Session(hash: TokenHash) => Session(Option<String>),
+    /// Gives an event stream a new grant.
+    Renew(caller: Caller, stream: StreamId) => Renewed(Result<StreamRenewed, HomeError>),
 }
 
 /// A node's contribution to the status.
@@ -145,7 +163,7 @@ impl Home {
             None => Box::pin(perform(&self.parts, caller.clone(), operation)),
             Some(node) => Box::pin(async move {
                 let request = Request::Operation(caller.clone(), operation.clone().into());
-                self.ask(node, &request, wait_ms).await.map_err(OperationError::from)?
+                self.send(node, &request, wait_ms).await.map_err(OperationError::from)?
             }),
         })
         .await
@@ -227,7 +245,32 @@ impl Home {
     }
 
     /// Asks another node of this home.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn ask<R: request::Request<NodeRequest>>(
+        &self,
+        node: NodeId,
+        request: R,
+        wait_ms: u64,
+    ) -> Result<R::Reply, CallError> {
+        let reply = self.send(node, &Request::Node(request.into()), wait_ms).await?;
+        R::read_reply(reply).map_err(|e| CallError::Unknown(format!("node {node}: {e}")))
+    }
+
+    async fn answer_node(&self, request: NodeRequest) -> Replied<NodeReply> {
+        let parts = &self.parts;
+        match request.into() {
+            NodeCall::Report(reply) => reply.send(own_report(parts)),
+            NodeCall::Forget(chain, reply) => {
+                parts.directory.forget(&chain);
+                reply.send(())
+            }
+            NodeCall::Session(hash, reply) => {
+                reply.send(self.browsers.grant(&hash, parts.clock.wall()))
+            }
+            NodeCall::Renew(caller, id, reply) => reply.send(self.events.renew(caller, id).await),
+        }
+    }
+
+    async fn send<T: DeserializeOwned>(
         &self,
         node: NodeId,
         request: &Request,
@@ -249,8 +292,8 @@ impl Home {
         self.parts.directory.forget(&chain);
         let config = &self.parts.config;
         let others = config.nodes.iter().filter(|n| **n != config.node);
-        let request = Request::Forget(chain);
-        let answers = others.map(|n| self.ask::<()>(*n, &request, FORGET_MS));
+
+        let answers = others.map(|n| self.ask(*n, to_node::Forget(chain), FORGET_MS));
         if join_all(answers).await.iter().all(Result::is_ok) {
             return;
         }
@@ -265,7 +308,7 @@ impl Home {
         if node == self.parts.config.node {
             return Some(own_report(&self.parts));
         }
-        self.ask(node, &Request::Node, PEER_STATUS_MS).await.ok()
+        self.ask(node, to_node::Report, PEER_STATUS_MS).await.ok()
     }
 }
 
@@ -278,15 +321,9 @@ impl Service for Home {
         drop(body);
         let answer = match request {
             Request::Operation(caller, operation) => operation.answer(parts, caller).await,
-            Request::Node => serde_json::to_vec(&own_report(parts)),
-            Request::Forget(chain) => {
-                parts.directory.forget(&chain);
-                serde_json::to_vec(&())
+            Request::Node(request) => {
+                serde_json::to_vec(&self.answer_node(request).await.into_wire())
             }
-            Request::Session(hash) => {
-                serde_json::to_vec(&self.browsers.grant(&hash, parts.clock.wall()))
-            }
-            Request::Renew(caller, id) => serde_json::to_vec(&self.events.renew(caller, id).await),
         };
         answer.map_err(|e| ServiceError::Failed(e.to_string()))
     }

@@ -5,7 +5,7 @@
 use super::GroupId;
 use super::cluster::{Cluster, caught_up};
 use super::group::{Change, Group, GroupStatus};
-use super::network::protocol::{Message, RequestError};
+use super::network::protocol::{RequestError, to_member};
 use super::network::router::ASK_WAIT_MAX;
 use super::network::service::other_members;
 use futures::future::{join_all, try_join_all};
@@ -124,9 +124,8 @@ impl Cluster {
             statuses.iter().flat_map(|s| s.voters.keys().copied()).collect();
         for member in members.into_iter().filter(|m| *m != self.node() && *m != node) {
             // Members that are down cannot object; those that answer must agree.
-            let question = Message::MayJoin(node, incarnation);
-            if let Err(RequestError::Answer(why)) =
-                router.execute(member, question, ASK_WAIT_MAX).await
+            let question = to_member::MayJoin(node, incarnation);
+            if let Err(RequestError::Answer(why)) = router.ask(member, question, ASK_WAIT_MAX).await
             {
                 return Err(refused(format!("node {member} objects: {why}")));
             }
@@ -203,8 +202,8 @@ impl Cluster {
                     Err(format!("node {l} leads and is to be removed: waiting for it to step down"))
                 }
                 Some(l) => {
-                    let message = Message::Change(group.id(), change.clone());
-                    let sent = self.0.router.execute(l, message, CHANGE_WAIT_MAX).await;
+                    let message = to_member::Change(group.id(), change.clone());
+                    let sent = self.0.router.ask(l, message, CHANGE_WAIT_MAX).await;
                     sent.map_err(|e| e.to_string())
                 }
                 None => Err("no leader".into()),

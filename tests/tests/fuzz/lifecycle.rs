@@ -8,7 +8,7 @@ use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, Key
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
 };
-use quorate_protocol::peer::{DealRequest, KeyRef, ReshareRequest};
+use quorate_protocol::peer::{DealRequest, KeyRef, ReshareReply, ReshareRequest};
 use quorate_protocol::reshare::*;
 use std::collections::BTreeMap;
 
@@ -61,13 +61,16 @@ fn messages() -> (Vec<ReshareRequest>, Vec<ReshareReply>) {
     let retirement = Retirement { entry: 9, time_ms: 2, kept: [(KEY, KeyRefusal::Held)].into() };
     let holding = Holding { origin: key.origin, shares: vec![(7, policy().id(), [8; 32])] };
     let replies = vec![
-        ReshareReply::Holdings {
+        ReshareReply::Holdings(Holdings {
             keys: vec![Some(holding), None],
             policies: vec![canonical.clone()],
-        },
+        }),
         ReshareReply::Dealt(dealt[0].clone()),
         ReshareReply::Checked(checks[0].clone()),
-        ReshareReply::Stored { confirmation: confirmations[0].clone(), commitments: vec![[8; 32]] },
+        ReshareReply::Stored(StoredBatch {
+            confirmation: confirmations[0].clone(),
+            commitments: vec![[8; 32]],
+        }),
         ReshareReply::Retired(signed_by_all(retirement).remove(0)),
         ReshareReply::Refused(Lie::Dealer(policy().custodians()).into()),
     ];

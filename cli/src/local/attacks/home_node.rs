@@ -15,8 +15,9 @@ use quorate_net::layout::Layout;
 use quorate_net::peer::{PeerClient, client::PeerClientOptions};
 use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KeyRef, Reason, ReleaseReply, ReleaseRequest, ShareResult,
+    CustodianRequest, KeyRef, Reason, ReleaseReply, ReleaseRequest, ShareResult, to_custodian,
 };
+use quorate_protocol::request::Request;
 use std::error::Error;
 use std::sync::Arc;
 
@@ -52,16 +53,12 @@ impl HomeNode {
         })
     }
 
-    pub async fn ask(
+    pub async fn ask<R: Request<CustodianRequest>>(
         &self,
         custodian: &CustodianId,
-        request: &CustodianRequest,
-    ) -> Result<CustodianReply, String> {
-        use CustodianReply::{Busy, Invalid, Unknown};
-        match self.custodians.ask(custodian, request, ANSWER_MS_MAX).await {
-            Ok(Busy { reason, .. } | Unknown { reason } | Invalid { reason }) => Err(reason),
-            other => other.map_err(|e| e.to_string()),
-        }
+        request: R,
+    ) -> Result<R::Reply, String> {
+        self.custodians.ask(custodian, request, ANSWER_MS_MAX).await.map_err(|e| e.to_string())
     }
 
     /// Asks for the custodian's shares of `keys` under `grant`. Fails unless it releases all of them.
@@ -73,7 +70,7 @@ impl HomeNode {
         keys: Vec<KeyRef>,
     ) -> Result<(RequestId, ReleaseReply), String> {
         let (request, count) = (RequestId::generate(now_ms(), &mut rand::rng()), keys.len());
-        let asked = CustodianRequest::Release(ReleaseRequest {
+        let asked = to_custodian::Release(ReleaseRequest {
             request,
             home: self.home.clone(),
             node: self.node,
@@ -83,10 +80,10 @@ impl HomeNode {
             grant: grant.to_owned(),
             keys,
         });
-        let reply = match self.ask(custodian, &asked).await? {
-            CustodianReply::Release(reply) if reply.shares.len() == count => reply,
-            _ => return Err("the custodian's answer does not match the request".into()),
-        };
+        let reply = self.ask(custodian, asked).await?;
+        if reply.shares.len() != count {
+            return Err("the custodian's answer does not match the request".into());
+        }
         let refused = reply.shares.iter().find_map(|share| match share {
             ShareResult::Refused(why) => Some(why.to_string()),
             ShareResult::Share { .. } | ShareResult::Generations(_) => None,

@@ -15,11 +15,12 @@ use quorate_core::sharing::commitment;
 use quorate_core::sharing::reshare::{self, Parts};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{CustodianId, PolicyId, Share, WallMs, WrappingKey};
-use quorate_protocol::peer::{DealRequest, ReshareRequest, SealingKeyStatement};
+use quorate_protocol::peer::{DealRequest, ReshareCall, ReshareReply, SealingKeyStatement};
+use quorate_protocol::request::Replied;
 use quorate_protocol::reshare::{
     Batch, BatchStatement, Check, Confirmation, DEALING_LIFE_MS, Dealing, Dealt, Delivery,
-    KeyRefusal, MoveRefusal, MovedKey, ReshareReply, RetireRequest, Retirement, SealedParts,
-    Signed, Transcript, verify,
+    KeyRefusal, MoveRefusal, MovedKey, RetireRequest, Retirement, SealedParts, Signed, StoredBatch,
+    Transcript, verify,
 };
 use rand_core::CryptoRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -447,31 +448,31 @@ impl Mover<'_> {
     /// Builds the reply to a request whose step is committed.
     pub fn finish(
         &self,
-        request: &ReshareRequest,
+        call: &ReshareCall,
         committed: &Committed<Applied>,
         rng: &mut dyn CryptoRng,
-    ) -> Result<ReshareReply, MoveRefusal> {
+    ) -> Result<Replied<ReshareReply>, MoveRefusal> {
         let Applied { entry, effect } = committed.value();
         let (entry, time_ms) = (entry.index, entry.time_ms);
-        match (request, effect) {
-            (ReshareRequest::Deal(request), Effect::Dealt { shares, chains_end }) => {
-                self.deal(request, shares, (entry, *chains_end), rng).map(ReshareReply::Dealt)
+        match (call, effect) {
+            (ReshareCall::Deal(request, reply), Effect::Dealt { shares, chains_end }) => {
+                self.deal(request, shares, (entry, *chains_end), rng).map(|dealt| reply.send(dealt))
             }
-            (ReshareRequest::Store(delivery, _), Effect::Received(commitments)) => {
+            (ReshareCall::Store(delivery, _, reply), Effect::Received(commitments)) => {
                 let body = Confirmation { transcript: delivery.transcript(), entry };
                 let confirmation = self.sign(&delivery.batch, body);
-                Ok(ReshareReply::Stored { confirmation, commitments: commitments.clone() })
+                Ok(reply.send(StoredBatch { confirmation, commitments: commitments.clone() }))
             }
-            (ReshareRequest::Retire(request), Effect::Retired(kept)) => {
+            (ReshareCall::Retire(request, reply), Effect::Retired(kept)) => {
                 let body = Retirement { entry, time_ms, kept: kept.clone() };
-                Ok(ReshareReply::Retired(self.sign(&request.batch, body)))
+                Ok(reply.send(self.sign(&request.batch, body)))
             }
-            (ReshareRequest::RepairParts(delivery, absent), Effect::Dealt { .. }) => {
+            (ReshareCall::RepairParts(delivery, absent, reply), Effect::Dealt { .. }) => {
                 let parts = self.repair_parts(delivery, &absent.custodian)?;
                 let hash = delivery.batch.repair_hash();
-                self.seal(&parts, absent, &hash, rng).map(ReshareReply::RepairParts)
+                self.seal(&parts, absent, &hash, rng).map(|parts| reply.send(parts))
             }
-            (ReshareRequest::Repair(..), Effect::Received(_)) => Ok(ReshareReply::Repaired),
+            (ReshareCall::Repair(.., reply), Effect::Received(_)) => Ok(reply.send(())),
             (_, Effect::NotMoved(why)) => Err(why.clone()),
             _ => Err(invalid("the committed result does not fit the request")),
         }

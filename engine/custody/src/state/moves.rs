@@ -9,7 +9,7 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
-    Batch, GENERATIONS_MAX, Generation, Holding, KeyRefusal, MoveRefusal, MovedKey, ReshareReply,
+    Batch, GENERATIONS_MAX, Generation, Holding, Holdings, KeyRefusal, MoveRefusal, MovedKey,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,7 +280,7 @@ impl Route {
 }
 
 /// Lists the generations that this custodian holds of a home's keys.
-pub fn holdings(kv: &dyn KvRead, home: &HomeId, asked: &[KeyRef]) -> Result<ReshareReply, KvError> {
+pub fn holdings(kv: &dyn KvRead, home: &HomeId, asked: &[KeyRef]) -> Result<Holdings, KvError> {
     let holding = |key: &KeyRef| {
         Ok(match view::share(kv, &key.key_id)? {
             Held::Share(row) if (&row.home, row.chat) == (home, key.chat) => Some(Holding {
@@ -296,5 +296,5 @@ pub fn holdings(kv: &dyn KvRead, home: &HomeId, asked: &[KeyRef]) -> Result<Resh
     for id in &ids {
         policies.extend(view::approved_policy(kv, id)?.map(|row| row.canonical));
     }
-    Ok(ReshareReply::Holdings { keys, policies })
+    Ok(Holdings { keys, policies })
 }

@@ -2,7 +2,7 @@
 
 use crate::admin::operator::{OperatorProblem, Recorded};
 use crate::custodian::Custodian;
-use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::to_peer;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
@@ -130,9 +130,8 @@ impl Custodian {
     /// Asks the other custodians, and returns those whose officers endorsed this appointment.
     async fn endorsers(&self, appointment: [u8; 32]) -> BTreeMap<CustodianId, [u8; 32]> {
         let asked = self.approved_peers().into_iter().map(|other| async move {
-            let answer = self.ask_leader(&other, &mut None, &ExchangeRequest::Endorsed).await?;
-            (answer == ExchangeReply::Endorsed(Some(appointment)))
-                .then_some((other.id, other.identity))
+            let answer = self.ask_leader(&other, &mut None, to_peer::Endorsed).await?;
+            (answer == Some(appointment)).then_some((other.id, other.identity))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
     }

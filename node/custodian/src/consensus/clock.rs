@@ -3,7 +3,7 @@
 //! Budgets and expiries use the entry time, which never decreases. A leader that is an hour ahead
 //! would age everything irreversibly.
 
-use crate::consensus::internal::{NodeReply, NodeRequest};
+use crate::consensus::internal::to_node;
 use crate::custodian::Custodian;
 use crate::metrics::CLOCK_OFF;
 use crate::task_state::ClockState;
@@ -75,10 +75,7 @@ impl Custodian {
     }
 
     async fn offset_of(&self, node: u64, reading: Reading) -> Option<i64> {
-        match self.ask_node(node, &NodeRequest::Clock, WAIT_MAX).await {
-            Ok(NodeReply::Clock { now_ms }) => reading.offset_ms(now_ms),
-            _ => None,
-        }
+        reading.offset_ms(self.ask_node(node, to_node::Clock, WAIT_MAX).await.ok()?)
     }
 }
 

@@ -14,6 +14,7 @@ use quorate_custody::{
 };
 use quorate_log::publish::WitnessRefusal;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
+use quorate_protocol::request::{Replied, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,37 +35,37 @@ impl KeyBytes {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub enum NodeRequest {
-    Clock,
-    /// Store this key version durably.
-    Keep(SealedKeys),
-    /// Send this key version.
-    Fetch {
-        kind: KeyKind,
-        version: u32,
-    },
-    Report(Report),
-    IsUnlocked,
+quorate_protocol::requests! {
+    /// A request to another node of this custodian.
+    #[derive(Serialize, Deserialize)]
+    pub enum NodeRequest, typed in to_node, handled as NodeCall;
+    /// A node's reply. It travels inside a `Result`, whose error is the reason for a failure.
+    #[derive(Serialize, Deserialize)]
+    pub enum NodeReply {}
+
+    Clock => Clock(WallMs),
+    /// Store this key version durably, and reply with its fingerprint.
+    Keep(sealed: SealedKeys) => Kept([u8; 32]),
+    /// Send this key version, if it is loaded.
+    Fetch { kind: KeyKind, version: u32 } => Key(Option<SealedKeys>),
+    Report(report: crate::consensus::internal::Report) => Recorded(()),
+    IsUnlocked => IsUnlocked(bool),
     /// Prove possession of the newest key versions, or of one.
-    Prove {
-        challenge: [u8; 32],
-        only: Option<(KeyKind, u32)>,
-    },
+    Prove { challenge: [u8; 32], only: Option<(KeyKind, u32)> } => Proofs(Proofs),
     /// Send all keys: the sender has restarted and is locked.
-    HandOver,
+    HandOver => HandedOver(SealedKeys),
     /// Forget the sender's proof of possession: an operator has locked it.
-    Forget,
-    AddCheckpoint(serde_bytes::ByteBuf),
-    AuditSigned(String),
+    Forget => Forgotten(()),
+    AddCheckpoint(body: serde_bytes::ByteBuf) => Cosigned(Result<String, WitnessRefusal>),
+    AuditSigned(note: String) => AuditSigned(Result<(), String>),
     /// List the key versions in the vault, even if it is locked.
-    Versions,
+    Versions => Versions(BTreeSet<(KeyKind, u32)>),
     /// Say, as the leader, whether this is allowed.
-    Allows(KeyAccess),
+    Allows(access: KeyAccess) => Allows(bool),
 }
 
 /// A fact about a node that it asks the leader to record.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub enum Report {
     Attested(AttestKey),
     Event(KeyEvent),
@@ -73,29 +74,16 @@ pub enum Report {
     HandingOver(NodeId),
 }
 
-#[derive(Serialize, Deserialize)]
-pub enum NodeReply {
-    Clock { now_ms: WallMs },
-    Kept { fingerprint: [u8; 32] },
-    Key { key: Option<SealedKeys> },
-    Recorded,
-    IsUnlocked(bool),
-    Proofs(Proofs),
-    HandedOver(SealedKeys),
-    Cosigned(Result<String, WitnessRefusal>),
-    AuditSigned(Result<(), String>),
-    Versions(BTreeSet<(KeyKind, u32)>),
-    Allows(bool),
-}
-
-pub(crate) async fn ask(
+pub(crate) async fn ask<R: Request<NodeRequest>>(
     peers: &dyn Peers,
     node: NodeId,
-    request: &NodeRequest,
-) -> Result<NodeReply, String> {
-    let body = Zeroizing::new(peers.call(node, codec::encode(FORMAT, request)).await?);
+    request: R,
+) -> Result<R::Reply, String> {
+    let request: NodeRequest = request.into();
+    let body = Zeroizing::new(peers.call(node, codec::encode(FORMAT, &request)).await?);
     let reply: Result<NodeReply, String> =
         codec::decode("reply of a custodian's node", FORMAT, &body).map_err(|e| e.to_string())?;
+    let reply = reply.and_then(|reply| R::read_reply(reply).map_err(|e| e.to_string()));
     reply.map_err(|reason| format!("node {node}: {reason}"))
 }
 
@@ -108,62 +96,62 @@ impl Service for InternalService {
         let request = codec::decode("request of a custodian's node", FORMAT, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         let reply = self.0.answer_node(from.node, request).await.map_err(|e| e.to_string());
-        Ok(codec::encode(FORMAT, &reply))
+        Ok(codec::encode(FORMAT, &reply.map(Replied::into_wire)))
     }
 }
 
 impl Custodian {
-    pub(crate) async fn ask_node(
+    pub(crate) async fn ask_node<R: Request<NodeRequest>>(
         &self,
         node: NodeId,
-        request: &NodeRequest,
+        request: R,
         timeout: Duration,
-    ) -> Result<NodeReply, String> {
+    ) -> Result<R::Reply, String> {
         let reply = tokio::time::timeout(timeout, ask(&*self.0.peers, node, request)).await;
         reply.map_err(|_| format!("node {node} does not answer"))?
     }
 
-    async fn answer_node(&self, from: NodeId, request: NodeRequest) -> TaskResult<NodeReply> {
+    async fn answer_node(
+        &self,
+        from: NodeId,
+        request: NodeRequest,
+    ) -> TaskResult<Replied<NodeReply>> {
         // A removed node keeps a valid certificate for some time, and must get no keys with it.
         if !self.0.consensus.members().contains(&from) && !matches!(request, NodeRequest::Clock) {
             return Err(format!("node {from} is not a member of this cluster").into());
         }
-        Ok(match request {
-            NodeRequest::Clock => NodeReply::Clock { now_ms: self.0.clock.system_ms() },
-            NodeRequest::Prove { challenge, only } => {
-                NodeReply::Proofs(self.prove_keys(from, &challenge, only)?)
+        Ok(match request.into() {
+            NodeCall::Clock(reply) => reply.send(self.0.clock.system_ms()),
+            NodeCall::Prove(challenge, only, reply) => {
+                reply.send(self.prove_keys(from, &challenge, only)?)
             }
-            NodeRequest::Allows(access) => NodeReply::Allows(self.leader_allows(&access).await?),
-            NodeRequest::Forget => {
+            NodeCall::Allows(access, reply) => reply.send(self.leader_allows(&access).await?),
+            NodeCall::Forget(reply) => {
                 self.forget_proof(from);
-                NodeReply::Recorded
+                reply.send(())
             }
-            NodeRequest::HandOver => self.hand_keys_to(from).await?,
-            NodeRequest::Report(report) => {
+            NodeCall::HandOver(reply) => reply.send(self.hand_keys_to(from).await?),
+            NodeCall::Report(report, reply) => {
                 self.commit_report(from, report).await?;
-                NodeReply::Recorded
+                reply.send(())
             }
-            NodeRequest::AddCheckpoint(body) => {
-                NodeReply::Cosigned(self.add_checkpoint(&body).await?)
-            }
-            NodeRequest::AuditSigned(note) => {
-                NodeReply::AuditSigned(self.audit_signed(note).await?)
-            }
-            NodeRequest::Versions => NodeReply::Versions(self.0.vault.lock().stored_versions()),
-            NodeRequest::IsUnlocked => NodeReply::IsUnlocked(self.unlocked()),
-            NodeRequest::Keep(sealed) => {
+            NodeCall::AddCheckpoint(body, reply) => reply.send(self.add_checkpoint(&body).await?),
+            NodeCall::AuditSigned(note, reply) => reply.send(self.audit_signed(note).await?),
+            NodeCall::Versions(reply) => reply.send(self.0.vault.lock().stored_versions()),
+            NodeCall::IsUnlocked(reply) => reply.send(self.unlocked()),
+            NodeCall::Keep(sealed, reply) => {
                 let ((kind, version), key) = self.accept_key(from, &sealed).await?;
                 let fingerprint = fingerprint_of(kind, &key);
                 self.with_vault(move |vault| vault.keep(kind, version, key)).await?;
-                NodeReply::Kept { fingerprint }
+                reply.send(fingerprint)
             }
-            NodeRequest::Fetch { kind, version } => {
+            NodeCall::Fetch(kind, version, reply) => {
                 let is_loaded = self.ring().fingerprint(kind, version).is_some();
                 let key = match is_loaded {
                     true => Some(self.seal_key_for(from, (kind, version), true).await?),
                     false => None,
                 };
-                NodeReply::Key { key }
+                reply.send(key)
             }
         })
     }
@@ -175,7 +163,7 @@ impl Custodian {
             return self.commit_report(self.0.consensus.node(), report).await;
         }
         let leader = lead.leader.ok_or("no leader is known")?;
-        self.ask_node(leader, &NodeRequest::Report(report), PEER_WAIT_MAX).await?;
+        self.ask_node(leader, to_node::Report(report), PEER_WAIT_MAX).await?;
         Ok(())
     }
 

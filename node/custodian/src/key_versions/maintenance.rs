@@ -7,7 +7,7 @@
 //! A new leader serves homes only once it has all live key versions. If it cannot get them from the
 //! other nodes, it transfers leadership.
 
-use crate::consensus::internal::{NodeReply, NodeRequest, Report};
+use crate::consensus::internal::{Report, to_node};
 use crate::consensus::{Lead, PEER_WAIT_MAX};
 use crate::custodian::{Custodian, TaskResult, ms};
 use crate::key_versions::ring::{Ring, fingerprint_of};
@@ -214,9 +214,8 @@ impl Custodian {
 
     async fn fetch(&self, kind: KeyKind, version: u32, row: &VersionRow, from: &[NodeId]) -> bool {
         for node in from {
-            let reply =
-                self.ask_node(*node, &NodeRequest::Fetch { kind, version }, PEER_WAIT_MAX).await;
-            let Ok(NodeReply::Key { key: Some(key) }) = reply else { continue };
+            let reply = self.ask_node(*node, to_node::Fetch { kind, version }, PEER_WAIT_MAX).await;
+            let Ok(Some(key)) = reply else { continue };
             let key = match self.accept_key(*node, &key).await {
                 Ok((_, key)) => key,
                 Err(e) => {
@@ -374,13 +373,12 @@ impl Custodian {
                 return None;
             }
         };
-        match self.ask_node(node, &NodeRequest::Keep(sealed), PEER_WAIT_MAX).await {
-            Ok(NodeReply::Kept { fingerprint: f }) if f == fingerprint => Some(node),
+        match self.ask_node(node, to_node::Keep(sealed), PEER_WAIT_MAX).await {
+            Ok(stored) => (stored == fingerprint).then_some(node),
             Err(e) => {
                 tracing::warn!(node, version, "{} key not stored: {e}", kind.as_str());
                 None
             }
-            _ => None,
         }
     }
 

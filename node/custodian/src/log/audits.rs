@@ -2,14 +2,14 @@
 //!
 //! A request that changes nothing is not proposed, because repetitions would fill the log.
 
-use crate::consensus::internal::{NodeReply, NodeRequest, ask};
+use crate::consensus::internal::{ask, to_node};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::{Custodian, TaskResult, ms};
 use quorate_authz::AuthorisedPeer;
 use quorate_custody::{AuditSigned, AuditedRow, Audits, Command, Effect, PrunedRow, RegisterTip};
 use quorate_http::audit::{AuditError, AuditResult};
 use quorate_log::publish::{Checkpoint, Note};
-use quorate_protocol::peer::{CustodianReply, DisclosureRequest};
+use quorate_protocol::peer::{DisclosureRequest, DisclosureSeen};
 
 /// Limit for prune commands in one maintenance round.
 const PRUNE_STEPS_MAX: usize = 8;
@@ -19,13 +19,7 @@ impl Custodian {
     pub(crate) async fn audit_signed_anywhere(&self, note: String) -> AuditResult<()> {
         let result = match self.audit_signed(note.clone()).await {
             Err(SubmitError::NotLeader { leader: Some(leader) }) => {
-                match ask(&*self.0.peers, leader, &NodeRequest::AuditSigned(note))
-                    .await
-                    .map_err(busy)?
-                {
-                    NodeReply::AuditSigned(result) => Ok(result),
-                    _ => Err(busy("unexpected reply from the leader")),
-                }
+                ask(&*self.0.peers, leader, to_node::AuditSigned(note)).await.map_err(busy)
             }
             result => result,
         };
@@ -97,21 +91,21 @@ impl Custodian {
         &self,
         who: &AuthorisedPeer,
         r: DisclosureRequest,
-    ) -> RequestResult<CustodianReply> {
+    ) -> RequestResult<Option<DisclosureSeen>> {
         let read = || self.view(|kv| quorate_custody::register_row(kv, &r.home));
         self.0.consensus.read_index().await?;
         let known = read()?;
         let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
         let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
         let Some(head) = next else {
-            return Ok(CustodianReply::Disclosure(known));
+            return Ok(known);
         };
         let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
         let command = Command::Audits(Audits::Register(tip));
         match self.submit(command).await?.into_value().effect {
             Effect::Refused { reason } => Err(invalid(reason)),
             Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
-            _ => Ok(CustodianReply::Disclosure(read()?)),
+            _ => Ok(read()?),
         }
     }
 }

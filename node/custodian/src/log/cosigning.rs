@@ -13,9 +13,8 @@ use crate::consensus::{RequestResult, busy};
 use crate::custodian::{Custodian, TaskResult, ms};
 use crate::log::witness::Cosignature;
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
-use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
-use crate::task_state::Cosigning;
-use crate::task_state::SignedCheckpoint;
+use crate::statements::exchange::to_peer;
+use crate::task_state::{Cosigning, SignedCheckpoint};
 use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -231,15 +230,13 @@ impl Custodian {
             }
             let proof = self.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
             let asked = Submission { old, proof, note: head.note.clone() };
-            let asked = ExchangeRequest::AddCheckpoint(asked.to_string());
-            match self.ask_leader(n, leader, &asked).await {
-                Some(ExchangeReply::Cosigned(Err(WitnessRefusal::OldSize { seen })))
-                    if seen != old =>
-                {
+            let asked = to_peer::AddCheckpoint(asked.to_string());
+            match self.ask_leader(n, leader, asked).await {
+                Some(Err(WitnessRefusal::OldSize { seen })) if seen != old => {
                     old = seen;
                 }
-                Some(ExchangeReply::Cosigned(answer)) => return verified(n, &head.note, answer),
-                _ => return Err("it does not answer".into()),
+                Some(answer) => return verified(n, &head.note, answer),
+                None => return Err("it does not answer".into()),
             }
         }
         Err("its newest checkpoint keeps changing".into())
@@ -249,8 +246,8 @@ impl Custodian {
     ///
     /// If this log does not contain that checkpoint, the custodian stops releasing.
     async fn compare(&self, n: &PeerCustodian, leader: &mut Option<NodeId>) -> TaskResult<u64> {
-        let reply = self.ask_leader(n, leader, &ExchangeRequest::Witnessed).await;
-        let Some(ExchangeReply::Witnessed(shown)) = reply else {
+        let reply = self.ask_leader(n, leader, to_peer::Witnessed).await;
+        let Some(shown) = reply else {
             return Err("it does not answer".into());
         };
         let Some(shown) = shown else { return Ok(0) };

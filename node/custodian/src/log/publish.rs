@@ -23,7 +23,7 @@ use quorate_log::publish::{
 use quorate_log::{Log, NodeRows, entry_bytes, openings};
 use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
 use quorate_protocol::api::registry::AccountTip;
-use quorate_protocol::peer::{CustodianReply, KEYS_PER_REQUEST_MAX, LogProof};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -80,7 +80,7 @@ impl Custodian {
     }
 
     /// Proves the inclusion of `entries` in the newest cosigned checkpoint.
-    pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> RequestResult<CustodianReply> {
+    pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> RequestResult<Option<LogProof>> {
         if entries.len() > KEYS_PER_REQUEST_MAX {
             let n = entries.len();
             return Err(invalid(format!("{n} entries, at most {KEYS_PER_REQUEST_MAX} per proof")));
@@ -98,7 +98,7 @@ impl Custodian {
             let hashes = hashes.map_err(|e| KvError(e.to_string()))?;
             Ok(Some(LogProof { note, hashes }))
         };
-        Ok(CustodianReply::Proven(self.blocking(read).await.map_err(busy)?))
+        self.blocking(read).await.map_err(busy)
     }
 
     /// Runs a slow read on a blocking thread.

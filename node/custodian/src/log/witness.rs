@@ -3,7 +3,7 @@
 //! Requests arrive on the peer plane or at `POST /add-checkpoint`. A checkpoint is committed before
 //! it is cosigned, so the witness remembers it across restarts and leader changes.
 
-use crate::consensus::internal::{NodeReply, NodeRequest, ask};
+use crate::consensus::internal::{ask, to_node};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
 use crate::custodian::Custodian;
 use quorate_core::types::CustodianId;
@@ -61,11 +61,8 @@ impl Custodian {
     ) -> RequestResult<Cosignature> {
         match self.add_checkpoint(&body).await {
             Err(SubmitError::NotLeader { leader: Some(leader) }) => {
-                let request = NodeRequest::AddCheckpoint(body.into());
-                match ask(&*self.0.peers, leader, &request).await.map_err(busy)? {
-                    NodeReply::Cosigned(answer) => Ok(answer),
-                    _ => Err(busy("unexpected reply from the leader")),
-                }
+                let request = to_node::AddCheckpoint(body.into());
+                ask(&*self.0.peers, leader, request).await.map_err(busy)
             }
             answer => answer,
         }

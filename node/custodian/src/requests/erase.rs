@@ -1,6 +1,6 @@
 //! Destroys shares after a deletion, and signs the attestations.
 
-use crate::consensus::internal::{NodeReply, NodeRequest};
+use crate::consensus::internal::to_node;
 use crate::consensus::{RequestResult, busy, invalid, unexpected};
 use crate::custodian::Custodian;
 use quorate_authz::AuthorisedPeer;
@@ -13,7 +13,6 @@ use quorate_custody::{
 };
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
-use quorate_protocol::peer::CustodianReply;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ impl Custodian {
         &self,
         who: &AuthorisedPeer,
         request: EraseRequest,
-    ) -> RequestResult<CustodianReply> {
+    ) -> RequestResult<Vec<EraseOutcome>> {
         let term = self.require_leader()?.term;
         let (chat, cause) = (request.chat, request.cause.clone());
         let mut outcomes = self.decide_erasure(who, request).await?;
@@ -40,7 +39,7 @@ impl Custodian {
             EraseOutcome::Destroyed(attestation) => Some(attestation.entry),
             EraseOutcome::Kept(_) => None,
         });
-        let Some(oldest) = entries.min() else { return Ok(CustodianReply::Erased(outcomes)) };
+        let Some(oldest) = entries.min() else { return Ok(outcomes) };
         // No share that was released earlier may leave after the attestation.
         self.0.gate.confirmed(term).await;
         let purged_before = self.purged_on_all_nodes(oldest).await?;
@@ -52,21 +51,21 @@ impl Custodian {
             ),
             kept => kept,
         };
-        Ok(CustodianReply::Erased(outcomes.into_iter().map(sign).collect()))
+        Ok(outcomes.into_iter().map(sign).collect())
     }
 
     pub(super) async fn keep_deletions(
         &self,
         who: &AuthorisedPeer,
         statements: Vec<Envelope>,
-    ) -> RequestResult<CustodianReply> {
+    ) -> RequestResult<Vec<bool>> {
         let command =
             Command::KeepDeletions(KeepDeletions { home: who.home().clone(), statements });
         command.within_limits().map_err(invalid)?;
         self.require_current([], None)?;
         self.0.consensus.check_space()?;
         match self.submit(command).await?.into_value().effect {
-            Effect::DeletionsKept(kept) => Ok(CustodianReply::DeletionsKept(kept)),
+            Effect::DeletionsKept(kept) => Ok(kept),
             Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),
             other => Err(unexpected(other)),
         }
@@ -111,11 +110,13 @@ impl Custodian {
             return Ok(0);
         }
         let mut in_vaults = self.0.vault.lock().stored_versions();
-        let request = NodeRequest::Versions;
-        let asked =
-            self.other_nodes().into_iter().map(|n| self.ask_node(n, &request, VERSIONS_WAIT_MAX));
+
+        let asked = self
+            .other_nodes()
+            .into_iter()
+            .map(|n| self.ask_node(n, to_node::Versions, VERSIONS_WAIT_MAX));
         for reply in futures::future::join_all(asked).await {
-            let Ok(NodeReply::Versions(stored)) = reply else { return Ok(0) };
+            let Ok(stored) = reply else { return Ok(0) };
             in_vaults.extend(stored);
         }
         Ok(dropped.min(self.view(|kv| purged_before(kv, &in_vaults))?))

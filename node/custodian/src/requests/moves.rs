@@ -3,15 +3,16 @@
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::Custodian;
 use crate::requests::departure::ReleaseGuard;
-use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::to_peer;
 use quorate_authz::AuthorisedPeer;
 use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
 use quorate_protocol::peer::{
-    CustodianReply, KEYS_PER_REQUEST_MAX, ReshareRequest, SealingKeyStatement,
+    KEYS_PER_REQUEST_MAX, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
 };
-use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, ReshareReply};
+use quorate_protocol::request::Replied;
+use quorate_protocol::reshare::{Batch, Check, Delivery, KeyRefusal, MoveRefusal, Signed};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,53 +28,51 @@ enum StepError {
 }
 
 type StepResult<T> = Result<T, StepError>;
-type StepAnswer = (ReshareReply, Option<ReleaseGuard>);
+type StepAnswer = (Replied<ReshareReply>, Option<ReleaseGuard>);
 
 /// A request with its parsed policies.
-type MoveCall = Arc<(ReshareRequest, Route)>;
+type MoveCall = Arc<(ReshareCall, Route)>;
 
 impl Custodian {
     pub(super) async fn reshare(
         &self,
         who: &AuthorisedPeer,
         request: ReshareRequest,
-    ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
-        let (reply, leaving) = match self.answer_move(who, request).await {
-            Ok(answer) => answer,
-            Err(StepError::Refused(why)) => (ReshareReply::Refused(why), None),
-            Err(StepError::Failed(e)) => return Err(e),
-        };
-        Ok((CustodianReply::Reshare(Box::new(reply)), leaving))
+    ) -> RequestResult<(ReshareReply, Option<ReleaseGuard>)> {
+        match self.answer_move(who, request.into()).await {
+            Ok((replied, leaving)) => Ok((replied.into_wire(), leaving)),
+            Err(StepError::Refused(why)) => Ok((ReshareReply::Refused(why), None)),
+            Err(StepError::Failed(e)) => Err(e),
+        }
     }
 
     async fn answer_move(
         &self,
         who: &AuthorisedPeer,
-        request: ReshareRequest,
+        request: ReshareCall,
     ) -> StepResult<StepAnswer> {
         self.0.consensus.read_index().await?;
         let batch = match &request {
-            ReshareRequest::Holdings(keys) if keys.len() > KEYS_PER_REQUEST_MAX => {
+            ReshareCall::Holdings(keys, _) if keys.len() > KEYS_PER_REQUEST_MAX => {
                 return Err(invalid(quorate_custody::RequestError::Count(keys.len())).into());
             }
-            ReshareRequest::Holdings(keys) => {
-                return Ok((
-                    self.decide_move(|kv| Ok(quorate_custody::holdings(kv, who.home(), keys)?))?,
-                    None,
-                ));
+            ReshareCall::Holdings(keys, reply) => {
+                let held =
+                    self.decide_move(|kv| Ok(quorate_custody::holdings(kv, who.home(), keys)?))?;
+                return Ok((reply.send(held), None));
             }
-            ReshareRequest::Ready { from, to, dealers } => {
+            ReshareCall::Ready(from, to, dealers, reply) => {
                 let route = Route::parse(from, to)?;
                 self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv, dealers)))?;
                 self.add_source(&route.from);
-                return Ok((ReshareReply::Ready, None));
+                return Ok((reply.send(()), None));
             }
-            ReshareRequest::Deal(r) => r.batch.clone(),
-            ReshareRequest::Check(r)
-            | ReshareRequest::Store(r, _)
-            | ReshareRequest::RepairParts(r, _)
-            | ReshareRequest::Repair(r, _) => r.batch.clone(),
-            ReshareRequest::Retire(r) => r.batch.clone(),
+            ReshareCall::Deal(r, _) => r.batch.clone(),
+            ReshareCall::Check(r, _)
+            | ReshareCall::Store(r, ..)
+            | ReshareCall::RepairParts(r, ..)
+            | ReshareCall::Repair(r, ..) => r.batch.clone(),
+            ReshareCall::Retire(r, _) => r.batch.clone(),
         };
         if (&batch.home, batch.deployment) != (who.home(), self.0.place.deployment) {
             return Err(invalid("the batch names another home or deployment").into());
@@ -82,11 +81,11 @@ impl Custodian {
         self.require_log_compared()?;
         let call = Arc::new((request, quorate_custody::check_batch(&batch)?));
         let prepared = match &call.0 {
-            ReshareRequest::Check(delivery) => match self.check_parts(&call, delivery).await {
-                Ok(reply) => return Ok((reply, None)),
+            ReshareCall::Check(delivery, reply) => match self.check_parts(&call, delivery).await {
+                Ok(check) => return Ok((reply.send(check), None)),
                 Err(e) => Err(e),
             },
-            ReshareRequest::RepairParts(_, absent) => match self.ask_lack(&batch, absent).await {
+            ReshareCall::RepairParts(_, absent, _) => match self.ask_lack(&batch, absent).await {
                 Ok(()) => self.compute(&call, Self::prepare_move).await,
                 Err(e) => Err(e),
             },
@@ -103,18 +102,18 @@ impl Custodian {
         self.commit_move(who, &call, batch, step).await
     }
 
-    fn prepare_move(&self, mover: &Mover<'_>, request: &ReshareRequest) -> StepResult<MoveStep> {
+    fn prepare_move(&self, mover: &Mover<'_>, request: &ReshareCall) -> StepResult<MoveStep> {
         match request {
-            ReshareRequest::Deal(r) => self.decide_move(|kv| mover.prepare_deal(kv, r)),
-            ReshareRequest::Store(delivery, checks) => {
+            ReshareCall::Deal(r, _) => self.decide_move(|kv| mover.prepare_deal(kv, r)),
+            ReshareCall::Store(delivery, checks, _) => {
                 let key = self.key_to_store(mover)?;
                 Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
             }
-            ReshareRequest::Retire(r) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
-            ReshareRequest::RepairParts(delivery, absent) => {
+            ReshareCall::Retire(r, _) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
+            ReshareCall::RepairParts(delivery, absent, _) => {
                 Ok(mover.prepare_repair_parts(delivery, absent)?)
             }
-            ReshareRequest::Repair(delivery, commitments) => {
+            ReshareCall::Repair(delivery, commitments, _) => {
                 let key = self.key_to_store(mover)?;
                 Ok(mover.prepare_repair(delivery, commitments, key, &mut rand::rng())?)
             }
@@ -137,11 +136,11 @@ impl Custodian {
         let id = &key.custodian;
         let peer = self.approved_peers().into_iter().find(|peer| peer.id == *id);
         let peer = peer.ok_or_else(|| MoveRefusal::Untrusted(id.clone()))?;
-        let request = ExchangeRequest::Lacks(Box::new((batch.clone(), key.clone())));
-        match self.ask_leader(&peer, &mut None, &request).await {
-            Some(ExchangeReply::Done) => Ok(()),
-            Some(ExchangeReply::NoRepair(why @ MoveRefusal::Keys(_))) => Err(why.into()),
-            Some(_) => Err(MoveRefusal::Unproven(id.clone()).into()),
+        let request = to_peer::Lacks(Box::new((batch.clone(), key.clone())));
+        match self.ask_leader(&peer, &mut None, request).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(why @ MoveRefusal::Keys(_))) => Err(why.into()),
+            Some(Err(_)) => Err(MoveRefusal::Unproven(id.clone()).into()),
             None => Err(busy(format!("{id} does not say whether it lacks these shares")).into()),
         }
     }
@@ -151,14 +150,14 @@ impl Custodian {
         &self,
         batch: &Batch,
         key: &SealingKeyStatement,
-    ) -> RequestResult<ExchangeReply> {
+    ) -> RequestResult<Result<(), MoveRefusal>> {
         self.0.consensus.read_index().await?;
         self.require_log_compared()?;
         let route = quorate_custody::check_batch(batch).map_err(invalid)?;
         let confirm = |mover: &Mover<'_>| self.decide_move(|kv| mover.confirm_lack(kv, batch, key));
         match self.with_mover(&route, confirm) {
-            Ok(()) => Ok(ExchangeReply::Done),
-            Err(StepError::Refused(why)) => Ok(ExchangeReply::NoRepair(why)),
+            Ok(()) => Ok(Ok(())),
+            Err(StepError::Refused(why)) => Ok(Err(why)),
             Err(StepError::Failed(e)) => Err(e),
         }
     }
@@ -198,7 +197,7 @@ impl Custodian {
         Ok((reply, leaving))
     }
 
-    async fn check_parts(&self, call: &MoveCall, delivery: &Delivery) -> StepResult<ReshareReply> {
+    async fn check_parts(&self, call: &MoveCall, delivery: &Delivery) -> StepResult<Signed<Check>> {
         // A refusal only at the store would leave a useless generation at all other custodians.
         self.0.consensus.check_space()?;
         let own = delivery.clone();
@@ -210,7 +209,7 @@ impl Custodian {
         if route.from != route.to {
             self.require_chains(route, delivery).await?;
         }
-        Ok(ReshareReply::Checked(check))
+        Ok(check)
     }
 
     /// Waits until this custodian has compared its chains with those of an authorised set of dealers.
@@ -268,7 +267,7 @@ impl Custodian {
     async fn compute<T: Send + 'static>(
         &self,
         call: &MoveCall,
-        work: impl FnOnce(&Self, &Mover<'_>, &ReshareRequest) -> StepResult<T> + Send + 'static,
+        work: impl FnOnce(&Self, &Mover<'_>, &ReshareCall) -> StepResult<T> + Send + 'static,
     ) -> StepResult<T> {
         let (this, call) = (self.clone(), call.clone());
         let work = move || this.with_mover(&call.1, |mover| work(&this, mover, &call.0));

@@ -10,7 +10,6 @@ use crate::statements::chains::{Kind, by_client};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::deletion::Mandate;
-use quorate_authz::envelope::Envelope;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -24,9 +23,12 @@ use quorate_log::Log;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
 use quorate_protocol::peer::{
-    AbandonRequest, CustodianReply, CustodianRequest, FEED_HOLD_MS, Feed, PROTOCOL_VERSION,
-    ReleaseReply, ReleaseRequest, SealSession, ShareResult, StoreOutcome, StoreRequest,
+    AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest, FEED_HOLD_MS,
+    Feed, PROTOCOL_VERSION, ReleaseReply, ReleaseRequest, SealSession, SealingKeyStatement,
+    ShareResult, StoreOutcome, StoreRequest,
 };
+use quorate_protocol::request::Replied;
+use quorate_protocol::takeover::Takeovers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,6 +36,19 @@ use std::time::{Duration, Instant};
 
 /// Attempts to store shares while the wrapping version keeps changing.
 const WRAP_AGAIN_MAX: usize = 3;
+
+/// Why a request gets none of its own replies.
+enum Unanswered {
+    Failed(SubmitError),
+    OverBudget { reason: &'static str, retry_ms: u64 },
+    Replaced(Box<Takeovers>),
+}
+
+impl<E: Into<SubmitError>> From<E> for Unanswered {
+    fn from(error: E) -> Self {
+        Self::Failed(error.into())
+    }
+}
 
 pub struct HomeService(pub(crate) Custodian);
 
@@ -104,7 +119,7 @@ impl Custodian {
     ) -> (CustodianReply, Option<ReleaseGuard>) {
         let (token, request) = match request.split_token() {
             Ok(split) => split,
-            Err(e) => return (self.error_reply(invalid(e)), None),
+            Err(e) => return (self.error_reply(invalid(e).into()), None),
         };
         let kind = match &request {
             CustodianRequest::SealingKey => "sealing_key",
@@ -140,9 +155,12 @@ impl Custodian {
         };
         let result = match places.try_acquire() {
             Ok(_permit) => handle.route(from, is_drill, request).await,
-            Err(_) => Err(busy(format!("{max} requests are in progress"))),
+            Err(_) => Err(busy(format!("{max} requests are in progress")).into()),
         };
-        let (reply, leaving) = result.unwrap_or_else(|e| (self.error_reply(e), None));
+        let (reply, leaving) = match result {
+            Ok((replied, leaving)) => (replied.into_wire(), leaving),
+            Err(e) => (self.error_reply(e), None),
+        };
         let result = match &reply {
             CustodianReply::NotLeader { .. } => "not_leader",
             CustodianReply::Busy { .. } => "busy",
@@ -159,7 +177,14 @@ impl Custodian {
         (reply, leaving)
     }
 
-    fn error_reply(&self, error: SubmitError) -> CustodianReply {
+    fn error_reply(&self, why: Unanswered) -> CustodianReply {
+        let error = match why {
+            Unanswered::Failed(error) => error,
+            Unanswered::OverBudget { reason, retry_ms } => {
+                return CustodianReply::Busy { reason: reason.into(), retry_ms };
+            }
+            Unanswered::Replaced(known) => return CustodianReply::Replaced(known),
+        };
         match error {
             SubmitError::NotLeader { leader } => {
                 let address = leader.and_then(|node| self.0.consensus.address(node));
@@ -176,11 +201,11 @@ impl Custodian {
         from: &PeerIdentity,
         is_drill: bool,
         request: CustodianRequest,
-    ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
+    ) -> Result<(Replied<CustodianReply>, Option<ReleaseGuard>), Unanswered> {
         self.ready()?;
         let request = drill::admit(request, is_drill)?;
-        if !is_drill && let Some(refusal) = self.refuse_replaced(&request)? {
-            return Ok((refusal, None));
+        if !is_drill && let Some(known) = self.refuse_replaced(&request)? {
+            return Err(Unanswered::Replaced(Box::new(known)));
         }
         // For requests about shares, `apply` checks the officers' approval and logs a refusal.
         let approved = |home: &HomeId, deployment| {
@@ -189,47 +214,57 @@ impl Custodian {
         };
         let caller =
             || approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment);
-        let reply = match request {
-            CustodianRequest::SealingKey => self.sealing_key(),
-            CustodianRequest::Takeover(step) => self.answer_takeover(caller()?.home(), step).await,
-            CustodianRequest::WithToken { .. } => Err(invalid("the request has two tokens")),
-            CustodianRequest::Store(r) => {
-                self.store(&self.authorise(from, &r.home, r.deployment, None)?, r).await
+        let replied = match request.into() {
+            CustodianCall::WithToken => return Err(invalid("the request has two tokens").into()),
+            CustodianCall::SealingKey(reply) => reply.send(self.sealing_key()?),
+            CustodianCall::Takeover(step, reply) => {
+                reply.send(self.answer_takeover(caller()?.home(), step).await?)
             }
-            CustodianRequest::Release(r) => {
+            CustodianCall::Store(r, reply) => {
+                let who = self.authorise(from, &r.home, r.deployment, None)?;
+                reply.send(self.store(&who, r).await?)
+            }
+            CustodianCall::Release(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
                 let command = self.prepare_release(&who, &r)?;
-                return self.release_shares(&who, r.lease_key, command).await;
+                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                return Ok((reply.send(shares), Some(leaving)));
             }
-            CustodianRequest::OrderRelease(r) => {
+            CustodianCall::OrderRelease(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
                 let command = prepare_order_release(&self.0.place, &who, &r)?;
-                return self.release_shares(&who, r.lease_key, command).await;
+                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                return Ok((reply.send(shares), Some(leaving)));
             }
-            CustodianRequest::MandateRelease(r) => {
+            CustodianCall::MandateRelease(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
                 let account = Mandate::read(&r.statement).map(|m| m.deletion().account);
                 self.require_current(r.keys.iter().map(|k| k.chat), account.ok())?;
                 let command = prepare_mandate_release(&self.0.place, &who, &r)?;
-                return self.release_shares(&who, r.lease_key, command).await;
+                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                return Ok((reply.send(shares), Some(leaving)));
             }
-            CustodianRequest::Reshare(r) => return Box::pin(self.reshare(&caller()?, *r)).await,
-            CustodianRequest::Erase(r) => {
-                self.erase(&self.authorise(from, &r.home, r.deployment, None)?, r).await
+            CustodianCall::Reshare(step, reply) => {
+                let (answer, leaving) = Box::pin(self.reshare(&caller()?, *step)).await?;
+                return Ok((reply.send(Box::new(answer)), leaving));
             }
-            CustodianRequest::Abandon(r) => {
-                self.abandon(&self.authorise(from, &r.home, r.deployment, None)?, &r).await
+            CustodianCall::Erase(r, reply) => {
+                let who = self.authorise(from, &r.home, r.deployment, None)?;
+                reply.send(self.erase(&who, r).await?)
             }
-            CustodianRequest::Feed { since } => {
+            CustodianCall::Abandon(r, reply) => {
+                let who = self.authorise(from, &r.home, r.deployment, None)?;
+                reply.send(self.abandon(&who, &r).await?)
+            }
+            CustodianCall::Feed(since, reply) => {
                 caller()?;
-                self.feed(since).await
+                reply.send(self.feed(since).await?)
             }
-            CustodianRequest::ClosedAccounts { skip } => {
+            CustodianCall::ClosedAccounts(skip, reply) => {
                 caller()?;
-                let page = self.view(|kv| quorate_custody::closed_accounts(kv, skip))?;
-                Ok(CustodianReply::ClosedAccounts(page))
+                reply.send(self.view(|kv| quorate_custody::closed_accounts(kv, skip))?)
             }
-            CustodianRequest::KeyReleases { account, from } => {
+            CustodianCall::KeyReleases(account, from, reply) => {
                 let (this, who) = (self.clone(), caller()?);
                 let search = move || {
                     this.view(|kv| {
@@ -242,92 +277,77 @@ impl Custodian {
                     .log_searches
                     .try_acquire()
                     .map_err(|_| busy("the log is being searched"))?;
-                Ok(CustodianReply::KeyReleases(
-                    quorate_net::platform::spawn_blocking(search).await.map_err(busy)??,
-                ))
+                reply.send(quorate_net::platform::spawn_blocking(search).await.map_err(busy)??)
             }
-            CustodianRequest::Inventory(r) => {
+            CustodianCall::Inventory(r, reply) => {
                 let who = caller()?;
-                self.read_inventory(move |kv| {
-                    quorate_custody::inventory(kv, who.home(), &r).map(CustodianReply::Inventory)
-                })
-                .await
+                let read =
+                    self.read_inventory(move |kv| quorate_custody::inventory(kv, who.home(), &r));
+                reply.send(read.await?)
             }
-            CustodianRequest::HeldChats { after } => {
+            CustodianCall::HeldChats(after, reply) => {
                 let who = caller()?;
-                self.read_inventory(move |kv| {
-                    quorate_custody::held_chats(kv, who.home(), after)
-                        .map(CustodianReply::HeldChats)
-                })
-                .await
+                let read = self
+                    .read_inventory(move |kv| quorate_custody::held_chats(kv, who.home(), after));
+                reply.send(read.await?)
             }
-            CustodianRequest::KeepDeletions(statements) => {
-                self.keep_deletions(&caller()?, statements).await
+            CustodianCall::KeepDeletions(statements, reply) => {
+                reply.send(self.keep_deletions(&caller()?, statements).await?)
             }
-            CustodianRequest::KeptDeletions { chat, after } => {
+            CustodianCall::KeptDeletions(chat, after, reply) => {
                 let who = caller()?;
-                self.read_inventory(move |kv| {
+                let read = self.read_inventory(move |kv| {
                     quorate_custody::kept_deletions(kv, who.home(), &chat, after)
-                        .map(CustodianReply::KeptDeletions)
-                })
-                .await
+                });
+                reply.send(read.await?)
             }
-            CustodianRequest::Programs => {
+            CustodianCall::Programs(reply) => {
                 caller()?;
-                Ok(CustodianReply::Programs(self.view(quorate_custody::programs)?))
+                reply.send(self.view(quorate_custody::programs)?)
             }
-            CustodianRequest::ChatStatement(r) => {
+            CustodianCall::ChatStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.pass_statement(Kind::Chat, r.statement).await
+                reply.send(self.submit_statement(Kind::Chat, by_client(), r.statement).await?)
             }
-            CustodianRequest::AccountStatement(r) => {
+            CustodianCall::AccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.pass_statement(Kind::Account, r.statement).await
+                reply.send(self.submit_statement(Kind::Account, by_client(), r.statement).await?)
             }
-            CustodianRequest::CheckAccountStatement(r) => {
+            CustodianCall::CheckAccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                Ok(CustodianReply::Statement(self.check_unsigned(&r.statement).await?))
+                reply.send(self.check_unsigned(&r.statement).await?)
             }
-            CustodianRequest::Lookup(r) => {
+            CustodianCall::Lookup(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.lookup(&r).await
+                reply.send(self.lookup(&r).await?)
             }
-            CustodianRequest::AccountChain(r) => {
+            CustodianCall::AccountChain(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.account_chain(&r).await
+                reply.send(self.account_chain(&r).await?)
             }
-            CustodianRequest::OrderAccounts(r) => {
+            CustodianCall::OrderAccounts(r, reply) => {
                 approved(&r.home, r.deployment)?;
                 self.0.consensus.read_index().await?;
-                Ok(CustodianReply::OrderAccounts(self.order_told(&r.order).map_err(busy)?))
+                reply.send(self.order_told(&r.order).map_err(busy)?)
             }
-            CustodianRequest::Prove(r) => {
+            CustodianCall::Prove(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.log_proof(r.entries).await
+                reply.send(self.log_proof(r.entries).await?)
             }
-            CustodianRequest::Disclosure(r) => {
-                self.disclosure(&approved(&r.home, r.deployment)?, r).await
+            CustodianCall::Disclosure(r, reply) => {
+                reply.send(self.disclosure(&approved(&r.home, r.deployment)?, r).await?)
             }
         };
-        Ok((reply?, None))
+        Ok((replied, None))
     }
 
-    async fn read_inventory(
+    async fn read_inventory<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&dyn KvRead) -> Result<CustodianReply, KvError> + Send + 'static,
-    ) -> RequestResult<CustodianReply> {
+        read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
+    ) -> RequestResult<T> {
         self.0.consensus.read_index().await?;
         let this = self.clone();
         Ok(self.0.pool.run_in_background(move || this.view(read)).await.map_err(busy)??)
-    }
-
-    async fn pass_statement(
-        &self,
-        kind: Kind,
-        statement: Envelope,
-    ) -> RequestResult<CustodianReply> {
-        let answer = self.submit_statement(kind, by_client(), statement).await?;
-        Ok(CustodianReply::Statement(answer))
     }
 
     fn ready(&self) -> RequestResult<()> {
@@ -363,14 +383,14 @@ impl Custodian {
         authorise_peer(&self.0.place.deployment, &known, &peer, &claimed).map_err(invalid)
     }
 
-    fn sealing_key(&self) -> RequestResult<CustodianReply> {
+    fn sealing_key(&self) -> RequestResult<SealingKeyStatement> {
         let statement = self.view(quorate_custody::sealing_statement)?;
         let valid = statement.filter(|s| s.expires_ms > self.now());
-        valid.map(CustodianReply::SealingKey).ok_or_else(|| busy("no sealing key is in use yet"))
+        valid.ok_or_else(|| busy("no sealing key is in use yet"))
     }
 
     /// Returns the active freezes. Without news, it first waits some time for a change.
-    async fn feed(&self, since: u64) -> RequestResult<CustodianReply> {
+    async fn feed(&self, since: u64) -> RequestResult<Feed> {
         let read = || self.view(quorate_custody::feed);
         // Subscribe before reading, so that no change is missed.
         let mut restrictions = self.0.restrictions.subscribe();
@@ -381,7 +401,7 @@ impl Custodian {
             let _ = tokio::time::timeout(hold, restrictions.changed()).await;
         }
         self.0.consensus.read_index().await?;
-        Ok(CustodianReply::Feed(self.view(|kv| {
+        Ok(self.view(|kv| {
             let changes = (since > 0).then(|| quorate_custody::announced_changes(kv, since));
             let closed_accounts = quorate_custody::closure_count(kv)?;
             Ok(Feed {
@@ -389,14 +409,14 @@ impl Custodian {
                 closed_accounts,
                 ..quorate_custody::feed(kv)?
             })
-        })?))
+        })?)
     }
 
     async fn store(
         &self,
         who: &AuthorisedPeer,
         request: StoreRequest,
-    ) -> RequestResult<CustodianReply> {
+    ) -> RequestResult<Vec<StoreOutcome>> {
         check_store(&self.0.place, who, &request)?;
         let request = Arc::new(request);
         for _ in 0..WRAP_AGAIN_MAX {
@@ -404,7 +424,7 @@ impl Custodian {
             let Some(command) = prepared.command.take() else {
                 let outcomes = prepared.early_outcomes().unwrap_or_default();
                 self.0.metrics.stored(&outcomes);
-                return Ok(CustodianReply::Store(outcomes));
+                return Ok(outcomes);
             };
             quorate_net::failpoint!("custodian-store-before-propose");
             let committed = self.submit(command).await?;
@@ -412,7 +432,7 @@ impl Custodian {
             match prepared.decide(&committed) {
                 StoreDecision::Outcomes(outcomes) => {
                     self.0.metrics.stored(&outcomes);
-                    return Ok(CustodianReply::Store(outcomes));
+                    return Ok(outcomes);
                 }
                 StoreDecision::Again => {}
                 StoreDecision::Refused(reason) => return Err(invalid(reason)),
@@ -488,7 +508,7 @@ impl Custodian {
         who: &AuthorisedPeer,
         lease_key: RecipientPublic,
         command: Command,
-    ) -> RequestResult<(CustodianReply, Option<ReleaseGuard>)> {
+    ) -> RequestResult<(ReleaseReply, ReleaseGuard)> {
         self.require_log_compared()?;
         let leaving = self.0.gate.begin();
         quorate_net::failpoint!("custodian-release-before-propose");
@@ -519,22 +539,22 @@ impl Custodian {
         let reply = self.0.pool.run(small, work).await.map_err(busy)??;
         self.0.metrics.released(&reply);
         warn_of_refusals(who, &reply);
-        Ok((CustodianReply::Release(reply), Some(leaving)))
+        Ok((reply, leaving))
     }
 
     async fn abandon(
         &self,
         who: &AuthorisedPeer,
         request: &AbandonRequest,
-    ) -> RequestResult<CustodianReply> {
+    ) -> Result<Vec<AbandonOutcome>, Unanswered> {
         let command = prepare_abandon(&self.0.place, who, request)?;
         match self.submit(command).await?.into_value().effect {
-            Effect::Abandoned(outcomes) => Ok(CustodianReply::Abandon(outcomes)),
-            Effect::OverBudget { retry_ms } => Ok(CustodianReply::Busy {
-                reason: "a chat is frozen, or the abandon budget is exhausted".into(),
+            Effect::Abandoned(outcomes) => Ok(outcomes),
+            Effect::OverBudget { retry_ms } => Err(Unanswered::OverBudget {
+                reason: "a chat is frozen, or the abandon budget is exhausted",
                 retry_ms,
             }),
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 }

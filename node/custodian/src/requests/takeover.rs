@@ -2,15 +2,15 @@
 
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::custodian::Custodian;
-use crate::statements::exchange::{EXCHANGE_EVERY, ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::{EXCHANGE_EVERY, to_peer};
 use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use quorate_core::types::{CustodianId, HomeId};
 use quorate_custody::{Command, HomeCluster, takeovers};
 use quorate_net::peer::PeerIdentity;
 use quorate_net::workers::{Next, Workers};
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, ReshareRequest};
-use quorate_protocol::takeover::{ClusterToken, SignedTakeover, decide};
+use quorate_protocol::peer::{CustodianRequest, ReshareRequest};
+use quorate_protocol::takeover::{ClusterToken, SignedTakeover, Takeovers, decide};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,11 +45,11 @@ impl Custodian {
         Self(self.0.clone(), caller)
     }
 
-    /// Returns the refusal of a request from a cluster that this custodian does not serve.
+    /// Returns the known takeovers if they show that this custodian does not serve the caller.
     pub(super) fn refuse_replaced(
         &self,
         request: &CustodianRequest,
-    ) -> RequestResult<Option<CustodianReply>> {
+    ) -> RequestResult<Option<Takeovers>> {
         let destroys = match request {
             CustodianRequest::Takeover(_) => return Ok(None),
             CustodianRequest::Erase(_) | CustodianRequest::Abandon(_) => true,
@@ -59,7 +59,7 @@ impl Custodian {
         let caller = self.1.as_ref().ok_or_else(|| invalid("the caller is not a home"))?;
         let known = self.view(|kv| takeovers(kv, &caller.home))?;
         if !known.serves(caller.id) {
-            return Ok(Some(CustodianReply::Replaced(Box::new(known))));
+            return Ok(Some(known));
         }
         if destroys {
             self.require_peer_reports()?;
@@ -96,7 +96,7 @@ impl Custodian {
         &self,
         home: &HomeId,
         step: Option<Box<SignedTakeover>>,
-    ) -> RequestResult<CustodianReply> {
+    ) -> RequestResult<Box<Takeovers>> {
         if let Some(step) = step {
             if step.body.home != *home || !self.is_genuine(&step) {
                 return Err(invalid(format!(
@@ -110,7 +110,7 @@ impl Custodian {
             Self(self.0.clone(), None).record_takeover(*step).await?;
         }
         self.0.consensus.read_index().await?;
-        Ok(CustodianReply::Takeovers(Box::new(self.view(|kv| takeovers(kv, home))?)))
+        Ok(Box::new(self.view(|kv| takeovers(kv, home))?))
     }
 
     fn is_genuine(&self, step: &SignedTakeover) -> bool {
@@ -145,9 +145,8 @@ impl Custodian {
     async fn poll_takeovers(&self, peer: &PeerCustodian) -> RequestResult<()> {
         let (reports, asked) = (&self.0.exchange.takeover_reports, Instant::now());
         let mut leader = reports.lock().get(&peer.id).and_then(|(_, leader)| *leader);
-        let reply = self.ask_leader(peer, &mut leader, &ExchangeRequest::Takeovers);
-        let Ok(Some(ExchangeReply::Takeovers(steps))) = timeout(REPORT_WAIT_MAX, reply).await
-        else {
+        let reply = self.ask_leader(peer, &mut leader, to_peer::Takeovers);
+        let Ok(Some(steps)) = timeout(REPORT_WAIT_MAX, reply).await else {
             return Ok(());
         };
         for home in self.view(quorate_custody::homes)?.keys() {

@@ -4,7 +4,7 @@
 //! next round. So do those of a peer that does not answer. Budgets are kept by peer and cause, so
 //! that one peer's reports cannot use up the time for another's.
 
-use super::exchange::{ExchangeReply, ExchangeRequest, PAYLOADS_BYTES_MAX};
+use super::exchange::{PAYLOADS_BYTES_MAX, to_peer};
 use crate::custodian::Custodian;
 use crate::task_state::{Cause, PeerBudgets, SavedPages};
 use crate::trust::PeerCustodian;
@@ -99,11 +99,11 @@ impl Custodian {
             BUDGET.saturating_sub(*budgets.spent_on(id, chain))
         };
         let mut leader = exchange.at.lock().get(id).and_then(|(_, leader)| *leader);
-        let request = ExchangeRequest::Statements { chain, from };
+        let request = to_peer::Statements { chain, from };
         let reply = match left.is_zero() {
             true => None,
             false => {
-                timeout(left, self.ask_leader(peer, &mut leader, &request)).await.ok().flatten()
+                timeout(left, self.ask_leader(peer, &mut leader, request)).await.ok().flatten()
             }
         };
         exchange.at.lock().entry(id.clone()).or_default().1 = leader;
@@ -111,7 +111,7 @@ impl Custodian {
         *budgets.spent_on(id, chain) += began.elapsed();
         budgets.turn.waited += began.elapsed();
         match reply {
-            Some(ExchangeReply::Statements(page)) if !page.is_empty() => {
+            Some(page) if !page.is_empty() => {
                 budgets.save(id, (chain, from), &page);
                 return page;
             }

@@ -20,8 +20,8 @@ use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, Regis
 use quorate_log::EntryRef;
 use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::peer::{
-    ALREADY_APPLIED, CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, CustodianReply, LookupReply,
-    LookupRequest, SignedTip, StatementRefused, UNCONFIRMED,
+    ALREADY_APPLIED, CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, LookupReply, LookupRequest,
+    SignedTip, StatementRefused, UNCONFIRMED,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -335,7 +335,7 @@ impl Custodian {
     }
 
     /// Returns the status of a device, and of its account in the given chats.
-    pub(crate) async fn lookup(&self, r: &LookupRequest) -> RequestResult<CustodianReply> {
+    pub(crate) async fn lookup(&self, r: &LookupRequest) -> RequestResult<LookupReply> {
         if r.chats.len() > CHATS_PER_LOOKUP_MAX {
             let n = r.chats.len();
             return Err(invalid(format!("{n} chats, a lookup has at most {CHATS_PER_LOOKUP_MAX}")));
@@ -356,11 +356,14 @@ impl Custodian {
                 chats: chats.collect::<Result<_, _>>()?,
             })
         });
-        Ok(CustodianReply::Lookup(reply?))
+        Ok(reply?)
     }
 
     /// Returns an account chain's signed tip and its statements from `r.from` on.
-    pub(crate) async fn account_chain(&self, r: &ChainRequest) -> RequestResult<CustodianReply> {
+    pub(crate) async fn account_chain(
+        &self,
+        r: &ChainRequest,
+    ) -> RequestResult<Option<ChainReply>> {
         self.0.consensus.read_index().await?;
         let chain = ChainId::Account(r.account);
         let reply = self.view(|kv| {
@@ -374,7 +377,7 @@ impl Custodian {
                 statements: quorate_custody::account_branch(kv, &history, r.from)?,
             }))
         })?;
-        Ok(CustodianReply::AccountChain(reply))
+        Ok(reply)
     }
 
     pub(crate) async fn account_for(

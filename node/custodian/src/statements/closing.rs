@@ -5,7 +5,7 @@
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
-use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::to_peer;
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
 use quorate_custody::{CloseAccount, Command};
@@ -42,14 +42,14 @@ async fn close_next(custodian: &Custodian, cursor: &mut Vec<u8>) -> RequestResul
     if due.is_empty() {
         return Ok(any_due);
     }
-    let (peers, request) = (custodian.approved_peers(), &ExchangeRequest::DueToClose(due.clone()));
-    let ask = |peer| async move { custodian.ask_leader(peer, &mut None, request).await };
+    let (peers, request) = (custodian.approved_peers(), &to_peer::DueToClose(due.clone()));
+    let ask = |peer| async move { custodian.ask_leader(peer, &mut None, request.clone()).await };
     let replies = join_all(peers.iter().map(ask)).await;
     let (policies, mut commands) = (custodian.parsed_policies()?, Vec::new());
     for account in due {
         let mut agreed = BTreeSet::from([custodian.0.place.custodian.clone()]);
         for (peer, reply) in peers.iter().zip(&replies) {
-            if matches!(reply, Some(ExchangeReply::DueToClose(due)) if due.contains(&account)) {
+            if reply.as_ref().is_some_and(|due| due.contains(&account)) {
                 agreed.insert(peer.id.clone());
             }
         }

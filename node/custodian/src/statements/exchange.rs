@@ -28,6 +28,7 @@ use quorate_custody::{ChainTip, FreezeReport};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, SealingKeyStatement};
+use quorate_protocol::request::{Replied, Request};
 use quorate_protocol::reshare::{Batch, MoveRefusal};
 use quorate_protocol::takeover::SignedTakeover;
 use serde::{Deserialize, Serialize};
@@ -54,50 +55,41 @@ pub(super) const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
 
-/// A request from one custodian to another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExchangeRequest {
-    /// Asks for the tips that changed at or after this entry of the receiver's log.
-    Changed { since: u64 },
-    /// Asks for a chain's statements, in order of arrival, starting at position `from`.
-    Statements { chain: ChainId, from: u64 },
-    /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
-    AddCheckpoint(String),
-    /// Asks for the caller's newest checkpoint that the receiver recorded.
-    Witnessed,
-    /// Asks which new officers of the caller this custodian's officers endorsed.
-    Endorsed,
-    /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
-    DueToClose(Vec<AccountId>),
-    /// Asks for the receiver's freezes. They count even if it has approved no move.
-    Freezes,
-    /// Tells a new custodian of a move about a new freeze.
-    Froze(FreezeReport),
-    /// Asks for the newest confirmed takeover of each home.
-    Takeovers,
-    /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
-    Lacks(Box<(Batch, SealingKeyStatement)>),
-}
+quorate_protocol::requests! {
+    /// A request from one custodian to another.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ExchangeRequest, typed in to_peer, handled as ExchangeCall;
+    /// A custodian's reply to another.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ExchangeReply {
+        NotLeader { leader: Option<NodeId> },
+        Busy(String),
+    }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExchangeReply {
+    /// Asks for the tips that changed at or after this entry of the receiver's log.
+    ///
     /// Oldest first. The next page starts after the last tip's entry; an empty page is the end.
-    Changed(Vec<ChainTip>),
-    /// In order. An empty page is the end.
-    Statements(Vec<Envelope>),
-    NotLeader {
-        leader: Option<NodeId>,
-    },
-    Busy(String),
-    Cosigned(Cosignature),
-    Witnessed(Option<String>),
-    /// The hash of the endorsed appointment.
-    Endorsed(Option<[u8; 32]>),
-    DueToClose(Vec<AccountId>),
-    Freezes(FreezeReport),
-    Done,
-    Takeovers(Vec<SignedTakeover>),
-    NoRepair(MoveRefusal),
+    Changed { since: u64 } => Changed(Vec<ChainTip>),
+    /// Asks for a chain's statements, in order of arrival, starting at position `from`.
+    ///
+    /// An empty page is the end.
+    Statements { chain: ChainId, from: u64 } => Statements(Vec<Envelope>),
+    /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
+    AddCheckpoint(body: String) => Cosigned(Cosignature),
+    /// Asks for the caller's newest checkpoint that the receiver recorded.
+    Witnessed => Witnessed(Option<String>),
+    /// Asks for the hash of the caller's appointment that the receiver's officers endorsed.
+    Endorsed => Endorsed(Option<[u8; 32]>),
+    /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
+    DueToClose(accounts: Vec<AccountId>) => DueToClose(Vec<AccountId>),
+    /// Asks for the receiver's freezes. They count even if it has approved no move.
+    Freezes => Freezes(FreezeReport),
+    /// Tells a new custodian of a move about a new freeze.
+    Froze(report: FreezeReport) => Done(()),
+    /// Asks for the newest confirmed takeover of each home.
+    Takeovers => Takeovers(Vec<SignedTakeover>),
+    /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
+    Lacks(asked: Box<(Batch, SealingKeyStatement)>) => Lacking(Result<(), MoveRefusal>),
 }
 
 impl Exchange {
@@ -163,10 +155,11 @@ impl Service for ExchangeService {
             let why = format!("this custodian's officers did not approve {from}");
             return Err(ServiceError::Forbidden(why));
         }
-        let reported = self.0.answer_custodian(&from, ask).await.unwrap_or_else(|e| match e {
-            SubmitError::NotLeader { leader } => ExchangeReply::NotLeader { leader },
-            e => ExchangeReply::Busy(e.to_string()),
-        });
+        let reported = match self.0.answer_custodian(&from, ask).await {
+            Ok(replied) => replied.into_wire(),
+            Err(SubmitError::NotLeader { leader }) => ExchangeReply::NotLeader { leader },
+            Err(e) => ExchangeReply::Busy(e.to_string()),
+        };
         Ok(codec::encode(FORMAT, &reported))
     }
 }
@@ -194,43 +187,42 @@ impl Custodian {
         &self,
         from: &PeerIdentity,
         ask: ExchangeRequest,
-    ) -> RequestResult<ExchangeReply> {
-        Ok(match ask {
-            ExchangeRequest::AddCheckpoint(body) => {
-                ExchangeReply::Cosigned(self.add_checkpoint(body.as_bytes()).await?)
+    ) -> RequestResult<Replied<ExchangeReply>> {
+        Ok(match ask.into() {
+            ExchangeCall::AddCheckpoint(body, reply) => {
+                reply.send(self.add_checkpoint(body.as_bytes()).await?)
             }
             _ if !self.0.consensus.lead().is_leader => {
-                ExchangeReply::NotLeader { leader: self.0.consensus.lead().leader }
+                return Err(SubmitError::NotLeader { leader: self.0.consensus.lead().leader });
             }
-            ExchangeRequest::Changed { since } => ExchangeReply::Changed(
-                self.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?,
-            ),
-            ExchangeRequest::Statements { chain, from } => ExchangeReply::Statements(
-                self.view(|kv| quorate_custody::statements(kv, &chain, from))?,
-            ),
-            ExchangeRequest::DueToClose(accounts) => {
+            ExchangeCall::Changed(since, reply) => {
+                reply.send(self.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?)
+            }
+            ExchangeCall::Statements(chain, from, reply) => {
+                reply.send(self.view(|kv| quorate_custody::statements(kv, &chain, from))?)
+            }
+            ExchangeCall::DueToClose(accounts, reply) => {
                 self.0.consensus.read_index().await?;
-                ExchangeReply::DueToClose(self.due_among(accounts)?)
+                reply.send(self.due_among(accounts)?)
             }
-            ExchangeRequest::Freezes => {
+            ExchangeCall::Freezes(reply) => {
                 self.0.consensus.read_index().await?;
-                ExchangeReply::Freezes(self.view(quorate_custody::freeze_report)?)
+                reply.send(self.view(quorate_custody::freeze_report)?)
             }
-            ExchangeRequest::Froze(report) => {
+            ExchangeCall::Froze(report, reply) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                self.take_freeze_report(caller, report).await.map(|()| ExchangeReply::Done)?
+                self.take_freeze_report(caller, report).await?;
+                reply.send(())
             }
-            ExchangeRequest::Takeovers => {
-                ExchangeReply::Takeovers(self.confirmed_takeovers().await?)
+            ExchangeCall::Takeovers(reply) => reply.send(self.confirmed_takeovers().await?),
+            ExchangeCall::Lacks(asked, reply) => {
+                reply.send(self.answer_lack(&asked.0, &asked.1).await?)
             }
-            ExchangeRequest::Lacks(asked) => self.answer_lack(&asked.0, &asked.1).await?,
-            ExchangeRequest::Endorsed => {
+            ExchangeCall::Endorsed(reply) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                ExchangeReply::Endorsed(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
+                reply.send(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
             }
-            ExchangeRequest::Witnessed => {
-                ExchangeReply::Witnessed(self.witnessed_checkpoint(&from.cluster)?)
-            }
+            ExchangeCall::Witnessed(reply) => reply.send(self.witnessed_checkpoint(&from.cluster)?),
         })
     }
 
@@ -398,9 +390,9 @@ impl Custodian {
         let (mut since, mut leader) =
             self.0.exchange.at.lock().get(&other.id).copied().unwrap_or_default();
         for _ in 0..PAGES_MAX {
-            let ask = ExchangeRequest::Changed { since };
-            let Ok(Some(ExchangeReply::Changed(mut page))) =
-                tokio::time::timeout_at(until, self.ask_leader(other, &mut leader, &ask)).await
+            let ask = to_peer::Changed { since };
+            let Ok(Some(mut page)) =
+                tokio::time::timeout_at(until, self.ask_leader(other, &mut leader, ask)).await
             else {
                 break;
             };
@@ -432,13 +424,15 @@ impl Custodian {
     }
 
     /// Sends a request to a peer's leader. Tries the last known one, redirects, then all nodes.
-    pub(crate) async fn ask_leader(
+    ///
+    /// A reply of the wrong kind counts as no reply.
+    pub(crate) async fn ask_leader<R: Request<ExchangeRequest>>(
         &self,
         other: &PeerCustodian,
         leader: &mut Option<NodeId>,
-        ask: &ExchangeRequest,
-    ) -> Option<ExchangeReply> {
-        let body = codec::encode(FORMAT, ask);
+        ask: R,
+    ) -> Option<R::Reply> {
+        let body = codec::encode::<ExchangeRequest>(FORMAT, &ask.into());
         let mut next: Vec<NodeId> = other.nodes.iter().rev().copied().collect();
         next.extend(*leader);
         let mut asked = BTreeSet::new();
@@ -465,7 +459,7 @@ impl Custodian {
                 Ok(ExchangeReply::Busy(_)) | Err(_) => {}
                 Ok(reported) => {
                     *leader = Some(node);
-                    return Some(reported);
+                    return R::read_reply(reported).ok();
                 }
             }
         }

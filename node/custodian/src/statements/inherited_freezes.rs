@@ -5,7 +5,7 @@
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
-use crate::statements::exchange::{ExchangeReply, ExchangeRequest};
+use crate::statements::exchange::to_peer;
 use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use quorate_core::types::kv::KvError;
@@ -30,9 +30,9 @@ impl Custodian {
         if peers.is_empty() {
             return Ok(None);
         }
-        let request = &ExchangeRequest::Froze(self.view(quorate_custody::freeze_report)?);
+        let request = &to_peer::Froze(self.view(quorate_custody::freeze_report)?);
         let tell = |peer| async move {
-            while self.ask_leader(peer, &mut None, request).await != Some(ExchangeReply::Done) {
+            while self.ask_leader(peer, &mut None, request.clone()).await.is_none() {
                 sleep(TELL_AGAIN).await;
             }
         };
@@ -63,13 +63,13 @@ impl Custodian {
         if self.watched_policies()?.is_empty() {
             return Ok(());
         }
-        let (request, asked) = (&ExchangeRequest::Freezes, Instant::now());
-        let ask = |peer| async move { self.ask_leader(peer, &mut None, request).await };
+        let asked = Instant::now();
+        let ask = |peer| async move { self.ask_leader(peer, &mut None, to_peer::Freezes).await };
         let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
         let (told, mut reports) = (self.0.exchange.freeze_told.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
             // A reply may be older than a freeze that the peer has told of meanwhile.
-            if let Ok(Some(ExchangeReply::Freezes(report))) = reply
+            if let Ok(Some(report)) = reply
                 && told.get(&peer.id).is_none_or(|at| *at < asked)
             {
                 reports.push((peer.id.clone(), report));

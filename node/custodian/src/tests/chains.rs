@@ -12,9 +12,9 @@ use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
 use quorate_core::crypto::seal::{parts_info, seal_parts};
 use quorate_core::types::KeyEpoch;
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
-use quorate_protocol::peer::ReshareRequest;
+use quorate_protocol::peer::{ReshareReply, ReshareRequest};
 use quorate_protocol::reshare::{
-    self, Batch, Dealing, Delivery, MoveRefusal, MovedKey, ReshareReply, SealedParts,
+    self, Batch, Dealing, Delivery, MoveRefusal, MovedKey, SealedParts,
 };
 
 const HOUR: u64 = 60 * 60 * 1000;

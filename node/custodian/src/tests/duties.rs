@@ -236,14 +236,11 @@ async fn a_removed_node_gets_no_key() {
     let bench = Bench::new(3).await;
     bench.shared.members.write().unwrap().remove(&3);
     let stranger = From(3, bench.wire.clone());
-    let what = internal::NodeRequest::Fetch { kind: KeyKind::Wrapping, version: 1 };
-    let told = internal::ask(&stranger, 1, &what).await;
+    let what = internal::to_node::Fetch { kind: KeyKind::Wrapping, version: 1 };
+    let told = internal::ask(&stranger, 1, what.clone()).await;
     assert!(told.is_err_and(|e| e.contains("not a member")));
     let member = From(2, bench.wire.clone());
-    assert!(matches!(
-        internal::ask(&member, 1, &what).await,
-        Ok(internal::NodeReply::Key { key: Some(_) })
-    ));
+    assert!(matches!(internal::ask(&member, 1, what).await, Ok(Some(_))));
 }
 
 /// A leader six seconds ahead of its peers refuses timed commands but can freeze.

@@ -2,10 +2,12 @@
 
 use super::*;
 use crate::consensus::internal;
+use crate::consensus::internal::to_node;
 use quorate_custody::unlock::{Provider, SlotPublic};
 use quorate_protocol::api::keys::{KeysStep, LockRequest, NamedRequest, RekeyRequest};
+use quorate_protocol::request::Request;
 
-const FETCH: NodeRequest = NodeRequest::Fetch { kind: KeyKind::Wrapping, version: 1 };
+const FETCH: to_node::Fetch = to_node::Fetch { kind: KeyKind::Wrapping, version: 1 };
 
 /// Three nodes that have all keys and one share. Node 4 is a member, and does not run.
 async fn with_a_share() -> Bench {
@@ -21,21 +23,21 @@ fn keys_of(bench: &Bench, node: NodeId) -> usize {
     bench.node(node).0.vault.lock().keys().count()
 }
 
-async fn call(
+async fn call<R: Request<NodeRequest>>(
     bench: &Bench,
     from: NodeId,
     to: NodeId,
-    request: &NodeRequest,
-) -> Result<NodeReply, String> {
+    request: R,
+) -> Result<R::Reply, String> {
     internal::ask(&From(from, bench.wire.clone()), to, request).await
 }
 
 /// Checks that neither the leader nor a follower sends `node` a key.
 async fn assert_gets_no_key(bench: &Bench, node: NodeId) {
     for giver in [1, 3] {
-        let fetched = call(bench, node, giver, &FETCH).await;
+        let fetched = call(bench, node, giver, FETCH).await;
         assert!(fetched.is_err_and(|e| e.contains("needs the officers' approval")));
-        assert!(call(bench, node, giver, &NodeRequest::HandOver).await.is_err());
+        assert!(call(bench, node, giver, to_node::HandOver).await.is_err());
     }
     assert_eq!(keys_of(bench, node), 0);
 }
@@ -86,11 +88,11 @@ async fn a_new_node_gets_keys_only_after_officers_approved_its_transfer_key() {
 async fn the_certificate_of_a_node_that_has_keys_gets_none() {
     let bench = with_a_share().await;
     // The real node answers the challenge, and whoever has its certificate gets the reply.
-    let Ok(NodeReply::Key { key: Some(sealed) }) = call(&bench, 2, 1, &FETCH).await else {
+    let Ok(Some(sealed)) = call(&bench, 2, 1, FETCH).await else {
         panic!("the key was refused");
     };
     assert!(bench.node(2).unseal_keys(1, &sealed).is_ok());
-    let handed = call(&bench, 2, 1, &NodeRequest::HandOver).await;
+    let handed = call(&bench, 2, 1, to_node::HandOver).await;
     assert!(handed.is_err_and(|e| e.contains("still has its keys")));
 
     // The attacker takes the node's place with an empty disk, within the window of a handover.
@@ -118,7 +120,7 @@ async fn a_node_takes_no_key_and_no_slot_from_one_that_has_only_a_certificate() 
         let (node, key) = (bench.node(sender), Secret::take(&mut [7; 32]));
         node.with_vault(move |vault| vault.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
         let one = node.seal_keys(&node.challenge(1).await.unwrap(), Some((KeyKind::Wrapping, 2)));
-        let kept = call(&bench, sender, 1, &NodeRequest::Keep(one.unwrap())).await;
+        let kept = call(&bench, sender, 1, to_node::Keep(one.unwrap())).await;
         assert_eq!((kept.is_ok(), keys_of(&bench, 1) == 3), (is_genuine, is_genuine));
 
         // A handover would install the sender's slots.
@@ -156,7 +158,7 @@ async fn an_approved_node_stores_no_key_under_a_first_slot_that_nobody_approved(
     bench.start_locked(4);
     assert!(installs(&bench.node(4), 6).await);
     approve_node(&bench, 4, 4).await;
-    let Ok(NodeReply::Key { key: Some(sealed) }) = call(&bench, 4, 1, &FETCH).await else {
+    let Ok(Some(sealed)) = call(&bench, 4, 1, FETCH).await else {
         panic!("the key was refused");
     };
     let accepted = bench.node(4).accept_key(1, &sealed).await;
@@ -175,8 +177,8 @@ async fn a_certificate_attests_only_keys_that_its_node_proves() {
     for (node, version, is_true) in [(2, u32::MAX, false), (4, 1, false), (2, 1, true)] {
         let (kind, fingerprint) = (KeyKind::Sealing, real);
         let attestation = quorate_custody::AttestKey { kind, version, fingerprint, node };
-        let report = NodeRequest::Report(internal::Report::Attested(attestation));
-        assert_eq!(call(&bench, node, 1, &report).await.is_ok(), is_true);
+        let report = to_node::Report(internal::Report::Attested(attestation));
+        assert_eq!(call(&bench, node, 1, report).await.is_ok(), is_true);
     }
     assert_eq!(bench.node(1).rotate_key(KeyKind::Sealing).await, Ok(2));
 }

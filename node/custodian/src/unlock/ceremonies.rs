@@ -10,7 +10,7 @@
 //! Once shares are stored, a change of the slots needs the officers' approval of its fingerprint.
 
 use crate::admin::operator::OperatorProblem;
-use crate::consensus::internal::{NodeReply, NodeRequest, Report};
+use crate::consensus::internal::{Report, to_node};
 use crate::custodian::Custodian;
 use crate::key_versions::vault::{VaultProblem, seeded};
 use quorate_core::types::{CustodianId, Secret};
@@ -87,8 +87,8 @@ impl Custodian {
     pub(crate) async fn transfer_to_unlocked(&self) {
         let own = self.0.consensus.node();
         for node in self.0.consensus.voters().into_iter().filter(|node| *node != own) {
-            let reply = self.ask_node(node, &NodeRequest::IsUnlocked, PEER_WAIT_MAX).await;
-            if let Ok(NodeReply::IsUnlocked(true)) = reply {
+            let reply = self.ask_node(node, to_node::IsUnlocked, PEER_WAIT_MAX).await;
+            if let Ok(true) = reply {
                 return self.0.consensus.hand_over_to(node).await;
             }
         }

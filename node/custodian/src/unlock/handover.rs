@@ -8,7 +8,7 @@
 //! The keys are sealed to the transfer key that the proof covered. So an attacker who steals a
 //! running node's disk and replaces it within that window gets them; the threat model lists this.
 
-use crate::consensus::internal::{NodeReply, NodeRequest, Report};
+use crate::consensus::internal::{Report, to_node};
 use crate::custodian::{Custodian, TaskResult};
 use crate::key_versions::ring::fingerprint_of;
 use crate::unlock::transfer::{Recipient, SealedKeys, SentKeys};
@@ -41,13 +41,13 @@ impl Custodian {
         })
     }
 
-    pub(crate) async fn hand_keys_to(&self, node: NodeId) -> TaskResult<NodeReply> {
+    pub(crate) async fn hand_keys_to(&self, node: NodeId) -> TaskResult<SealedKeys> {
         let to = self.challenge(node).await?;
         if to.shared.is_some() {
             return Err(format!("node {node} still has its keys").into());
         }
         self.handover(&to).await?;
-        Ok(NodeReply::HandedOver(self.seal_keys(&to, None)?))
+        self.seal_keys(&to, None)
     }
 
     /// Unlocks this node with the keys and slots of `from`, if that knows a key that is in use.
@@ -103,8 +103,8 @@ impl Custodian {
             return false;
         }
         for node in self.other_nodes() {
-            let reply = self.ask_node(node, &NodeRequest::HandOver, PEER_WAIT_MAX * 2).await;
-            let Ok(NodeReply::HandedOver(sealed)) = reply else { continue };
+            let reply = self.ask_node(node, to_node::HandOver, PEER_WAIT_MAX * 2).await;
+            let Ok(sealed) = reply else { continue };
             // An operator may have locked the node in the meantime.
             if !self.0.restart.lock().may_ask {
                 return false;
@@ -127,7 +127,7 @@ impl Custodian {
         self.0.restart.lock().may_ask = false;
         self.0.restart.lock().proved.clear();
         // The proof at an unreachable peer expires with the window.
-        let forget = |node| self.ask_node(node, &NodeRequest::Forget, PEER_WAIT_MAX);
+        let forget = |node| self.ask_node(node, to_node::Forget, PEER_WAIT_MAX);
         futures::future::join_all(self.other_nodes().into_iter().map(forget)).await;
     }
 

@@ -5,7 +5,7 @@
 //! nodes have. A node without one needs the officers' approval or a [handover](super::handover),
 //! and compares what it gets with the fingerprints in the log.
 
-use crate::consensus::internal::{KeyBytes, NodeReply, NodeRequest};
+use crate::consensus::internal::{KeyBytes, to_node};
 use crate::custodian::{Custodian, TaskResult};
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::{draw, seeded};
@@ -50,7 +50,7 @@ pub(crate) struct Recipient {
 }
 
 /// Key versions and the sender's key slots, encrypted for one node.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SealedKeys {
     shared: Option<Version>,
     #[serde(with = "serde_bytes")]
@@ -106,11 +106,8 @@ impl Custodian {
         own_copy: impl Fn(Version) -> Option<Secret<32>>,
     ) -> TaskResult<Recipient> {
         let (own, challenge) = (self.0.consensus.node(), *draw()?.expose());
-        let reply =
-            self.ask_node(node, &NodeRequest::Prove { challenge, only }, PEER_WAIT_MAX).await?;
-        let NodeReply::Proofs(Proofs { transfer_key, node_key, proofs }) = reply else {
-            return Err(format!("node {node} sent an invalid reply").into());
-        };
+        let Proofs { transfer_key, node_key, proofs } =
+            self.ask_node(node, to_node::Prove { challenge, only }, PEER_WAIT_MAX).await?;
         let bound = bind(&challenge, &transfer_key);
         let shared = proofs.into_iter().take(PROOFS_MAX).find_map(|((kind, version), proof)| {
             let key = own_copy((kind, version))?;
@@ -160,10 +157,10 @@ impl Custodian {
             return self.leader_allows(&access).await;
         }
         let leader = lead.leader.ok_or("no leader is known, so no approval can be checked")?;
-        let request = NodeRequest::Allows(access.clone());
-        let reply = self.ask_node(leader, &request, PEER_WAIT_MAX).await?;
+        let request = to_node::Allows(access.clone());
+        let is_allowed = self.ask_node(leader, request, PEER_WAIT_MAX).await?;
         let until = Instant::now() + APPLY_WAIT_MAX;
-        while matches!(reply, NodeReply::Allows(true)) && Instant::now() < until {
+        while is_allowed && Instant::now() < until {
             if self.view(|kv| access.is_allowed(kv, self.now()))? {
                 return Ok(true);
             }

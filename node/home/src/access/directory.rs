@@ -22,8 +22,7 @@ use quorate_home::FEED_GRACE_MS;
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainId, CustodianReply, CustodianRequest, LookupReply, LookupRequest,
-    RESERVATION_MS,
+    CHATS_PER_LOOKUP_MAX, ChainId, LookupReply, LookupRequest, RESERVATION_MS, to_custodian,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -331,7 +330,7 @@ async fn look_up(
     wait_ms: u64,
     enough: impl Fn(&LookupReplies) -> bool,
 ) -> LookupReplies {
-    let request = CustodianRequest::Lookup(LookupRequest {
+    let request = to_custodian::Lookup(LookupRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         account,
@@ -343,13 +342,13 @@ async fn look_up(
     let mut replies = LookupReplies::new();
     while let Some((custodian, reply)) = asked.next().await {
         match reply {
-            Ok(CustodianReply::Lookup(reply)) if reply.chats.len() == chats.len() => {
+            Ok(reply) if reply.chats.len() == chats.len() => {
                 replies.insert(custodian, reply);
                 if enough(&replies) {
                     break;
                 }
             }
-            Ok(_) => tracing::warn!(%custodian, "unexpected reply to a device lookup"),
+            Ok(_) => tracing::warn!(%custodian, "a device lookup has the wrong number of chats"),
             Err(e) => tracing::debug!("device lookup failed: {e}"),
         }
     }

@@ -16,8 +16,7 @@ use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::moves::{
     MovePace, MovePlan, MoveProgress, MoveRequest, MoveState, MoveTarget,
 };
-use quorate_protocol::peer::ReshareRequest;
-use quorate_protocol::reshare::ReshareReply;
+use quorate_protocol::peer::reshare_step;
 use std::collections::{BTreeMap, BTreeSet};
 
 const READY_MS_MAX: u64 = 3_000;
@@ -163,11 +162,11 @@ async fn obstacle(
     lost: &BTreeSet<CustodianId>,
 ) -> Option<String> {
     let dealers = &from.custodians() - lost;
-    let request = ReshareRequest::Ready { from: from.canonical(), to: to.canonical(), dealers };
+    let request = reshare_step::Ready { from: from.canonical(), to: to.canonical(), dealers };
     match cx.ask_reshare(&id, request, READY_MS_MAX).await {
-        Ok(ReshareReply::Ready) => None,
-        Ok(ReshareReply::Refused(why)) => Some(format!("{id} refuses: {why}")),
-        Ok(_) => Some(format!("{id} sent an invalid reply")),
+        Ok(Ok(())) => None,
+        Ok(Err(why)) => Some(format!("{id} refuses: {why}")),
+
         Err(e) if to.identities().contains_key(&id) => Some(e.to_string()),
         Err(e) => Some(format!("{e}; if it will not come back, declare that with --lost")),
     }

@@ -13,9 +13,10 @@ use quorate_net::peer::{CallError, PeerClient, PeerTarget, ServiceId, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::{AttestError, Attestation};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement,
+    CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement, to_custodian,
 };
 use quorate_protocol::program::StartedRow;
+use quorate_protocol::request::{Request, WrongReply};
 use quorate_protocol::takeover::Takeover;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,6 +114,8 @@ pub enum AskError {
     Invalid { custodian: CustodianId, reason: String },
     #[error("custodian {0} serves another cluster of this home")]
     Replaced(CustodianId),
+    #[error("custodian {0} sent a reply that does not fit the request")]
+    WrongReply(CustodianId),
 }
 
 /// What this node has observed of one custodian. Times are on the monotonic clock.
@@ -222,7 +225,7 @@ impl Custodians {
     pub async fn make_first_contact(&self, id: &CustodianId) {
         if self.state(id).answered_at.is_none() {
             // `ask` records the outcome.
-            let _ = self.ask(id, &CustodianRequest::Feed { since: 0 }, FIRST_CONTACT_MS).await;
+            let _ = self.ask(id, to_custodian::Feed { since: 0 }, FIRST_CONTACT_MS).await;
         }
     }
 
@@ -238,7 +241,18 @@ impl Custodians {
     }
 
     /// Asks a custodian's leader and waits at most `wait_ms`.
-    pub async fn ask(
+    pub async fn ask<R: Request<CustodianRequest>>(
+        &self,
+        id: &CustodianId,
+        request: R,
+        wait_ms: u64,
+    ) -> Result<R::Reply, AskError> {
+        let reply = self.call_leader(id, &request.into(), wait_ms).await?;
+        R::read_reply(reply).map_err(|WrongReply| AskError::WrongReply(id.clone()))
+    }
+
+    /// Repeats a request until the leader sends a reply that is not a failure.
+    async fn call_leader(
         &self,
         id: &CustodianId,
         request: &CustodianRequest,
@@ -399,13 +413,13 @@ impl Custodians {
         if recent || retry_at > now {
             return cached_or("the previous request has just failed".into());
         }
-        let reply = self.ask(id, &CustodianRequest::SealingKey, STATEMENT_WAIT_MS).await;
+        let reply = self.ask(id, to_custodian::SealingKey, STATEMENT_WAIT_MS).await;
         let fresh = match reply {
-            Ok(CustodianReply::SealingKey(statement)) => statement
+            Ok(statement) => statement
                 .verify(&self.deployment, id, &log_key, self.clock.wall())
                 .map(|()| statement)
                 .map_err(|e| e.to_string()),
-            Ok(_) => Err("unexpected reply".to_owned()),
+
             Err(e) => Err(e.to_string()),
         };
         match &fresh {

@@ -21,8 +21,7 @@ mod takeovers;
 use crate::context::custodians::{AskError, Custodians, Transport};
 use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
-use leases::LeasedKey;
-use leases::Leases;
+use leases::{LeasedKey, Leases};
 use moves::{ActivePolicy, MoveNotes};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::message::record_keys::RecordKey;
@@ -40,9 +39,8 @@ use quorate_home::rows::Meta;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::PeerTarget;
 use quorate_net::workers::{Signal, Workers};
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal,
-};
+use quorate_protocol::peer::{CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal};
+use quorate_protocol::request::Request;
 use receipts::ReceiptQueue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -163,13 +161,13 @@ impl Context {
     }
 
     /// Returns one pending call for each custodian of the policy.
-    pub fn ask_all(
+    pub fn ask_all<R: Request<CustodianRequest>>(
         &self,
-        request: &CustodianRequest,
+        request: &R,
         wait_ms: u64,
-    ) -> Vec<impl Future<Output = (CustodianId, Result<CustodianReply, AskError>)> + Send> {
+    ) -> Vec<impl Future<Output = (CustodianId, Result<R::Reply, AskError>)> + Send> {
         let ask = |id: CustodianId| async move {
-            (id.clone(), self.custodians.ask(&id, request, wait_ms).await)
+            (id.clone(), self.custodians.ask(&id, request.clone(), wait_ms).await)
         };
         self.current_policy().custodians().into_iter().map(ask).collect()
     }

@@ -10,8 +10,9 @@ use quorate_home::moves::decide::{HeldSplit, newer_split};
 use quorate_home::moves::state;
 use quorate_home::read;
 use quorate_net::workers::Signal;
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, KeyRef, ReshareRequest};
-use quorate_protocol::reshare::{MovedKey, ReshareReply};
+use quorate_protocol::peer::{KeyRef, ReshareReply, ReshareRequest, reshare_step, to_custodian};
+use quorate_protocol::request::Request;
+use quorate_protocol::reshare::{MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -136,16 +137,16 @@ impl Context {
         Ok(())
     }
 
-    pub async fn ask_reshare(
+    pub async fn ask_reshare<R: Request<ReshareRequest>>(
         &self,
         id: &CustodianId,
-        request: ReshareRequest,
+        request: R,
         wait_ms: u64,
-    ) -> Result<ReshareReply> {
-        let request = CustodianRequest::Reshare(Box::new(request));
-        match self.custodians.ask(id, &request, wait_ms).await.map_err(not_done)? {
-            CustodianReply::Reshare(reply) => Ok(*reply),
-            _ => Err(not_done(format!("{id} sent an unexpected reply"))),
+    ) -> Result<Result<R::Reply, MoveRefusal>> {
+        let request = to_custodian::Reshare(Box::new(request.into()));
+        match *self.custodians.ask(id, request, wait_ms).await.map_err(not_done)? {
+            ReshareReply::Refused(why) => Ok(Err(why)),
+            reply => R::read_reply(reply).map(Ok).map_err(|e| not_done(format!("{id}: {e}"))),
         }
     }
 
@@ -166,11 +167,9 @@ impl Context {
         asked.retain(|id| self.custodians.answers(id));
         let refs = &Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }));
         let ask = |id: CustodianId| async move {
-            match self
-                .ask_reshare(&id, ReshareRequest::Holdings(refs.clone()), HOLDINGS_MS_MAX)
-                .await
+            match self.ask_reshare(&id, reshare_step::Holdings(refs.clone()), HOLDINGS_MS_MAX).await
             {
-                Ok(ReshareReply::Holdings { keys, .. }) => (id, keys),
+                Ok(Ok(held)) => (id, held.keys),
                 _ => (id, Vec::new()),
             }
         };

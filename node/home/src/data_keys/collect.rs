@@ -14,8 +14,8 @@ use quorate_core::crypto::seal::{
 use quorate_core::types::{CustodianId, KeyId, KeyPurpose, OrderId, PolicyId, RequestId};
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, MandateReleaseRequest, OrderReleaseRequest, Reason,
-    ReleaseReply, ReleaseRequest, ShareResult,
+    MandateReleaseRequest, OrderReleaseRequest, Reason, ReleaseReply, ReleaseRequest, ShareResult,
+    to_custodian,
 };
 use quorate_protocol::reshare::Generation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,43 +178,44 @@ impl Collection {
         let (home, deployment) = (config.home.clone(), config.deployment);
         let (node, lease_key) = (config.node, self.lease_key.public());
         let keys = ask.keys.clone();
-        let body = match &self.authority {
-            Authority::Grant(grant, reason) => CustodianRequest::Release(ReleaseRequest {
-                request,
-                home,
-                node,
-                deployment,
-                lease_key,
-                reason: *reason,
-                keys,
-                grant: grant.compact().to_owned(),
-            }),
-            Authority::Order(order) => CustodianRequest::OrderRelease(OrderReleaseRequest {
-                request,
-                home,
-                node,
-                deployment,
-                lease_key,
-                order: *order,
-                keys,
-            }),
-            Authority::Mandate(statement) => {
-                CustodianRequest::MandateRelease(MandateReleaseRequest {
+        let (custodians, id) = (&self.cx.custodians, &ask.custodian);
+        let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
+        let reply = match &self.authority {
+            Authority::Grant(grant, reason) => {
+                let (reason, grant) = (*reason, grant.compact().to_owned());
+                let body = ReleaseRequest {
                     request,
                     home,
                     node,
                     deployment,
                     lease_key,
-                    statement: (**statement).clone(),
+                    reason,
                     keys,
-                })
+                    grant,
+                };
+                custodians.ask(id, to_custodian::Release(body), wait).await
+            }
+            Authority::Order(order) => {
+                let order = *order;
+                let body =
+                    OrderReleaseRequest { request, home, node, deployment, lease_key, order, keys };
+                custodians.ask(id, to_custodian::OrderRelease(body), wait).await
+            }
+            Authority::Mandate(statement) => {
+                let statement = (**statement).clone();
+                let body = MandateReleaseRequest {
+                    request,
+                    home,
+                    node,
+                    deployment,
+                    lease_key,
+                    statement,
+                    keys,
+                };
+                custodians.ask(id, to_custodian::MandateRelease(body), wait).await
             }
         };
-        let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
-        let reply = self.cx.custodians.ask(&ask.custodian, &body, wait).await.map_err(not_done)?;
-        let CustodianReply::Release(reply) = reply else {
-            return Err(not_done("unexpected reply"));
-        };
+        let reply = reply.map_err(not_done)?;
         if ask.keys.len() < BLOCKING_SHARES_MIN {
             return Ok(self.open(&ask, request, reply));
         }

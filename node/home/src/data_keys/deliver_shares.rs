@@ -5,8 +5,7 @@ use crate::data_keys::seal_sessions::SealSessions;
 use parking_lot::Mutex;
 use quorate_core::types::{CustodianId, SessionId};
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, SealSession, SealedItem, StoreOutcome,
-    StoreRequest,
+    KEYS_PER_REQUEST_MAX, SealSession, SealedItem, StoreOutcome, StoreRequest, to_custodian,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,16 +108,16 @@ async fn request(
     let (session, shard) = (first.session.clone(), first.shard);
     // An opening and the outbox may both send a share, but a request must name each key once.
     let items = BTreeMap::from_iter(shares.iter().map(|p| (p.item.key_id, &p.item)));
-    let request = CustodianRequest::Store(StoreRequest {
+    let request = to_custodian::Store(StoreRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         session: (*session).clone(),
         items: items.values().map(|item| (*item).clone()).collect(),
     });
-    let reply = cx.custodians.ask(custodian, &request, STORE_MS_MAX).await;
+    let reply = cx.custodians.ask(custodian, request, STORE_MS_MAX).await;
     let outcomes = match reply {
-        Ok(CustodianReply::Store(outcomes)) if outcomes.len() == items.len() => outcomes,
-        Ok(_) => return tracing::warn!(%custodian, "unexpected reply to a store request"),
+        Ok(outcomes) if outcomes.len() == items.len() => outcomes,
+        Ok(_) => return tracing::warn!(%custodian, "a store has the wrong number of outcomes"),
         Err(e) => return quorate_net::warn_throttled!("a share was not delivered: {e}"),
     };
     if outcomes.contains(&StoreOutcome::SealingKeyGone) {

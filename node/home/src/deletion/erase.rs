@@ -15,7 +15,7 @@ use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
 use quorate_net::workers::Workers;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest, KeptReason};
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, to_custodian};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay before a key that the custodian has kept is sent again.
@@ -289,12 +289,12 @@ impl Eraser<'_> {
         let Self { cx, custodian, .. } = self;
         let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
         let (ids, keys): (Vec<_>, _) = keys.iter().copied().unzip();
-        let request = CustodianRequest::Erase(EraseRequest { home, deployment, chat, cause, keys });
+        let request = to_custodian::Erase(EraseRequest { home, deployment, chat, cause, keys });
         let outcomes =
-            match cx.custodians.ask(custodian, &request, ERASE_MS_MAX).await.map_err(not_done)? {
-                CustodianReply::Erased(outcomes) if outcomes.len() == ids.len() => outcomes,
-                _ => return Err(not_done("unexpected reply")),
-            };
+            cx.custodians.ask(custodian, request, ERASE_MS_MAX).await.map_err(not_done)?;
+        if outcomes.len() != ids.len() {
+            return Err(not_done("the reply has the wrong number of outcomes"));
+        }
         let log_key = cx.custodians.log_key(custodian).unwrap_or_default();
         for (id, outcome) in ids.iter().zip(&outcomes) {
             if let EraseOutcome::Destroyed(a) = outcome

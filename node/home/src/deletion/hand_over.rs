@@ -12,7 +12,7 @@ use quorate_home::deletion::pending::announced;
 use quorate_home::rows::{KvResult, table};
 use quorate_net::workers::Workers;
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
-use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use quorate_protocol::peer::to_custodian;
 use std::collections::BTreeMap;
 
 /// Delay of a request, so that statements share it. A lost home takes these last ones with it.
@@ -84,12 +84,11 @@ impl Queue for Statements {
     async fn send(&mut self, to: &Recipient, page: Vec<u64>) -> Result<Sent> {
         let Recipient { cx, custodian, .. } = to;
         let statements = page.iter().map(|number| self.unstored[number].0.clone());
-        let request = CustodianRequest::KeepDeletions(statements.collect());
-        let kept = match cx.custodians.ask(custodian, &request, ANSWER_MS_MAX).await {
-            Ok(CustodianReply::DeletionsKept(kept)) if kept.len() == page.len() => kept,
-            Ok(_) => return Err(not_done("unexpected reply")),
-            Err(e) => return Err(not_done(e)),
-        };
+        let request = to_custodian::KeepDeletions(statements.collect());
+        let kept = cx.custodians.ask(custodian, request, ANSWER_MS_MAX).await.map_err(not_done)?;
+        if kept.len() != page.len() {
+            return Err(not_done("the reply has the wrong number of outcomes"));
+        }
         let count = kept.iter().filter(|is_kept| **is_kept).count() as u64;
         let labels = [("custodian", custodian.to_string())];
         metrics::counter!("quorate_home_deletions_handed_over_total", &labels).increment(count);

@@ -6,7 +6,7 @@
 use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done, rejected};
 use crate::objects::bucket::{ChunkBucket, REQUESTS_MAX};
-use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
+use crate::objects::wire::{about_chunk, ask};
 use crate::objects::{Objects, replicas};
 use crate::shard::Shard;
 use futures::future::join_all;
@@ -43,11 +43,8 @@ pub async fn probe(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Vec<St
         let result = if node == cx.config.node {
             cx.buckets.probe(folder).await
         } else {
-            match ask(cx, node, &ChunkRequest::Probe(folder.clone()), PROBE_MS_MAX).await {
-                Ok(ChunkReply::Probed(result)) => result,
-                Ok(_) => Err("unexpected reply".into()),
-                Err(e) => Err(e.to_string()),
-            }
+            let reply = ask(cx, node, about_chunk::Probe(folder.clone()), PROBE_MS_MAX).await;
+            reply.unwrap_or_else(|e| Err(e.to_string()))
         };
         result.err().map(|why| format!("node {node}: {why}"))
     };

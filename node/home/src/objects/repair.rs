@@ -2,10 +2,9 @@
 
 use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done};
-use crate::objects::Objects;
-use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
-use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
+use crate::objects::wire::{about_chunk, ask};
+use crate::objects::{Objects, replicas};
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use quorate_home::objects::placement::{ChunkPlace, Phase, Placement};
@@ -179,8 +178,8 @@ async fn is_all_in_bucket(cx: &Objects, shard: &Shard) -> Result<bool> {
     if leading.here {
         return Ok(phase_at_leader(shard).await? == Phase::Bucket);
     }
-    let reply = ask(cx, leader, &ChunkRequest::Phase(shard.number), ASK_MS_MAX).await?;
-    Ok(matches!(reply, ChunkReply::Phase(Ok(Phase::Bucket))))
+    let reply = ask(cx, leader, about_chunk::Phase(shard.number), ASK_MS_MAX).await?;
+    Ok(matches!(reply, Ok(Phase::Bucket)))
 }
 
 /// Deletes files that were moved to the bucket, or that the state does not name and that are too

@@ -5,7 +5,7 @@ use crate::error::{Result, not_done};
 use crate::objects::Objects;
 use crate::objects::bucket::to_client;
 use crate::objects::store::SealedChunk;
-use crate::objects::wire::{ChunkReply, ChunkRequest, ask};
+use crate::objects::wire::{ChunkBytes, about_chunk, ask};
 use crate::shard::Shard;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -91,12 +91,18 @@ async fn put(
     if node == cx.config.node {
         return store_local(cx, chunk, sealed).await;
     }
-    let bytes = serde_bytes::Bytes::new(&sealed.bytes);
-    let request = ChunkRequest::Put { chunk, sealed_ms: sealed.sealed_ms, sealed: bytes };
-    match ask(cx, node, &request, PUT_MS_MAX).await {
-        Ok(ChunkReply::Stored(stored)) => stored,
-        Ok(_) => Err("unexpected reply".into()),
-        Err(e) => Err(e.to_string()),
+    let sealed_ms = sealed.sealed_ms;
+    let sealed = ChunkBytes(bytes::Bytes::from_owner(SharedChunk(sealed)));
+    let reply = ask(cx, node, about_chunk::Put { chunk, sealed_ms, sealed }, PUT_MS_MAX).await;
+    reply.map_err(|e| e.to_string())?
+}
+
+/// Lends a chunk's bytes to a request without copying them.
+struct SharedChunk(Arc<SealedChunk>);
+
+impl AsRef<[u8]> for SharedChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.bytes
     }
 }
 
@@ -190,14 +196,14 @@ pub async fn fetch_from_nodes<T: Send + 'static>(
     let mut silent = None;
     let others = members.voters.iter().chain(&members.learners);
     for node in others.filter(|n| **n != cx.config.node) {
-        match ask(cx, *node, &ChunkRequest::Get(chunk), GET_MS_MAX).await {
-            Ok(ChunkReply::Chunk(Some((sealed_ms, bytes)))) => {
+        match ask(cx, *node, about_chunk::Get(chunk), GET_MS_MAX).await {
+            Ok(Some((sealed_ms, bytes))) => {
                 let sealed = Arc::new(SealedChunk { sealed_ms, bytes: bytes.into_vec() });
                 if let Some(made) = run_check(check, &sealed).await {
                     return Ok(Some((made, sealed)));
                 }
             }
-            Ok(_) => {}
+            Ok(None) => {}
             Err(e) => {
                 silent = Some(format!("cannot fetch chunk {} from node {node}: {e}", chunk.index))
             }

@@ -1,9 +1,9 @@
 //! Serves chunk requests from the other nodes of this home.
 
 use crate::access::admit;
-use crate::error::{OperationError, Result};
+use crate::error::Result;
 use crate::objects::store::SealedChunk;
-use crate::objects::wire::{ChunkReply, ChunkRequest, WIRE_VERSION, ask};
+use crate::objects::wire::{ChunkBytes, ChunkCall, ChunkRequest, WIRE_VERSION, about_chunk, ask};
 use crate::objects::{Objects, download, repair, replicas, upload};
 use crate::shard::Shard;
 use async_trait::async_trait;
@@ -42,11 +42,7 @@ impl Chunks {
         let Some(node) = node else {
             return self.seal(&caller, (of, index), bytes).await;
         };
-        let request = ChunkRequest::Seal(caller, of, index, serde_bytes::Bytes::new(&bytes));
-        match ask(&self.0, node, &request, wait_ms).await? {
-            ChunkReply::Sealed(sealed) => sealed,
-            _ => Err(OperationError::Unknown("unexpected reply from the leader".into())),
-        }
+        ask(&self.0, node, about_chunk::Seal(caller, of, index, ChunkBytes(bytes)), wait_ms).await?
     }
 
     /// Decrypts a chunk on the leader `node`, or locally if it is `None`.
@@ -60,10 +56,8 @@ impl Chunks {
         let Some(node) = node else {
             return self.open(&caller, (of, index)).await;
         };
-        match ask(&self.0, node, &ChunkRequest::Open(caller, of, index), wait_ms).await? {
-            ChunkReply::Opened(opened) => Ok(convert(opened?, |bytes| bytes.into_vec().into())),
-            _ => Err(OperationError::Unknown("unexpected reply from the leader".into())),
-        }
+        let opened = ask(&self.0, node, about_chunk::Open(caller, of, index), wait_ms).await??;
+        Ok(convert(opened, |bytes| bytes.into_vec().into()))
     }
 
     async fn seal(&self, caller: &Caller, at: (ObjectRef, u32), bytes: Bytes) -> Result<At<()>> {
@@ -100,46 +94,42 @@ impl Chunks {
 impl Service for Chunks {
     async fn call(&self, _from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
         let request = codec::decode("request about a chunk", WIRE_VERSION, &body);
-        let request: ChunkRequest<ByteBuf> =
-            request.map_err(|e| ServiceError::Invalid(e.to_string()))?;
+        let request: ChunkRequest = request.map_err(|e| ServiceError::Invalid(e.to_string()))?;
         drop(body);
-        let answer = match request {
-            ChunkRequest::Put { chunk, sealed_ms, sealed } => {
-                let bytes = sealed.into_vec();
+        let answer = match request.into() {
+            ChunkCall::Put(chunk, sealed_ms, sealed, reply) => {
+                let bytes = sealed.0.into();
                 let sealed = Arc::new(SealedChunk { sealed_ms, bytes });
-                ChunkReply::Stored(replicas::store_local(&self.0, chunk, sealed).await)
+                reply.send(replicas::store_local(&self.0, chunk, sealed).await)
             }
-            ChunkRequest::Get(chunk) => {
+            ChunkCall::Get(chunk, reply) => {
                 let found = replicas::load_local(&self.0, chunk).await;
-                ChunkReply::Chunk(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
+                reply.send(found.map(|s| (s.sealed_ms, ByteBuf::from(s.bytes))))
             }
-            ChunkRequest::Probe(folder) => ChunkReply::Probed(self.0.buckets.probe(&folder).await),
-            ChunkRequest::Phase(shard) => {
-                ChunkReply::Phase(repair::phase_at_leader(self.shard(shard)?).await)
+            ChunkCall::Probe(folder, reply) => reply.send(self.0.buckets.probe(&folder).await),
+            ChunkCall::Phase(shard, reply) => {
+                reply.send(repair::phase_at_leader(self.shard(shard)?).await)
             }
-            ChunkRequest::Lacks { shard, index } => {
-                ChunkReply::Lacks(self.lacks(shard, index).await?)
+            ChunkCall::Lacks(shard, index, reply) => reply.send(self.lacks(shard, index).await?),
+            ChunkCall::Seal(caller, of, index, bytes, reply) => {
+                reply.send(self.seal(&caller, (of, index), bytes.0).await)
             }
-            ChunkRequest::Seal(caller, of, index, bytes) => {
-                let bytes = Bytes::from(bytes.into_vec());
-                ChunkReply::Sealed(self.seal(&caller, (of, index), bytes).await)
-            }
-            ChunkRequest::Open(caller, of, index) => {
+            ChunkCall::Open(caller, of, index, reply) => {
                 let opened = self.open(&caller, (of, index)).await;
-                ChunkReply::Opened(opened.map(|at| convert(at, ByteBuf::from)))
+                reply.send(opened.map(|at| convert(at, ByteBuf::from)))
             }
         };
-        Ok(codec::encode(WIRE_VERSION, &answer))
+        Ok(codec::encode(WIRE_VERSION, &answer.into_wire()))
     }
 }
 
 #[async_trait]
 impl ExternalData for Chunks {
     async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String> {
-        let request = ChunkRequest::Lacks { shard: group, index };
-        match ask(&self.0, node, &request, LACKS_MS_MAX).await {
-            Ok(ChunkReply::Lacks(Some(lacks))) => Ok(!lacks),
-            Ok(_) => Err("the node has not caught up with the log yet".into()),
+        let request = about_chunk::Lacks { shard: group, index };
+        match ask(&self.0, node, request, LACKS_MS_MAX).await {
+            Ok(Some(lacks)) => Ok(!lacks),
+            Ok(None) => Err("the node has not caught up with the log yet".into()),
             Err(e) => Err(e.to_string()),
         }
     }

@@ -26,9 +26,10 @@ use quorate_protocol::api::{
     AccountChain, QuorumProblem, StatementAck, StatementAcks, SubmitChatStatement,
 };
 use quorate_protocol::peer::{
-    ALREADY_APPLIED, ChainId, ChainRequest, CustodianReply, CustodianRequest, SignedTip,
-    StatementRefused, StatementRequest, UNCONFIRMED,
+    ALREADY_APPLIED, ChainId, ChainRequest, CustodianRequest, SignedTip, StatementRefused,
+    StatementRequest, UNCONFIRMED, to_custodian,
 };
+use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -353,9 +354,10 @@ pub async fn check_account_statement(
     statement: &Envelope,
 ) -> StatementReplies {
     let request =
-        &CustodianRequest::CheckAccountStatement(request_for(cx, &statement.without_signatures()));
+        &to_custodian::CheckAccountStatement(request_for(cx, &statement.without_signatures()));
     let chain = &ChainId::Account(account);
-    let check = |id| async move { (ask(cx, &id, chain, request, STATEMENT_MS_MAX).await, id) };
+    let check =
+        |id| async move { (ask(cx, &id, chain, request.clone(), STATEMENT_MS_MAX).await, id) };
     collect(&cx.active_policy(), check).await
 }
 
@@ -396,7 +398,7 @@ async fn next_before<F: Future>(
 /// Returns the most reported chain of an account from number `from`, with each custodian's signed tip.
 pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result<AccountChain> {
     let chain = ChainId::Account(account);
-    let request = CustodianRequest::AccountChain(ChainRequest {
+    let request = to_custodian::AccountChain(ChainRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         account,
@@ -408,7 +410,7 @@ pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, STATEMENT_MS_MAX));
     let mut late = None;
     while let Some((custodian, reply)) = next_before(late, &mut asked).await {
-        let Ok(CustodianReply::AccountChain(reply)) = reply else {
+        let Ok(reply) = reply else {
             continue;
         };
         silent.remove(&custodian);
@@ -483,15 +485,21 @@ async fn send(
     deadline: u64,
 ) -> Option<StatementReply> {
     let body = request_for(cx, statement);
-    let request = match chain {
-        ChainId::Chat(_) => CustodianRequest::ChatStatement(body),
-        ChainId::Account(_) => CustodianRequest::AccountStatement(body),
+    let attempt = || async {
+        let (body, left_ms) = (body.clone(), deadline.saturating_sub(cx.clock.mono()));
+        match chain {
+            ChainId::Chat(_) => {
+                ask(cx, custodian, chain, to_custodian::ChatStatement(body), left_ms).await
+            }
+            ChainId::Account(_) => {
+                ask(cx, custodian, chain, to_custodian::AccountStatement(body), left_ms).await
+            }
+        }
     };
-    let left_ms = || deadline.saturating_sub(cx.clock.mono());
-    let reply = ask(cx, custodian, chain, &request, left_ms()).await?;
+    let reply = attempt().await?;
     // The cosignatures may still arrive before the deadline.
     if reply.as_ref().is_err_and(|why| why.code == UNCONFIRMED)
-        && let Some(Ok(tip)) = ask(cx, custodian, chain, &request, left_ms()).await
+        && let Some(Ok(tip)) = attempt().await
     {
         return Some(Ok(tip));
     }
@@ -507,15 +515,13 @@ async fn ask(
     cx: &Access,
     custodian: &CustodianId,
     chain: &ChainId,
-    request: &CustodianRequest,
+    request: impl Request<CustodianRequest, Reply = StatementReply>,
     wait_ms: u64,
 ) -> Option<StatementReply> {
     match cx.custodians.ask(custodian, request, wait_ms).await {
-        Ok(CustodianReply::Statement(Ok(head))) if verify_tip(cx, custodian, chain, &head) => {
-            Some(Ok(head))
-        }
-        Ok(CustodianReply::Statement(Err(why))) => Some(Err(why)),
-        Ok(_) => {
+        Ok(Ok(head)) if verify_tip(cx, custodian, chain, &head) => Some(Ok(head)),
+        Ok(Err(why)) => Some(Err(why)),
+        Ok(Ok(_)) => {
             tracing::warn!(%custodian, "invalid acknowledgement of a statement");
             None
         }

@@ -12,7 +12,7 @@ use quorate_net::peer::{
 };
 use quorate_net::pki::testkit::{DEPLOYMENT, certs, entity, forged, source, trust};
 use quorate_net::pki::{CertRole, Entity, Issued};
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, Feed, PROTOCOL_VERSION};
+use quorate_protocol::peer::{CustodianReply, Feed, PROTOCOL_VERSION, to_custodian};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -88,12 +88,12 @@ async fn a_leader_that_no_descriptor_names_is_found_and_proves_itself() {
         }
         let custodians = Custodians::new(DEPLOYMENT, Arc::new(home.clone()), Clock::default());
         let ch = CustodianId::new("ch").unwrap();
-        let ask = CustodianRequest::Feed { since: 0 };
+        let ask = to_custodian::Feed { since: 0 };
         let wait = if good { 5_000 } else { 600 };
-        let reply = custodians.ask(&ch, &ask, wait).await;
+        let reply = custodians.ask(&ch, ask, wait).await;
         assert_eq!(reply.is_ok(), good, "{reply:?}");
         if good {
-            assert_eq!(reply, Ok(feed.clone()));
+            assert_eq!(reply.map(CustodianReply::Feed), Ok(feed.clone()));
             assert_eq!(custodians.state(&ch).leader, Some(9));
         }
         // An address in the descriptor takes precedence over a redirect.

@@ -1,9 +1,9 @@
 //! The messages between the nodes of one cluster.
 
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
-use crate::group::{Change, GroupStatus};
+use crate::group::GroupStatus;
 use crate::processes::{Process, Sighting};
-use crate::{GroupId, LeaderId, SnapshotMeta, TypeConfig, Vote};
+use crate::{GroupId, LeaderId, SnapshotMeta, TypeConfig};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -14,69 +14,59 @@ use serde::{Deserialize, Serialize};
 
 pub const WIRE_VERSION: u8 = 2;
 
-#[derive(Serialize, Deserialize)]
-pub enum Message {
-    Hello,
+quorate_protocol::requests! {
+    /// A request to another node of this cluster.
+    #[derive(Serialize, Deserialize)]
+    pub enum Message, typed in to_member, handled as RaftCall;
+    /// A node's reply.
+    #[derive(Debug, Serialize, Deserialize)]
+    pub enum Answer {
+        /// The request failed, or its outcome is unknown.
+        Failed(String),
+        /// Refused, because the receiver was rolled back.
+        RolledBack(Rollback),
+    }
+
+    /// Asks which groups are initialised at the receiver.
+    Hello => Hello(Vec<GroupId>),
     /// The last field is the milliseconds since a majority confirmed the leader.
-    Append(GroupId, AppendEntriesRequest<TypeConfig>, Option<u64>),
-    Vote(GroupId, VoteRequest<TypeConfig>),
-    PreVote(GroupId, VoteRequest<TypeConfig>),
-    Transfer(GroupId, TransferLeaderRequest<TypeConfig>),
-    SnapshotBegin {
-        group: GroupId,
-        id: String,
-        len: u64,
-    },
-    SnapshotChunk {
+    Append(group: GroupId, rpc: AppendEntriesRequest<TypeConfig>, confirmed_ms: Option<u64>)
+        => Append(AppendEntriesResponse<TypeConfig>),
+    Vote(group: GroupId, rpc: VoteRequest<TypeConfig>)
+    | PreVote(group: GroupId, rpc: VoteRequest<TypeConfig>) => Vote(VoteResponse<TypeConfig>),
+    Transfer(group: GroupId, rpc: TransferLeaderRequest<TypeConfig>)
+        => Transfer(TransferLeaderResponse<TypeConfig>),
+    /// The reply, like that to a chunk, is the bytes of the snapshot received so far.
+    SnapshotBegin { group: GroupId, id: String, len: u64 }
+    | SnapshotChunk {
         group: GroupId,
         id: String,
         offset: u64,
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
-    },
+    } => Offset(u64),
     SnapshotInstall {
         group: GroupId,
         id: String,
         len: u64,
         hash: [u8; 32],
-        vote: Vote,
+        vote: crate::Vote,
         meta: SnapshotMeta,
-    },
-    Status(GroupId),
-    Change(GroupId, Change),
+    } => Installed(SnapshotResponse<TypeConfig>),
+    Status(group: GroupId) => Status(Box<GroupStatus>),
+    Change(group: GroupId, change: crate::group::Change) => Changed(()),
     /// Whether a node with this id and incarnation may join.
-    MayJoin(NodeId, u64),
+    MayJoin(node: NodeId, incarnation: u64) => Allowed(()),
     /// The leader's report of what each member acknowledged.
-    Acknowledged(GroupId, Vec<(NodeId, LogEnd)>),
+    Acknowledged(group: GroupId, ends: Vec<(NodeId, LogEnd)>) => Noted(()),
     /// Asks whether the sender runs twice, or had acknowledged more than this.
-    Rejoin(LogEnds),
+    ///
+    /// The reply includes all known processes of the sender's node.
+    Rejoin(has: LogEnds) => Rejoin((Admission, Vec<Sighting>)),
     /// The processes that the sender knows to be running.
-    Presence(Vec<Sighting>),
+    Presence(sightings: Vec<Sighting>) => Presence(Vec<Sighting>),
     /// Asks for whom the receiver voted last, to confirm a read.
-    VotedFor(GroupId),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub enum Answer {
-    Hello {
-        initialized: Vec<GroupId>,
-    },
-    Append(AppendEntriesResponse<TypeConfig>),
-    Vote(VoteResponse<TypeConfig>),
-    Transfer(TransferLeaderResponse<TypeConfig>),
-    /// Bytes of the snapshot received so far.
-    Offset(u64),
-    Installed(SnapshotResponse<TypeConfig>),
-    Status(Box<GroupStatus>),
-    Done,
-    /// The request failed, or its outcome is unknown.
-    Failed(String),
-    /// With all known processes of the sender's node.
-    Rejoin(Admission, Vec<Sighting>),
-    Presence(Vec<Sighting>),
-    /// Refused, because the receiver was rolled back.
-    RolledBack(Rollback),
-    VotedFor(Option<LeaderId>),
+    VotedFor(group: GroupId) => VotedFor(Option<LeaderId>),
 }
 
 /// One peer's decision about a starting process.
@@ -109,10 +99,6 @@ pub fn exclusion_reason(standing: Standing) -> String {
         Standing::Duplicate => "another process runs as this node".into(),
         _ => "this node is waiting for a peer to check its log for a rollback".into(),
     }
-}
-
-pub fn unexpected(answer: &Answer) -> RequestError {
-    RequestError::Answer(format!("unexpected answer {answer:?}"))
 }
 
 impl From<String> for RequestError {

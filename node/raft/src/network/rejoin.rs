@@ -1,6 +1,6 @@
 //! Exchanges the messages that detect rolled-back nodes; see [`crate::acknowledged`].
 
-use super::protocol::{Admission, Message};
+use super::protocol::{Admission, to_member};
 use super::router::Router;
 use super::service::{Groups, Member, other_members};
 use crate::GroupId;
@@ -81,7 +81,7 @@ pub fn exclude(groups: &Groups, router: &Router) {
     groups.values().for_each(|member| member.group.may_lead(false));
     for node in others.into_keys() {
         let (router, has) = (router.clone(), has.clone());
-        tokio::spawn(async move { router.rejoin(node, has).await.map(drop) });
+        tokio::spawn(async move { router.rejoin(node, has).await });
     }
 }
 
@@ -92,7 +92,7 @@ pub fn broadcast_acknowledged(group: &Group, router: &Router) {
         router.acknowledged.learn(*node, group.id(), end);
     }
     for &(node, _) in ends.iter().filter(|(n, _)| *n != group.node()) {
-        let (router, message) = (router.clone(), Message::Acknowledged(group.id(), ends.clone()));
+        let (router, message) = (router.clone(), to_member::Acknowledged(group.id(), ends.clone()));
         // Errors are ignored: the next broadcast follows in a second.
         tokio::spawn(async move { router.ask(node, message, BROADCAST_WAIT_MAX).await.map(drop) });
     }

@@ -1,7 +1,7 @@
 //! openraft's network interface: the calls of one group to one other node.
 
-use super::protocol::{Answer, Message, RequestError, exclusion_reason, unexpected};
-use super::router::{ASK_WAIT_MAX, Router, rpc_error, streaming_error};
+use super::protocol::{RequestError, exclusion_reason, to_member};
+use super::router::{ASK_WAIT_MAX, Router, streaming_error};
 use crate::acknowledged::Standing;
 use crate::storage::state_machine::{Snapshot, SnapshotSource};
 use crate::{GroupId, TypeConfig, Vote};
@@ -104,7 +104,7 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.router.ask_vote(self.node, self.group, Message::Vote(self.group, rpc), option).await
+        self.router.ask_vote(self.node, self.group, to_member::Vote(self.group, rpc), option).await
     }
 
     async fn pre_vote(
@@ -112,7 +112,9 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.router.ask_vote(self.node, self.group, Message::PreVote(self.group, rpc), option).await
+        self.router
+            .ask_vote(self.node, self.group, to_member::PreVote(self.group, rpc), option)
+            .await
     }
 
     async fn full_snapshot(
@@ -138,11 +140,8 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        let message = Message::Transfer(self.group, request);
-        match self.router.ask_raft(self.node, message, ASK_WAIT_MAX).await? {
-            Answer::Transfer(r) => Ok(r),
-            other => Err(rpc_error(unexpected(&other))),
-        }
+        let message = to_member::Transfer(self.group, request);
+        self.router.ask_raft(self.node, message, ASK_WAIT_MAX).await
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -2,7 +2,7 @@
 
 use super::known_nodes::KnownNodes;
 use super::protocol::{
-    Admission, Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, unexpected,
+    Admission, Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, to_member,
 };
 use super::transfer::{CHUNK_BYTES, blocking, hash_file};
 use crate::acknowledged::{Acknowledged, LogEnds, Standing};
@@ -19,6 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotRespon
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{CallError, PeerClient, PeerIdentity, PeerTarget, ServiceError, services};
+use quorate_protocol::request::Request;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -63,12 +64,12 @@ impl Router {
     }
 
     /// Sends a raft RPC, unless this node is excluded or has not rejoined yet.
-    pub(super) async fn ask_raft(
+    pub(super) async fn ask_raft<R: Request<Message>>(
         &self,
         node: NodeId,
-        message: Message,
+        message: R,
         wait: Duration,
-    ) -> Result<Answer, RPCError<TypeConfig>> {
+    ) -> Result<R::Reply, RPCError<TypeConfig>> {
         match self.acknowledged.standing() {
             Standing::Member => self.ask(node, message, wait).await.map_err(rpc_error),
             out => Err(rpc_error(RequestError::Answer(exclusion_reason(out)))),
@@ -80,17 +81,14 @@ impl Router {
         &self,
         node: NodeId,
         group: GroupId,
-        message: Message,
+        message: impl Request<Message, Reply = VoteResponse<TypeConfig>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let wait = option.soft_ttl().max(VOTE_WAIT_MIN);
-        match self.ask_raft(node, message, wait).await? {
-            Answer::Vote(r) => match self.acknowledged.check_last_entry(node, group, r.last_log_id)
-            {
-                None => Ok(r),
-                Some(why) => Err(rpc_error(RequestError::Answer(why.to_string()))),
-            },
-            other => Err(rpc_error(unexpected(&other))),
+        let reply = self.ask_raft(node, message, wait).await?;
+        match self.acknowledged.check_last_entry(node, group, reply.last_log_id) {
+            None => Ok(reply),
+            Some(why) => Err(rpc_error(RequestError::Answer(why.to_string()))),
         }
     }
 
@@ -100,10 +98,7 @@ impl Router {
         Box::new(move |node| {
             let router = router.clone();
             Box::pin(async move {
-                match router.ask_raft(node, Message::VotedFor(group), ASK_WAIT_MAX).await {
-                    Ok(Answer::VotedFor(leader)) => leader,
-                    _ => None,
-                }
+                router.ask_raft(node, to_member::VotedFor(group), ASK_WAIT_MAX).await.ok()?
             })
         })
     }
@@ -147,7 +142,19 @@ impl Router {
         codec::decode("raft answer", WIRE_VERSION, &reply).map_err(|e| e.to_string().into())
     }
 
-    pub async fn ask(
+    /// Sends a request to `node`, and returns its reply.
+    pub async fn ask<R: Request<Message>>(
+        &self,
+        node: NodeId,
+        request: R,
+        wait: Duration,
+    ) -> Result<R::Reply, RequestError> {
+        let answer = self.call_member(node, request.into(), wait).await?;
+        R::read_reply(answer).map_err(|e| RequestError::Answer(e.to_string()))
+    }
+
+    /// Sends a message, records what the answer says of `node`, and turns failures into errors.
+    async fn call_member(
         &self,
         node: NodeId,
         message: Message,
@@ -176,10 +183,7 @@ impl Router {
 
     /// Returns the groups that are initialised at `node`.
     pub async fn hello(&self, node: NodeId) -> Result<Vec<GroupId>, RequestError> {
-        match self.ask(node, Message::Hello, ASK_WAIT_MAX).await? {
-            Answer::Hello { initialized } => Ok(initialized),
-            other => Err(unexpected(&other)),
-        }
+        self.ask(node, to_member::Hello, ASK_WAIT_MAX).await
     }
 
     /// Returns a node's incarnation and process, without storing them: it may not be a member.
@@ -190,13 +194,9 @@ impl Router {
 
     /// Asks `node` whether this process, whose logs end at `has`, may take part.
     pub async fn rejoin(&self, node: NodeId, has: LogEnds) -> Result<Admission, RequestError> {
-        match self.ask(node, Message::Rejoin(has), ASK_WAIT_MAX).await? {
-            Answer::Rejoin(admission, sightings) => {
-                self.processes.merge(sightings);
-                Ok(admission)
-            }
-            other => Err(unexpected(&other)),
-        }
+        let (admission, sightings) = self.ask(node, to_member::Rejoin(has), ASK_WAIT_MAX).await?;
+        self.processes.merge(sightings);
+        Ok(admission)
     }
 
     /// Tells `node` which processes are running, and records those that it knows.
@@ -205,31 +205,13 @@ impl Router {
         node: NodeId,
         wait: Duration,
     ) -> Result<(), RequestError> {
-        match self.ask(node, Message::Presence(self.processes.running()), wait).await? {
-            Answer::Presence(sightings) => self.processes.merge(sightings),
-            other => return Err(unexpected(&other)),
-        }
+        let sightings = self.ask(node, to_member::Presence(self.processes.running()), wait).await?;
+        self.processes.merge(sightings);
         Ok(())
     }
 
     pub async fn status(&self, node: NodeId, group: GroupId) -> Result<GroupStatus, RequestError> {
-        match self.ask(node, Message::Status(group), ASK_WAIT_MAX).await? {
-            Answer::Status(s) => Ok(*s),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Sends a message whose only successful reply is `Done`.
-    pub async fn execute(
-        &self,
-        node: NodeId,
-        message: Message,
-        wait: Duration,
-    ) -> Result<(), RequestError> {
-        match self.ask(node, message, wait).await? {
-            Answer::Done => Ok(()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(*self.ask(node, to_member::Status(group), ASK_WAIT_MAX).await?)
     }
 
     /// Sends the group's state, which may be newer than the snapshot that openraft asked for.
@@ -249,15 +231,11 @@ impl Router {
         }
         let _hold = source.hold_log();
         let (meta, SnapshotFile { id, path, len }) = blocking(move || source.into_file()).await?;
-        let send = |message| async move {
-            match self.ask(target, message, CHUNK_WAIT_MAX).await? {
-                Answer::Offset(at) => Ok(at),
-                other => Err(unexpected(&other)),
-            }
-        };
+
         // The open file stays readable even if a newer snapshot replaces it.
         let file = Arc::new(blocking(move || File::open(path)).await?);
-        let mut offset = send(Message::SnapshotBegin { group, id: id.clone(), len }).await?;
+        let begin = to_member::SnapshotBegin { group, id: id.clone(), len };
+        let mut offset = self.ask(target, begin, CHUNK_WAIT_MAX).await?;
         tracing::info!(group, target, id, len, offset, "sending a snapshot");
         while offset < len {
             let size = usize::try_from(len - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
@@ -265,18 +243,16 @@ impl Router {
             let data =
                 blocking(move || file.read_exact_at(&mut data, offset).map(|()| data)).await?;
             metrics::counter!("quorate_raft_snapshot_sent_bytes_total").increment(size as u64);
-            let now = send(Message::SnapshotChunk { group, id: id.clone(), offset, data }).await?;
+            let chunk = to_member::SnapshotChunk { group, id: id.clone(), offset, data };
+            let now = self.ask(target, chunk, CHUNK_WAIT_MAX).await?;
             if now <= offset || now > len {
                 return Err(format!("snapshot {id}: at {now} after a chunk at {offset}").into());
             }
             offset = now;
         }
         let hash = blocking(move || hash_file(&file)).await?;
-        let install = Message::SnapshotInstall { group, id, len, hash, vote, meta };
-        match self.ask(target, install, INSTALL_WAIT_MAX).await? {
-            Answer::Installed(r) => Ok(r),
-            other => Err(unexpected(&other)),
-        }
+        let install = to_member::SnapshotInstall { group, id, len, hash, vote, meta };
+        self.ask(target, install, INSTALL_WAIT_MAX).await
     }
 }
 
@@ -331,23 +307,22 @@ impl Router {
         let wait = option.soft_ttl().max(APPEND_WAIT_MIN);
         let known = &self.acknowledged;
         let confirmed_ms = self.contacts.lock().get(&group).and_then(|contact| contact.age_ms());
-        let message = Message::Append(group, rpc, confirmed_ms);
+        let message = to_member::Append(group, rpc, confirmed_ms);
         let answer = match self.ask_raft(target, message, wait).await? {
-            Answer::Append(AppendEntriesResponse::Success) if cut_at.is_some() => {
+            AppendEntriesResponse::Success if cut_at.is_some() => {
                 AppendEntriesResponse::PartialSuccess(cut_at)
             }
             // These replies would be fatal to openraft: a partial success, which our nodes never
             // send, and a conflict at the start of the log.
-            Answer::Append(AppendEntriesResponse::PartialSuccess(_)) => {
+            AppendEntriesResponse::PartialSuccess(_) => {
                 return Err(rpc_error(RequestError::Answer("unexpected partial append".into())));
             }
-            Answer::Append(AppendEntriesResponse::Conflict) if before.is_none() => {
+            AppendEntriesResponse::Conflict if before.is_none() => {
                 return Err(rpc_error(RequestError::Answer(
                     "conflict at the start of the log".into(),
                 )));
             }
-            Answer::Append(r) => r,
-            other => return Err(rpc_error(unexpected(&other))),
+            other => other,
         };
         match answer {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {

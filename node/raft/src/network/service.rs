@@ -2,7 +2,9 @@
 //!
 //! The leader or candidate in a message must be the node named in the sender's certificate.
 
-use super::protocol::{Admission, Answer, Envelope, Message, WIRE_VERSION, exclusion_reason};
+use super::protocol::{
+    Admission, Answer, Envelope, Message, RaftCall, WIRE_VERSION, exclusion_reason,
+};
 use super::router::Router;
 use super::transfer::Incoming;
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
@@ -18,6 +20,7 @@ use futures::future::join_all;
 use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{self, PeerIdentity, Service, ServiceError};
+use quorate_protocol::request::Replied;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -118,7 +121,13 @@ impl RaftService {
         let open_to_all = matches!(request.body, Message::Presence(_) | Message::Rejoin(_));
         let answer = match self.router.processes.meet(process) {
             Err(why) if !open_to_all => Answer::Failed(why),
-            _ => self.handle(&from, start, request.body).await?,
+            _ => match self.refuse_if_excluded(&request.body) {
+                Some(refusal) => refusal,
+                None => self
+                    .handle(&from, start, request.body)
+                    .await?
+                    .map_or_else(Answer::Failed, Replied::into_wire),
+            },
         };
         Ok(self.router.encode(answer))
     }
@@ -195,12 +204,13 @@ impl RaftService {
         }
     }
 
+    /// Answers a message. The inner error becomes [`Answer::Failed`].
     async fn handle(
         &self,
         from: &PeerIdentity,
         start: u64,
         message: Message,
-    ) -> Result<Answer, ServiceError> {
+    ) -> Result<Result<Replied<Answer>, String>, ServiceError> {
         let check_sender = |vote: &Vote| {
             if vote.leader_id.node_id == from.node {
                 return Ok(());
@@ -209,20 +219,18 @@ impl RaftService {
             tracing::error!("refused a raft message: {why}");
             Err(ServiceError::Forbidden(why))
         };
-        if let Some(out) = self.refuse_if_excluded(&message) {
-            return Ok(out);
-        }
-        Ok(match message {
-            Message::Hello => {
+
+        Ok(Ok(match message.into() {
+            RaftCall::Hello(reply) => {
                 let groups = self.groups.read().clone();
                 let initialized = groups
                     .iter()
                     .filter(|(_, m)| !m.group.status().voters.is_empty())
                     .map(|(id, _)| *id)
                     .collect();
-                Answer::Hello { initialized }
+                reply.send(initialized)
             }
-            Message::Append(g, r, confirmed_ms) => {
+            RaftCall::Append(g, r, confirmed_ms, reply) => {
                 check_sender(&r.vote)?;
                 let group = self.group(g)?;
                 // Other nodes may have finished a deletion that would free this disk, too.
@@ -230,99 +238,97 @@ impl RaftService {
                     && group.check_space() == Err(NoSpace::Here)
                     && self.router.processes.measure_disk().is_some_and(Space::is_very_low)
                 {
-                    return Ok(Answer::Failed(NoSpace::Here.to_string()));
+                    return Ok(Err(NoSpace::Here.to_string()));
                 }
-                let reply = group.raft().append_entries(r).await.map_err(failed)?;
+                let appended = group.raft().append_entries(r).await.map_err(failed)?;
                 if let Some(ms) = confirmed_ms {
                     group.contact().confirm(std::time::Duration::from_millis(ms));
                 }
-                Answer::Append(reply)
+                reply.send(appended)
             }
-            Message::Vote(g, r) => {
+            RaftCall::Vote(g, r, reply) => {
                 check_sender(&r.vote)?;
                 if let Some(why) =
                     self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
                 {
-                    return Ok(Answer::Failed(why.to_string()));
+                    return Ok(Err(why.to_string()));
                 }
-                Answer::Vote(self.group(g)?.raft().vote(r).await.map_err(failed)?)
+                reply.send(self.group(g)?.raft().vote(r).await.map_err(failed)?)
             }
-            Message::PreVote(g, r) => {
+            RaftCall::PreVote(g, r, reply) => {
                 check_sender(&r.vote)?;
                 if let Some(why) =
                     self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
                 {
-                    return Ok(Answer::Failed(why.to_string()));
+                    return Ok(Err(why.to_string()));
                 }
-                Answer::Vote(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?)
+                reply.send(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?)
             }
-            Message::Transfer(g, r) => {
+            RaftCall::Transfer(g, r, reply) => {
                 check_sender(r.from_leader())?;
                 let done = self.group(g)?.raft().handle_transfer_leader(r).await;
-                Answer::Transfer(done.map_err(failed)?)
+                reply.send(done.map_err(failed)?)
             }
-            Message::SnapshotBegin { group, id, len } => {
+            RaftCall::SnapshotBegin(group, id, len, reply) => {
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 let dir = member.group.reader().incoming_dir();
                 let (new, offset) = Incoming::begin(dir, id, len).await.map_err(failed)?;
                 // The rest of the file, and its rows in the store.
                 if Reservation::new(dir, 2 * len - offset).is_none() {
-                    return Ok(Answer::Failed(
-                        "this node's disk has no space for the snapshot".into(),
-                    ));
+                    return Ok(Err("this node's disk has no space for the snapshot".into()));
                 }
                 *incoming = Some(new);
-                Answer::Offset(offset)
+                reply.send(offset)
             }
-            Message::SnapshotChunk { group, id, offset, data } => {
+            RaftCall::SnapshotChunk(group, id, offset, data, reply) => {
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 match incoming.as_mut().filter(|i| i.id() == id) {
-                    Some(i) => Answer::Offset(i.take(offset, data).await.map_err(failed)?),
-                    None => Answer::Failed("no such transfer; restart it".into()),
+                    Some(i) => reply.send(i.take(offset, data).await.map_err(failed)?),
+                    None => return Ok(Err("no such transfer; restart it".into())),
                 }
             }
-            Message::SnapshotInstall { group, id, len, hash, vote, meta } => {
+            RaftCall::SnapshotInstall(group, id, len, hash, vote, meta, reply) => {
                 check_sender(&vote)?;
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 let Some(i) = incoming.take().filter(|i| i.id() == id) else {
-                    return Ok(Answer::Failed("no such transfer; restart it".into()));
+                    return Ok(Err("no such transfer; restart it".into()));
                 };
                 match i.finish(len, hash).await {
-                    Err(why) => Answer::Failed(why),
+                    Err(why) => return Ok(Err(why)),
                     Ok(file) => {
                         let s = Snapshot { meta, snapshot: SnapshotSource::Received(file) };
                         let done = member.group.raft().install_full_snapshot(vote, s).await;
-                        Answer::Installed(done.map_err(failed)?)
+                        reply.send(done.map_err(failed)?)
                     }
                 }
             }
-            Message::VotedFor(g) => Answer::VotedFor(self.member(g)?.log.voted_for()),
-            Message::Status(g) => Answer::Status(Box::new(self.group(g)?.status())),
-            Message::Change(g, c) => match self.group(g)?.change(c).await {
-                Ok(()) => Answer::Done,
-                Err(why) => Answer::Failed(why),
+            RaftCall::VotedFor(g, reply) => reply.send(self.member(g)?.log.voted_for()),
+            RaftCall::Status(g, reply) => reply.send(Box::new(self.group(g)?.status())),
+            RaftCall::Change(g, c, reply) => match self.group(g)?.change(c).await {
+                Ok(()) => reply.send(()),
+                Err(why) => return Ok(Err(why)),
             },
-            Message::MayJoin(node, incarnation) => {
+            RaftCall::MayJoin(node, incarnation, reply) => {
                 match self.router.known.may_join(node, incarnation) {
-                    Ok(()) => Answer::Done,
-                    Err(e) => Answer::Failed(e.to_string()),
+                    Ok(()) => reply.send(()),
+                    Err(e) => return Ok(Err(e.to_string())),
                 }
             }
-            Message::Acknowledged(group, ends) => {
+            RaftCall::Acknowledged(group, ends, reply) => {
                 self.record_broadcast(group, &ends);
-                Answer::Done
+                reply.send(())
             }
-            Message::Rejoin(has) => {
+            RaftCall::Rejoin(has, reply) => {
                 let admission = self.decide_admission(from.node, start, &has).await;
-                Answer::Rejoin(admission, self.router.processes.history(from.node))
+                reply.send((admission, self.router.processes.history(from.node)))
             }
-            Message::Presence(sightings) => {
+            RaftCall::Presence(sightings, reply) => {
                 self.router.processes.merge(sightings);
-                Answer::Presence(self.router.processes.running())
+                reply.send(self.router.processes.running())
             }
-        })
+        }))
     }
 }

@@ -102,13 +102,13 @@ fn check_exchange(line: &str) -> anyhow::Result<String> {
             kind::<ExchangeRequest, ExchangeReply>(decode(1, request)?, decode(1, reply)?)
         }
         services::HOME_CHUNKS => {
-            kind::<ChunkRequest<Vec<u8>>, ChunkReply>(decode(1, request)?, decode(1, reply)?)
+            kind::<ChunkRequest, ChunkReply>(decode(1, request)?, decode(1, reply)?)
         }
         services::HOME => match serde_json::from_slice(request)? {
             HomeRequest::Operation(_, operation) => {
                 format!("operation {:?}", discriminant(&operation))
             }
-            other => format!("{:?}", discriminant(&other)),
+            HomeRequest::Node(request) => format!("{:?}", discriminant(&request)),
         },
         _ => String::new(),
     };
@@ -129,7 +129,7 @@ fn variants() -> Value {
         "custodian request": of::<CustodianRequest>(), "custodian reply": of::<CustodianReply>(),
         "node request": of::<NodeRequest>(), "node reply": of::<NodeReply>(),
         "exchange request": of::<ExchangeRequest>(), "exchange reply": of::<ExchangeReply>(),
-        "chunk request": of::<ChunkRequest<Vec<u8>>>(), "chunk reply": of::<ChunkReply>(),
+        "chunk request": of::<ChunkRequest>(), "chunk reply": of::<ChunkReply>(),
         "home command": of::<quorate_home::Command>(), "custodian command": of::<quorate_custody::Command>(),
     })
 }

@@ -12,7 +12,7 @@ use quorate_net::peer::{
 };
 use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::backup::{BACKUP_VERSION, Manifest, SignedFile};
-use quorate_protocol::peer::PROTOCOL_VERSION;
+use quorate_protocol::peer::{CustodianRequest, PROTOCOL_VERSION};
 use quorate_tests::deployment::{NodeName, tail};
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
         [Err(CallError::Refused(Invalid(_))), Err(CallError::Refused(NoService(_)))]
     );
     ensure!(expected, "{refused:?}");
-    call(services::CUSTODIAN, 0).await?;
+    client.call(&to, services::CUSTODIAN, CustodianRequest::SealingKey.encode(None), WAIT).await?;
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use super::*;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::wrap::{unwrap, wrap};
 use quorate_core::sharing::{combine, commitment, reshare, split};
+use quorate_protocol::request::Replied;
 use quorate_protocol::reshare::*;
 
 const OLD: &str = "abcde";
@@ -232,7 +233,7 @@ impl Scene {
             _ => unreachable!(),
         };
         let committed = bench.propose(vec![Command::Move(Box::new(Move { ca: CA, batch, step }))]);
-        mover.finish(request, &committed[0], &mut bench.rng)
+        mover.finish(&request.clone().into(), &committed[0], &mut bench.rng).map(Replied::into_wire)
     }
 
     fn deal_request(&self) -> DealRequest {
@@ -289,7 +290,7 @@ impl Scene {
             .map(|n| {
                 let delivery = Delivery::new(&self.batch, dealt, &id(n));
                 match self.ask(n, &ReshareRequest::Store(delivery, checks.clone()))? {
-                    ReshareReply::Stored { confirmation, .. } => Ok(confirmation),
+                    ReshareReply::Stored(stored) => Ok(stored.confirmation),
                     other => panic!("{other:?}"),
                 }
             })

@@ -122,6 +122,6 @@ fn a_repair_keeps_the_purpose() {
     assert!(matches!(s.store_repair('d', disguised), Err(MoveRefusal::Unproven(_))));
 
     s.claim(Admin(EPOCH));
-    assert_eq!(s.store_repair('d', parts), Ok(ReshareReply::Repaired));
+    assert_eq!(s.store_repair('d', parts), Ok(ReshareReply::Repaired(())));
     s.at('d').assert_admin_key(&any(3, OLD), 0);
 }

@@ -61,7 +61,7 @@ fn a_repair_restores_the_missing_shares_and_the_spare_dealer() {
     s.wait(1_000 * HOUR);
     assert!(!s.opens(OLD, "abd", 0));
     for _ in 0..2 {
-        assert_eq!(s.repair('d'), Ok(ReshareReply::Repaired));
+        assert_eq!(s.repair('d'), Ok(ReshareReply::Repaired(())));
         assert!(s.opens(OLD, "abd", 0) && s.opens(OLD, "bcd", 0));
     }
     assert_eq!((s.at('a').generations(1), s.at('d').bench.live()), (vec![0], vec![(1, 2)]));

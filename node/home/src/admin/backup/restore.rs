@@ -7,9 +7,10 @@ use crate::error::{Result, invalid, no_quorum, not_done};
 use crate::forward::Home;
 use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
+use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, Mono, WallMs};
+use quorate_core::types::{ChatId, CustodianId, Mono, WallMs};
 use quorate_home::backup::compare::{self, Answers, Comparison};
 use quorate_home::backup::{compared_until, losses, repeated_until, restore_row};
 use quorate_home::command::{BackupStep, RestoreStep, SetPolicy};
@@ -21,9 +22,10 @@ use quorate_protocol::backup::{
     Binary, CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest,
 };
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest,
+    CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian,
 };
-use quorate_protocol::reshare::{Holding, ReshareReply};
+use quorate_protocol::request::Request;
+use quorate_protocol::reshare::Holding;
 use serde_json::{Value, json};
 
 const ANSWER_MS_MAX: u64 = 10_000;
@@ -169,18 +171,31 @@ impl Restore<'_> {
     }
 
     /// Asks all reachable custodians. Fails unless their answers allow a decision.
-    async fn ask<T>(
+    async fn ask<R: Request<CustodianRequest>>(&self, request: R) -> Result<Answers<R::Reply>> {
+        let (cx, request) = (&self.home.parts, &request);
+        self.gather(|id| async move {
+            cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await.ok()
+        })
+        .await
+    }
+
+    async fn holdings(&self, keys: Vec<KeyRef>) -> Result<Answers<Vec<Option<Holding>>>> {
+        let (cx, request) = (&self.home.parts, &reshare_step::Holdings(keys));
+        self.gather(|id| async move {
+            Some(cx.ask_reshare(&id, request.clone(), ANSWER_MS_MAX).await.ok()?.ok()?.keys)
+        })
+        .await
+    }
+
+    /// Runs `ask` for each reachable custodian, and fails unless enough of them answer.
+    async fn gather<T, F: Future<Output = Option<T>>>(
         &self,
-        request: &CustodianRequest,
-        read: fn(CustodianReply) -> Option<T>,
+        ask: impl Fn(CustodianId) -> F,
     ) -> Result<Answers<T>> {
         let cx = &self.home.parts;
         let reachable =
             cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
-        let replies = join_all(reachable.map(|id| async move {
-            let reply = cx.custodians.ask(&id, request, ANSWER_MS_MAX).await.ok()?;
-            Some((id, read(reply)?))
-        }));
+        let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
         let answers: Answers<T> = replies.await.into_iter().flatten().collect();
         let (policy, answered) = (&cx.config.policy, answers.keys().cloned().collect());
         if compare::suffice(policy, &answered) {
@@ -209,8 +224,7 @@ impl Restore<'_> {
                 sample.truncate(KEYS_PER_REQUEST_MAX);
                 let (keys, rows): (Vec<_>, Vec<_>) = sample.into_iter().unzip();
                 let keys = keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }).collect();
-                let request = CustodianRequest::Reshare(Box::new(ReshareRequest::Holdings(keys)));
-                let answers = self.ask(&request, read_holdings).await?;
+                let answers = self.holdings(keys).await?;
                 let elsewhere = compare::newer_holders(policy, &rows, &answers, |row, _, under| {
                     row.policy == own && under != own
                 });
@@ -254,9 +268,8 @@ impl Restore<'_> {
         }
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
-        let read =
-            |reply| if let CustodianReply::HeldChats(page) = reply { Some(page) } else { None };
-        let answers = self.ask(&CustodianRequest::HeldChats { after }, read).await?;
+
+        let answers = self.ask(to_custodian::HeldChats { after }).await?;
         let HeldChats { chats, until } = compare::next_chats(&cx.config.policy, &own, &answers);
         if Some(until) <= after {
             return Err(not_done("the custodians' lists of chats do not advance"));
@@ -285,10 +298,9 @@ impl Restore<'_> {
         let saved = shard.view(|kv| repeated_until(kv, &chat))?;
         let mut after = saved.unwrap_or(compare::first_deletion(self.backup_ms));
         let mut knows_orphans = false;
-        let read =
-            |reply| if let CustodianReply::KeptDeletions(page) = reply { Some(page) } else { None };
+
         loop {
-            let answers = self.ask(&CustodianRequest::KeptDeletions { chat, after }, read).await?;
+            let answers = self.ask(to_custodian::KeptDeletions { chat, after }).await?;
             let (statements, next) =
                 compare::next_deletions(&cx.config.policy, (chat, after), &answers);
             if !statements.is_empty() {
@@ -317,9 +329,7 @@ impl Restore<'_> {
     }
 
     async fn inventories(&self, comparison: &Comparison) -> Result<Answers<Inventory>> {
-        let read =
-            |reply| if let CustodianReply::Inventory(one) = reply { Some(one) } else { None };
-        self.ask(&CustodianRequest::Inventory(comparison.request.clone()), read).await
+        self.ask(to_custodian::Inventory(comparison.request.clone())).await
     }
 
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
@@ -341,9 +351,4 @@ impl Restore<'_> {
             }
         }
     }
-}
-
-fn read_holdings(reply: CustodianReply) -> Option<Vec<Option<Holding>>> {
-    let CustodianReply::Reshare(reply) = reply else { return None };
-    if let ReshareReply::Holdings { keys, .. } = *reply { Some(keys) } else { None }
 }

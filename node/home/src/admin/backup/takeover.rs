@@ -13,10 +13,7 @@ use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::backup::{BackupRequest, Binary, RestoreRequest};
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest,
-};
-use quorate_protocol::reshare::ReshareReply;
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
 use quorate_protocol::takeover::{
     CheckedKeys, ClusterToken, PreparedTakeover, SignedTakeover, TakeoverRequest, Takeovers, decide,
 };
@@ -75,14 +72,10 @@ pub async fn answer(home: &Home, request: TakeoverRequest) -> Result<Value> {
 }
 
 async fn ask(home: &Home, step: Option<Box<SignedTakeover>>) -> Reports {
-    let (cx, request) = (&home.parts, &CustodianRequest::Takeover(step));
+    let (cx, request) = (&home.parts, &to_custodian::Takeover(step));
     let ask = |id: CustodianId| async move {
-        let report = match cx.custodians.ask(&id, request, ANSWER_MS_MAX).await {
-            Ok(CustodianReply::Takeovers(known)) => Ok(*known),
-            Ok(_) => Err(format!("custodian {id} sent an unexpected reply")),
-            Err(e) => Err(e.to_string()),
-        };
-        (id, report)
+        let report = cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await;
+        (id, report.map(|known| *known).map_err(|e| e.to_string()))
     };
     join_all(cx.transport.custodians().into_keys().map(ask)).await.into_iter().collect()
 }
@@ -215,8 +208,8 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
     let mut trusted = BTreeSet::from_iter(cx.transport.custodians().into_keys());
     trusted.retain(|id| !keys.is_empty() && cx.custodians.answers(id));
     let ask = |id: CustodianId| async move {
-        match cx.ask_reshare(&id, ReshareRequest::Holdings(keys.clone()), ANSWER_MS_MAX).await {
-            Ok(ReshareReply::Holdings { keys, .. }) => Some((id, keys)),
+        match cx.ask_reshare(&id, reshare_step::Holdings(keys.clone()), ANSWER_MS_MAX).await {
+            Ok(Ok(held)) => Some((id, held.keys)),
             _ => None,
         }
     };

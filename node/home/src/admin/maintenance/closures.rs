@@ -8,7 +8,7 @@ use quorate_authz::identity::agree_to_close;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_home::{Command, read};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
-use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, CustodianReply, CustodianRequest};
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, to_custodian};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Pause between two rounds while a list has unread accounts.
@@ -66,11 +66,8 @@ async fn catch_up(
         if own.count == total || own.pending.len() >= PENDING_MAX {
             break;
         }
-        let request = CustodianRequest::ClosedAccounts { skip: own.count };
-        let reply = cx.custodians.ask(custodian, &request, ANSWER_MS_MAX).await;
-        let CustodianReply::ClosedAccounts(page) = reply.map_err(not_done)? else {
-            return Err(not_done("unexpected reply"));
-        };
+        let request = to_custodian::ClosedAccounts { skip: own.count };
+        let page = cx.custodians.ask(custodian, request, ANSWER_MS_MAX).await.map_err(not_done)?;
         for account in page.into_iter().take(ACCOUNTS_PER_PAGE) {
             let others = reports.iter().filter(|(_, other)| other.pending.contains(&account));
             let agreed = others.map(|(id, _)| id).chain([custodian]).cloned().collect();

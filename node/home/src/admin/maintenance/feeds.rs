@@ -3,7 +3,7 @@
 use crate::context::{Context, CustodianStanding};
 use quorate_core::types::CustodianId;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
-use quorate_protocol::peer::{CustodianReply, CustodianRequest};
+use quorate_protocol::peer::to_custodian;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,12 +57,8 @@ impl FeedPoller {
     async fn poll(&mut self, asked: u64) -> WorkResult<()> {
         let (cx, custodian, seen) = (&self.cx, &self.custodian, std::mem::take(&mut self.seen));
         let since = if self.turn.is_multiple_of(PROMPT_EVERY) { 0 } else { seen };
-        let request = CustodianRequest::Feed { since };
-        let CustodianReply::Feed(feed) =
-            cx.custodians.ask(custodian, &request, FEED_WAIT_MS).await?
-        else {
-            return Err("unexpected reply".into());
-        };
+        let request = to_custodian::Feed { since };
+        let feed = cx.custodians.ask(custodian, request, FEED_WAIT_MS).await?;
         cx.leases.on_feed(custodian, &feed);
         cx.custodians.state(custodian).rolled_back_ms = feed.rolled_back_ms;
         let mut changes = cx.changes.write();

@@ -8,8 +8,7 @@ use quorate_home::command::{DeletionStep, EpochAck};
 use quorate_home::read::OutboxItem;
 use quorate_home::{Command, read};
 use quorate_protocol::peer::{
-    AbandonOutcome, AbandonRequest, CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef,
-    StoreOutcome,
+    AbandonOutcome, AbandonRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome, to_custodian,
 };
 use std::sync::Arc;
 
@@ -79,18 +78,18 @@ impl Queue for Abandonments {
         let Recipient { cx, shard, custodian } = to;
         let acks = Vec::from_iter(keys.iter().map(|key| (custodian.clone(), key.key_id)));
         let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
-        let request = CustodianRequest::Abandon(AbandonRequest { home, deployment, keys });
-        match cx.custodians.ask(custodian, &request, ABANDON_MS_MAX).await.map_err(not_done)? {
-            // A permanent refusal also ends delivery: only a deletion or a shred removes that share.
-            CustodianReply::Abandon(outcomes) if outcomes.len() == acks.len() => {
-                let kept = acks.iter().zip(outcomes).filter(|(_, o)| *o == AbandonOutcome::Refused);
-                let kept = Vec::from_iter(kept.map(|((_, key_id), _)| *key_id));
-                if !kept.is_empty() {
-                    shard.propose(Command::Deletion(DeletionStep::NotAbandoned(kept))).await?;
-                }
-                shard.propose(Command::AbandonAcks(acks)).await.map(|_| Sent::default())
-            }
-            _ => Err(not_done("unexpected reply")),
+        let request = to_custodian::Abandon(AbandonRequest { home, deployment, keys });
+        let outcomes =
+            cx.custodians.ask(custodian, request, ABANDON_MS_MAX).await.map_err(not_done)?;
+        if outcomes.len() != acks.len() {
+            return Err(not_done("the reply has the wrong number of outcomes"));
         }
+        // A permanent refusal also ends delivery: only a deletion or a shred removes that share.
+        let kept = acks.iter().zip(outcomes).filter(|(_, o)| *o == AbandonOutcome::Refused);
+        let kept = Vec::from_iter(kept.map(|((_, key_id), _)| *key_id));
+        if !kept.is_empty() {
+            shard.propose(Command::Deletion(DeletionStep::NotAbandoned(kept))).await?;
+        }
+        shard.propose(Command::AbandonAcks(acks)).await.map(|_| Sent::default())
     }
 }

@@ -13,9 +13,7 @@ use quorate_home::command::Prove;
 use quorate_home::proofs::{self, UnprovenReceipt};
 use quorate_log::publish::{Checkpoint, Note, VerifierKey, log_vkey, witness_vkey};
 use quorate_protocol::api::LogStatus;
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, KEYS_PER_REQUEST_MAX, LogProof, ProveRequest, Receipt,
-};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof, ProveRequest, Receipt, to_custodian};
 use quorate_review::{ReceiptLine, ReceiptProof};
 
 /// A custodian must prove a receipt within this time.
@@ -46,19 +44,13 @@ impl Queue for UnprovenReceipts {
 
     async fn send(&mut self, to: &Recipient, some: Vec<UnprovenReceipt>) -> Result<Sent> {
         let Recipient { cx, shard, custodian } = to;
-        let request = CustodianRequest::Prove(ProveRequest {
+        let request = to_custodian::Prove(ProveRequest {
             home: cx.config.home.clone(),
             deployment: cx.config.deployment,
             entries: some.iter().map(|one| one.receipt.entry).collect(),
         });
-        let proof =
-            match cx.custodians.ask(custodian, &request, ANSWER_MS).await.map_err(not_done)? {
-                CustodianReply::Proven(Some(proof)) => proof,
-                CustodianReply::Proven(None) => {
-                    return Err(not_done("its log has no cosignatures"));
-                }
-                _ => return Err(not_done("unexpected reply")),
-            };
+        let proof = cx.custodians.ask(custodian, request, ANSWER_MS).await.map_err(not_done)?;
+        let proof = proof.ok_or_else(|| not_done("its log has no cosignatures"))?;
         let checkpoint = verify_checkpoint(cx, custodian, &proof.note)?;
         let (size, root) = (checkpoint.size, &checkpoint.root);
         let mut receipts = Vec::with_capacity(some.len());

@@ -15,10 +15,11 @@ use quorate_home::moves::decide::{KeyVerdict, judge_key, may_leave_out};
 use quorate_home::moves::state::{self, MoveRow};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::EpochRow;
-use quorate_protocol::peer::{DealRequest, KeyRef, ReshareRequest};
+use quorate_protocol::peer::{DealRequest, KeyRef, ReshareRequest, reshare_step};
+use quorate_protocol::request::Request;
 use quorate_protocol::reshare::{
     self, Batch, BatchStatement, Check, Dealt, Delivery, Generation, KeyRefusal, Lie, MoveRefusal,
-    MovedKey, ReshareReply, Signed, Transcript,
+    MovedKey, Signed, StoredBatch, Transcript,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,10 +80,11 @@ pub struct Mover<'a> {
     unfinished: Mutex<BTreeMap<KeyId, (Mono, u64)>>,
 }
 
-pub fn refusal(id: &CustodianId, reply: &ReshareReply) -> BatchError {
-    BatchError::Other(not_done(match reply {
-        ReshareReply::Refused(why) => format!("{id} refuses: {why}"),
-        _ => format!("{id} sent an invalid reply"),
+/// Describes a custodian's refusal, or with `None` a reply that failed verification.
+pub fn refusal(id: &CustodianId, why: Option<MoveRefusal>) -> BatchError {
+    BatchError::Other(not_done(match why {
+        Some(why) => format!("{id} refuses: {why}"),
+        None => format!("{id} sent an invalid reply"),
     }))
 }
 
@@ -378,16 +380,14 @@ impl<'a> Mover<'a> {
         }
         let commitments = keys.iter().map(|one| one.commitments.clone()).collect();
         let request =
-            ReshareRequest::Deal(DealRequest { batch: batch.clone(), sealing_keys, commitments });
+            reshare_step::Deal(DealRequest { batch: batch.clone(), sealing_keys, commitments });
         let (hash, mut dealt, mut failure) = (batch.hash(), Vec::new(), None);
         for (id, reply) in
             ask_each(self.cx, dealers, batch, STEP_MS_MAX, &|_| request.clone()).await?
         {
             match reply {
-                Ok(ReshareReply::Dealt(one)) if self.is_signed(&one.dealing, &hash, &id) => {
-                    dealt.push(one)
-                }
-                Ok(other) => failure = Some(refusal(&id, &other)),
+                Ok(Ok(one)) if self.is_signed(&one.dealing, &hash, &id) => dealt.push(one),
+                Ok(other) => failure = Some(refusal(&id, other.err())),
                 Err(e) => failure = Some(e.into()),
             }
         }
@@ -406,23 +406,21 @@ impl<'a> Mover<'a> {
     ) -> Result<Vec<Signed<Check>>, BatchError> {
         let hash = batch.hash();
         loop {
-            let request = |id: &CustodianId| ReshareRequest::Check(Delivery::new(batch, dealt, id));
+            let request = |id: &CustodianId| reshare_step::Check(Delivery::new(batch, dealt, id));
             let (mut checks, mut accused) = (Vec::new(), None);
             for (id, reply) in
                 ask_each(self.cx, &self.receivers, batch, STEP_MS_MAX, &request).await?
             {
                 match reply? {
-                    ReshareReply::Checked(check) if self.is_signed(&check, &hash, &id) => {
-                        checks.push(check)
-                    }
-                    ReshareReply::Refused(ref why @ MoveRefusal::BadParts(ref dealer)) => {
+                    Ok(check) if self.is_signed(&check, &hash, &id) => checks.push(check),
+                    Err(ref why @ MoveRefusal::BadParts(ref dealer)) => {
                         accused =
                             Some((Set::from([dealer.clone()]), format!("{id} reports: {why}")));
                     }
                     other => {
                         // It may have replaced its sealing key.
                         self.cx.custodians.forget_sealing_key(&id);
-                        return Err(refusal(&id, &other));
+                        return Err(refusal(&id, other.err()));
                     }
                 }
             }
@@ -453,7 +451,7 @@ impl<'a> Mover<'a> {
         cursor: &[u8],
     ) -> Result<SwitchBatch, BatchError> {
         let request = |id: &CustodianId| {
-            ReshareRequest::Store(Delivery::new(&batch, dealt, id), checks.to_vec())
+            reshare_step::Store(Delivery::new(&batch, dealt, id), checks.to_vec())
         };
         let (hash, transcript) = (batch.hash(), transcript(dealt));
         let (mut confirmations, mut commitments) = (Vec::new(), Vec::new());
@@ -461,7 +459,7 @@ impl<'a> Mover<'a> {
             ask_each(self.cx, &self.receivers, &batch, STORE_MS_MAX, &request).await?
         {
             match reply? {
-                ReshareReply::Stored { confirmation, commitments: own }
+                Ok(StoredBatch { confirmation, commitments: own })
                     if self.is_signed(&confirmation, &hash, &id)
                         && confirmation.body.transcript == transcript
                         && own.len() == batch.keys.len() =>
@@ -469,7 +467,7 @@ impl<'a> Mover<'a> {
                     confirmations.push(confirmation);
                     commitments.push(own.into_flattened().into());
                 }
-                other => return Err(refusal(&id, &other)),
+                other => return Err(refusal(&id, other.err())),
             }
         }
         Ok(SwitchBatch {
@@ -483,19 +481,19 @@ impl<'a> Mover<'a> {
 }
 
 /// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
-pub async fn ask_each(
+pub async fn ask_each<R: Request<ReshareRequest>>(
     cx: &DataKeys,
     ids: &[CustodianId],
     batch: &Batch,
     wait_ms: u64,
-    request: &(dyn Fn(&CustodianId) -> ReshareRequest + Sync),
-) -> Result<Vec<(CustodianId, Result<ReshareReply>)>, BatchError> {
+    request: &(dyn Fn(&CustodianId) -> R + Sync),
+) -> Result<Vec<(CustodianId, Result<Result<R::Reply, MoveRefusal>>)>, BatchError> {
     let asked = Vec::from_iter(ids.iter().map(|id| cx.ask_reshare(id, request(id), wait_ms)));
     let replies = join_all(asked).await;
     let (replies, mut refusals) =
         (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
     for (id, reply) in &replies {
-        if let Ok(ReshareReply::Refused(MoveRefusal::Keys(keys))) = reply
+        if let Ok(Err(MoveRefusal::Keys(keys))) = reply
             && batch.keys.iter().any(|key| keys.contains_key(&key.key_id))
         {
             refusals.insert(id.clone(), keys.clone());

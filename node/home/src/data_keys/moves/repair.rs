@@ -15,9 +15,9 @@ use quorate_home::moves::repair::{is_owed, missing_shares, outcome_of};
 use quorate_home::moves::state::live_split;
 use quorate_home::rows::EpochRow;
 use quorate_protocol::peer::{
-    DealRequest, KEYS_PER_REQUEST_MAX, KeyRef, ReshareRequest, StoreOutcome,
+    DealRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome, reshare_step,
 };
-use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MovedKey, ReshareReply};
+use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Attempts for one batch. Each leaves out the keys that were refused in the one before.
@@ -107,9 +107,9 @@ impl Repairer<'_> {
         if keys.is_empty() {
             return Ok(keys);
         }
-        let request = ReshareRequest::Holdings(keys.iter().map(|(key, _)| key_ref(key)).collect());
+        let request = reshare_step::Holdings(keys.iter().map(|(key, _)| key_ref(key)).collect());
         let holdings = match self.cx.ask_reshare(self.absent, request, STEP_MS_MAX).await? {
-            ReshareReply::Holdings { keys: held, .. } if held.len() == keys.len() => held,
+            Ok(held) if held.keys.len() == keys.len() => held.keys,
             _ => return Err(not_done(format!("{} sent an invalid reply", self.absent))),
         };
         let (mut outcomes, mut left) = (Vec::new(), Vec::new());
@@ -197,39 +197,29 @@ impl Repairer<'_> {
         let deal =
             DealRequest { batch: batch.clone(), sealing_keys, commitments: commitments.clone() };
         let (mut dealt, mut dealings) = (Vec::new(), Vec::new());
-        let request = |_: &CustodianId| ReshareRequest::Deal(deal.clone());
+        let request = |_: &CustodianId| reshare_step::Deal(deal.clone());
         for (id, reply) in ask_each(cx, dealers, &batch, STEP_MS_MAX, &request).await? {
-            match reply? {
-                ReshareReply::Dealt(one) => dealt.push(one),
-                other => return Err(self.refusal(&id, &other)),
-            }
+            dealt.push(reply?.map_err(|why| self.refusal(&id, why))?);
         }
         let request = |id: &CustodianId| {
-            ReshareRequest::RepairParts(Delivery::new(&batch, &dealt, id), absent.clone())
+            reshare_step::RepairParts(Delivery::new(&batch, &dealt, id), absent.clone())
         };
         let replies = ask_each(cx, dealers, &batch, STEP_MS_MAX, &request).await?;
         for ((id, reply), own) in replies.into_iter().zip(&dealt) {
-            match reply? {
-                ReshareReply::RepairParts(parts) => dealings.push((own.dealing.clone(), parts)),
-                other => return Err(self.refusal(&id, &other)),
-            }
+            dealings.push((own.dealing.clone(), reply?.map_err(|why| self.refusal(&id, why))?));
         }
-        let store =
-            ReshareRequest::Repair(Delivery { batch: batch.clone(), dealings }, commitments);
+        let store = reshare_step::Repair(Delivery { batch: batch.clone(), dealings }, commitments);
         let (to, request) = (std::slice::from_ref(self.absent), |_: &CustodianId| store.clone());
         for (id, reply) in ask_each(cx, to, &batch, STEP_MS_MAX, &request).await? {
-            match reply? {
-                ReshareReply::Repaired => {}
-                other => return Err(self.refusal(&id, &other)),
-            }
+            reply?.map_err(|why| self.refusal(&id, why))?;
         }
         Ok(())
     }
 
-    fn refusal(&self, id: &CustodianId, reply: &ReshareReply) -> BatchError {
+    fn refusal(&self, id: &CustodianId, why: MoveRefusal) -> BatchError {
         // Either may have replaced its sealing key.
         self.cx.custodians.forget_sealing_key(id);
         self.cx.custodians.forget_sealing_key(self.absent);
-        refusal(id, reply)
+        refusal(id, Some(why))
     }
 }

@@ -11,8 +11,8 @@ use quorate_home::command::{MoveStep, RetireAnswer, StartMove};
 use quorate_home::moves::state::{self, retire_queue, retire_request};
 use quorate_home::{BATCH_ITEMS_MAX, Command};
 use quorate_net::workers::{Next, WorkResult};
-use quorate_protocol::peer::{KeyRef, ReshareRequest};
-use quorate_protocol::reshare::{Generation, MoveRefusal, ReshareReply};
+use quorate_protocol::peer::{KeyRef, reshare_step};
+use quorate_protocol::reshare::{Generation, MoveRefusal};
 use std::collections::BTreeSet;
 
 /// Pause between two looks for lost custodians, while any custodian has old shares.
@@ -130,8 +130,8 @@ async fn retire(
         request.batch.keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }),
     );
     let log_key = cx.custodians.log_key(id).unwrap_or_default();
-    match cx.ask_reshare(id, ReshareRequest::Retire(request), RETIRE_MS_MAX).await? {
-        ReshareReply::Retired(signed)
+    match cx.ask_reshare(id, reshare_step::Retire(request), RETIRE_MS_MAX).await? {
+        Ok(signed)
             if signed.custodian == *id
                 && signed.body.kept.len() <= keys
                 && signed.is_valid(&hash, &log_key) =>
@@ -144,17 +144,15 @@ async fn retire(
             Ok(((id.clone(), batch, Some(kept)), is_complete))
         }
         // Nobody can verify this batch any more. The move that the signer left in covers its shares.
-        ReshareReply::Refused(MoveRefusal::Untrusted(signer))
+        Err(MoveRefusal::Untrusted(signer))
             if signers.contains(&signer) && has_left(cx, &signer) =>
         {
             Ok(((id.clone(), batch, None), true))
         }
         // A restored home has lost the attestation from the move that replaced this custodian.
-        ReshareReply::Refused(_) if is_outside_refresh => {
-            match cx.ask_reshare(id, ReshareRequest::Holdings(refs), RETIRE_MS_MAX).await? {
-                ReshareReply::Holdings { keys: held, .. }
-                    if held.len() == keys && held.iter().all(Option::is_none) =>
-                {
+        Err(_) if is_outside_refresh => {
+            match cx.ask_reshare(id, reshare_step::Holdings(refs), RETIRE_MS_MAX).await? {
+                Ok(held) if held.keys.len() == keys && held.keys.iter().all(Option::is_none) => {
                     Ok(((id.clone(), batch, Some(BTreeSet::new())), true))
                 }
                 _ => Err(not_done(format!(
@@ -162,7 +160,7 @@ async fn retire(
                 ))),
             }
         }
-        ReshareReply::Refused(why) => Err(not_done(why)),
-        _ => Err(not_done("invalid attestation")),
+        Err(why) => Err(not_done(why)),
+        Ok(_) => Err(not_done("invalid attestation")),
     }
 }

@@ -11,9 +11,7 @@ use quorate_home::Command;
 use quorate_home::command::{RegisterStep, Reply};
 use quorate_home::register::{disclosure_head, disclosures, register_seen, register_tip};
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, DisclosureRequest, DisclosureSeen, DisclosureTip,
-};
+use quorate_protocol::peer::{DisclosureRequest, DisclosureSeen, DisclosureTip, to_custodian};
 use serde::{Deserialize, Serialize};
 
 /// Timeout for one custodian's answer.
@@ -117,13 +115,10 @@ async fn ask(
     custodian: &CustodianId,
     head: Option<DisclosureTip>,
 ) -> Result<Option<DisclosureSeen>> {
-    let request = CustodianRequest::Disclosure(DisclosureRequest {
+    let request = to_custodian::Disclosure(DisclosureRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         head,
     });
-    match cx.custodians.ask(custodian, &request, SYNC_MS_MAX).await.map_err(not_done)? {
-        CustodianReply::Disclosure(seen) => Ok(seen),
-        _ => Err(not_done("unexpected reply")),
-    }
+    cx.custodians.ask(custodian, request, SYNC_MS_MAX).await.map_err(not_done)
 }

@@ -14,9 +14,7 @@ use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, OrderAccountsReply, OrderAccountsRequest, Refusal,
-};
+use quorate_protocol::peer::{OrderAccountsReply, OrderAccountsRequest, Refusal, to_custodian};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Timeout for custodians' answers.
@@ -34,7 +32,7 @@ pub struct Accounts {
 
 /// Asks every custodian about an order's accounts. Fails unless a quorum has approved the order.
 pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Result<Accounts> {
-    let request = CustodianRequest::OrderAccounts(OrderAccountsRequest {
+    let request = to_custodian::OrderAccounts(OrderAccountsRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
         order: *id,
@@ -44,9 +42,9 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
     let mut unreachable = BTreeSet::new();
     for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
         match value {
-            Ok(CustodianReply::OrderAccounts(Some(value))) => drop(told.insert(custodian, value)),
-            Ok(CustodianReply::OrderAccounts(None)) => refused.push((custodian, Refusal::Order)),
-            Ok(_) => drop(unreachable.insert(custodian)),
+            Ok(Some(value)) => drop(told.insert(custodian, value)),
+            Ok(None) => refused.push((custodian, Refusal::Order)),
+
             Err(e) => {
                 tracing::debug!(%custodian, "could not resolve an order's accounts: {e}");
                 unreachable.insert(custodian);

@@ -1,0 +1,194 @@
+//! Pairs each request between nodes with the type of its reply.
+//!
+//! A *family* is the set of requests that one service answers. [`requests!`](crate::requests)
+//! declares it. The model is `HsmRpc` in Juicebox's HSM realm.
+//!
+//! ```text
+//!  caller                          wire                     handler
+//!  a typed request ── into ──▶ enum of requests ── into ──▶ call: its fields and a Responder
+//!  its Reply ◀── read_reply ── enum of replies ◀─────────── Responder::send(its Reply)
+//! ```
+//!
+//! A handler returns [`Replied`], which only a [`Responder`] makes. So it cannot answer with the
+//! reply to another request. A hostile peer still can: [`Request::read_reply`] then fails, in the
+//! one function that sends the family's requests.
+
+/// The enum in which the requests of one service travel.
+pub trait Family {
+    /// The enum in which replies and failures travel.
+    type WireReply;
+}
+
+/// A request of the family `F`.
+pub trait Request<F: Family>: Into<F> + Clone + Send + Sync {
+    type Reply: Send;
+
+    /// Extracts the reply. The caller handles the family's failures first.
+    fn read_reply(reply: F::WireReply) -> Result<Self::Reply, WrongReply>;
+}
+
+/// A peer sent a reply of another kind than its request has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the reply does not fit the request")]
+pub struct WrongReply;
+
+/// Accepts the reply `T` to one request, and puts it into the enum `W`.
+pub struct Responder<T, W>(fn(T) -> W);
+
+impl<T, W> Responder<T, W> {
+    /// Only `requests!` calls this.
+    #[doc(hidden)]
+    pub fn new(variant: fn(T) -> W) -> Self {
+        Self(variant)
+    }
+
+    pub fn send(&self, reply: T) -> Replied<W> {
+        Replied(self.0(reply))
+    }
+}
+
+/// A reply that fits its request.
+#[must_use]
+pub struct Replied<W>(W);
+
+impl<W> Replied<W> {
+    pub fn into_wire(self) -> W {
+        self.0
+    }
+}
+
+/// Declares a family of requests, each with its reply.
+///
+/// ```
+/// use quorate_protocol::request::{Replied, Request};
+///
+/// quorate_protocol::requests! {
+///     /// A request to a counter.
+///     pub enum CounterRequest, typed in to_counter, handled as CounterCall;
+///     /// A counter's reply. The variants here are failures, which answer any request.
+///     pub enum CounterReply { Busy }
+///
+///     Read | Add(amount: u64) => Value(u64),
+///     Reset { to: u64 } => Done(()),
+/// }
+///
+/// fn handle(request: CounterRequest) -> Replied<CounterReply> {
+///     match request.into() {
+///         CounterCall::Read(reply) => reply.send(7),
+///         CounterCall::Add(amount, reply) => reply.send(7 + amount),
+///         CounterCall::Reset(_to, reply) => reply.send(()),
+///     }
+/// }
+///
+/// # fn main() {
+/// let reply = handle(to_counter::Add(1).into()).into_wire();
+/// assert_eq!(to_counter::Add::read_reply(reply), Ok(8));
+/// # }
+/// ```
+///
+/// - Variants are encoded by position, so add a new line at the end.
+/// - If a field's type has the name of a request, write it with its path.
+/// - `wrapped in Name { fields };` after the first line adds a variant that has no reply of its own.
+#[macro_export]
+macro_rules! requests {
+    (
+        $(#[$request_meta:meta])*
+        pub enum $family:ident, typed in $module:ident, handled as $call:ident;
+        $(wrapped in $(#[$wrapper_meta:meta])* $wrapper:ident $wrapper_fields:tt;)?
+        $(#[$reply_meta:meta])*
+        pub enum $wire_reply:ident {
+            $($(#[$failure_meta:meta])* $failure:ident $(($($a:tt)*))? $({$($b:tt)*})?),* $(,)?
+        }
+        $(
+            $(
+                $(#[$meta:meta])*
+                $name:ident
+                $(($($item:ident: $item_type:ty),+))?
+                $({$($(#[$field_meta:meta])* $field:ident: $field_type:ty),+ $(,)?})?
+            )|+ => $variant:ident($reply:ty),
+        )+
+    ) => {
+        $(#[$request_meta])*
+        pub enum $family {
+            $($(#[$wrapper_meta])* $wrapper $wrapper_fields,)?
+            $($(
+                $(#[$meta])*
+                $name $(($($item_type),+))? $({$($(#[$field_meta])* $field: $field_type),+})?,
+            )+)+
+        }
+
+        $(#[$reply_meta])*
+        pub enum $wire_reply {
+            $($(#[$failure_meta])* $failure $(($($a)*))? $({$($b)*})?,)*
+            $($variant($reply),)+
+        }
+
+        impl $crate::request::Family for $family {
+            type WireReply = $wire_reply;
+        }
+
+        #[doc = concat!("One type for each variant of [`", stringify!($family), "`].")]
+        pub mod $module {
+            use super::*;
+            $($($crate::requests! {
+                @struct $(#[$meta])* $name $(($($item_type),+))? $({$($field: $field_type),+})?
+            })+)+
+        }
+
+        $($(
+            impl From<$module::$name> for $family {
+                fn from(request: $module::$name) -> Self {
+                    let $module::$name $(($($item),+))? $({$($field),+})? = request;
+                    Self::$name $(($($item),+))? $({$($field),+})?
+                }
+            }
+
+            impl $crate::request::Request<$family> for $module::$name {
+                type Reply = $reply;
+
+                fn read_reply(
+                    reply: $wire_reply,
+                ) -> ::std::result::Result<$reply, $crate::request::WrongReply> {
+                    match reply {
+                        $wire_reply::$variant(reply) => Ok(reply),
+                        _ => Err($crate::request::WrongReply),
+                    }
+                }
+            }
+        )+)+
+
+        #[doc = concat!("A received [`", stringify!($family), "`]: its fields, then its responder.")]
+        pub enum $call {
+            $($wrapper,)?
+            $($($name(
+                $($($item_type,)+)?
+                $($($field_type,)+)?
+                $crate::request::Responder<$reply, $wire_reply>,
+            ),)+)+
+        }
+
+        impl From<$family> for $call {
+            fn from(request: $family) -> Self {
+                match request {
+                    $($family::$wrapper { .. } => Self::$wrapper,)?
+                    $($($family::$name $(($($item),+))? $({$($field),+})? => Self::$name(
+                        $($($item,)+)?
+                        $($($field,)+)?
+                        $crate::request::Responder::new($wire_reply::$variant),
+                    ),)+)+
+                }
+            }
+        }
+    };
+
+    (@struct $(#[$meta:meta])* $name:ident {$($field:ident: $type:ty),+}) => {
+        $(#[$meta])*
+        #[derive(Clone)]
+        pub struct $name { $(pub $field: $type),+ }
+    };
+    (@struct $(#[$meta:meta])* $name:ident $(($($type:ty),+))?) => {
+        $(#[$meta])*
+        #[derive(Clone)]
+        pub struct $name $(($(pub $type),+))?;
+    };
+}
