@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod crypto;
+pub mod migration;
 pub mod planted;
 pub mod policy;
 pub mod refusal;

@@ -11,7 +11,7 @@ use std::str::FromStr;
 const FIRST_VERSIONS: &[Version] = &[Version(0, 1, 0), Version(0, 2, 0)];
 
 /// Lower levels belong to the preview 0.1.0, whose formats no later version reads.
-const OLDEST_LEVEL: u32 = 2;
+pub(crate) const OLDEST_LEVEL: u32 = 2;
 
 /// The highest real feature level. Higher ones exist only in [simulated](simulate_later) versions.
 pub const NEWEST_LEVEL: u32 = FIRST_VERSIONS.len() as u32;

@@ -2,6 +2,7 @@
 //!
 //! A state machine uses one ordered key space: a store transaction on a node, a map in tests.
 
+use super::table::TableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -51,6 +52,11 @@ pub trait Machine: Send + Sync + 'static {
     /// Only if the store fails. A malformed command is already committed, so it must produce an
     /// encoded refusal on every node, never an error or a panic.
     fn apply(&self, kv: &mut dyn Kv, at: Position, command: &[u8]) -> Result<Vec<u8>, KvError>;
+
+    /// Returns the tables, so that their rows can be [migrated](crate::migration).
+    fn tables(&self) -> Vec<TableId> {
+        Vec::new()
+    }
 }
 
 /// An in-memory [`Kv`] for tests and the simulation.

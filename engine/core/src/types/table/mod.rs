@@ -30,7 +30,11 @@ pub use key::{AsKey, Key, KeyPart, StartsWith};
 pub use row::{Nothing, Raw, RawArray, RowFormat};
 pub use scan::Scan;
 
+use crate::migration::{self, Migrate, Simulated, Versions};
 use crate::types::kv::{Kv, KvError, KvRead, Row};
+use crate::version::NEWEST_LEVEL;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::marker::PhantomData;
 
@@ -38,17 +42,42 @@ use std::marker::PhantomData;
 const KEY_BYTES_TYPICAL: usize = 112;
 
 /// What identifies a table and its format, whatever its types are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct TableId {
     /// The first byte of every key.
     pub number: u8,
     /// The name in errors and dumps.
     pub name: &'static str,
-    /// The format version of the rows.
+    /// The format version of the row type. Stored rows can have another one.
     pub version: u8,
+    /// Set if the rows have had more than one version.
+    versions: Option<Versions>,
 }
 
+impl PartialEq for TableId {
+    fn eq(&self, other: &Self) -> bool {
+        (self.number, self.name, self.version) == (other.number, other.name, other.version)
+    }
+}
+
+impl Eq for TableId {}
+
 impl TableId {
+    /// Returns the versions of the rows, if this process knows more than one.
+    pub fn versions(&self) -> Option<Versions> {
+        self.versions.filter(Versions::are_known)
+    }
+
+    /// Encodes a stored row in `version`, unless it has that version already.
+    fn convert<'a>(&self, value: Cow<'a, [u8]>, version: u8) -> Result<Cow<'a, [u8]>, KvError> {
+        match self.versions() {
+            Some(versions) if value.first() != Some(&version) => {
+                versions.convert(&value, version).map(Cow::Owned).map_err(|e| self.damaged(&e))
+            }
+            _ => Ok(value),
+        }
+    }
+
     fn damaged(&self, reason: &dyn std::fmt::Display) -> KvError {
         KvError(format!("table {:#04x} ({}): {reason}", self.number, self.name))
     }
@@ -87,13 +116,7 @@ impl<K: Key, R: RowFormat> Table<K, R> {
     /// If `number` is 0xff, because a scan needs a key that sorts after the table.
     pub const fn new(number: u8, name: &'static str) -> Self {
         assert!(number < u8::MAX, "0xff is not a table number");
-        Self { id: TableId { number, name, version: 1 }, types: PhantomData }
-    }
-
-    /// Sets the format version of the rows.
-    pub const fn with_version(mut self, version: u8) -> Self {
-        self.id.version = version;
-        self
+        Self { id: TableId { number, name, version: 1, versions: None }, types: PhantomData }
     }
 
     pub fn get(&self, kv: &dyn KvRead, key: impl AsKey<K>) -> Result<Option<R::Owned>, KvError> {
@@ -105,13 +128,18 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         Ok(kv.get(&self.key(key))?.is_some())
     }
 
+    /// Writes the row in the version of the state's [feature level](migration::level).
     pub fn put(
         &self,
         kv: &mut dyn Kv,
         key: impl AsKey<K>,
         row: &R::Borrowed,
     ) -> Result<(), KvError> {
-        kv.put(&self.key(key), &self.encode_row(row))
+        let mut value = self.encode_row(row);
+        if let Some(versions) = self.id.versions() {
+            value = self.id.convert(value, versions.at(migration::level(kv)?))?;
+        }
+        kv.put(&self.key(key), &value)
     }
 
     /// Removes the row, if it exists.
@@ -143,7 +171,7 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         bytes
     }
 
-    /// Returns a row as it is stored.
+    /// Encodes a row in the version of its type. Only [`Self::put`] follows the feature level.
     pub fn encode_row<'a>(&self, row: &'a R::Borrowed) -> Cow<'a, [u8]> {
         R::encode(self.id.version, row)
     }
@@ -159,14 +187,39 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         decoded.ok_or_else(|| self.id.damaged(&"a key is malformed"))
     }
 
-    /// Reverses [`Self::encode_row`].
+    /// Decodes a stored row of any of the table's versions.
     pub fn decode_row<'a>(&self, value: impl Into<Cow<'a, [u8]>>) -> Result<R::Owned, KvError> {
-        R::decode(self.id.version, value.into()).map_err(|error| self.id.damaged(&error))
+        let value = self.id.convert(value.into(), self.id.version)?;
+        R::decode(self.id.version, value).map_err(|error| self.id.damaged(&error))
     }
 
     /// Decodes a stored key and its value.
     pub fn decode(&self, (key, value): Row) -> Result<(K, R::Owned), KvError> {
         Ok((self.decode_key(&key)?, self.decode_row(value)?))
+    }
+}
+
+impl<K: Key, R: Serialize + DeserializeOwned> Table<K, R> {
+    /// Declares that the row type has predecessors, whose rows are read and [migrated](migration).
+    pub const fn migrated(mut self) -> Self
+    where
+        R: Migrate,
+    {
+        const { assert!(cfg!(test) || R::LEVEL <= NEWEST_LEVEL, "add the level to FIRST_VERSIONS") };
+        self.id.version = R::VERSION;
+        self.id.versions = Some(Versions::of::<R>());
+        self
+    }
+
+    /// Lets the [simulated](crate::version::simulate_later) next version change this table's rows.
+    ///
+    /// It has no effect in release builds.
+    pub const fn migrated_by_simulated_version(mut self) -> Self {
+        assert!(self.id.version == 1, "choose a table that has never changed");
+        if cfg!(debug_assertions) {
+            self.id.versions = Some(Versions::of::<Simulated<R>>());
+        }
+        self
     }
 }
 

@@ -38,7 +38,7 @@ type MixedKey = (CustodianId, Page, ListItem, u64, String);
 crate::tables! {
     const TABLES: [bool] from Rules;
 
-    ONE: Table<(), u64> = Table::new(1, "one").with_version(3), { in_backups: true };
+    ONE: Table<(), u64> = Table::new(1, "one"), { in_backups: true };
     PAIRS: Table<(u8, u8), Nothing> = Table::new(2, "pairs"), { in_backups: false };
     BYTES: Table<ChatId, Raw> = Table::new(3, "bytes"), { in_backups: true };
     MIXED: Table<MixedKey, RawArray<2>> = Table::new(0xfe, "mixed"), { in_backups: true };
@@ -89,7 +89,7 @@ fn stored_bytes_are_frozen() {
     MIXED.put(&mut kv, (name, page, ListItem::Record(3, 4), 5, "k"), &[8, 9]).unwrap();
     let stored = kv.0.iter().map(|(k, v)| format!("{} {}", hex::encode(k), hex::encode(v)));
     let mixed = "fe63680001000000020000000000000000030000000400000000000000056b 0809";
-    assert_eq!(stored.collect::<Vec<_>>(), ["01 0307", "020405 ", mixed]);
+    assert_eq!(stored.collect::<Vec<_>>(), ["01 0107", "020405 ", mixed]);
 }
 
 #[test]
@@ -102,8 +102,8 @@ fn rows_round_trip_and_damage_is_an_error() {
 
     ONE.put(&mut kv, (), &7).unwrap();
     assert_eq!(ONE.get(&kv, ()), Ok(Some(7)));
-    let error = ONE.with_version(4).get(&kv, ()).unwrap_err();
-    assert_eq!(error.0, "table 0x01 (one): row: format version 3, this build reads 4");
+    let error = ONE.decode_row(vec![3, 7]).unwrap_err();
+    assert_eq!(error.0, "table 0x01 (one): row: format version 3, this build reads 1");
     assert!(MIXED.decode_row(vec![1]).is_err());
     for key in [&[][..], &[2], &[2, 1], &[2, 1, 1, 1], &[3, 1, 1]] {
         assert!(PAIRS.decode_key(key).is_err(), "{key:?}");
