@@ -11,6 +11,7 @@ mod contact;
 pub mod dump;
 pub mod group;
 pub mod membership;
+mod migrate;
 mod network;
 mod processes;
 mod reclaim;

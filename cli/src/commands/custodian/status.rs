@@ -58,9 +58,14 @@ pub(crate) fn group(g: &GroupStatus) -> String {
         ids => ids.iter().map(u64::to_string).collect::<Vec<_>>().join(" "),
     };
     let (voters, learners) = (ids(&g.voters), ids(&g.learners));
+    let migration = match (g.is_migrating, g.migrated_rows) {
+        (true, rows) => format!(", migrating ({rows} rows so far)"),
+        (false, 0) => String::new(),
+        (false, rows) => format!(", migrated {rows} rows"),
+    };
     format!(
         "group {}: {leader}, term {}, applied {} of {}, voters {voters}, learners {learners}, \
-         state {} MiB ({} MiB unused)",
+         state {} MiB ({} MiB unused){migration}",
         g.group,
         g.term,
         g.applied,

@@ -179,6 +179,12 @@ pub struct GroupStatus {
     /// The part of that which no row needs.
     #[serde(default)]
     pub unused_bytes: u64,
+    /// Whether rows are still being rewritten in the formats of the node's feature level.
+    #[serde(default)]
+    pub is_migrating: bool,
+    /// The rows that were rewritten since the feature level was last raised.
+    #[serde(default)]
+    pub migrated_rows: u64,
 }
 
 /// A freeze in force.

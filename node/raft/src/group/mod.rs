@@ -231,13 +231,11 @@ impl Group {
         self.0.processes.warnings(&self.voters())
     }
 
-    /// Returns the feature level. Check it before proposing a command that a later level added.
+    /// Returns the node's feature level, which the group's state reaches a moment later.
+    ///
+    /// Before proposing a command that a later level added, check [`quorate_core::migration::level`].
     pub fn feature_level(&self) -> u32 {
         self.0.processes.level.get().number
-    }
-
-    fn encode(&self, command: Vec<u8>) -> Command {
-        Command(self.0.processes.level.encode_command(command))
     }
 
     /// Commits a command and returns its position and the state machine's reply.
@@ -249,7 +247,7 @@ impl Group {
             return Err(ProposeError::TooLarge(command.len()));
         }
         let _permit = self.0.proposals.try_acquire().map_err(|_| ProposeError::Busy)?;
-        let write = self.raft().client_write(self.encode(command));
+        let write = self.raft().client_write(Command(command));
         match tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.map_err(|_| timed_out())? {
             Ok(r) => Ok((position(&r.log_id), r.data.0)),
             Err(RaftError::APIError(e)) => Err(write_error(e)),
@@ -268,7 +266,7 @@ impl Group {
         let Ok(_permits) = self.0.proposals.try_acquire_many(permits) else {
             return every(ProposeError::Busy);
         };
-        let write = write_many(self.raft(), commands.into_iter().map(|c| self.encode(c)).collect());
+        let write = write_many(self.raft(), commands.into_iter().map(Command).collect());
         tokio::time::timeout(PROPOSE_WAIT_MAX, write).await.unwrap_or_else(|_| every(timed_out()))
     }
 

@@ -8,25 +8,28 @@ use crate::wal::Fatal;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_core::version::{Build, FeatureLevel, NEWEST_LEVEL};
+use quorate_core::version::{Build, FeatureLevel};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
-use std::borrow::Cow;
+use quorate_net::workers::Signal;
 use std::path::PathBuf;
 
-/// Starts a command in the format of a simulated later version. Its bytes follow in reverse order.
-const SIMULATED_FORMAT: &[u8] = b"\xffsimulated format";
-
-#[derive(Debug)]
 pub struct NodeLevel {
     level: RwLock<FeatureLevel>,
     data_dir: Option<PathBuf>,
+    pub raised: Signal,
+}
+
+impl std::fmt::Debug for NodeLevel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "NodeLevel({})", self.get().number)
+    }
 }
 
 impl NodeLevel {
     pub fn open(data_dir: Option<PathBuf>) -> Result<Self, StorageError> {
         let stored = data_dir.as_deref().map(read_format).transpose()?.flatten();
         let level = stored.map_or_else(initial_level, |(level, _)| level);
-        Ok(Self { level: level.into(), data_dir })
+        Ok(Self { level: level.into(), data_dir, raised: Signal::default() })
     }
 
     pub fn get(&self) -> FeatureLevel {
@@ -47,6 +50,7 @@ impl NodeLevel {
         if to.number > level.number {
             self.store(to).map_err(|e| e.to_string())?;
             *level = to;
+            self.raised.raise();
             tracing::info!(level = to.number, "raised the feature level");
         }
         Ok(())
@@ -56,24 +60,6 @@ impl NodeLevel {
         let Some(dir) = &self.data_dir else { return Ok(()) };
         let missing = || StorageError::Foreign { dir: dir.clone() };
         write_format(dir, level, &read_format(dir)?.ok_or_else(missing)?.1)
-    }
-
-    /// Converts a command to the format of the current level.
-    pub fn encode_command(&self, command: Vec<u8>) -> Vec<u8> {
-        if cfg!(debug_assertions) && self.get().number > NEWEST_LEVEL {
-            return SIMULATED_FORMAT.iter().chain(command.iter().rev()).copied().collect();
-        }
-        command
-    }
-}
-
-/// Reverses [`NodeLevel::encode_command`], if this build knows the format.
-pub fn decode_command(bytes: &[u8]) -> Cow<'_, [u8]> {
-    match bytes.strip_prefix(SIMULATED_FORMAT) {
-        Some(reversed) if cfg!(debug_assertions) && Build::current().level_max > NEWEST_LEVEL => {
-            reversed.iter().rev().copied().collect()
-        }
-        _ => bytes.into(),
     }
 }
 

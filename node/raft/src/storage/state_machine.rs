@@ -7,7 +7,6 @@
 //! does not survive crashes. The file is written from a consistent view while applying continues.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
-use crate::processes::level::decode_command;
 use crate::space::{Reservation, Space};
 use crate::store::{Changes, Store, StoreError, Txn, Usage, View, walk};
 use crate::wal::disk::create_dir_durably;
@@ -19,6 +18,7 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
+use quorate_core::migration;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
 use quorate_net::failpoints::sometimes;
@@ -435,7 +435,7 @@ impl MachineState {
                 }
                 EntryPayload::Normal(c) => {
                     let at = Position { term: id.leader_id.term, index: id.index };
-                    Reply(self.machine.apply(&mut txn, at, &decode_command(&c.0))?)
+                    Reply(migration::apply_command(&*self.machine, &mut txn, at, &c.0)?)
                 }
                 EntryPayload::Membership(m) => {
                     state.members = StoredMembership::new(Some(id), m.clone());

@@ -9,6 +9,7 @@ use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
+use quorate_core::migration;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, Mono, WallMs};
 use quorate_home::backup::compare::{self, Answers, Comparison};
@@ -65,6 +66,14 @@ impl Restore<'_> {
                 return Err(invalid(format!(
                     "the backup needs feature level {level}, and this home has {own_level}; install the version that wrote it, and run `quorate cluster finalize-upgrade`"
                 )));
+            }
+            // Below its level, a shard would write loaded rows back without their new fields.
+            RestoreRequest::Begin { level, .. }
+                if self.read_all(migration::level)?.iter().any(|reached| *reached < level) =>
+            {
+                return Err(not_done(
+                    "the shards are still raising their feature level; try again",
+                ));
             }
             RestoreRequest::Begin { is_drill: true, .. } if !home.parts.config.is_drill => {
                 return Err(invalid(

@@ -4,6 +4,7 @@ use super::handler::ThisNode;
 use crate::server::state::NodeState;
 use axum::Json;
 use quorate_authz::RELEASE_AUTHORITY;
+use quorate_core::migration::Progress;
 use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
 use quorate_net::workers::problems;
@@ -62,6 +63,7 @@ pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
 
 fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> GroupStatus {
     let usage = node.cluster.group(group.group).map(|g| g.reader().usage()).unwrap_or_default();
+    let progress = node.cluster.group(group.group).and_then(|g| g.view(Progress::read).ok()?.ok());
     GroupStatus {
         group: group.group,
         leader: group.leader,
@@ -72,6 +74,10 @@ fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> G
         learners: group.learners.keys().copied().collect(),
         state_bytes: usage.allocated_bytes,
         unused_bytes: usage.unused_bytes(),
+        is_migrating: progress
+            .as_ref()
+            .is_some_and(|p| !p.has_reached(node.cluster.feature_level())),
+        migrated_rows: progress.map_or(0, |p| p.rows),
     }
 }
 
