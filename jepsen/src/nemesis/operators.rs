@@ -153,6 +153,35 @@ fn finalize_all(cluster: &Cluster) -> anyhow::Result<String> {
     cluster.layout.clusters.iter().map(|c| finalize(&c.name)).collect()
 }
 
+/// Returns the rows that a cluster has migrated, or `None` if its upgrade is not finalized.
+///
+/// Fails while the migration runs.
+fn migrated_rows(cluster: &Cluster, name: &str) -> anyhow::Result<Option<u64>> {
+    let view = cluster.quorate.json(&["cluster", "show", name])?;
+    let groups = view["groups"].as_array().context("the cluster shows no groups")?;
+    ensure!(groups.iter().all(|g| g["is_migrating"] != true), "{name} is still migrating");
+    let is_finalized = view["members"][0]["feature_level_max"] == view["feature_level"];
+    Ok(is_finalized.then(|| groups.iter().filter_map(|g| g["migrated_rows"].as_u64()).sum()))
+}
+
+/// Checks that all migrations end, and that the simulated next version has rewritten rows.
+fn check_migrations(cluster: &Cluster) -> anyhow::Result<()> {
+    let (began, mut rows) = (Instant::now(), Vec::new());
+    for name in cluster.layout.clusters.iter().map(|c| &c.name) {
+        rows.push(loop {
+            match retry(|| migrated_rows(cluster, name)) {
+                Err(_) if began.elapsed() < TURN_MAX => {}
+                result => break result?,
+            }
+        });
+    }
+    // A real next version may change no table.
+    let is_simulated = std::env::var_os("QUORATE_NEXT_NODE").is_none();
+    let total: Option<u64> = rows.into_iter().sum();
+    ensure!(!is_simulated || total != Some(0), "the simulated next version migrated no row");
+    Ok(())
+}
+
 fn install(cluster: &mut Cluster, nodes: &[usize], upgraded: bool) -> anyhow::Result<()> {
     for at in nodes {
         if std::mem::replace(&mut cluster.nodes[*at].upgraded, upgraded) != upgraded {
@@ -193,6 +222,9 @@ impl Nemesis for Upgrade {
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
         // Fails the run if the next version has ended on any node.
         cluster.wait_ready(TURN_MAX)?;
+        if self.finalize && cluster.nodes.iter().all(|node| node.upgraded) {
+            check_migrations(cluster)?;
+        }
         // The first node stays upgraded, so that later faults meet both versions.
         install(cluster, &nodes[1..], self.finalize)
     }
