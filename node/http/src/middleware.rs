@@ -138,7 +138,7 @@ async fn run_within_limits(
     let work = async {
         let reply = next.run(request).await;
         if reply.body().size_hint().lower() > SMALL_BYTES_MAX {
-            places.acquire(Pool::LargeBodies).await.map_err(|full| full.outcome(outcome))?;
+            places.acquire_for_large_reply().await.map_err(|full| full.outcome(outcome))?;
         }
         Ok(reply)
     };

@@ -15,7 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 /// A longer JSON body or reply needs a place in [`Pool::LargeBodies`].
 pub(crate) const SMALL_BYTES_MAX: u64 = 256 << 10;
-const LARGE_BODIES_MAX: usize = 64;
+/// A body has up to 4 MiB, and a page of messages less than 2 MiB.
+const LARGE_BODIES_MAX: usize = 32;
+/// A reply that waits for one of those places is in memory already.
+const WAITING_REPLIES_MAX: usize = 16;
 /// Each upload holds one chunk in memory, and each download a few.
 const UPLOADS_MAX: usize = 16;
 const DOWNLOADS_MAX: usize = 32;
@@ -31,6 +34,7 @@ pub(crate) enum Pool {
     Verified,
     EventStreams,
     LargeBodies,
+    WaitingReplies,
     Uploads,
     Downloads,
 }
@@ -49,14 +53,12 @@ impl Pools {
             waiters_max: usize::MAX,
             wait_max: TRANSFER_WAIT_MAX,
         };
-        // A waiting reply is already in memory, so this queue is short.
-        let large_bodies =
-            PoolLimits { waiters_max: 2 * LARGE_BODIES_MAX, ..transfers(LARGE_BODIES_MAX) };
         let pools = [
             ("requests", PoolLimits::without_queue(requests_max)),
             ("verified_requests", PoolLimits::without_queue(requests_max)),
             ("event_streams", PoolLimits::without_queue(EVENT_STREAMS_MAX)),
-            ("large_bodies", large_bodies),
+            ("large_bodies", transfers(LARGE_BODIES_MAX)),
+            ("waiting_replies", PoolLimits::without_queue(WAITING_REPLIES_MAX)),
             ("uploads", transfers(UPLOADS_MAX)),
             ("downloads", transfers(DOWNLOADS_MAX)),
         ];
@@ -108,6 +110,19 @@ impl Places {
         Ok(())
     }
 
+    /// Takes a place for a reply of more than [`SMALL_BYTES_MAX`].
+    ///
+    /// Its queue is a pool, too. So the queue can be short, and one caller still cannot fill it.
+    pub(crate) async fn acquire_for_large_reply(&self) -> HttpResult<()> {
+        if self.held.lock()[Pool::LargeBodies as usize].is_some() {
+            return Ok(());
+        }
+        self.acquire(Pool::WaitingReplies).await?;
+        let acquired = self.acquire(Pool::LargeBodies).await;
+        self.held.lock()[Pool::WaitingReplies as usize] = None;
+        acquired
+    }
+
     /// Releases all places, and takes one in `pool`.
     pub(crate) async fn move_to(&self, pool: Pool) -> HttpResult<()> {
         drop(self.take());
@@ -146,6 +161,30 @@ fn origin_of(connection: Origin, headers: &HeaderMap) -> Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn unread_replies_are_few_and_leave_room_for_another_account() {
+        let pools = Pools::new("test", 512);
+        let mut requests = Vec::new();
+        for account in [1; 100].into_iter().chain([2]) {
+            let places = Places::new(pools.clone(), None, &HeaderMap::new());
+            assert!(places.verified([account; 32]).await.is_ok());
+            requests.push(places);
+        }
+        let (honest, greedy) = requests.split_last().unwrap();
+        let mut replies =
+            Vec::from_iter(greedy.iter().map(|p| p.acquire_for_large_reply().boxed()));
+        let results = Vec::from_iter(replies.iter_mut().map(|r| Some(r.now_or_never()?.is_ok())));
+        let count = |result| results.iter().filter(|other| **other == result).count();
+        assert_eq!([count(Some(true)), count(None)], [LARGE_BODIES_MAX, WAITING_REPLIES_MAX]);
+
+        let mut reply = honest.acquire_for_large_reply().boxed();
+        assert!((&mut reply).now_or_never().is_none(), "it waits");
+        assert!(greedy[LARGE_BODIES_MAX].revoked.is_cancelled());
+        drop(greedy[0].take());
+        assert!(reply.now_or_never().is_some_and(|result| result.is_ok()), "it is served first");
+    }
 
     #[test]
     fn only_the_last_address_from_a_proxy_is_believed() {
