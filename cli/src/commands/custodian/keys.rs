@@ -10,7 +10,9 @@ use crate::commands::operator::{Outcome, ask_each, show};
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, Secret};
-use quorate_custody::unlock::{KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic};
+use quorate_custody::unlock::{
+    KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
+};
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, KeysReply, KeysView, LockRequest, NamedRequest, OpenRequest,
     Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText, SlotView,
@@ -187,6 +189,17 @@ pub async fn open(args: UnlockArgs, purpose: Purpose, context: &Context) -> Comm
     let share = args.share.as_deref().map(read_share).transpose()?.map(|share| share.to_text());
     let mut typed: Option<Passphrase> = None;
     let mut derived: Vec<(SlotPublic, Secret<32>)> = Vec::new();
+    // Nodes with the same slot have the same unlock key, which is slow to derive.
+    let mut unlock_key = |slot: &SlotPublic| -> Result<(SecretText, bool), Failure> {
+        let known = derived.iter().position(|(s, _)| s == slot);
+        let index = known.unwrap_or(derived.len());
+        if known.is_none() {
+            let text = typed.take().map_or_else(|| passphrase(args.passphrase, false), Ok)?;
+            derived.push((slot.clone(), typed.insert(text).unlock_key(slot).map_err(wrong)?));
+        }
+        let (_, key) = &derived[index];
+        Ok((SecretText(hex::encode(key.expose())), slot.is_of(key)))
+    };
     for node in &nodes {
         if purpose == Purpose::Unlock && node.view.open {
             outcomes.push(Outcome::at_node(node.view.node, Ok("already unlocked".into())));
@@ -204,18 +217,27 @@ pub async fn open(args: UnlockArgs, purpose: Purpose, context: &Context) -> Comm
             request.share = Some(SecretText(text.to_string()));
             request.ceremony = node.view.gathering.as_ref().map(|g| g.ceremony.clone());
         } else if !args.own {
-            let slot = passphrase_slot(&node.view, args.slot.as_deref())?;
-            request.slot = Some(slot.name.to_string());
-            // Nodes with the same slot have the same unlock key, which is slow to derive.
-            if !derived.iter().any(|(s, _)| *s == slot) {
-                if typed.is_none() {
-                    typed = Some(passphrase(args.passphrase, false)?);
-                }
-                let key = typed.as_ref().map(|typed| typed.unlock_key(&slot).map_err(wrong));
-                derived.extend(key.transpose()?.map(|key| (slot.clone(), key)));
+            let (view, name) = (&node.view, args.slot.as_deref());
+            if let Ok(waiting) = passphrase_slot(view.node, &view.waiting, name)
+                && matches!(waiting.provider, Provider::Passphrase(_))
+                && let (_, true) = unlock_key(&waiting)?
+                // The slot in use may have the same passphrase.
+                && !passphrase_slot(view.node, &view.slots, name)
+                    .is_ok_and(|slot| unlock_key(&slot).is_ok_and(|(_, opens)| opens))
+            {
+                let steps = approval_steps(
+                    &args.custodian,
+                    waiting.name.as_str(),
+                    &waiting.fingerprint().to_string(),
+                );
+                let detail =
+                    format!("the passphrase is right, but its slot is NOT in use yet: {steps}");
+                outcomes.push(Outcome::at_node(view.node, Err(wrong(detail))));
+                continue;
             }
-            let key = derived.iter().find(|(s, _)| *s == slot);
-            request.unlock_key = key.map(|(_, key)| SecretText(hex::encode(key.expose())));
+            let slot = passphrase_slot(view.node, &view.slots, name)?;
+            request.slot = Some(slot.name.to_string());
+            request.unlock_key = Some(unlock_key(&slot)?.0);
         }
         outcomes.push(node.ask("/v1/keys/open", &request).await.0);
     }
@@ -224,9 +246,13 @@ pub async fn open(args: UnlockArgs, purpose: Purpose, context: &Context) -> Comm
 }
 
 /// Returns the slot of this name, or else the only passphrase slot.
-fn passphrase_slot(view: &KeysView, name: Option<&str>) -> Result<SlotPublic, Failure> {
+fn passphrase_slot(
+    node: u64,
+    slots: &[SlotView],
+    name: Option<&str>,
+) -> Result<SlotPublic, Failure> {
     let mut found = Vec::new();
-    for slot in &view.slots {
+    for slot in slots {
         let bytes = hex::decode(&slot.public).map_err(wrong)?;
         let slot = SlotPublic::decode(&bytes).map_err(wrong)?;
         if name
@@ -241,8 +267,7 @@ fn passphrase_slot(view: &KeysView, name: Option<&str>) -> Result<SlotPublic, Fa
             Err(wrong("the node has several passphrase slots; choose one with --slot"))
         }
         (None, _) => Err(wrong(format!(
-            "node {} has no matching passphrase slot; give --share or --own",
-            view.node
+            "node {node} has no matching passphrase slot; give --share or --own"
         ))),
     }
 }
@@ -312,12 +337,12 @@ async fn show_keys(custodian: &str, context: &Context) -> CommandResult {
     let views: Vec<&KeysView> = nodes.iter().map(|n| &n.view).collect();
     context.show(&views, || {
         let missing = missing.iter().map(Outcome::line);
-        views.iter().map(|v| node_text(v)).chain(missing).collect::<Vec<_>>().join("\n")
+        views.iter().map(|v| node_text(custodian, v)).chain(missing).collect::<Vec<_>>().join("\n")
     })?;
     Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
 }
 
-fn node_text(v: &KeysView) -> String {
+fn node_text(custodian: &str, v: &KeysView) -> String {
     let state = match (v.open, v.new) {
         (true, _) => "unlocked",
         (false, true) => "LOCKED, no key slot is set up",
@@ -330,8 +355,10 @@ fn node_text(v: &KeysView) -> String {
     for s in &v.waiting {
         let holders = s.holders.as_ref().map_or(String::new(), |h| format!(", {h}"));
         out += &format!(
-            "\n  WAITING for `approve-slot {} {}` and `sync-slot`: {}{holders}",
-            s.name, s.fingerprint, s.provider
+            "\n  WAITING: new slot {} ({}{holders}): {}",
+            s.name,
+            s.provider,
+            approval_steps(custodian, &s.name, &s.fingerprint)
         );
     }
     for s in &v.slots {

@@ -1,8 +1,8 @@
 //! An officer's decision on a proposal or a disclosure order.
 
 use super::statements::{
-    confirm, custodian_id, deployment_id, officer_of, officers, read_key, signed, submit_and_show,
-    wrong,
+    confirm, custodian_id, deployment_id, officer_of, officers, read_key, signed, slot_warning,
+    submit_and_show, wrong,
 };
 use super::text::{describe_proposal, verdict as verb};
 use crate::commands::Context;
@@ -44,7 +44,10 @@ pub async fn run(args: ApproveArgs, context: &Context) -> CommandResult {
         return Err(wrong(format!("{id} is not a proposal")));
     }
     let all = officers(&args.at.custodian, context).await?;
-    let shown = describe_proposal(&view, &all)?;
+    let mut shown = describe_proposal(&view, &all)?;
+    if let Some(warning) = slot_warning(&args.at.custodian, &envelope, context).await {
+        shown += &format!("\nwarning: {warning}");
+    }
     let verdict = match (args.reject, args.withdraw) {
         (true, _) => Verdict::Reject,
         (_, true) => Verdict::Withdraw,

@@ -4,7 +4,7 @@
 //! signed.
 
 use crate::commands::Context;
-use crate::commands::operator::{newest, with_entry};
+use crate::commands::operator::{ask_each, newest, with_entry};
 use crate::key_file;
 use crate::output::remark;
 use quorate_authz::envelope::Envelope;
@@ -18,6 +18,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};
 use quorate_net::clock::system_clock;
 use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
+use quorate_protocol::api::keys::{KeysView, SlotView};
 use quorate_protocol::api::officers::{OfficersView, SubmitStatement};
 use quorate_protocol::api::operator::OperatorReply;
 use std::path::Path;
@@ -146,8 +147,37 @@ pub(crate) async fn submit_and_show(
     envelope: &Envelope,
     context: &Context,
 ) -> CommandResult {
-    let done = submit(custodian, envelope, context).await?;
+    let mut done = submit(custodian, envelope, context).await?;
+    if let Some(warning) = slot_warning(custodian, envelope, context).await {
+        done.detail += &format!("; {warning}");
+    }
     context.done(&done, || format!("{custodian}: {}", with_entry(&done)))
+}
+
+/// Returns a warning if `envelope` proposes to approve or remove a key slot that no node has.
+///
+/// The custodian cannot refuse that: a slot waits only in the memory of the node that made it.
+pub(crate) async fn slot_warning(
+    custodian: &str,
+    envelope: &Envelope,
+    context: &Context,
+) -> Option<String> {
+    let Ok(Statement::Proposal(proposal)) = Statement::read(envelope) else { return None };
+    let Action::ApproveSlot { slot, keys } = proposal.act else { return None };
+    let (views, silent) = ask_each::<KeysView>(custodian, "/v1/keys", context).await.ok()?;
+    let has = |fingerprint: Option<String>| {
+        let fits = |s: &SlotView| {
+            s.name == slot.as_str() && fingerprint.as_ref().is_none_or(|f| *f == s.fingerprint)
+        };
+        views.iter().any(|(_, view)| view.slots.iter().chain(&view.waiting).any(fits))
+    };
+    let missing = match keys.iter().find(|key| !has(Some(key.to_string()))) {
+        Some(key) => format!("a slot {slot} with the fingerprint {key}, waiting or in use"),
+        None if has(None) => return None,
+        None => format!("a slot {slot}"),
+    };
+    let nodes = if silent.is_empty() { "NO node" } else { "NO node that answered" };
+    Some(format!("{nodes} has {missing}: compare with `quorate custodian keys show {custodian}`"))
 }
 
 /// Shows what is about to be signed, and stops unless `--yes` was given.

@@ -41,5 +41,18 @@ impl KeyProvider for Passphrase {
     }
 }
 
+/// Quotes the command with which an officer proposes `action`, for a hint.
+pub fn propose_command(custodian: &str, action: &str) -> String {
+    format!("`quorate officer propose {custodian} --key FILE --reason TEXT {action}`")
+}
+
+/// Says how a key slot that waits for the officers comes into use.
+pub fn approval_steps(custodian: &str, slot: &str, fingerprint: &str) -> String {
+    let propose = propose_command(custodian, &format!("approve-slot {slot} {fingerprint}"));
+    let sync =
+        format!("`quorate custodian keys sync-slot {custodian} --slot {slot} --reason TEXT`");
+    format!("the officers decide {propose}; then an operator runs {sync}")
+}
+
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,8 @@ use crate::statements::exchange::to_peer;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
+    Action, ErasureScope, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement,
+    Subject,
 };
 use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -15,8 +16,12 @@ use quorate_custody::{
     ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
 };
 use quorate_log::Log;
+use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
 use quorate_protocol::peer::OrderAccountsReply;
 use std::collections::BTreeMap;
+
+/// Pages of erasures that are read to say what a cancellation did.
+const COUNTED_PAGES_MAX: usize = 4;
 
 /// A value that was read, with the log size and time at which it was read.
 #[derive(Clone, Debug)]
@@ -85,6 +90,10 @@ impl Custodian {
         if matches!(proposal, Some((_, Action::Shred { .. }))) {
             quorate_net::failpoint!("custodian-shred-before-propose");
         }
+        let cancelled_before = match &proposal {
+            Some((_, Action::CancelErasures { scope })) => self.count_cancelled(scope),
+            _ => None,
+        };
         let recorded = self.record(command).await;
         // The statement may have ended a freeze.
         self.0.restrictions.send_modify(|n| *n += 1);
@@ -99,13 +108,52 @@ impl Custodian {
         }
         let detail = match (&recorded.value, proposal) {
             (Effect::Decided { detail }, _) => detail.clone(),
-            (effect, Some((id, act))) => self.describe_outcome(&id, act.name(), effect),
+            (effect, Some((id, act))) => self.describe_outcome(&id, &act, effect, cancelled_before),
             (_, None) => "the proposal reached its quorum".into(),
         };
         Ok(recorded.with(detail, waits))
     }
 
-    fn describe_outcome(&self, id: &ProposalId, name: &str, effect: &Effect) -> String {
+    /// Counts the cancelled erasures of a scope. Returns `None` if there are too many to read.
+    fn count_cancelled(&self, scope: &ErasureScope) -> Option<usize> {
+        let in_scope = |erasure: &&PendingErasure| match scope {
+            ErasureScope::Home(home) => erasure.home == *home,
+            ErasureScope::Chat(chat) => erasure.chat == *chat,
+        };
+        let (mut count, mut after) = (0, None);
+        for _ in 0..COUNTED_PAGES_MAX {
+            let page = self.pending_erasures(after).ok()?;
+            let erasures = page.erasures.iter().filter(in_scope);
+            count += erasures.filter(|erasure| erasure.state == ErasureState::Cancelled).count();
+            after = page.next;
+            if after.is_none() {
+                return Some(count);
+            }
+        }
+        None
+    }
+
+    fn describe_cancellation(&self, scope: &ErasureScope, before: Option<usize>) -> String {
+        let list = format!("`quorate custodian erasures {}`", self.place().custodian);
+        match before.and_then(|before| Some(self.count_cancelled(scope)?.saturating_sub(before))) {
+            Some(0) => format!("NO erasure was cancelled, because none was pending; see {list}"),
+            Some(1) => "1 erasure was cancelled".to_owned(),
+            Some(count) => format!("{count} erasures were cancelled"),
+            None => format!("the erasures were not counted; {list} shows the cancelled ones"),
+        }
+    }
+
+    fn describe_outcome(
+        &self,
+        id: &ProposalId,
+        act: &Action,
+        effect: &Effect,
+        cancelled_before: Option<usize>,
+    ) -> String {
+        let name = match act {
+            Action::ApproveSlot { keys, .. } if keys.is_empty() => "approve_slot_removal",
+            _ => act.name(),
+        };
         let carried = format!("proposal {id} was carried out: {name}");
         match (effect, self.proposal(id).ok().flatten().map(|state| state.outcome)) {
             (Effect::Shredded(outcomes), _) => {
@@ -123,7 +171,12 @@ impl Custodian {
             (Effect::Waits { needed, of }, None | Some(ProposalOutcome::Decided)) => format!(
                 "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this"
             ),
-            _ => carried,
+            _ => match act {
+                Action::CancelErasures { scope } => {
+                    format!("{carried}; {}", self.describe_cancellation(scope, cancelled_before))
+                }
+                _ => carried,
+            },
         }
     }
 

@@ -16,7 +16,7 @@ use crate::key_versions::vault::{VaultProblem, seeded};
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{
     Gathered, Gathering, HeldShare, HolderTree, Provider, REKEY_MS_MAX, Rekey, SLOTS_MAX,
-    SlotPublic,
+    SlotPublic, approval_steps, propose_command,
 };
 use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
 use quorate_protocol::api::keys::{
@@ -100,9 +100,11 @@ impl Custodian {
         let has_no_keys = vault.is_open() && vault.keys().next().is_none();
         if has_no_keys && let Ok(key) = vault.node_fingerprint() {
             let node = self.0.consensus.node();
-            out.push(format!(
-                "this node has no keys; if it is new, the officers decide `approve-node {node} {key}`"
-            ));
+            let propose = propose_command(
+                self.place().custodian.as_str(),
+                &format!("approve-node {node} {key}"),
+            );
+            out.push(format!("this node has no keys; if it is new, the officers decide {propose}"));
         }
         if vault.is_new() {
             out.push("locked: no key slot is set up; `quorate custodian keys replace-slot`".into());
@@ -203,8 +205,12 @@ impl Custodian {
                 let slot = r.name.clone();
                 let name = self.0.vault.lock().slot(&slot).map_err(refused)?.name.clone();
                 if !self.allows(KeyAccess::Slot { name, key: None }).await.map_err(refused)? {
+                    let propose = propose_command(
+                        self.place().custodian.as_str(),
+                        &format!("approve-slot-removal {slot}"),
+                    );
                     return Err(refused(format!(
-                        "slot {slot} stays until the officers decide `approve-slot-removal {slot}`"
+                        "slot {slot} stays until the officers decide {propose}"
                     )));
                 }
                 self.with_vault(move |v| v.remove_slot(&slot)).await.map_err(refused)?;
@@ -467,9 +473,12 @@ impl Custodian {
             self.keep_waiting(slot);
             let event = format!("{message} {fingerprint} waits for the officers: {reason}");
             self.queue_event(by, KeyEventKind::Slots, event);
-            return Ok(format!(
-                "{message} is NOT in use yet: the officers decide `approve-slot {name} {fingerprint}`; then run `quorate custodian keys sync-slot`"
-            ));
+            let steps = approval_steps(
+                self.place().custodian.as_str(),
+                name.as_str(),
+                &fingerprint.to_string(),
+            );
+            return Ok(format!("{message} is NOT in use yet: {steps}"));
         }
         self.with_vault(move |vault| vault.put_slot(slot)).await.map_err(refused)?;
         self.0.ceremonies.lock().waiting.retain(|(other, _)| other.name != name);

@@ -14,7 +14,7 @@ use quorate_core::crypto::keyslot::{key_held, transfer_info};
 use quorate_core::crypto::node_key::{NodeKey, NodePublic};
 use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, Secret, codec};
-use quorate_custody::unlock::SlotPublic;
+use quorate_custody::unlock::{SlotPublic, propose_command};
 use quorate_custody::{AttestKey, KeyAccess, KeyKind, accepts_unproven_key, is_key_in_use};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
@@ -241,8 +241,12 @@ impl Custodian {
             let (name, fingerprint) = (&slot.name, slot.fingerprint());
             let access = KeyAccess::Slot { name: name.clone(), key: Some(fingerprint) };
             if !self.allows(access).await? {
+                let propose = propose_command(
+                    self.place().custodian.as_str(),
+                    &format!("approve-slot {name} {fingerprint}"),
+                );
                 return Err(format!(
-                    "key slot {name} differs from those of node {from}; if it is ours, the officers decide `approve-slot {name} {fingerprint}`"
+                    "key slot {name} differs from those of node {from}; if it is ours, the officers decide {propose}"
                 )
                 .into());
             }

@@ -46,7 +46,10 @@ pub fn approve_slot(world: &World, custodian: &str) {
     let sync = ["custodian", "keys", "sync-slot", custodian, "--slot", "main", "--reason", "x"];
     let early = world.quorate(&sync);
     assert!(early.code == CONFLICT && early.out.contains("NOT in use"), "{early:?}");
-    world.decide(custodian, &["approve-slot", "main", &slot.fingerprint]);
+    let mistyped = world.decide(custodian, &["approve-slot", "mian", &slot.fingerprint]);
+    assert!(mistyped.contains("has a slot mian with the fingerprint"), "{mistyped}");
+    let approved = world.decide(custodian, &["approve-slot", "main", &slot.fingerprint]);
+    assert!(!approved.contains("NO node"), "{approved}");
     succeeds_soon(world, &sync);
 }
 
@@ -54,7 +57,11 @@ pub fn approve_slot(world: &World, custodian: &str) {
 pub fn remove_key_file(world: &World, custodian: &str) {
     let remove = ["custodian", "keys", "remove", custodian, "--slot", "key-file", "--reason", "x"];
     assert_eq!(world.quorate(&remove).code, CONFLICT);
-    world.decide(custodian, &["approve-slot-removal", "key-file"]);
+    let approved = world.decide(custodian, &["approve-slot-removal", "key-file"]);
+    assert!(
+        approved.contains("approve_slot_removal") && !approved.contains("NO node"),
+        "{approved}"
+    );
     let removed = eventually(WAIT, || {
         let ran = world.quorate(&remove);
         let shown = world.quorate_ok(&["custodian", "keys", "show", custodian]);
@@ -308,7 +315,12 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     let new = "quite another six random words";
     assert_eq!(with_passphrase(&world, &rekey, new).code, Some(0));
     let check = ["custodian", "keys", "check", "is"];
-    assert_eq!(with_passphrase(&world, &check, new).code, CONFLICT, "a certificate is not enough");
+    let early = with_passphrase(&world, &check, new);
+    assert_eq!(early.code, CONFLICT, "a certificate is not enough");
+    assert!(
+        early.out.contains("is right") && early.out.contains("officer propose is"),
+        "{early:?}"
+    );
     approve_slot(&world, "is");
     assert_eq!(with_passphrase(&world, &check, old).code, CONFLICT);
     let good = with_passphrase(&world, &check, new);

@@ -238,3 +238,18 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     skip(23 * HOUR);
     tester.exits(0, &format!("deletion show CHAT {id} --wait unreadable"));
 }
+
+#[test]
+fn officers_are_told_how_many_erasures_they_cancelled() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = &world.chat("notes");
+    world.send(chat, &["goes".into()]);
+    world.quorate_ok(&["custodian", "hold", "ch", "--chat", chat, "--reason", "file 7"]);
+    sleep(A_WHILE);
+    world.quorate_ok(&["message", "delete", chat, "1", "--now"]);
+    sleep(A_WHILE);
+    for expected in ["; 1 erasure was cancelled", "; NO erasure was cancelled"] {
+        let said = world.decide("ch", &["cancel-erasures", "--chat", chat]);
+        assert!(said.contains(expected), "{said}");
+    }
+}
