@@ -183,8 +183,9 @@ fn describe(chat: &Chat) -> String {
     let messages = chat.messages.saturating_sub(chat.deleted);
     let public = if chat.public { ", public" } else { "" };
     let created = time(chat.created_ms);
+    let timer = chat.ttl_s.map_or_else(|| "off".to_owned(), timers::format_seconds);
     let mut out = format!(
-        "chat:     {id}\nkind:     {kind}{public}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}"
+        "chat:     {id}\nkind:     {kind}{public}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}\ntimer:    {timer}"
     );
     if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";

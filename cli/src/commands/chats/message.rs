@@ -2,7 +2,7 @@
 
 use super::chat::with_key;
 use super::deletion::messages::{self, DeleteMessagesArgs};
-use super::deletion::{DeleteArgs, Tracker};
+use super::deletion::{DeleteArgs, Tracker, explain_missing};
 use super::watch::watch;
 use super::{content, line};
 use crate::commands::Context;
@@ -115,7 +115,11 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
         MessageCommand::Watch { chat } => watch(chat, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id } => {
-            let message = context.client()?.message(&chat.to_string(), id).await?;
+            let client = context.client()?;
+            let message = match client.message(&chat.to_string(), id).await {
+                Ok(message) => message,
+                Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
+            };
             context.done(&message, || {
                 let content = serde_json::to_string_pretty(&message.content).unwrap_or_default();
                 format!("{}\n{content}", line(&message))

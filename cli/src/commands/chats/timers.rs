@@ -42,7 +42,7 @@ pub(crate) fn parse_seconds<const MAX: u32>(text: &str) -> Result<u32, String> {
     seconds.ok_or_else(|| format!("give a time from 1s to {max}, with the unit s, m, h or d"))
 }
 
-fn format_seconds(seconds: u32) -> String {
+pub(super) fn format_seconds(seconds: u32) -> String {
     let (unit, s) = UNITS.into_iter().find(|(_, s)| seconds.is_multiple_of(*s)).unwrap_or(('s', 1));
     format!("{}{unit}", seconds / s)
 }

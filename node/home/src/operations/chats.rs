@@ -223,6 +223,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         messages: row.next.saturating_sub(1),
         deleted,
         pending_until_ms,
+        ttl_s: row.head.ttl_s(),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,

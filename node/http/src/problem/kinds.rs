@@ -79,7 +79,7 @@ kinds! {
         "send the id of the last event unchanged, or omit the header";
     IF_MATCH_INVALID = 400, "if_match_invalid", "Invalid If-Match",
         "send exactly one strong ETag, such as If-Match: \"3\"; `*` and weak tags are not accepted";
-    NOT_FOUND = 404, "not_found", "Not found", "check the id; GET /v1/chats lists your chats";
+    NOT_FOUND = 404, "not_found", "Not found", "check the id, and whether a deletion has removed or hidden it; GET /v1/chats lists your chats";
     UPLOAD_INCOMPLETE = 409, "upload_incomplete", "Chunks are missing",
         "get the upload, send the chunks that are not in `stored`, and complete it again";
     UPLOAD_COMPLETE = 409, "upload_complete", "The upload is complete",

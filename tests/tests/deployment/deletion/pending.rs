@@ -138,6 +138,9 @@ fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told(
     let [first, second] =
         ["101-103", "104"].map(|ids| anna.id(&format!("message delete CHAT {ids}")));
     assert_eq!(boris.history(200), "");
+    assert!(boris.exits(5, "message get CHAT 101").err.contains("quorate deletion pending"));
+    assert!(boris.exits(5, "message get CHAT 100").err.contains("check the id"));
+    assert!(boris.exits(7, "deletion cancel CHAT").err.contains("lists the admins"));
     // The author does not have to wait, and a freeze does not prevent a cancellation.
     assert_eq!(tester.json("message delete CHAT 102")["level"], "hidden");
     for custodian in CUSTODIANS {
@@ -154,6 +157,12 @@ fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told(
     CUSTODIANS.iter().for_each(|custodian| drop(world.decide(custodian, &["thaw"])));
     sleep(3 * A_WHILE);
     assert_eq!(boris.history(200), "101 103");
+
+    let proof = world.scratch().join("proof").display().to_string();
+    anna.exits(0, &format!("deletion show CHAT {second} --proof {proof}"));
+    let offline = anna.exits(3, &format!("deletion verify {proof}"));
+    assert!(offline.out.contains("no server was asked"), "{offline:?}");
+    assert!(offline.err.contains("a proof never changes"), "{offline:?}");
 
     // Nobody opens the chat, so the home needs the statement's mandate to replace the key.
     skip(25 * HOUR);
@@ -213,6 +222,7 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     let (dir, scratch) = (world.dir().display(), world.scratch().display());
     std::fs::write(world.scratch().join("ruling"), "a ruling").unwrap();
     tester.exits(0, "chat ttl CHAT 30d");
+    assert!(tester.exits(0, "chat show CHAT").out.contains("timer:    30d"));
     tester.exits(0, &format!("order recipient-key --out {scratch}/court.key"));
     let id = tester.id("chat clear CHAT --yes");
     let opened = tester.json(&format!(

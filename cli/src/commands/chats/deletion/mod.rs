@@ -4,6 +4,8 @@ pub(crate) mod messages;
 mod pending;
 mod text;
 
+pub(crate) use pending::explain_missing;
+
 use crate::commands::Context;
 use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -226,14 +228,25 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     value["chat"] = json!(chat);
     value["device"] = json!(device);
     value["signed_ms"] = json!(signed.at_ms);
+    let written = time(proof.home_signature.at_ms);
     context.show(&value, || {
         format!(
-            "Verified the signatures of a deletion in chat {chat}\n{}\n\
+            "Verified the signatures of a deletion in chat {chat}\n\
+             The proof shows its state at {written}; no server was asked.\n{}\n\
              Signed at {at} by device {device}, and accepted by the home.",
             text::describe(&deletion)
         )
     })?;
-    require_level(chat, &deletion, level)
+    require_level(chat, &deletion, level).map_err(|mut failure| {
+        if failure.code == "level_not_reached" && !deletion.kept_by_others {
+            failure.what = format!("the proof of {written} shows the level {}, not {level}", deletion.level);
+            failure.next = format!(
+                "a proof never changes; the signer writes a newer one with `quorate deletion show {chat} {} --wait {level} --proof FILE`",
+                deletion.id
+            );
+        }
+        failure
+    })
 }
 
 fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> CommandResult {

@@ -3,6 +3,7 @@
 use super::text::subject;
 use crate::commands::Context;
 use crate::output::{remark, table, time};
+use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, StatementHash};
 use quorate_protocol::api::PendingDeletion;
@@ -48,6 +49,12 @@ pub(super) async fn cancel(
                 .show(&d, || format!("Cancelled deletion {} of {}", d.id, subject(&d.target)))?,
             // Its day may have ended just now, while the later ones can still be cancelled.
             Err(e) if e.code == "statement_not_pending" => result = Err(e),
+            Err(e) if e.code == "statement_role_missing" => {
+                let next = format!(
+                    "an admin runs `quorate deletion cancel {chat}`; `quorate chat members {chat}` lists the admins"
+                );
+                return Err(Failure { next, ..e });
+            }
             Err(e) => return Err(e),
         }
     }
@@ -57,4 +64,22 @@ pub(super) async fn cancel(
         );
     }
     result
+}
+
+/// Points to the pending deletion, if one can be the reason why a message was not found.
+pub(crate) async fn explain_missing(
+    mut failure: Failure,
+    client: &Client,
+    chat: ChatId,
+    id: u64,
+) -> Failure {
+    if failure.code == "not_found" {
+        let mut pending = client.pending_deletions(chat).await.unwrap_or_default();
+        pending.retain(|d| d.cancelled.is_none());
+        if pending.iter().any(|d| d.target.what.ends_epochs() || d.target.messages.contains(&id)) {
+            failure.next =
+                format!("a pending deletion may hide it; see `quorate deletion pending {chat}`");
+        }
+    }
+    failure
 }

@@ -40,6 +40,8 @@ pub struct Chat {
     pub deleted: u64,
     /// When the next pending deletion begins to destroy content, Unix milliseconds.
     pub pending_until_ms: Option<u64>,
+    /// The timer: seconds after which new messages and objects are deleted.
+    pub ttl_s: Option<u32>,
     /// Key epochs opened so far.
     pub epochs: u32,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.

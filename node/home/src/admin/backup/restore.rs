@@ -152,10 +152,15 @@ impl Restore<'_> {
             && row.backup_ms != self.backup_ms
             && self.home.parts.shards[0].is_restoring()
         {
-            return Err(invalid(format!(
-                "this home has other data: continue its restore with --backup {}, or remove `data/` on all nodes and begin anew",
-                row.backup_ms
-            )));
+            let (id, is_drill) = (row.backup_ms, self.home.parts.cx.config.is_drill);
+            return Err(invalid(match is_drill {
+                true => format!(
+                    "this drill node has other data: continue its drill with --backup {id}, or use a new node from `quorate home new-drill`"
+                ),
+                false => format!(
+                    "this home has other data: continue its restore with --backup {id}, or restore into new, empty nodes"
+                ),
+            }));
         }
         // Check all shards first, or a mistake would close the empty shards of a home in use.
         if !states()?
