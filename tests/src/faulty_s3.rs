@@ -21,6 +21,8 @@ pub struct S3State {
     pub write_delay: Duration,
     /// A file that is refused, as one in an archive tier is.
     pub unreadable: Option<String>,
+    /// These replace all files once `requests` has this length.
+    pub later_files: Option<(usize, BTreeMap<String, Vec<u8>>)>,
 }
 
 /// Like a bucket with Object Lock, it takes no write without a checksum.
@@ -99,6 +101,9 @@ impl S3State {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let (method, name) =
             (if query.is_empty() { method } else { "LIST" }, format!("{bucket}{path}"));
+        if let Some((_, files)) = self.later_files.take_if(|(at, _)| *at == self.requests.len()) {
+            self.files = files;
+        }
         self.requests.push((method.into(), name.clone()));
         if let Some((length, status, code)) = self.next_outage.take_if(|_| method == "PUT") {
             self.outage = Some((Instant::now() + length, status, code));

@@ -174,6 +174,33 @@ fn a_restore_continues_with_the_deletions_of_a_chat_where_its_last_request_ended
 }
 
 #[test]
+fn verify_gives_no_verdict_on_a_backup_that_is_pruned_meanwhile() {
+    let (world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
+    let (chat, sh) = (own_chat(&world), Shell::of(&world));
+    s3.env().into_iter().for_each(|(name, value)| _ = sh.set(name, value));
+    sh.set("TARGET", "s3://locked/backups");
+    assert_ends(&sh.execute("quorate home backup $TARGET"), 0, "Wrote");
+    let first = sh.execute("quorate --json home backup verify $TARGET | jq -j '.backup // empty'");
+    world.send(&chat, &["later".into()]);
+    assert_ends(&sh.execute("quorate home backup $TARGET"), 0, "Wrote");
+    let verify = format!("quorate home backup verify $TARGET --backup {}", first.out.trim());
+    s3.state().requests.clear();
+    assert_ends(&sh.execute(&verify), 0, "is intact");
+    let requests = s3.state().requests.len();
+    let before = s3.state().files.clone();
+    assert_ends(&sh.execute("quorate home backup prune $TARGET --keep-days 0"), 0, "Removed 1");
+    let after = s3.state().files.clone();
+    for at in [1, 2, requests / 2, requests - 1] {
+        let mut state = s3.state();
+        state.requests.clear();
+        (state.files, state.later_files) = (before.clone(), Some((at, after.clone())));
+        drop(state);
+        let ran = sh.execute(&verify);
+        assert_eq!(ran.code, Some(5), "after {at} of {requests} requests: {ran:?}");
+    }
+}
+
+#[test]
 fn a_backup_waits_for_a_throttled_bucket_makes_room_in_a_full_one_and_asks_little() {
     let (mut world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let (chat, sh) = (own_chat(&world), Shell::of(&world));

@@ -153,19 +153,15 @@ pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
     };
     let report = Mutex::new(Report { backup: at_ms, ..Report::default() });
     let verifier = Verifier { files, home, former, report };
-    let manifest = verifier.manifest(at_ms).await?;
-    let progress =
-        Progress::of("verify", "files", manifest.parts + manifest.chunks, context.output.json);
-    for page in manifest.shards.concat() {
-        verifier.page(&page, &progress).await?;
-    }
-    progress.end();
-    let report = verifier.report.into_inner();
-    if !report.lost_files.is_empty() && !verifier.files.has_manifest(at_ms).await? {
+    let checked = verifier.backup(at_ms, context).await;
+    // Pruning removes the manifest first. What the check found after that says nothing.
+    if !verifier.files.has_manifest(at_ms).await? {
         let what = format!("backup {at_ms} was removed while it was being checked");
         let next = "check a copy of the target, or stop the backups meanwhile";
         return Err(Failure::new(Exit::Conflict, "not_found", what, next));
     }
+    checked?;
+    let report = verifier.report.into_inner();
     let (exit, verdict) = match &report {
         Report { lost_files, .. } if !lost_files.is_empty() => (Exit::Failed, "is INCOMPLETE"),
         r if r.damaged_copies.is_empty() && r.absent_chunks.is_empty() => (Exit::Ok, "is intact"),
@@ -185,6 +181,17 @@ pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
 }
 
 impl Verifier {
+    async fn backup(&self, at_ms: WallMs, context: &Context) -> Result<()> {
+        let manifest = self.manifest(at_ms).await?;
+        let progress =
+            Progress::of("verify", "files", manifest.parts + manifest.chunks, context.output.json);
+        for page in manifest.shards.concat() {
+            self.page(&page, &progress).await?;
+        }
+        progress.end();
+        Ok(())
+    }
+
     /// Counts the copies of a file, of which `bad` failed. Returns whether one is intact.
     fn count(&self, name: String, copies: &[&str], bad: Vec<String>) -> bool {
         let (mut report, intact) = (self.report.lock(), copies.len() - bad.len());
