@@ -263,3 +263,21 @@ fn officers_are_told_how_many_erasures_they_cancelled() {
         assert!(said.contains(expected), "{said}");
     }
 }
+
+#[test]
+fn a_pending_deletion_can_be_cancelled_and_ends_after_its_shares_have_moved() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (kept, cleared) = (group(&world), group(&world));
+    let ([tester, anna, boris], [signer, _, reader]) =
+        (users(&world, &kept), users(&world, &cleared));
+    let [_, id] = [tester, signer].map(|user| user.id("chat clear CHAT --yes"));
+    sleep(A_WHILE);
+    let refreshed = world.quorate_ok(&["custodian", "refresh", "--yes"]);
+    assert!(refreshed.contains("Finished") && !refreshed.contains("moved 0"), "{refreshed}");
+    anna.exits(0, "deletion cancel CHAT");
+    sleep(A_WHILE);
+
+    skip(25 * HOUR);
+    signer.exits(0, &format!("deletion show CHAT {id} --wait unreadable"));
+    assert_eq!([boris.history(9), reader.history(9)], ["a b", ""]);
+}
