@@ -35,7 +35,8 @@ pub async fn fill(dir: &Path, client: Client, load: Load, keys: usize) -> Result
     let chats: Result<Vec<ChatId>, _> = (0..load.chats).map(|n| made.chat(n).parse()).collect();
     let groups = nodes.iter().flat_map(|node| node.cluster().groups());
     let mut shards = groups.map(|group| Shard::new(0, Arc::new(group), Clock::default()));
-    let shard = shards.find(|shard| shard.leading().here).ok_or_else(|| failed("no node leads"))?;
+    let shard =
+        shards.find(|shard| shard.group.leading().here).ok_or_else(|| failed("no node leads"))?;
     let home = HomeNode::of(&layout).map_err(failed)?;
     let (chats, sessions) = (chats.map_err(failed)?, sessions(&home, &shard).await?);
     let progress = Progress::of("fill", "keys", keys as u64, false);

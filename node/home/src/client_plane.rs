@@ -11,7 +11,7 @@ use crate::objects::service::Chunks;
 use crate::operations::accounts::NumberAccountStatement;
 use crate::operations::chats::ListShardChats;
 use crate::operations::identify::{Identified, Identify};
-use crate::operations::leader::{LeaderOperation, ShardRef};
+use crate::operations::leader::{LeaderOperation, Parts, ShardRef};
 use crate::operations::{AnyOperation, statements};
 use crate::shard::shard_of;
 use bytes::Bytes;
@@ -43,7 +43,7 @@ where
     AnyOperation: From<O>,
 {
     async fn perform(&self, caller: Caller, operation: O) -> HomeResult<<O as Operation>::Reply> {
-        if self.parts.config.is_drill
+        if self.parts.cx.config.is_drill
             && operation.is_drill_read()
             && let ShardRef::Chat(chat) = operation.shard()
         {
@@ -61,7 +61,7 @@ fn without_position<T>(value: T) -> At<T> {
 impl Home {
     /// Admits a caller for a request that is not about a chat.
     async fn admitted(&self, caller: &Caller) -> Result<AuthorizedCaller, HomeError> {
-        Ok(admit(&self.parts, caller, GrantAction::Read, None).await?)
+        Ok(admit(&self.parts.access, caller, GrantAction::Read, None).await?)
     }
 
     /// Admits only the account itself: its devices, authorities and releases are private.
@@ -87,14 +87,16 @@ impl Home {
 
 impl Perform<GetStatus> for Home {
     async fn perform(&self, _: Caller, _: GetStatus) -> HomeResult<Availability> {
-        Ok(without_position(Availability { available: is_available(&self.parts) }))
+        Ok(without_position(Availability { available: is_available(&self.parts.cx) }))
     }
 }
 
 impl Perform<GetDeployment> for Home {
     async fn perform(&self, caller: Caller, _: GetDeployment) -> HomeResult<Status> {
-        let known =
-            access::has_known_signer(&self.parts, &access::parse_grant(&self.parts, &caller)?);
+        let known = access::has_known_signer(
+            &self.parts.access,
+            &access::parse_grant(&self.parts.access, &caller)?,
+        );
         match self.admitted(&caller).await {
             Ok(_) => {}
             // Users need the status most while custodians do not answer.
@@ -109,7 +111,7 @@ impl Perform<ListChats> for Home {
     /// Queries the shards in order, because they hold consecutive ranges of chat ids.
     async fn perform(&self, caller: Caller, operation: ListChats) -> HomeResult<ChatList> {
         let ChatsQuery { after, limit: PageLimit(limit), profile } = operation.query;
-        let shards = self.parts.shard_count();
+        let shards = self.parts.cx.shard_count();
         let first = after.as_ref().map_or(0, |id| shard_of(id, shards));
         let mut out =
             At { shard: first, index: 0, value: ChatList { chats: Vec::new(), next: None } };
@@ -139,7 +141,7 @@ impl Perform<SubmitAccountStatement> for Home {
     ) -> HomeResult<StatementAcks> {
         let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
         let statement =
-            NumberAccountStatement::parse(&self.parts.config.deployment, account, signed)?;
+            NumberAccountStatement::parse(&self.parts.cx.config.deployment, account, signed)?;
         let restricts = statement.payload.change.removes_rights();
         let done = self.run(caller, statement).await;
         let may_be_stored =
@@ -160,7 +162,7 @@ impl Perform<GetAccountChain> for Home {
         let account = operation.account;
         self.admit_owner(&caller, account).await?;
         let from = operation.query.from.unwrap_or(0);
-        Ok(without_position(statements::account_chain(&self.parts, account, from).await?))
+        Ok(without_position(statements::account_chain(&self.parts.cx, account, from).await?))
     }
 }
 
@@ -168,11 +170,11 @@ impl Perform<ListKeyReleases> for Home {
     async fn perform(&self, caller: Caller, operation: ListKeyReleases) -> HomeResult<KeyReleases> {
         let ListKeyReleases { account, query } = operation;
         self.admit_owner(&caller, account).await?;
-        let mut all = self.parts.current_policy().custodians().into_iter();
+        let mut all = self.parts.cx.current_policy().custodians().into_iter();
         let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
         let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
         let request = to_custodian::KeyReleases { account, from: query.from.unwrap_or(0) };
-        match self.parts.custodians.ask(&custodian, request, RELEASES_MS_MAX).await {
+        match self.parts.cx.custodians.ask(&custodian, request, RELEASES_MS_MAX).await {
             Ok(page) => Ok(without_position(page)),
             Err(_) => Err(unavailable(format!("custodian {custodian} does not answer")).into()),
         }
@@ -184,9 +186,9 @@ impl Perform<RenewStream> for Home {
         // Admit first, so that strangers cannot probe for streams.
         self.admitted(&caller).await?;
         let place = events::parse_stream_name(&operation.stream);
-        let known = place.filter(|(node, _)| self.parts.config.nodes.contains(node));
+        let known = place.filter(|(node, _)| self.parts.cx.config.nodes.contains(node));
         let (node, id) = known.ok_or_else(|| not_found("the event stream"))?;
-        if node == self.parts.config.node {
+        if node == self.parts.cx.config.node {
             return self.events.renew(caller, id).await.map(without_position);
         }
         let renewed = self.ask(node, to_node::Renew(caller, id), SESSION_MS_MAX).await;
@@ -198,18 +200,18 @@ impl Perform<RenewStream> for Home {
 
 impl HomeApi for Home {
     fn is_sole_leader(&self) -> Option<bool> {
-        let [shard] = &self.parts.shards[..] else { return None };
-        Some(shard.leading().here)
+        let [shard] = &self.parts.cx.shards[..] else { return None };
+        Some(shard.group.leading().here)
     }
 
     fn check_secret(&self, caller: &Caller, secret: Option<GrantSecret>) -> Result<(), HomeError> {
-        Ok(access::check_secret(&self.parts, caller, secret)?)
+        Ok(access::check_secret(&self.parts.access, caller, secret)?)
     }
 
     /// Asks the shard leader before it refuses, because this node's state or clock may be behind.
     async fn identify(&self, caller: &Caller, chat: Option<ChatId>) -> Result<[u8; 32], HomeError> {
-        let cx = &self.parts;
-        let grant = match (access::parse_grant(cx, caller).map_err(HomeError::from), chat) {
+        let Parts { cx, access, .. } = &self.parts;
+        let grant = match (access::parse_grant(access, caller).map_err(HomeError::from), chat) {
             (Err(HomeError::Denied { why: GrantRefusal::ServiceCredential, .. }), Some(chat)) => {
                 return match access::identify_service(cx, cx.shard(&chat), caller) {
                     Ok(service) => Ok(service.0),
@@ -220,7 +222,7 @@ impl HomeApi for Home {
         };
         let account = grant.claims().account;
         if access::check_claims(cx, &grant, GrantAction::Read).is_ok() {
-            if access::has_known_signer(cx, &grant) {
+            if access::has_known_signer(access, &grant) {
                 return Ok(account.0);
             }
             // Some requests without a chat must work while no shard has a leader.
@@ -231,14 +233,14 @@ impl HomeApi for Home {
         let at_leader = Identify(chat.unwrap_or(ChatId(account.0)));
         let Identified { id, public } = self.run(caller.clone(), at_leader).await?.value;
         if let Some(public) = public {
-            cx.directory.remember(account, *grant.device(), public.0);
+            access.directory.remember(account, *grant.device(), public.0);
         }
         Ok(id)
     }
 
     async fn open_session(&self, caller: Caller) -> Result<Session, HomeError> {
         let (who, parts) = (self.admitted(&caller).await?, &self.parts);
-        let made = self.browsers.open(parts.config.node, &who.grant, parts.clock.wall());
+        let made = self.browsers.open(parts.cx.config.node, &who.grant, parts.cx.clock.wall());
         made.ok_or_else(|| {
             unavailable("this node has reached its limit of browser sessions").into()
         })
@@ -246,9 +248,9 @@ impl HomeApi for Home {
 
     async fn session(&self, token: String) -> Option<String> {
         let (node, hash) = parse_token(&token)?;
-        let config = &self.parts.config;
+        let config = &self.parts.cx.config;
         if node == config.node {
-            return self.browsers.grant(&hash, self.parts.clock.wall());
+            return self.browsers.grant(&hash, self.parts.cx.clock.wall());
         }
         if !config.nodes.contains(&node) {
             return None;
@@ -261,7 +263,7 @@ impl HomeApi for Home {
         caller: Caller,
         after: Option<String>,
     ) -> Result<BoxStream<'static, Notification>, HomeError> {
-        self.parts.require_no_drill()?;
+        self.parts.cx.require_no_drill()?;
         events::open(&self.events, caller, after).await
     }
 
@@ -273,9 +275,9 @@ impl HomeApi for Home {
         index: u32,
         bytes: Bytes,
     ) -> HomeResult<()> {
-        self.parts.require_no_drill()?;
+        self.parts.cx.require_no_drill()?;
         let (chunks, at) = (self.chunks(), (ObjectRef { chat, blob: upload }, index));
-        let shard = self.parts.shard(&chat).number;
+        let shard = self.parts.cx.shard(&chat).number;
         self.at_leader(shard, true, move |node, wait_ms| {
             let (chunks, caller, bytes) = (chunks.clone(), caller.clone(), bytes.clone());
             Box::pin(async move { chunks.seal_at(node, caller, at, bytes, wait_ms).await })
@@ -290,9 +292,9 @@ impl HomeApi for Home {
         object: BlobId,
         index: u32,
     ) -> HomeResult<Bytes> {
-        self.parts.require_no_drill()?;
+        self.parts.cx.require_no_drill()?;
         let (chunks, at) = (self.chunks(), (ObjectRef { chat, blob: object }, index));
-        let shard = self.parts.shard(&chat).number;
+        let shard = self.parts.cx.shard(&chat).number;
         self.at_leader(shard, false, move |node, wait_ms| {
             let (chunks, caller) = (chunks.clone(), caller.clone());
             Box::pin(async move { chunks.open_at(node, caller, at, wait_ms).await })

@@ -5,6 +5,7 @@
 //! backlog, so a slow reader costs no memory and any node can continue the stream.
 
 use crate::access::{self, Access};
+use crate::context::Context;
 use crate::error::{OperationError, Result, invalid, not_found, unavailable};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use quorate_net::workers::{
 };
 use quorate_protocol::api::events::{EVENT_ID_BYTES_MAX, Event, StreamRenewed};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -89,22 +89,17 @@ struct StreamTable {
 
 /// The streams open at this node.
 pub struct Events {
+    cx: Arc<Context>,
     access: Arc<Access>,
     table: Mutex<StreamTable>,
     closing: AtomicBool,
     added: Signal,
 }
 
-impl Deref for Events {
-    type Target = Arc<Access>;
-    fn deref(&self) -> &Arc<Access> {
-        &self.access
-    }
-}
-
 impl Events {
-    pub fn new(access: Arc<Access>) -> Self {
+    pub fn new(cx: Arc<Context>, access: Arc<Access>) -> Self {
         Self {
+            cx,
             access,
             table: Mutex::default(),
             closing: AtomicBool::new(false),
@@ -142,7 +137,7 @@ impl Events {
 
     /// Whether this node may miss events of one of these chats.
     fn is_cut_off_from(&self, chats: &[ChatId]) -> bool {
-        chats.iter().any(|chat| self.shard(chat).is_cut_off())
+        chats.iter().any(|chat| self.cx.shard(chat).group.is_cut_off())
     }
 
     fn frozen(&self, chat: &ChatId) -> bool {
@@ -151,7 +146,7 @@ impl Events {
 
     /// Extends a stream with a new grant of the same device. On failure it keeps its old grant.
     pub async fn renew(&self, caller: Caller, id: StreamId) -> Result<StreamRenewed, HomeError> {
-        let who = access::admit(self, &caller, GrantAction::Read, None).await?;
+        let who = access::admit(&self.access, &caller, GrantAction::Read, None).await?;
         let subscription = self.table.lock().by_id.get(&id).cloned();
         // Do not reveal that another device's stream exists.
         let own = |subscription: &Arc<Subscription>| {
@@ -178,19 +173,20 @@ impl Events {
 
 /// Wakes the streams whose chats have changed or have become unavailable.
 struct StreamWaker {
-    cx: Arc<Events>,
+    events: Arc<Events>,
     /// One for each shard.
     changes: Vec<broadcast::Receiver<ChangedRows>>,
     custodian_news: Wakeup,
     checked_all: tokio::time::Instant,
 }
 
-pub fn start(cx: &Arc<Events>, workers: &Workers) {
-    let signals = || cx.shards.iter().map(|shard| shard.signals());
+pub fn start(events: &Arc<Events>, workers: &Workers) {
+    let cx = &events.cx;
+    let signals = || cx.shards.iter().map(|shard| shard.group.signals());
     let worker =
-        workers.add("wake-streams").woken_by([cx.added.wakeup(0), cx.custodian_news.wakeup(0)]);
+        workers.add("wake-streams").woken_by([events.added.wakeup(0), cx.custodian_news.wakeup(0)]);
     worker.woken_by(signals().flat_map(|of| of.tables(&CHAT_TABLES, 0))).spawn(StreamWaker {
-        cx: cx.clone(),
+        events: events.clone(),
         changes: signals().map(|of| of.rows()).collect(),
         custodian_news: cx.custodian_news.wakeup(0),
         checked_all: tokio::time::Instant::now(),
@@ -199,9 +195,9 @@ pub fn start(cx: &Arc<Events>, workers: &Workers) {
 
 impl Worker for StreamWaker {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let (changed, cx) = (self.changed_chats(), &self.cx);
+        let (changed, events) = (self.changed_chats(), &self.events);
         let chats = {
-            let StreamTable { chats, unchecked, .. } = &mut *cx.table.lock();
+            let StreamTable { chats, unchecked, .. } = &mut *events.table.lock();
             match &changed {
                 Some(ids) => unchecked.extend(ids.iter().filter(|id| chats.contains_key(id))),
                 None => unchecked.extend(chats.keys()),
@@ -210,19 +206,20 @@ impl Worker for StreamWaker {
         };
         if changed.is_none() {
             self.checked_all = tokio::time::Instant::now();
-            close_unread(cx, cx.clock.mono());
+            close_unread(events, events.cx.clock.mono());
         }
         let mut result = Ok(());
         for chat in chats {
-            if let Err(e) = check_chat(cx, &chat) {
-                cx.table.lock().unchecked.insert(chat);
+            if let Err(e) = check_chat(events, &chat) {
+                events.table.lock().unchecked.insert(chat);
                 result = Err(e);
             }
         }
-        let is_cut_off = cx.shards.iter().any(|shard| shard.is_cut_off());
-        let table = cx.table.lock();
+        let is_cut_off = events.cx.shards.iter().any(|shard| shard.group.is_cut_off());
+        let table = events.table.lock();
         if is_cut_off {
-            let affected = table.by_id.values().filter(|stream| cx.is_cut_off_from(&stream.chats));
+            let affected =
+                table.by_id.values().filter(|stream| events.is_cut_off_from(&stream.chats));
             affected.for_each(|stream| stream.wake.notify_one());
         }
         result?;
@@ -252,9 +249,10 @@ impl StreamWaker {
 }
 
 /// Wakes a chat's streams if it differs from what they were last woken for.
-fn check_chat(cx: &Events, chat: &ChatId) -> Result<()> {
+fn check_chat(events: &Events, chat: &ChatId) -> Result<()> {
+    let cx = &events.cx;
     let now = (cx.shard(chat).view(|kv| latest(kv, chat))?, is_frozen(cx, chat));
-    let mut table = cx.table.lock();
+    let mut table = events.table.lock();
     if let Some(watched) = table.chats.get_mut(chat).filter(|w| (w.seen, w.frozen) != now) {
         (watched.seen, watched.frozen) = now;
         let (since, relaxed) = (cx.clock.mono().max(1), Ordering::Relaxed);
@@ -267,22 +265,22 @@ fn check_chat(cx: &Events, chat: &ChatId) -> Result<()> {
 }
 
 /// Whether a blocking set of custodians has frozen the chat.
-fn is_frozen(cx: &Events, chat: &ChatId) -> bool {
+fn is_frozen(cx: &Context, chat: &ChatId) -> bool {
     let mut open = cx.current_policy().custodians();
     open.retain(|c| !cx.leases.frozen(c, chat));
     !cx.current_policy().satisfied_by(&open)
 }
 
 /// Closes streams that nobody reads, to free their slots.
-fn close_unread(cx: &Events, now: u64) {
+fn close_unread(events: &Events, now: u64) {
     let late = |subscription: &&Arc<Subscription>| {
         let since = subscription.unread.load(Ordering::Relaxed);
         since != 0 && now.saturating_sub(since) > UNREAD_MS_MAX
     };
-    let unread: Vec<_> = cx.table.lock().by_id.values().filter(late).cloned().collect();
+    let unread: Vec<_> = events.table.lock().by_id.values().filter(late).cloned().collect();
     for subscription in unread {
         subscription.timed_out.store(true, Ordering::Relaxed);
-        cx.remove(&subscription);
+        events.remove(&subscription);
         subscription.wake.notify_one();
     }
 }
@@ -309,7 +307,7 @@ fn end_denied(why: GrantRefusal, detail: String) -> Event {
 
 /// A stream, as its connection reads it.
 struct Stream {
-    cx: Arc<Events>,
+    events: Arc<Events>,
     subscription: Arc<Subscription>,
     chats: BTreeMap<ChatId, ChatCursor>,
     queue: VecDeque<Notification>,
@@ -320,7 +318,7 @@ struct Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.cx.remove(&self.subscription);
+        self.events.remove(&self.subscription);
     }
 }
 
@@ -332,7 +330,7 @@ impl Stream {
         if !self.opened {
             self.opened = true;
             let event = Event::Opened {
-                stream: stream_name((self.cx.config.node, self.subscription.id)),
+                stream: stream_name((self.events.cx.config.node, self.subscription.id)),
                 chats: self.subscription.chats.iter().map(ToString::to_string).collect(),
                 ends_ms: self.subscription.grant.lock().1,
             };
@@ -354,7 +352,7 @@ impl Stream {
             };
             if let Some(notification) = self.queue.pop_front() {
                 if !self.queue.is_empty() {
-                    let now = self.cx.clock.mono().max(1);
+                    let now = self.events.cx.clock.mono().max(1);
                     self.subscription.unread.store(now, Ordering::Relaxed);
                 }
                 return Some(notification);
@@ -378,11 +376,11 @@ impl Stream {
 
     /// Returns the last event if the stream must end.
     async fn ended(&mut self) -> Option<Event> {
-        let cx = &self.cx;
-        if cx.closing.load(Ordering::Relaxed) {
+        let (events, cx) = (&self.events, &self.events.cx);
+        if events.closing.load(Ordering::Relaxed) {
             return Some(end("closing", "this node is shutting down"));
         }
-        if cx.is_cut_off_from(&self.subscription.chats) {
+        if events.is_cut_off_from(&self.subscription.chats) {
             return Some(end("unavailable", cx.cut_off_reason()));
         }
         if self.subscription.timed_out.load(Ordering::Relaxed) {
@@ -407,7 +405,7 @@ impl Stream {
         }
         if cx.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
             self.checked = cx.clock.mono();
-            let device = access::admit(cx, &caller, GrantAction::Read, None).await;
+            let device = access::admit(&events.access, &caller, GrantAction::Read, None).await;
             if let Err(OperationError::Home(HomeError::Denied { why, detail })) = device {
                 return Some(end_denied(why, detail));
             }
@@ -426,9 +424,11 @@ impl Stream {
         for chat in &chats {
             let state = &self.chats[chat];
             let mut watcher = state.watcher;
-            let frozen = self.cx.frozen(chat);
+            let frozen = self.events.frozen(chat);
             let news = match state.member {
-                true => self.cx.shard(chat).view(|kv| watcher.next_events(kv, chat, AT_ONCE_MAX)),
+                true => {
+                    self.events.cx.shard(chat).view(|kv| watcher.next_events(kv, chat, AT_ONCE_MAX))
+                }
                 // This node has not yet applied the statement that added the account.
                 false => continue,
             };
@@ -437,7 +437,8 @@ impl Stream {
             if news.is_empty() && frozen == state.frozen {
                 continue;
             }
-            match access::admit(&self.cx, &caller, GrantAction::Read, Some(*chat)).await {
+            match access::admit(&self.events.access, &caller, GrantAction::Read, Some(*chat)).await
+            {
                 Ok(_) => self.enqueue(*chat, news, frozen),
                 Err(OperationError::Home(HomeError::Denied { why, detail })) => {
                     return Err(end_denied(why, detail));
@@ -446,15 +447,18 @@ impl Stream {
                 Err(_) => return Ok(Duration::from_millis(HOLD_BACK_MS)),
             }
         }
-        let rest = if has_more { 0 } else { ends_ms.saturating_sub(self.cx.clock.wall()) };
+        let rest = if has_more { 0 } else { ends_ms.saturating_sub(self.events.cx.clock.wall()) };
         Ok(Duration::from_millis(rest.clamp(1, RECHECK_MS)))
     }
 
     fn enqueue(&mut self, chat: ChatId, news: Vec<(ChatEvent, Cursor)>, frozen: bool) {
         for (what, at) in news {
             self.chats.get_mut(&chat).expect("a chat of this stream").watcher = Watcher::at(at);
-            let is_wanted =
-                self.cx.shard(&chat).view(|kv| what.is_for(kv, &chat, &self.subscription.account));
+            let is_wanted = self
+                .events
+                .cx
+                .shard(&chat)
+                .view(|kv| what.is_for(kv, &chat, &self.subscription.account));
             if matches!(is_wanted, Ok(false)) {
                 continue;
             }
@@ -519,23 +523,24 @@ fn parse_event_id(text: &str) -> Result<BTreeMap<String, (Cursor, bool)>> {
 
 /// Opens a stream for the chats in the caller's grant, starting after the event id `after`.
 pub async fn open(
-    cx: &Arc<Events>,
+    events: &Arc<Events>,
     caller: Caller,
     after: Option<String>,
 ) -> Result<BoxStream<'static, Notification>, HomeError> {
-    let who = access::admit(cx, &caller, GrantAction::Read, None).await?;
+    let cx = &events.cx;
+    let who = access::admit(&events.access, &caller, GrantAction::Read, None).await?;
     let mut chats: Vec<ChatId> = who.grant.claims().chats.iter().map(|c| c.chat).collect();
     chats.sort_unstable();
     if chats.is_empty() {
         return Err(invalid("the grant names no chat to watch").into());
     }
-    if cx.is_cut_off_from(&chats) {
+    if events.is_cut_off_from(&chats) {
         return Err(unavailable(cx.cut_off_reason()).into());
     }
     let (account, device) = (who.account(), *who.grant.device());
-    cx.directory.warm(cx, account, device, &chats).await;
+    events.access.directory.warm(cx, account, device, &chats).await;
     for chat in &chats {
-        access::admit(cx, &caller, GrantAction::Read, Some(*chat)).await?;
+        access::admit(&events.access, &caller, GrantAction::Read, Some(*chat)).await?;
     }
     let known = after.as_deref().map(parse_event_id).transpose()?.unwrap_or_default();
     let mut cursors = BTreeMap::new();
@@ -558,9 +563,9 @@ pub async fn open(
         unread: AtomicU64::new(0),
         timed_out: AtomicBool::new(false),
     });
-    cx.add(&subscription).map_err(unavailable)?;
+    events.add(&subscription).map_err(unavailable)?;
     let stream = Stream {
-        cx: cx.clone(),
+        events: events.clone(),
         subscription,
         chats: cursors,
         queue: VecDeque::new(),
@@ -592,22 +597,22 @@ mod tests {
         }
         let full = open().await;
         assert!(matches!(full, Err(HomeError::Unavailable { .. })));
-        let cx = &w.home().events;
+        let events = &w.home().events;
         // The first check of a chat wakes its streams, although the chat has not changed.
-        while cx.table.lock().chats[&chat].seen.is_none() {
+        while events.table.lock().chats[&chat].seen.is_none() {
             crate::shard::sleep_ms(10).await;
         }
-        cx.table.lock().by_id.values().for_each(|s| s.unread.store(0, Ordering::Relaxed));
-        let late = || cx.clock.mono() + UNREAD_MS_MAX + 1;
-        close_unread(cx, late());
-        assert_eq!(cx.table.lock().by_id.len(), all.len(), "nothing happened");
+        events.table.lock().by_id.values().for_each(|s| s.unread.store(0, Ordering::Relaxed));
+        let late = || events.cx.clock.mono() + UNREAD_MS_MAX + 1;
+        close_unread(events, late());
+        assert_eq!(events.table.lock().by_id.len(), all.len(), "nothing happened");
         let write = w.home().append(caller(), chat, append(&["m1"]));
         write.await.unwrap();
         let unread = |l: &Arc<Subscription>| l.unread.load(Ordering::Relaxed) != 0;
-        while !cx.table.lock().by_id.values().all(unread) {
+        while !events.table.lock().by_id.values().all(unread) {
             crate::shard::sleep_ms(10).await;
         }
-        close_unread(cx, late());
+        close_unread(events, late());
         assert!(open().await.is_ok());
         let mut notification = all.remove(0);
         notification.next().await.unwrap();

@@ -46,7 +46,7 @@ const PEER_STATUS_MS: u64 = 700;
 
 /// A running home node.
 pub struct Home {
-    pub(crate) parts: Arc<Parts>,
+    pub(crate) parts: Parts,
     pub(crate) events: Arc<Events>,
     pub(crate) browsers: BrowserSessions,
     /// The task that fetches keys.
@@ -91,11 +91,12 @@ pub struct NodeReport {
 }
 
 fn own_report(cx: &Context) -> NodeReport {
-    let led = cx.shards.iter().filter(|shard| shard.leading().here && !shard.is_cut_off());
+    let led =
+        cx.shards.iter().filter(|shard| shard.group.leading().here && !shard.group.is_cut_off());
     let leads = led.clone().map(|shard| shard.number).collect();
     NodeReport {
         leads,
-        lags: led.flat_map(|shard| shard.lags()).collect(),
+        lags: led.flat_map(|shard| shard.group.lags()).collect(),
         clock_warning: cx.clock.warning(),
         workers: cx.workers.status(),
     }
@@ -108,10 +109,10 @@ async fn until_replaced<T>(
     forwarded: BoxFuture<'_, Result<T>>,
 ) -> Result<T> {
     let replaced = async {
-        let mut leading = shard.leading();
+        let mut leading = shard.group.leading();
         while leading.leader.is_none_or(|leader| leader == node) {
-            shard.changed(leading).await;
-            leading = shard.leading();
+            shard.group.changed(leading).await;
+            leading = shard.group.leading();
         }
         sleep_ms(FORMER_LEADER_MS).await;
     };
@@ -130,7 +131,7 @@ pub(crate) fn internal_caller() -> Caller {
 impl Home {
     /// Returns the clock, which is corrected to the custodians' median.
     pub fn clock(&self) -> &NodeClock {
-        &self.parts.clock.node
+        &self.parts.cx.clock.node
     }
 
     /// Ends all event streams. Call it before stopping the listeners, which wait for them.
@@ -140,15 +141,15 @@ impl Home {
 
     /// Ends the workers and wipes all leases. Call it before the groups stop.
     pub async fn shutdown(&self) {
-        let _writing = self.parts.receipts.writing.lock().await;
-        self.parts.workers.stop().await;
+        let _writing = self.parts.cx.receipts.writing.lock().await;
+        self.parts.cx.workers.stop().await;
         self.events.close();
         let fetcher = self.fetcher.lock().take();
         join_all(fetcher).await;
-        if let Err(e) = journal::write(&self.parts).await {
+        if let Err(e) = journal::write(&self.parts.cx).await {
             tracing::warn!("the last receipts were not journalled: {e}");
         }
-        self.parts.leases.remove_if(|_| true);
+        self.parts.cx.leases.remove_if(|_| true);
     }
 
     /// Runs an operation on the leader of its shard.
@@ -157,7 +158,7 @@ impl Home {
         O: LeaderOperation,
         AnyOperation: From<O>,
     {
-        let shard = operation.shard().number(self.parts.shard_count());
+        let shard = operation.shard().number(self.parts.cx.shard_count());
         let (caller, operation) = (&caller, &operation);
         self.at_leader(shard, O::WRITES, move |node, wait_ms| match node {
             None => Box::pin(perform(&self.parts, caller.clone(), operation)),
@@ -179,18 +180,18 @@ impl Home {
         attempt: impl Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<At<T>>>,
     ) -> HomeResult<T> {
         let parts = &self.parts;
-        let deadline = parts.clock.mono() + OPERATION_MS_MAX;
-        let shard = parts.shards.get(number as usize);
+        let deadline = parts.cx.clock.mono() + OPERATION_MS_MAX;
+        let shard = parts.cx.shards.get(number as usize);
         let shard = shard.ok_or_else(|| invalid(format!("there is no shard {number}")))?;
         let writes = writes && !planted("timeout-as-failure");
         let mut unknown = false;
         let mut hint = None;
         loop {
-            let leading = shard.leading();
-            let left = deadline.saturating_sub(parts.clock.mono()).max(1);
+            let leading = shard.group.leading();
+            let left = deadline.saturating_sub(parts.cx.clock.mono()).max(1);
             let work: BoxFuture<'_, _> = match (leading.here, leading.leader.or(hint)) {
                 (true, _) => attempt(None, left),
-                (false, Some(node)) if node != parts.config.node => {
+                (false, Some(node)) if node != parts.cx.config.node => {
                     Box::pin(until_replaced(shard, node, attempt(Some(node), left)))
                 }
                 _ => Box::pin(async { Err(not_done("the shard currently has no leader")) }),
@@ -203,7 +204,7 @@ impl Home {
             let Some(done) = while_connected(std::slice::from_ref(shard), work).await else {
                 let unknown = unknown || (started && writes);
                 let outcome = if unknown { Outcome::Unknown } else { Outcome::NotDone };
-                let detail = parts.cut_off_reason();
+                let detail = parts.cx.cut_off_reason();
                 return Err(HomeError::Unavailable { detail, retry_ms: RETRY_PAUSE_MS, outcome });
             };
             let why = match done {
@@ -224,7 +225,7 @@ impl Home {
                 }
                 Err(OperationError::Home(e)) => return Err(e),
                 Err(OperationError::NotLeader(leader)) => {
-                    hint = leader.filter(|l| *l != parts.config.node);
+                    hint = leader.filter(|l| *l != parts.cx.config.node);
                     "the shard's leader is changing".to_owned()
                 }
                 Err(OperationError::NotDone(why)) => why,
@@ -233,12 +234,12 @@ impl Home {
                     why
                 }
             };
-            if parts.clock.mono() + RETRY_PAUSE_MS >= deadline {
+            if parts.cx.clock.mono() + RETRY_PAUSE_MS >= deadline {
                 let outcome = if unknown { Outcome::Unknown } else { Outcome::NotDone };
                 return Err(HomeError::Unavailable { detail: why, retry_ms: RETRY_MS, outcome });
             }
             tokio::select! {
-                () = shard.changed(leading) => {}
+                () = shard.group.changed(leading) => {}
                 () = sleep_ms(RETRY_PAUSE_MS) => {}
             }
         }
@@ -258,13 +259,13 @@ impl Home {
     async fn answer_node(&self, request: NodeRequest) -> Replied<NodeReply> {
         let parts = &self.parts;
         match request.into() {
-            NodeCall::Report(reply) => reply.send(own_report(parts)),
+            NodeCall::Report(reply) => reply.send(own_report(&parts.cx)),
             NodeCall::Forget(chain, reply) => {
-                parts.directory.forget(&chain);
+                parts.access.directory.forget(&chain);
                 reply.send(())
             }
             NodeCall::Session(hash, reply) => {
-                reply.send(self.browsers.grant(&hash, parts.clock.wall()))
+                reply.send(self.browsers.grant(&hash, parts.cx.clock.wall()))
             }
             NodeCall::Renew(caller, id, reply) => reply.send(self.events.renew(caller, id).await),
         }
@@ -276,10 +277,10 @@ impl Home {
         request: &Request,
         wait_ms: u64,
     ) -> Result<T, CallError> {
-        let target = self.parts.peer(node);
+        let target = self.parts.cx.peer(node);
         let wait = Duration::from_millis(wait_ms);
         let body = serde_json::to_vec(request).map_err(|e| CallError::NotSent(e.to_string()))?;
-        let answer = self.parts.transport.call(&target, services::HOME, body, wait).await?;
+        let answer = self.parts.cx.transport.call(&target, services::HOME, body, wait).await?;
         serde_json::from_slice(&answer)
             .map_err(|e| CallError::Unknown(format!("malformed answer from node {node}: {e}")))
     }
@@ -289,8 +290,8 @@ impl Home {
     /// If a node is unreachable, the shards' leaders are enough: only they serve content, and a new
     /// leader clears its cache. Without them, waits [`STANDING_MS`] for the caches to expire.
     pub(crate) async fn forget_everywhere(&self, chain: ChainId) {
-        self.parts.directory.forget(&chain);
-        let config = &self.parts.config;
+        self.parts.access.directory.forget(&chain);
+        let config = &self.parts.cx.config;
         let others = config.nodes.iter().filter(|n| **n != config.node);
 
         let answers = others.map(|n| self.ask(*n, to_node::Forget(chain), FORGET_MS));
@@ -299,14 +300,14 @@ impl Home {
         }
         let forget = |shard| self.run(internal_caller(), ForgetChain { shard, chain });
         tokio::select! {
-            Ok(_) = try_join_all((0..self.parts.shard_count()).map(forget)) => {}
+            Ok(_) = try_join_all((0..self.parts.cx.shard_count()).map(forget)) => {}
             () = sleep_ms(STANDING_MS) => {}
         }
     }
 
     pub(crate) async fn node_status(&self, node: NodeId) -> Option<NodeReport> {
-        if node == self.parts.config.node {
-            return Some(own_report(&self.parts));
+        if node == self.parts.cx.config.node {
+            return Some(own_report(&self.parts.cx));
         }
         self.ask(node, to_node::Report, PEER_STATUS_MS).await.ok()
     }

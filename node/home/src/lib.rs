@@ -13,8 +13,16 @@
 //!  data_keys::moves: has custodians move the shares of all keys to another policy
 //! ```
 //!
-//! The module `context` describes the layers. The deterministic logic (state machine, choice of
-//! custodians, lease rules) is in `quorate_home`.
+//! A node consists of parts. Each has a field for every part that it uses (`◀─`), and all of them
+//! use the `Context`. An operation gets them as the fields of a `Leader`.
+//!
+//! ```text
+//!  Context ◀─ Access ◀─ DataKeys ◀─ Objects
+//!               ▲
+//!               └─ Events
+//! ```
+//!
+//! The deterministic logic (state machine, choice of custodians, lease rules) is in `quorate_home`.
 mod access;
 mod admin;
 mod client_plane;

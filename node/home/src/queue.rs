@@ -8,8 +8,7 @@
 //! - If the custodian answers but items are left, the queue is sent again from its start. The pause
 //!   doubles, and ends early when the custodian returns, freezes, thaws or is rolled back.
 
-use crate::context::CustodianStanding;
-use crate::data_keys::DataKeys;
+use crate::context::{Context, CustodianStanding};
 use crate::error::{OperationError, Result};
 use crate::shard::Shard;
 use quorate_core::types::{CustodianId, Mono};
@@ -22,7 +21,7 @@ const PAUSE_FACTOR: u64 = 50;
 /// One custodian, as the leader of one shard sees it.
 #[derive(Clone)]
 pub struct Recipient {
-    pub cx: Arc<DataKeys>,
+    pub cx: Arc<Context>,
     pub shard: Shard,
     pub custodian: CustodianId,
 }
@@ -103,7 +102,8 @@ impl Recipient {
         (tables, delay_ms): (&[u8], u64),
         queue: Q,
     ) {
-        let worker = workers.add(name).woken_by(self.shard.signals().tables(tables, delay_ms));
+        let worker =
+            workers.add(name).woken_by(self.shard.group.signals().tables(tables, delay_ms));
         worker.woken_by([self.cx.custodian_news.wakeup(0)]).spawn(Driver {
             to: self.clone(),
             queue,

@@ -24,17 +24,17 @@ impl Home {
         transport: Arc<dyn Transport>,
         workers: Workers,
     ) -> std::io::Result<Arc<Self>> {
-        let context = Arc::new(Context::new(config, groups, transport, workers)?);
-        let access = Arc::new(Access::new(context.clone()));
+        let cx = Arc::new(Context::new(config, groups, transport, workers)?);
+        let access = Arc::new(Access::new(cx.clone()));
         let (requests, waiting) = mpsc::channel(fetch::QUEUE_MAX);
-        let keys = Arc::new(DataKeys::new(access.clone(), requests));
-        let objects = Arc::new(Objects::open(keys.clone())?);
-        let events = Arc::new(Events::new(access));
-        let (writers, signers, accounts) = Default::default();
-        let parts = Arc::new(Parts { keys, objects, writers, signers, accounts });
-        let fetcher = Some(tokio::spawn(fetch::run(context.clone(), waiting))).into();
-        events::start(&events, &context.workers);
-        maintenance::start(&parts, &context.workers);
+        let data_keys = Arc::new(DataKeys::new(cx.clone(), access.clone(), requests));
+        let objects = Arc::new(Objects::open(cx.clone(), access.clone(), data_keys.clone())?);
+        let events = Arc::new(Events::new(cx.clone(), access.clone()));
+        let (writers, locks) = Default::default();
+        let fetcher = Some(tokio::spawn(fetch::run(cx.clone(), waiting))).into();
+        events::start(&events, &cx.workers);
+        let parts = Parts { cx, access, data_keys, objects, writers, locks };
+        maintenance::start(&parts, &parts.cx.workers);
         Ok(Arc::new(Self { parts, events, browsers: Default::default(), fetcher }))
     }
 }

@@ -211,7 +211,8 @@ impl Directory {
             alike.then_some((chat, entry))
         };
         let others = along.iter().map(|range| range.chat);
-        let here = others.filter(|chat| who.chat != Some(*chat) && cx.shard(chat).leading().here);
+        let here =
+            others.filter(|chat| who.chat != Some(*chat) && cx.shard(chat).group.leading().here);
         here.filter_map(of).take(CHATS_PER_LOOKUP_MAX - 1).collect()
     }
 

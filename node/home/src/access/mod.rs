@@ -23,33 +23,25 @@ use quorate_home::apply::rights;
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_net::grants::GrantCache;
-use std::ops::Deref;
 use std::sync::Arc;
 
 /// Keeps at least 10,000 grants for single chats verified.
 const GRANTS_BYTES_MAX: usize = 40 << 20;
 
-/// Adds access control to the [`Context`].
+/// The caches for checking callers: their devices, memberships and grants.
 pub struct Access {
-    context: Arc<Context>,
+    pub cx: Arc<Context>,
     pub directory: Directory,
     grants: GrantCache,
 }
 
-impl Deref for Access {
-    type Target = Arc<Context>;
-    fn deref(&self) -> &Arc<Context> {
-        &self.context
-    }
-}
-
 impl Access {
-    pub fn new(context: Arc<Context>) -> Self {
+    pub fn new(cx: Arc<Context>) -> Self {
         // An alert on an increase misses the first event unless the counter starts at zero.
         for has_known_signer in [false, true] {
             refused_replays(has_known_signer).increment(0);
         }
-        Self { context, directory: Directory::default(), grants: GrantCache::new(GRANTS_BYTES_MAX) }
+        Self { cx, directory: Directory::default(), grants: GrantCache::new(GRANTS_BYTES_MAX) }
     }
 }
 
@@ -119,12 +111,12 @@ pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
 
 /// Checks a caller's grant. If `chat` is given, the grant must name it and come from a member.
 pub async fn admit(
-    cx: &Access,
+    access: &Access,
     caller: &Caller,
     action: GrantAction,
     chat: Option<ChatId>,
 ) -> Result<AuthorizedCaller> {
-    admit_under(cx, parse_grant(cx, caller)?, action, chat, |_| {}).await
+    admit_under(access, parse_grant(access, caller)?, action, chat, |_| {}).await
 }
 
 /// Like [`admit`] for reading, but calls `meanwhile` before a known device is looked up again.
@@ -132,26 +124,26 @@ pub async fn admit(
 /// The caller can then fetch keys in parallel and save a round trip. This is safe because
 /// custodians check the grant before they release anything.
 pub async fn admit_reader(
-    cx: &Access,
+    access: &Access,
     caller: &Caller,
     chat: ChatId,
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
-    let grant = parse_grant(cx, caller)?;
-    admit_under(cx, grant, GrantAction::Read, Some(chat), meanwhile).await
+    let grant = parse_grant(access, caller)?;
+    admit_under(access, grant, GrantAction::Read, Some(chat), meanwhile).await
 }
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
-pub fn parse_grant(cx: &Access, caller: &Caller) -> Result<Arc<Grant>> {
+pub fn parse_grant(access: &Access, caller: &Caller) -> Result<Arc<Grant>> {
     let hash = GrantHash::of(&caller.grant);
-    cx.grants.read(&caller.grant, &hash).map_err(denied)
+    access.grants.read(&caller.grant, &hash).map_err(denied)
 }
 
 /// Checks that the caller knows the grant's secret, which custodians never see.
 ///
 /// It asks nobody, so a replayed grant causes no work on other nodes.
-pub fn check_secret(cx: &Access, caller: &Caller, secret: Option<GrantSecret>) -> Result<()> {
-    let grant = match parse_grant(cx, caller) {
+pub fn check_secret(access: &Access, caller: &Caller, secret: Option<GrantSecret>) -> Result<()> {
+    let grant = match parse_grant(access, caller) {
         // Only the home sees service tokens, so they need no secret.
         Err(OperationError::Home(HomeError::Denied {
             why: GrantRefusal::ServiceCredential,
@@ -162,7 +154,7 @@ pub fn check_secret(cx: &Access, caller: &Caller, secret: Option<GrantSecret>) -
     if secret.is_some_and(|secret| secret.belongs_to(&grant)) || planted("bare-grant-accepted") {
         return Ok(());
     }
-    let is_genuine = has_known_signer(cx, &grant);
+    let is_genuine = has_known_signer(access, &grant);
     refused_replays(is_genuine).increment(1);
     if is_genuine {
         let (device, request) = (grant.device(), caller.request);
@@ -178,7 +170,7 @@ fn refused_replays(has_known_signer: bool) -> metrics::Counter {
 }
 
 /// Checks all of a grant except its device and signature.
-pub fn check_claims(cx: &Access, grant: &Grant, action: GrantAction) -> Result<()> {
+pub fn check_claims(cx: &Context, grant: &Grant, action: GrantAction) -> Result<()> {
     let assuming_live_device = GrantContext {
         deployment: &cx.config.deployment,
         home: &cx.config.home,
@@ -191,18 +183,19 @@ pub fn check_claims(cx: &Access, grant: &Grant, action: GrantAction) -> Result<(
 }
 
 /// Whether a previously confirmed device signed the grant. Asks no custodian.
-pub fn has_known_signer(cx: &Access, grant: &Arc<Grant>) -> bool {
-    let public = cx.directory.device_key(grant.claims().account, *grant.device());
-    public.is_some_and(|public| cx.grants.verify(grant, &public).is_ok())
+pub fn has_known_signer(access: &Access, grant: &Arc<Grant>) -> bool {
+    let public = access.directory.device_key(grant.claims().account, *grant.device());
+    public.is_some_and(|public| access.grants.verify(grant, &public).is_ok())
 }
 
 async fn admit_under(
-    cx: &Access,
+    access: &Access,
     grant: Arc<Grant>,
     action: GrantAction,
     chat: Option<ChatId>,
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
+    let cx = &access.cx;
     let claims = grant.claims();
     cx.require_not_replaced()?;
     cx.require_checked_clock().await?;
@@ -212,15 +205,15 @@ async fn admit_under(
         require_chat(&grant, chat)?;
     }
     let who = Subject { account: claims.account, device: *grant.device(), chat };
-    if let Some(public) = cx.directory.known_key(cx, &who)
-        && cx.grants.verify(&grant, &public).is_ok()
+    if let Some(public) = access.directory.known_key(cx, &who)
+        && access.grants.verify(&grant, &public).is_ok()
     {
         meanwhile(&grant);
     }
     // Readers often go on to the grant's other chats, so look those up too.
     let standing =
-        cx.unless_cut_off(Box::pin(cx.directory.standing(cx, who, &claims.chats))).await?;
-    cx.grants.verify(&grant, &standing.public).map_err(denied)?;
+        cx.unless_cut_off(Box::pin(access.directory.standing(cx, who, &claims.chats))).await?;
+    access.grants.verify(&grant, &standing.public).map_err(denied)?;
     // The role does not affect access to keys.
     let role = Role::Member;
     let member = chat
@@ -274,16 +267,21 @@ impl Author {
 }
 
 /// Admits a writer that has either a grant or a service credential.
-pub async fn author(cx: &Access, shard: &Shard, caller: &Caller, chat: ChatId) -> Result<Author> {
-    match parse_grant(cx, caller) {
+pub async fn author(
+    access: &Access,
+    shard: &Shard,
+    caller: &Caller,
+    chat: ChatId,
+) -> Result<Author> {
+    match parse_grant(access, caller) {
         Ok(grant) => {
-            let admitted = admit_under(cx, grant, GrantAction::Write, Some(chat), |_| {}).await;
+            let admitted = admit_under(access, grant, GrantAction::Write, Some(chat), |_| {}).await;
             admitted.map(Author::Person)
         }
         Err(OperationError::Home(HomeError::Denied {
             why: GrantRefusal::ServiceCredential,
             ..
-        })) => admit_service(cx, shard, caller, &chat).await,
+        })) => admit_service(&access.cx, shard, caller, &chat).await,
         Err(e) => Err(e),
     }
 }
@@ -292,7 +290,7 @@ pub async fn author(cx: &Access, shard: &Shard, caller: &Caller, chat: ChatId) -
 ///
 /// That is enough: the home could forge the service's writes anyway, and nothing is decrypted.
 async fn admit_service(
-    cx: &Access,
+    cx: &Context,
     shard: &Shard,
     caller: &Caller,
     chat: &ChatId,
@@ -306,7 +304,7 @@ async fn admit_service(
 }
 
 /// Verifies a service token against this node's state, without regard to membership.
-pub fn identify_service(cx: &Access, shard: &Shard, caller: &Caller) -> Result<ServiceId> {
+pub fn identify_service(cx: &Context, shard: &Shard, caller: &Caller) -> Result<ServiceId> {
     let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
     let any_chat = token.claims().chats.first().copied().unwrap_or(ChatId([0; 32]));
     check_service(cx, shard, &token, &any_chat, true)
@@ -317,7 +315,7 @@ fn service_refused(why: ServiceRefusal) -> HomeError {
 }
 
 fn check_service(
-    cx: &Access,
+    cx: &Context,
     shard: &Shard,
     token: &ServiceToken,
     chat: &ChatId,

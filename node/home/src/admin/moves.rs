@@ -24,13 +24,13 @@ const READY_MS_MAX: u64 = 3_000;
 impl Home {
     async fn shard_moves(&self) -> Result<Vec<ShardMove>, HomeError> {
         let read = |shard| self.run(internal_caller(), ReadMove { shard });
-        let all = try_join_all((0..self.parts.shard_count()).map(read)).await?;
+        let all = try_join_all((0..self.parts.cx.shard_count()).map(read)).await?;
         Ok(all.into_iter().map(|at| at.value).collect())
     }
 
     /// Goes through the shards in order, so that shard 0 always has the newest move.
     async fn change_move(&self, step: MoveStep) -> Result<MoveProgress, HomeError> {
-        for shard in 0..self.parts.shard_count() {
+        for shard in 0..self.parts.cx.shard_count() {
             self.run(internal_caller(), ChangeMove { shard, step: step.clone() }).await?;
         }
         self.move_progress().await
@@ -66,7 +66,7 @@ impl Home {
         request: MoveRequest,
         own_file: String,
     ) -> Result<(MovePlan, StartMove), HomeError> {
-        let (cx, shards): (&Context, _) = (&self.parts, self.shard_moves().await?);
+        let (cx, shards) = (&self.parts.cx, self.shard_moves().await?);
         let MoveRequest { id, target, lost, lower_fault_tolerance, keys_per_second } = request;
         let first = shards.first().ok_or_else(|| not_done("the home has no shard"))?;
         let (file, named) = target_policy(cx, &target, first, own_file)?;

@@ -30,7 +30,7 @@ impl Home {
 
     /// Enrols or revokes a service credential in every shard. Repeat it after a partial failure.
     pub async fn change_service(&self, change: ServiceChange) -> Result<(), HomeError> {
-        let shards = self.parts.shard_count();
+        let shards = self.parts.cx.shard_count();
         let changes = (0..shards).map(|shard| ChangeService { shard, change: change.clone() });
         let done = changes.map(|change| self.run(internal_caller(), change));
         // An unreachable shard must not keep the others from revoking the credential.
@@ -44,7 +44,7 @@ impl Home {
         step: Option<MoveObjects>,
     ) -> Result<Vec<PlacementView>, HomeError> {
         let run = |shard| self.run(internal_caller(), PlaceObjects { shard, step: step.clone() });
-        let shards = futures::stream::iter(0..self.parts.shard_count());
+        let shards = futures::stream::iter(0..self.parts.cx.shard_count());
         shards.map(run).buffered(SHARDS_AT_ONCE).map_ok(|at| at.value).try_collect().await
     }
 
@@ -74,6 +74,6 @@ impl Home {
 
     /// Returns the stored proof for `entry` of a custodian's log, as a C2SP tlog-proof.
     pub fn receipt(&self, custodian: &CustodianId, entry: u64) -> Result<Option<String>, String> {
-        proofs::tlog_proof(&self.parts, custodian, entry).map_err(|e| e.to_string())
+        proofs::tlog_proof(&self.parts.cx, custodian, entry).map_err(|e| e.to_string())
     }
 }

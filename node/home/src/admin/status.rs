@@ -29,14 +29,14 @@ pub enum Audience {
 /// Whether the service works. Asks no other node, because anybody can call it.
 pub fn is_available(cx: &Context) -> bool {
     cx.shards.iter().all(|shard| {
-        shard.leading().leader.is_some() && !shard.is_cut_off() && !shard.is_restoring()
+        shard.group.leading().leader.is_some() && !shard.group.is_cut_off() && !shard.is_restoring()
     }) && cx.replaced().is_none()
         && !cx.config.is_drill
         && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
 }
 
 pub async fn status(home: &Home, audience: Audience) -> Status {
-    let cx = &home.parts;
+    let cx = &home.parts.cx;
     let mut warnings = Vec::new();
     let mut clusters = vec![home_cluster(home, audience, &mut warnings).await];
     let descriptors = cx.transport.custodians();
@@ -110,7 +110,7 @@ async fn home_cluster(
     audience: Audience,
     warnings: &mut Vec<String>,
 ) -> ClusterStatus {
-    let cx = &home.parts;
+    let cx = &home.parts.cx;
     let nodes = &cx.config.nodes;
     let reports = join_all(nodes.iter().map(|n| home.node_status(*n))).await;
     let mut lags: BTreeMap<NodeId, Option<u64>> = BTreeMap::new();
@@ -144,12 +144,12 @@ async fn home_cluster(
             certificate_expires_ms: cx.transport.certificate_ends_ms(&cx.peer(*node)),
         });
     }
-    let rolled_back = cx.shards.first().map(|s| s.rolled_back()).unwrap_or_default();
+    let rolled_back = cx.shards.first().map(|s| s.group.rolled_back()).unwrap_or_default();
     for (node, why) in rolled_back {
         let advice = advice(cx.config.home.as_str(), node);
         warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
     }
-    warnings.extend(cx.shards.first().map(|s| s.warnings()).unwrap_or_default());
+    warnings.extend(cx.shards.first().map(|s| s.group.warnings()).unwrap_or_default());
     if let Some(ms) =
         cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s).ok()?).max()
     {
@@ -167,7 +167,7 @@ async fn home_cluster(
         available: leaderless.is_empty(),
         freezes: Vec::new(),
         nodes: out,
-        feature_level: cx.shards.first().map(|s| s.feature_level()),
+        feature_level: cx.shards.first().map(|s| s.group.feature_level()),
         latency_ms: None,
         log: None,
     }

@@ -11,7 +11,7 @@ const CHECK_EVERY_MS: u64 = 50;
 
 /// Runs `work`, but returns `None` as soon as this node is cut off in all of `shards`.
 pub async fn while_connected<T>(shards: &[Shard], work: impl Future<Output = T>) -> Option<T> {
-    let cut_off = || shards.iter().all(|shard| shard.is_cut_off());
+    let cut_off = || shards.iter().all(|shard| shard.group.is_cut_off());
     if cut_off() {
         sleep_ms(RECONNECT_WAIT_MS).await;
     }

@@ -1,12 +1,7 @@
 //! What every part of a home node needs: configuration, clocks, shards, custodians and leases.
 //!
-//! The parts form layers. Each dereferences to the one below and does not know those above:
-//!
-//! ```text
-//!  Context ◀─ Access ◀─ DataKeys ◀─ Objects, Parts ◀─ Leader
-//!               ▲
-//!               └─ Events
-//! ```
+//! Each of the other parts holds the [`Context`] as its field `cx`, and the parts that it uses as
+//! further fields. A function takes the smallest part that is enough for it.
 
 pub mod availability;
 pub mod custodians;
@@ -103,6 +98,9 @@ pub struct Context {
     active_policy: RwLock<Arc<ActivePolicy>>,
     policies: Mutex<BTreeMap<PolicyId, Arc<Policy>>>,
 }
+
+/// The state of a worker that runs while this node leads the shard.
+pub type LedShard<Part = Context> = (Arc<Part>, Shard);
 
 impl Context {
     pub fn new(

@@ -1,6 +1,7 @@
 //! Opens epochs by driving the engine's [`Opening`], one at a time for each chat.
 
 use crate::access::Author;
+use crate::context::Context;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::data_keys::deliver_shares::Delivery;
@@ -37,20 +38,20 @@ const AGE_SLACK_MS: u64 = 1_000;
 /// Opens a new epoch if the current one is full or too old, if its expiry does not fit the
 /// timer, or if its key cannot be obtained.
 pub async fn writable_key(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     what: Writing,
     who: &Author,
 ) -> Result<(KeyRef, LeasedKey)> {
-    writable_key_from(cx, shard, chat, None, what, who, None).await
+    writable_key_from(data_keys, shard, chat, None, what, who, None).await
 }
 
 /// Like [`writable_key`], but starts with the chat's row if the caller has just read it.
 ///
 /// `edit` is the statement of an edit, with which custodians accept the message's own expiry.
 pub async fn writable_key_from(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     mut known: Option<ChatRow>,
@@ -58,6 +59,7 @@ pub async fn writable_key_from(
     who: &Author,
     edit: Option<&Envelope>,
 ) -> Result<(KeyRef, LeasedKey)> {
+    let cx = &data_keys.cx;
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
         let row = known.take().map_or_else(|| shard.chat(chat), Ok)?;
@@ -69,7 +71,7 @@ pub async fn writable_key_from(
         if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, what.count(), deadline)
             .filter(|(k, _)| Some(k.key_id) != unobtainable)
         {
-            match cx.key_to_write(key, epoch, who).await {
+            match data_keys.key_to_write(key, epoch, who).await {
                 Ok(lease) => return Ok((key, lease)),
                 // A new epoch would not help this writer.
                 Err(e) if is_caller_error(&e) => return Err(e),
@@ -81,15 +83,17 @@ pub async fn writable_key_from(
             }
         }
         let _place = match edit {
-            Some(_) => Some(cx.openings.editors.get((*chat, who.account())).lock_owned().await),
+            Some(_) => {
+                Some(data_keys.openings.editors.get((*chat, who.account())).lock_owned().await)
+            }
             None => None,
         };
         // Custodians refuse the new key while they lack the timer's statement, or have refused it.
         if row.head.timer.is_some_and(|timer| timer.number == row.head.head.number) {
-            let mut settled = cx.chains.get(*chat).lock_owned().await;
-            Box::pin(settle(cx, chat, &mut settled)).await?;
+            let mut settled = data_keys.chains.get(*chat).lock_owned().await;
+            Box::pin(settle(&data_keys.access, chat, &mut settled)).await?;
         }
-        let _guard = cx.openings.chats.get(*chat).lock_owned().await;
+        let _guard = data_keys.openings.chats.get(*chat).lock_owned().await;
         let again = shard.chat(chat)?;
         let moved = again.open.as_ref().map(|o| o.key_id) != row.open.as_ref().map(|o| o.key_id);
         if moved || again.head.timer != row.head.timer {
@@ -99,7 +103,9 @@ pub async fn writable_key_from(
             who.may(chat, again.next_epoch())?;
         }
         // Boxed, because every write would otherwise allocate and copy this large future.
-        if let Some(key) = Box::pin(open_next(cx, shard, chat, &again, deadline, edit)).await? {
+        if let Some(key) =
+            Box::pin(open_next(data_keys, shard, chat, &again, deadline, edit)).await?
+        {
             return Ok(key);
         }
     }
@@ -115,7 +121,7 @@ pub fn is_caller_error(e: &OperationError) -> bool {
 }
 
 fn open_epoch_with_room(
-    cx: &DataKeys,
+    cx: &Context,
     row: &ChatRow,
     chat: &ChatId,
     count: u32,
@@ -130,15 +136,16 @@ fn open_epoch_with_room(
 
 /// Opens the next epoch or resumes a pending intent. `None` means: read the state again.
 async fn open_next(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     row: &ChatRow,
     deadline: Option<Deadline>,
     edit: Option<&Envelope>,
 ) -> Result<Option<(KeyRef, LeasedKey)>> {
+    let cx = &data_keys.cx;
     if row.intent.is_some() {
-        resume(cx, shard, chat).await?;
+        resume(data_keys, shard, chat).await?;
         return Ok(None);
     }
     let Some((policy, margins)) = shard.view(read::current_policy)? else {
@@ -146,7 +153,7 @@ async fn open_next(
     };
     let policy = Arc::new(policy);
     cx.wait_usable(&policy, chat).await?;
-    let sessions = cx.sessions.ensure(cx, shard, &policy).await?;
+    let sessions = data_keys.sessions.ensure(cx, shard, &policy).await?;
     let target = EpochTarget {
         now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
@@ -162,7 +169,7 @@ async fn open_next(
             .map_err(|e| split_failed(&policy, e))?
             .exempted_by(edit.cloned())
     };
-    let running = DeliveryGuard::new(&cx.openings, prepared.key().key_id);
+    let running = DeliveryGuard::new(&data_keys.openings, prepared.key().key_id);
     let (_, reply) = shard.propose(prepared.command()).await?;
     quorate_net::failpoint!("home::intent_committed");
     let committed = prepared.committed(&reply, (*policy).clone(), margins, cx.clock.mono());
@@ -172,7 +179,7 @@ async fn open_next(
         Err(e) => return Err(not_done(e)),
     };
     let sessions = sessions.values().map(|s| (s.session().id, Arc::new(s.session().clone())));
-    let (opening, end) = drive(cx, shard, opening, sessions.collect(), running).await;
+    let (opening, end) = drive(data_keys, shard, opening, sessions.collect(), running).await;
     match end {
         End::Opened { .. } => {
             let (key, epoch) = (opening.key(), opening.epoch());
@@ -190,39 +197,40 @@ async fn open_next(
 }
 
 /// Completes or abandons another leader's intent. The caller must hold the chat's lock.
-async fn resume(cx: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) -> Result<()> {
+async fn resume(data_keys: &Arc<DataKeys>, shard: &Shard, chat: &ChatId) -> Result<()> {
     let Some(pending) = shard.view(|kv| read::pending_intent(kv, chat))? else { return Ok(()) };
     let Some((policy, margins)) = shard.view(|kv| read::policy(kv, &pending.policy()))? else {
         return Ok(());
     };
     let key_id = pending.key().key_id;
-    if cx.openings.is_running(&key_id) {
+    if data_keys.openings.is_running(&key_id) {
         return Ok(());
     }
-    let running = DeliveryGuard::new(&cx.openings, key_id);
-    let Some(opening) = Opening::resume(pending, policy, margins, cx.clock.mono()) else {
+    let running = DeliveryGuard::new(&data_keys.openings, key_id);
+    let Some(opening) = Opening::resume(pending, policy, margins, data_keys.cx.clock.mono()) else {
         return Ok(());
     };
     tracing::info!(%chat, key = %key_id, "resuming a pending epoch intent");
-    drive(cx, shard, opening, BTreeMap::new(), running).await;
+    drive(data_keys, shard, opening, BTreeMap::new(), running).await;
     Ok(())
 }
 
-pub async fn resume_locked(cx: &Arc<DataKeys>, shard: &Shard, chat: ChatId) -> Result<()> {
-    let _guard = cx.openings.chats.get(chat).lock_owned().await;
-    resume(cx, shard, &chat).await
+pub async fn resume_locked(data_keys: &Arc<DataKeys>, shard: &Shard, chat: ChatId) -> Result<()> {
+    let _guard = data_keys.openings.chats.get(chat).lock_owned().await;
+    resume(data_keys, shard, &chat).await
 }
 
 pub type ShareSends = FuturesUnordered<BoxFuture<'static, (CustodianId, Delivery)>>;
 
 /// Runs an opening to its end. Sends that are still in flight continue in the background.
 async fn drive(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     mut opening: Opening,
     sessions: BTreeMap<SessionId, Arc<SealSession>>,
     running: DeliveryGuard,
 ) -> (Opening, End) {
+    let cx = &data_keys.cx;
     opening.set_margin_wait(cx.config.margin_wait_ms);
     let mut sends: ShareSends = FuturesUnordered::new();
     loop {
@@ -247,10 +255,12 @@ async fn drive(
                     quorate_net::failpoint!("home::before_send");
                     let stored = || shard.view(|kv| read::session(kv, &session)).ok()?;
                     let known = sessions.get(&session).cloned().or_else(|| stored().map(Arc::new));
-                    let (cx, number) = (cx.clone(), shard.number);
+                    let (data_keys, number) = (data_keys.clone(), shard.number);
                     sends.push(Box::pin(async move {
                         let sent = match known {
-                            Some(session) => cx.stores.send(&cx, number, session, item).await,
+                            Some(session) => {
+                                data_keys.stores.send(&data_keys.cx, number, session, item).await
+                            }
                             None => None,
                         };
                         quorate_net::failpoint!("home::after_send");

@@ -11,11 +11,11 @@ pub mod seal_sessions;
 mod splits;
 
 use crate::access::{Access, Author, AuthorizedCaller};
+use crate::context::Context;
 use crate::context::large_reads::LargeReads;
 use crate::context::leases::LeasedKey;
 use crate::context::locks::LockMap;
 use crate::error::{Result, not_done};
-use crate::shard::Shard;
 use deleters::Deleters;
 use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
@@ -27,7 +27,6 @@ use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId};
 use quorate_protocol::peer::{KeyRef, Reason};
 use seal_sessions::SealSessions;
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -36,8 +35,9 @@ const CHAINS_MAX: usize = 4_096;
 
 type KeyReceiver = oneshot::Receiver<Result<LeasedKey>>;
 
-/// Adds fetching and creating data keys to [`Access`].
+/// Fetches and creates data keys.
 pub struct DataKeys {
+    pub cx: Arc<Context>,
     access: Arc<Access>,
     requests: mpsc::Sender<KeyRequest>,
     pub sessions: Arc<SealSessions>,
@@ -50,22 +50,13 @@ pub struct DataKeys {
     pub large_reads: LargeReads,
 }
 
-impl Deref for DataKeys {
-    type Target = Arc<Access>;
-    fn deref(&self) -> &Arc<Access> {
-        &self.access
-    }
-}
-
-/// The state of a worker that runs while this node leads the shard.
-pub type LedShard = (Arc<DataKeys>, Shard);
-
 impl DataKeys {
     /// [`fetch::run`] must serve the other end of the channel.
-    pub fn new(access: Arc<Access>, requests: mpsc::Sender<KeyRequest>) -> Self {
-        let sessions = Arc::new(SealSessions::new(access.shards.len()));
+    pub fn new(cx: Arc<Context>, access: Arc<Access>, requests: mpsc::Sender<KeyRequest>) -> Self {
+        let sessions = Arc::new(SealSessions::new(cx.shards.len()));
         let stores = ShareQueues::new(sessions.clone());
         Self {
+            cx,
             access,
             requests,
             sessions,
@@ -82,7 +73,7 @@ impl DataKeys {
         // The custodians check the real membership.
         let member = MemberStanding::Member { role: Role::Member, from_epoch: 0 };
         if decide_key(grant, member, &key.chat, KeyEpoch::Content(epoch)).is_err()
-            || self.leases.get(&key).is_some()
+            || self.cx.leases.get(&key).is_some()
         {
             return;
         }
@@ -112,9 +103,9 @@ impl DataKeys {
         who: &AuthorizedCaller,
     ) -> Result<LeasedKey> {
         who.may(&key.chat, epoch)?;
-        match self.leases.get(&key) {
+        match self.cx.leases.get(&key) {
             Some(lease) => Ok(lease),
-            None => self.exact_key(self.current_key(key.chat, epoch)?, epoch, reason, who).await,
+            None => self.exact_key(self.cx.current_key(key.chat, epoch)?, epoch, reason, who).await,
         }
     }
 
@@ -127,7 +118,7 @@ impl DataKeys {
         who: &AuthorizedCaller,
     ) -> Result<LeasedKey> {
         who.may(&key.chat, epoch)?;
-        if let Some(lease) = self.leases.get(&key) {
+        if let Some(lease) = self.cx.leases.get(&key) {
             return Ok(lease);
         }
         self.enqueue(key, reason, &who.grant)?.await.map_err(|_| not_done("shutting down"))?
@@ -158,7 +149,7 @@ impl DataKeys {
         match who {
             Author::Person(who) => self.exact_key(key, epoch, Reason::Write, who).await,
             Author::Service(..) => {
-                self.leases.get(&key).filter(|k| k.generated).ok_or_else(|| {
+                self.cx.leases.get(&key).filter(|k| k.generated).ok_or_else(|| {
                     not_done("a service credential cannot fetch keys from custodians")
                 })
             }

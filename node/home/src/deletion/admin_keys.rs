@@ -23,12 +23,13 @@ use std::sync::Arc;
 
 /// Does nothing if the admin list has no new text of the epoch that `rekey` describes.
 pub async fn seal(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     rekey: EpochTarget,
     policy: &Policy,
     unsealed: UnsealedKeys,
 ) -> Result<()> {
+    let cx = &data_keys.cx;
     if unsealed.until_ms <= cx.clock.wall() {
         return Ok(());
     }
@@ -37,7 +38,7 @@ pub async fn seal(
     let epoch = KeyEpoch::Admin(rekey.epoch.ignoring_purpose());
     let expires_ms = Some(unsealed.until_ms.min(latest_ms));
     let target = EpochTarget { epoch, expires_ms, ..rekey };
-    let sessions = cx.sessions.ensure(cx, shard, policy).await?;
+    let sessions = data_keys.sessions.ensure(cx, shard, policy).await?;
     let (mut split, keys) = {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
         let prepared = opening::prepare(&target, policy, &sessions, &mut rand::rng());
@@ -59,9 +60,13 @@ pub async fn seal(
             expires_ms,
             exemption: None,
         };
-        let (cx, number, session) = (cx.clone(), shard.number, Arc::new(session.session().clone()));
+        let (data_keys, number, session) =
+            (data_keys.clone(), shard.number, Arc::new(session.session().clone()));
         sends.push(Box::pin(async move {
-            (session.custodian.clone(), cx.stores.send(&cx, number, session, item).await)
+            (
+                session.custodian.clone(),
+                data_keys.stores.send(&data_keys.cx, number, session, item).await,
+            )
         }));
     }
     let mut holders = BTreeSet::new();
@@ -72,7 +77,7 @@ pub async fn seal(
             .extend((outcome.map(LeafState::from) == Some(LeafState::Acked)).then_some(custodian));
     }
     // Without the guard, a share that is still on its way would be repaired.
-    let running = DeliveryGuard::new(&cx.openings, key_id);
+    let running = DeliveryGuard::new(&data_keys.openings, key_id);
     tokio::spawn(async move { (sends.count().await, running).0 });
     match shard.propose(Command::Timer(TimerStep::AdminKey { split, keys })).await?.1 {
         Reply::Done => Ok(()),

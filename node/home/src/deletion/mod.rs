@@ -7,7 +7,8 @@ mod erase;
 mod hand_over;
 mod rekey;
 
-use crate::data_keys::{DataKeys, LedShard};
+use crate::context::{Context, LedShard};
+use crate::data_keys::DataKeys;
 use crate::queue::Recipient;
 use crate::shard::Shard;
 use quorate_home::command::{BackupStep, DeletionStep};
@@ -16,6 +17,7 @@ use quorate_home::deletion::timers::any_due;
 use quorate_home::rows::table;
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
 use quorate_net::workers::{Next, WorkResult, Workers};
+use std::sync::Arc;
 
 /// Shortest pause between two commands that end timers.
 const TIMERS_MS: u64 = 500;
@@ -24,12 +26,12 @@ const PAUSE_MS_MAX: u64 = 500;
 /// Shortest and longest pause before the voters' progress is checked again.
 const VOTERS_MS: (u64, u64) = (10, 1_000);
 
-pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
+pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &Workers) {
     // Another node may have led, and retired keys, since this one leased them.
     cx.leases.remove_if(|key| {
         cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
     });
-    let signals = shard.signals();
+    let signals = shard.group.signals();
     let timers = signals.tables(&[table::TIMER], TIMERS_MS);
     workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);
     let garbage = signals.tables(&[table::GARBAGE, table::ENDING], 0);
@@ -38,7 +40,7 @@ pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
     let backups = signals.tables(&[table::META], VOTERS_MS.1);
     let worker = workers.add("release-retired-keys").woken_by(retired).woken_by(backups);
     worker.spawn_fn(led, mark_replicated);
-    rekey::start(led, workers);
+    rekey::start(data_keys, shard, workers);
 }
 
 pub fn start_queues(to: &Recipient, workers: &Workers) {
@@ -49,7 +51,7 @@ pub fn start_queues(to: &Recipient, workers: &Workers) {
 /// Returns the time for a `Sweep`, if one may run.
 ///
 /// A replaced cluster must not end a pending deletion, which admins can cancel only at the other.
-pub fn sweep_time(cx: &DataKeys) -> Option<u64> {
+pub fn sweep_time(cx: &Context) -> Option<u64> {
     cx.clock.undisputed().filter(|_| cx.replaced().is_none())
 }
 
@@ -76,7 +78,7 @@ async fn drop_garbage((cx, shard): LedShard) -> WorkResult {
 }
 
 /// Pauses for as long as a step of bulk work took, so that clients get half of the shard's time.
-fn pause_after(cx: &DataKeys, began_ms: u64) -> Next {
+fn pause_after(cx: &Context, began_ms: u64) -> Next {
     Next::after_ms(cx.clock.mono().saturating_sub(began_ms).min(PAUSE_MS_MAX))
 }
 
@@ -103,11 +105,11 @@ async fn mark_replicated((cx, shard): LedShard) -> WorkResult {
 }
 
 /// Returns a log index that every voter has on disk.
-fn stored_by_all(cx: &DataKeys, shard: &Shard) -> u64 {
+fn stored_by_all(cx: &Context, shard: &Shard) -> u64 {
     // Lags count from the end of the log, which is at least this index.
-    let applied = shard.applied();
-    let lags = shard.lags();
+    let applied = shard.group.applied();
+    let lags = shard.group.lags();
     let lag_of = |voter| lags.iter().find(|(node, _)| *node == voter).and_then(|(_, lag)| *lag);
-    let others = shard.members().voters.into_iter().filter(|voter| *voter != cx.config.node);
+    let others = shard.group.members().voters.into_iter().filter(|voter| *voter != cx.config.node);
     applied.saturating_sub(others.map(|voter| lag_of(voter).unwrap_or(u64::MAX)).max().unwrap_or(0))
 }

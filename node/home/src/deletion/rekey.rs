@@ -1,11 +1,11 @@
 //! Replaces the keys of epochs whose collection window has ended.
 
 use super::{admin_keys, erase};
-use crate::context::blocking;
+use crate::context::{LedShard, blocking};
+use crate::data_keys::DataKeys;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
 use crate::data_keys::create_epoch::{ShareSends, record_late_acks};
 use crate::data_keys::openings::DeliveryGuard;
-use crate::data_keys::{DataKeys, LedShard};
 use crate::error::{Result, not_done, rejected};
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
@@ -56,33 +56,38 @@ impl Drop for LeaderGauge {
 }
 
 struct Rekeyer {
-    led: LedShard,
+    led: LedShard<DataKeys>,
     urgent: Wakeup,
     attempts: Attempts,
     overdue: LeaderGauge,
 }
 
-pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
+pub fn start(data_keys: &Arc<DataKeys>, shard: &Shard, workers: &Workers) {
     let labels = [("shard", shard.number.to_string())];
     let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
     // The delay lets a request pass on its caller's grant, which saves a release under the mandate.
-    let due = shard.signals().tables(&[table::REKEY_DUE], ROUND_MS);
-    let urgent = || cx.deleters.urgent.wakeup(0);
-    let rekeyer =
-        Rekeyer { led: led.clone(), urgent: urgent(), attempts: Attempts::default(), overdue };
+    let due = shard.group.signals().tables(&[table::REKEY_DUE], ROUND_MS);
+    let urgent = || data_keys.deleters.urgent.wakeup(0);
+    let rekeyer = Rekeyer {
+        led: (data_keys.clone(), shard.clone()),
+        urgent: urgent(),
+        attempts: Attempts::default(),
+        overdue,
+    };
     workers.add("replace-keys").woken_by(due).woken_by([urgent()]).spawn(rekeyer);
 }
 
 impl Worker for Rekeyer {
     /// Runs rounds until no job is left. Each round starts a job for every due epoch that has none.
     async fn work(&mut self, step: &Step) -> WorkResult {
-        let Self { led: (cx, shard), urgent, attempts, overdue } = self;
-        let (cx, shard, attempts) = (&*cx, &*shard, &*attempts);
+        let Self { led: (data_keys, shard), urgent, attempts, overdue } = self;
+        let (data_keys, shard, attempts) = (&*data_keys, &*shard, &*attempts);
+        let cx = &data_keys.cx;
         let (mut jobs, mut running) = (FuturesUnordered::new(), HashSet::new());
         let (mut round_ms, mut after) = (Some(cx.clock.wall()), None);
         let (mut pause, mut error) = (Box::pin(sleep_ms(ROUND_MS)), None);
         let forget_old = || {
-            cx.deleters.remove_expired(cx.clock.wall());
+            data_keys.deleters.remove_expired(cx.clock.wall());
             attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
         };
         forget_old();
@@ -100,7 +105,7 @@ impl Worker for Rekeyer {
                 for (_, chat, epoch) in page {
                     if running.insert((chat, epoch)) {
                         jobs.push(async move {
-                            (chat, epoch, advance(cx, shard, chat, epoch, attempts).await)
+                            (chat, epoch, advance(data_keys, shard, chat, epoch, attempts).await)
                         });
                     }
                 }
@@ -135,7 +140,7 @@ impl Worker for Rekeyer {
 
 /// The replacement of one key.
 struct RekeyJob<'a> {
-    cx: &'a Arc<DataKeys>,
+    data_keys: &'a Arc<DataKeys>,
     shard: &'a Shard,
     old: KeyRef,
     epoch: EpochNo,
@@ -144,16 +149,24 @@ struct RekeyJob<'a> {
 }
 
 async fn advance(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     chat: ChatId,
     epoch: EpochNo,
     attempts: &Attempts,
 ) -> Result<()> {
+    let cx = &data_keys.cx;
     let (state, row) =
         shard.view(|kv| Ok((rekey(kv, &chat, epoch)?, read::epoch(kv, &chat, epoch)?)))?;
     let (Some(pending), Some(row)) = (state.pending.clone(), row) else { return Ok(()) };
-    let job = RekeyJob { cx, shard, old: KeyRef { chat, key_id: row.key_id }, epoch, row, pending };
+    let job = RekeyJob {
+        data_keys,
+        shard,
+        old: KeyRef { chat, key_id: row.key_id },
+        epoch,
+        row,
+        pending,
+    };
     if shard.view(|kv| can_switch(kv, &state))? {
         return job.switch().await;
     }
@@ -178,10 +191,11 @@ async fn advance(
 
 impl RekeyJob<'_> {
     async fn replace(&self, attempts: &Attempts) -> Result<()> {
-        let Self { cx, shard, old, epoch, .. } = *self;
+        let Self { data_keys, shard, old, epoch, .. } = *self;
+        let cx = &data_keys.cx;
         let policy =
             shard.view(read::current_policy)?.ok_or_else(|| not_done("no policy is set"))?;
-        let sessions = cx.sessions.ensure(cx, shard, &policy.0).await?;
+        let sessions = data_keys.sessions.ensure(cx, shard, &policy.0).await?;
         // A custodian without a session would never get a share.
         let sealable = sessions.keys().cloned().collect();
         if !shard.view(|kv| suffice(kv, &policy, &sealable, &self.pending))? {
@@ -192,7 +206,7 @@ impl RekeyJob<'_> {
         // Writers that find the epoch paused wait for this lock, instead of opening the next one.
         let mut _writers = None;
         if self.row.closed_ms.is_none() {
-            _writers = Some(cx.openings.chats.get(old.chat).lock_owned().await);
+            _writers = Some(data_keys.openings.chats.get(old.chat).lock_owned().await);
             shard.propose(Command::Deletion(DeletionStep::Pause(old))).await?;
             quorate_net::failpoint!("home::rekey_paused");
         }
@@ -211,7 +225,7 @@ impl RekeyJob<'_> {
             previous: None,
             expires_ms,
         };
-        admin_keys::seal(cx, shard, target, &policy.0, unsealed).await?;
+        admin_keys::seal(data_keys, shard, target, &policy.0, unsealed).await?;
         let exemption = self.exemption()?;
         let intent = {
             let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
@@ -221,7 +235,7 @@ impl RekeyJob<'_> {
                 .exempted_by(exemption)
                 .into_rekey(survivors, &mut rand::rng())
         };
-        let running = DeliveryGuard::new(&cx.openings, intent.split.key_id);
+        let running = DeliveryGuard::new(&data_keys.openings, intent.split.key_id);
         let new = match shard.propose(Command::Deletion(DeletionStep::Intent(intent))).await?.1 {
             Reply::Intent(new) => new,
             other => return Err(rejected("new key", other)),
@@ -257,7 +271,8 @@ impl RekeyJob<'_> {
 
     /// Gets the old key from a lease, else with a deleter's grant, else under a mandate.
     async fn old_key(&self, attempts: &Attempts) -> Result<Opener> {
-        let Self { cx, shard, old, epoch, .. } = *self;
+        let Self { data_keys, shard, old, epoch, .. } = *self;
+        let cx = &data_keys.cx;
         if let Some(lease) = cx.leases.get(&old) {
             return Ok(cx.opener(&lease));
         }
@@ -271,8 +286,8 @@ impl RekeyJob<'_> {
         }
         let next = cx.clock.mono() + ASK_MS_MAX.min(ROUND_MS << attempt.min(16));
         attempts.lock().insert(old.key_id, (attempt + 1, next));
-        if let Some(who) = cx.deleters.get(&old.chat)
-            && let Ok(lease) = cx.exact_key(old, epoch, Reason::Write, &who).await
+        if let Some(who) = data_keys.deleters.get(&old.chat)
+            && let Ok(lease) = data_keys.exact_key(old, epoch, Reason::Write, &who).await
         {
             return Ok(cx.opener(&lease));
         }
@@ -283,7 +298,7 @@ impl RekeyJob<'_> {
         });
         let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
         if attempt > 0 || mandate.is_none() {
-            cx.deleters.want(old.chat, epoch, old.key_id);
+            data_keys.deleters.want(old.chat, epoch, old.key_id);
         }
         let mandate = mandate.ok_or_else(|| not_done("it waits until a member uses the chat"))?;
         let authority = Authority::Mandate(Arc::new(mandate));
@@ -307,9 +322,12 @@ impl RekeyJob<'_> {
         let mut sends = ShareSends::new();
         for (custodian, (session, item)) in shard.view(|kv| read::undelivered(kv, &split))? {
             let Some(session) = shard.view(|kv| read::session(kv, &session))? else { continue };
-            let cx = self.cx.clone();
+            let data_keys = self.data_keys.clone();
             sends.push(Box::pin(async move {
-                (custodian, cx.stores.send(&cx, number, Arc::new(session), item).await)
+                (
+                    custodian,
+                    data_keys.stores.send(&data_keys.cx, number, Arc::new(session), item).await,
+                )
             }));
         }
         let mut ack = EpochAck::new(new);
@@ -327,7 +345,7 @@ impl RekeyJob<'_> {
 
     async fn switch(&self) -> Result<()> {
         if planted("erase-before-switch") {
-            erase::too_early(self.cx, self.shard, self.old, self.epoch).await?;
+            erase::too_early(&self.data_keys.cx, self.shard, self.old, self.epoch).await?;
         }
         quorate_net::failpoint!("home::before_switch");
         let step = DeletionStep::Switch { chat: self.old.chat, epoch: self.epoch };
@@ -336,7 +354,7 @@ impl RekeyJob<'_> {
             other => return Err(rejected("switch to a new key", other)),
         }
         quorate_net::failpoint!("home::after_switch");
-        self.cx.leases.remove_retired(&self.old.key_id);
+        self.data_keys.cx.leases.remove_retired(&self.old.key_id);
         Ok(())
     }
 }

@@ -27,7 +27,7 @@ const LISTING_MS_MAX: u64 = 24 * 3_600_000;
 const STEP: usize = 512;
 
 struct BucketCheck {
-    cx: Arc<Objects>,
+    objects: Arc<Objects>,
     shard: Shard,
     /// The chunks that were due until then are checked. A follower assumes that of its leader.
     checked_ms: WallMs,
@@ -36,13 +36,13 @@ struct BucketCheck {
     changes: Vec<Wakeup>,
 }
 
-pub fn start(cx: &Arc<Objects>, shard: &Shard, workers: &Workers) {
+pub fn start(objects: &Arc<Objects>, shard: &Shard, workers: &Workers) {
     let check = BucketCheck {
-        cx: cx.clone(),
+        objects: objects.clone(),
         shard: shard.clone(),
-        checked_ms: cx.clock.wall(),
+        checked_ms: objects.cx.clock.wall(),
         listed_ms: None,
-        changes: shard.signals().tables(&[table::CHUNK, table::UPLOAD, table::PLACEMENT], 0),
+        changes: shard.group.signals().tables(&[table::CHUNK, table::UPLOAD, table::PLACEMENT], 0),
     };
     workers.add("check-bucket").start_after(Duration::from_millis(ROUND_MS.0)).spawn(check);
 }
@@ -63,26 +63,30 @@ impl Worker for BucketCheck {
         if let Err(e) = checked {
             _ = step.failed(format!("could not check the bucket: {e}"));
         }
-        let pause_ms = self.cx.config.bucket_check_period_ms / ROUNDS_PER_PERIOD;
+        let pause_ms = self.objects.cx.config.bucket_check_period_ms / ROUNDS_PER_PERIOD;
         Ok(Next::after_ms(pause_ms.clamp(ROUND_MS.0, ROUND_MS.1)))
     }
 }
 
 impl BucketCheck {
     async fn round(&mut self) -> Result<()> {
-        let (now_ms, placement) = (self.cx.clock.wall(), self.shard.view(Placement::read)?);
+        let (now_ms, placement) = (self.objects.cx.clock.wall(), self.shard.view(Placement::read)?);
         for changes in &mut self.changes {
             if changes.take() {
                 self.listed_ms = None;
             }
         }
-        if !placement.needs_bucket() || !self.shard.leading().here || self.shard.is_restoring() {
+        if !placement.needs_bucket()
+            || !self.shard.group.leading().here
+            || self.shard.is_restoring()
+        {
             self.checked_ms = now_ms;
             return Ok(());
         }
         // Without the marker, a missing chunk would say nothing about the right bucket.
-        let bucket = self.cx.buckets.open_checked(&placement.folder).await.map_err(not_done)?;
-        let listing_ms = LISTING_MS_MAX.min(self.cx.config.bucket_check_period_ms);
+        let bucket =
+            self.objects.buckets.open_checked(&placement.folder).await.map_err(not_done)?;
+        let listing_ms = LISTING_MS_MAX.min(self.objects.cx.config.bucket_check_period_ms);
         if self.listed_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) >= listing_ms) {
             self.delete_orphans(&bucket).await?;
             self.listed_ms = Some(now_ms);
@@ -103,7 +107,8 @@ impl BucketCheck {
     ) -> Result<Option<crate::error::OperationError>> {
         const FAILURES_IN_A_ROW_MAX: u32 = 3;
         let (mut error, mut failures) = (None, 0);
-        let (period_ms, mut after) = (self.cx.config.bucket_check_period_ms, None::<ChunkRef>);
+        let (period_ms, mut after) =
+            (self.objects.cx.config.bucket_check_period_ms, None::<ChunkRef>);
         loop {
             let shard = self.shard.clone();
             let read = move || shard.view(|kv| read::chunks_after(kv, after.as_ref(), STEP));
@@ -157,7 +162,7 @@ impl BucketCheck {
                     orphans.push(chunk);
                 }
             }
-            if !orphans.is_empty() && self.cx.require_served().await.is_err() {
+            if !orphans.is_empty() && self.objects.cx.require_served().await.is_err() {
                 break;
             }
             bucket.delete_all(orphans).await.map_err(not_done)?;

@@ -57,12 +57,12 @@ pub fn unwrap_key(
 
 /// Obtains the epoch's data key and unwraps an object's key.
 pub async fn fetch_key(
-    cx: &DataKeys,
+    data_keys: &DataKeys,
     who: &AuthorizedCaller,
     of: &ObjectRef,
     head: &ObjectHead,
     reason: Reason,
 ) -> Result<BlobKey> {
     let key = KeyRef { chat: of.chat, key_id: head.key_id };
-    unwrap_key(cx, of, head, &cx.key(key, head.epoch, reason, who).await?)
+    unwrap_key(&data_keys.cx, of, head, &data_keys.key(key, head.epoch, reason, who).await?)
 }

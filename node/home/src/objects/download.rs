@@ -1,6 +1,7 @@
 //! Reads objects on the shard's leader.
 
 use crate::access::AuthorizedCaller;
+use crate::data_keys::DataKeys;
 use crate::error::{Result, not_found};
 use crate::objects::description::{self, Description};
 use crate::objects::replicas::{self, ChunkCheck};
@@ -20,12 +21,12 @@ use std::sync::Arc;
 
 /// Returns an object's metadata with its decrypted description.
 pub async fn describe(
-    cx: &Arc<Objects>,
+    data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     of: &ObjectRef,
     row: ObjectRow,
 ) -> Result<Object> {
-    let key = description::fetch_key(cx, who, of, &row.head, Reason::Read).await?;
+    let key = description::fetch_key(data_keys, who, of, &row.head, Reason::Read).await?;
     to_api(of, &row, Some(key))
 }
 
@@ -52,7 +53,7 @@ fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Objec
 
 /// Lists objects in order of id. An object has a description only if its key can be obtained.
 pub async fn list(
-    cx: &Arc<Objects>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     who: &AuthorizedCaller,
     chat: &ChatId,
@@ -61,27 +62,31 @@ pub async fn list(
 ) -> Result<ObjectList> {
     let rows = shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
     let epochs = rows.iter().map(|(_, row)| (row.head.key_id, row.head.epoch)).collect();
-    let leases = BTreeMap::from_iter(cx.keys(*chat, epochs, who).await);
+    let leases = BTreeMap::from_iter(data_keys.keys(*chat, epochs, who).await);
     let next = rows.last().filter(|_| rows.len() == limit).map(|(blob, _)| blob.to_string());
     let objects = rows.iter().map(|(blob, row)| {
         let of = ObjectRef { chat: *chat, blob: *blob };
         let lease = leases.get(&row.head.key_id).and_then(|lease| lease.as_ref().ok());
-        to_api(&of, row, lease.map(|l| description::unwrap_key(cx, &of, &row.head, l)).transpose()?)
+        to_api(
+            &of,
+            row,
+            lease.map(|l| description::unwrap_key(&data_keys.cx, &of, &row.head, l)).transpose()?,
+        )
     });
     Ok(ObjectList { objects: objects.collect::<Result<_>>()?, next })
 }
 
 /// Decrypts one chunk. A missing or damaged local copy is repaired from another node.
 pub async fn chunk(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     who: &AuthorizedCaller,
     (of, index): (ObjectRef, u32),
 ) -> Result<Bytes> {
-    let _permit = cx.permits.acquire().await;
+    let _permit = objects.permits.acquire().await;
     let found = shard.view(|kv| Ok(shown_object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
     let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
-    let key = description::fetch_key(cx, who, &of, &row.head, Reason::Read).await?;
+    let key = description::fetch_key(&objects.data_keys, who, &of, &row.head, Reason::Read).await?;
     let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;
     let Some(tag) = manifest.tag(index) else {
         return Err(not_found(format!("chunk {index} of object {}", of.blob)));
@@ -93,13 +98,13 @@ pub async fn chunk(
         Some(Bytes::from(std::mem::take(&mut *opened.ok()?)))
     });
     metrics::counter!("quorate_home_chunks_read_total").increment(1);
-    if let Some(plain) = replicas::read_local(cx, chunk, &open).await {
+    if let Some(plain) = replicas::read_local(objects, chunk, &open).await {
         return Ok(plain);
     }
-    let found = replicas::fetch(cx, shard, chunk, &open).await?;
+    let found = replicas::fetch(objects, shard, chunk, &open).await?;
     let (plain, sealed) = found.ok_or_else(|| damaged(&of, &BlobError::Chunk { index }))?;
     if shard.view(Placement::read)?.place_of(&chunk) == ChunkPlace::Disks {
-        super::repair::restore(cx, chunk, sealed, "read").await;
+        super::repair::restore(objects, chunk, sealed, "read").await;
     }
     Ok(plain)
 }

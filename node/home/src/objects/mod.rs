@@ -23,12 +23,13 @@ mod tests;
 pub mod upload;
 pub mod wire;
 
+use crate::access::Access;
+use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, not_found};
 use quorate_core::crypto::blob::BlobError;
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::HomeError;
-use std::ops::Deref;
 use std::sync::Arc;
 use store::ChunkStore;
 use tokio::sync::Semaphore;
@@ -38,26 +39,26 @@ const CONCURRENT_CHUNKS_MAX: usize = 6;
 /// Concurrent chunk requests from one home node to another.
 pub const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 
-/// Adds the chunk store to [`DataKeys`].
+/// Encrypts, stores and decrypts the chunks of large objects.
 pub struct Objects {
-    keys: Arc<DataKeys>,
+    pub cx: Arc<Context>,
+    access: Arc<Access>,
+    data_keys: Arc<DataKeys>,
     pub store: Arc<ChunkStore>,
     pub buckets: bucket::Buckets,
     pub permits: Arc<Semaphore>,
 }
 
-impl Deref for Objects {
-    type Target = Arc<DataKeys>;
-    fn deref(&self) -> &Arc<DataKeys> {
-        &self.keys
-    }
-}
-
 impl Objects {
-    pub fn open(keys: Arc<DataKeys>) -> std::io::Result<Self> {
-        let store = Arc::new(ChunkStore::open(&keys.config.objects_dir)?);
-        let buckets = bucket::Buckets::new(keys.config.bucket_credentials.clone());
-        Ok(Self { keys, store, buckets, permits: Arc::new(Semaphore::new(CONCURRENT_CHUNKS_MAX)) })
+    pub fn open(
+        cx: Arc<Context>,
+        access: Arc<Access>,
+        data_keys: Arc<DataKeys>,
+    ) -> std::io::Result<Self> {
+        let store = Arc::new(ChunkStore::open(&cx.config.objects_dir)?);
+        let buckets = bucket::Buckets::new(cx.config.bucket_credentials.clone());
+        let permits = Arc::new(Semaphore::new(CONCURRENT_CHUNKS_MAX));
+        Ok(Self { cx, access, data_keys, store, buckets, permits })
     }
 }
 

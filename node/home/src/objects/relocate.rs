@@ -37,11 +37,12 @@ fn refuse(reason: String) -> OperationError {
 }
 
 /// Returns why nodes cannot read the folder.
-pub async fn probe(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Vec<String> {
-    let members = shard.members();
+pub async fn probe(objects: &Objects, shard: &Shard, folder: &BucketFolder) -> Vec<String> {
+    let cx = &objects.cx;
+    let members = shard.group.members();
     let probe = |node| async move {
         let result = if node == cx.config.node {
-            cx.buckets.probe(folder).await
+            objects.buckets.probe(folder).await
         } else {
             let reply = ask(cx, node, about_chunk::Probe(folder.clone()), PROBE_MS_MAX).await;
             reply.unwrap_or_else(|e| Err(e.to_string()))
@@ -53,7 +54,8 @@ pub async fn probe(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Vec<St
 }
 
 /// Starts or continues a move on the leader, and commits its progress.
-pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Result<()> {
+pub async fn step(objects: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Result<()> {
+    let cx = &objects.cx;
     // New nodes get their bucket before a restore, while custodians still serve the old home.
     if !cx.is_empty() {
         cx.require_served().await?;
@@ -62,19 +64,21 @@ pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Re
     let mut to = from.start(request.bucket.as_deref(), rand::random()).map_err(refuse)?;
     if request.start {
         if to.folder != from.folder {
-            create_folder(cx, shard, &to.folder).await.map_err(refuse)?;
+            create_folder(objects, shard, &to.folder).await.map_err(refuse)?;
         }
     } else if to != from {
         return Err(refuse("another command has reversed this move".into()));
     } else if to.phase.is_moving() {
         // The marker is deleted before the last phase ends, and is lost with a lost bucket.
         let bucket = match to.phase {
-            Phase::Emptying => open_without_marker(cx, shard, &to.folder).await,
-            Phase::ToDisks if request.skip_lost => open_without_marker(cx, shard, &to.folder).await,
-            _ => cx.buckets.open(shard.number, &to.folder).await,
+            Phase::Emptying => open_without_marker(objects, shard, &to.folder).await,
+            Phase::ToDisks if request.skip_lost => {
+                open_without_marker(objects, shard, &to.folder).await
+            }
+            _ => objects.buckets.open(shard.number, &to.folder).await,
         };
         let (bucket, permits) = (bucket.map_err(refuse)?, Arc::new(Semaphore::new(REQUESTS_MAX)));
-        let step = Step { cx, shard, request, bucket, permits };
+        let step = Step { objects, shard, request, bucket, permits };
         let done = match to.phase {
             Phase::Emptying => step.empty_bucket().await.map_err(refuse)?,
             _ => step.copy_batch(&mut to.progress).await?,
@@ -97,30 +101,34 @@ pub async fn step(cx: &Arc<Objects>, shard: &Shard, request: &MoveObjects) -> Re
 ///
 /// This node then asks a wrong server, and would take all chunks for lost, or for deleted.
 async fn open_without_marker(
-    cx: &Objects,
+    objects: &Objects,
     shard: &Shard,
     folder: &BucketFolder,
 ) -> Result<ChunkBucket, String> {
-    if let Ok(bucket) = cx.buckets.open_checked(folder).await {
+    if let Ok(bucket) = objects.buckets.open_checked(folder).await {
         return Ok(bucket);
     }
-    let (members, problems) = (shard.members(), probe(cx, shard, folder).await);
+    let (members, problems) = (shard.group.members(), probe(objects, shard, folder).await);
     if !problems.is_empty() && problems.len() < (&members.voters | &members.learners).len() {
         return Err(problems.join("; "));
     }
-    cx.buckets.open_unverified(folder).await
+    objects.buckets.open_unverified(folder).await
 }
 
 /// Checks that the leader can write, list and delete, and that every node sees the same server.
-async fn create_folder(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Result<(), String> {
+async fn create_folder(
+    objects: &Objects,
+    shard: &Shard,
+    folder: &BucketFolder,
+) -> Result<(), String> {
     let create = async {
-        let bucket = cx.buckets.open_unverified(folder).await?;
+        let bucket = objects.buckets.open_unverified(folder).await?;
         bucket.remove().await?;
         bucket.list().try_next().await?;
         bucket.create().await.map(|()| bucket)
     };
-    let bucket = create.await.map_err(|why| format!("node {}: {why}", cx.config.node))?;
-    let problems = probe(cx, shard, folder).await;
+    let bucket = create.await.map_err(|why| format!("node {}: {why}", objects.cx.config.node))?;
+    let problems = probe(objects, shard, folder).await;
     if problems.is_empty() {
         return Ok(());
     }
@@ -129,7 +137,7 @@ async fn create_folder(cx: &Objects, shard: &Shard, folder: &BucketFolder) -> Re
 }
 
 struct Step<'a> {
-    cx: &'a Arc<Objects>,
+    objects: &'a Arc<Objects>,
     shard: &'a Shard,
     request: &'a MoveObjects,
     bucket: ChunkBucket,
@@ -146,9 +154,10 @@ impl Step<'_> {
 
         let chunks = self.chunks_after(progress.cursor, STEP_CHUNKS_MAX).await?;
         let (is_last, last) = (chunks.len() < STEP_CHUNKS_MAX, chunks.last().copied());
-        let until = self.cx.clock.mono() + STEP_MS / u64::from(self.cx.shard_count());
+        let until =
+            self.objects.cx.clock.mono() + STEP_MS / u64::from(self.objects.cx.shard_count());
         let mut copies = stream::iter(chunks)
-            .take_while(|_| ready(self.cx.clock.mono() < until))
+            .take_while(|_| ready(self.objects.cx.clock.mono() < until))
             .map(|chunk| async move { (chunk, self.copy(chunk).await) })
             .buffered(REQUESTS_MAX)
             .boxed();
@@ -179,21 +188,24 @@ impl Step<'_> {
 
     /// Makes a chunk durable at the target. Returns whether it found an intact copy.
     async fn copy(&self, chunk: ChunkRef) -> Result<bool> {
-        let Self { cx, shard, bucket, .. } = self;
-        let mut found = replicas::load_local(cx, chunk).await.map(Arc::new);
+        let Self { objects, shard, bucket, .. } = self;
+        let mut found = replicas::load_local(objects, chunk).await.map(Arc::new);
         if found.is_none() {
             found = bucket.get(chunk).await.map_err(refuse)?;
         }
         if found.is_none() {
             let fetched =
-                replicas::fetch_from_nodes(cx, shard, chunk, &replicas::has_tag(chunk)).await?;
+                replicas::fetch_from_nodes(&objects.cx, shard, chunk, &replicas::has_tag(chunk))
+                    .await?;
             found = fetched.map(|(_, sealed)| sealed);
         }
         let Some(sealed) = found else { return Ok(false) };
         if self.request.bucket.is_none() {
             // Also write files that exist: a node may be about to delete them.
             let permit = self.permits.clone().acquire_owned().await.map_err(not_done)?;
-            return replicas::store_on_disks(cx, shard, chunk, sealed, permit).await.map(|()| true);
+            return replicas::store_on_disks(objects, shard, chunk, sealed, permit)
+                .await
+                .map(|()| true);
         }
         bucket.put(chunk, sealed.clone()).await.map_err(refuse)?;
         if bucket.get(chunk).await.map_err(refuse)? != Some(sealed) {

@@ -1,6 +1,6 @@
 //! Scrubs this node's chunk files: detects damage, fetches missing chunks, deletes orphans.
 
-use crate::context::blocking;
+use crate::context::{Context, blocking};
 use crate::error::{OperationError, Result, not_done};
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{about_chunk, ask};
@@ -31,12 +31,12 @@ const ASK_MS_MAX: u64 = 5_000;
 
 /// Stores a chunk that was missing or damaged. Returns whether that succeeded.
 pub async fn restore(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     chunk: ChunkRef,
     sealed: Arc<SealedChunk>,
     found_by: &'static str,
 ) -> bool {
-    if let Err(e) = replicas::store_local(cx, chunk, sealed).await {
+    if let Err(e) = replicas::store_local(objects, chunk, sealed).await {
         tracing::warn!("could not repair a chunk: {e}");
         return false;
     }
@@ -45,23 +45,29 @@ pub async fn restore(
 }
 
 struct Scrubber {
-    cx: Arc<Objects>,
+    objects: Arc<Objects>,
     shard: Shard,
     checked: Option<ChunkRef>,
     pause_ms: u64,
 }
 
-pub fn start(cx: &Arc<Objects>, shard: &Shard, workers: &Workers) {
-    let scrubber =
-        Scrubber { cx: cx.clone(), shard: shard.clone(), checked: None, pause_ms: ROUND_MS };
+pub fn start(objects: &Arc<Objects>, shard: &Shard, workers: &Workers) {
+    let scrubber = Scrubber {
+        objects: objects.clone(),
+        shard: shard.clone(),
+        checked: None,
+        pause_ms: ROUND_MS,
+    };
     workers.add("repair-chunks").start_after(Duration::from_millis(ROUND_MS)).spawn(scrubber);
 }
 
 impl Worker for Scrubber {
     async fn work(&mut self, step: &Step) -> WorkResult {
-        let began = self.cx.clock.mono();
-        match round(&self.cx, &self.shard, &mut self.checked).await {
-            Ok(()) => self.pause_ms = ROUND_MS.max((self.cx.clock.mono() - began) * PAUSE_FACTOR),
+        let began = self.objects.cx.clock.mono();
+        match round(&self.objects, &self.shard, &mut self.checked).await {
+            Ok(()) => {
+                self.pause_ms = ROUND_MS.max((self.objects.cx.clock.mono() - began) * PAUSE_FACTOR)
+            }
             // A backoff would shorten the pause, and a bucket's timeout must not lengthen it.
             Err(e) => _ = step.failed(format!("could not check all chunks: {e}")),
         }
@@ -70,24 +76,32 @@ impl Worker for Scrubber {
 }
 
 /// Runs one round. `checked` is the cursor of the hash verification.
-pub async fn round(cx: &Arc<Objects>, shard: &Shard, checked: &mut Option<ChunkRef>) -> Result<()> {
-    check(cx, shard, checked).await?;
-    let lacking = fetch_missing(cx, shard).await?;
+pub async fn round(
+    objects: &Arc<Objects>,
+    shard: &Shard,
+    checked: &mut Option<ChunkRef>,
+) -> Result<()> {
+    check(objects, shard, checked).await?;
+    let lacking = fetch_missing(objects, shard).await?;
     let labels = [("shard", shard.number.to_string())];
     metrics::gauge!("quorate_home_chunks_lacking", &labels).set(lacking as f64);
-    delete_unneeded(cx, shard).await
+    delete_unneeded(objects, shard).await
 }
 
 /// Returns the chunks that need a local file and have none.
-async fn lacking(cx: &Objects, shard: &Shard, mut chunks: Vec<ChunkRef>) -> Result<Vec<ChunkRef>> {
-    let (store, placement) = (cx.store.clone(), shard.view(Placement::read)?);
+async fn lacking(
+    objects: &Objects,
+    shard: &Shard,
+    mut chunks: Vec<ChunkRef>,
+) -> Result<Vec<ChunkRef>> {
+    let (store, placement) = (objects.store.clone(), shard.view(Placement::read)?);
     chunks.retain(|chunk| placement.place_of(chunk) != ChunkPlace::Bucket);
     let absent: Vec<_> =
         blocking(move || chunks.into_iter().filter(|c| !store.has(c)).collect()).await?;
     let (mut lacking, mut bucket_answers) = (Vec::new(), true);
     for chunk in absent {
         if bucket_answers && placement.place_of(&chunk) == ChunkPlace::Either {
-            let bucket = cx.buckets.open(shard.number, &placement.folder);
+            let bucket = objects.buckets.open(shard.number, &placement.folder);
             let stored = async { bucket.await?.has(&chunk).await }.await;
             bucket_answers = stored.is_ok();
             if stored == Ok(true) {
@@ -100,10 +114,10 @@ async fn lacking(cx: &Objects, shard: &Shard, mut chunks: Vec<ChunkRef>) -> Resu
 }
 
 /// Whether a chunk that the applied state names has no file here. Fails without bucket access.
-pub async fn lacks_any(cx: &Objects, shard: &Shard) -> Result<bool> {
+pub async fn lacks_any(objects: &Objects, shard: &Shard) -> Result<bool> {
     let placement = shard.view(Placement::read)?;
     if placement.needs_bucket() {
-        cx.buckets.probe(&placement.folder).await.map_err(not_done)?;
+        objects.buckets.probe(&placement.folder).await.map_err(not_done)?;
     }
     let mut after = None;
     loop {
@@ -111,7 +125,7 @@ pub async fn lacks_any(cx: &Objects, shard: &Shard) -> Result<bool> {
         let Some(last) = step.last().copied() else {
             return Ok(false);
         };
-        if !lacking(cx, shard, step).await?.is_empty() {
+        if !lacking(objects, shard, step).await?.is_empty() {
             return Ok(true);
         }
         after = Some(last);
@@ -119,7 +133,7 @@ pub async fn lacks_any(cx: &Objects, shard: &Shard) -> Result<bool> {
 }
 
 /// Returns how many chunks are still missing afterwards.
-async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
+async fn fetch_missing(objects: &Arc<Objects>, shard: &Shard) -> Result<usize> {
     let (mut after, mut left) = (None, 0);
     loop {
         let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), STEP))?;
@@ -127,23 +141,23 @@ async fn fetch_missing(cx: &Arc<Objects>, shard: &Shard) -> Result<usize> {
             return Ok(left);
         };
         after = Some(last);
-        let mut missing = lacking(cx, shard, step).await?;
+        let mut missing = lacking(objects, shard, step).await?;
         if missing.is_empty() {
             continue;
         }
         sleep_ms(SETTLE_MS).await;
-        missing = lacking(cx, shard, missing).await?;
+        missing = lacking(objects, shard, missing).await?;
         let fetched = futures::stream::iter(missing)
-            .map(|chunk| fetch(cx, shard, chunk))
+            .map(|chunk| fetch(objects, shard, chunk))
             .buffer_unordered(FETCHES_MAX);
         left += fetched.filter(|there| std::future::ready(!there)).count().await;
     }
 }
 
 /// Fetches one chunk. Returns whether that succeeded.
-async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
-    match replicas::fetch_from_nodes(cx, shard, chunk, &replicas::has_tag(chunk)).await {
-        Ok(Some((_, sealed))) => return restore(cx, chunk, sealed, "search").await,
+async fn fetch(objects: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
+    match replicas::fetch_from_nodes(&objects.cx, shard, chunk, &replicas::has_tag(chunk)).await {
+        Ok(Some((_, sealed))) => return restore(objects, chunk, sealed, "search").await,
         Err(e) => quorate_net::warn_throttled!("a chunk is still missing: {e}"),
         Ok(None) => {
             if matches!(replicas::is_named(shard, &chunk), Ok(true)) {
@@ -156,11 +170,11 @@ async fn fetch(cx: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
 }
 
 /// Verifies the next few files. Reading a damaged file deletes it.
-async fn check(cx: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -> Result<()> {
+async fn check(objects: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -> Result<()> {
     let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), CHECKED_MAX))?;
     *after = step.last().copied().filter(|_| step.len() == CHECKED_MAX);
     for chunk in &step {
-        replicas::load_local(cx, *chunk).await;
+        replicas::load_local(objects, *chunk).await;
     }
     Ok(())
 }
@@ -172,8 +186,8 @@ pub async fn phase_at_leader(shard: &Shard) -> Result<Phase> {
 }
 
 /// Whether the bucket has all chunks. Only the leader knows that no move back has started.
-async fn is_all_in_bucket(cx: &Objects, shard: &Shard) -> Result<bool> {
-    let (phase, leading) = (shard.view(Placement::read)?.phase, shard.leading());
+async fn is_all_in_bucket(cx: &Context, shard: &Shard) -> Result<bool> {
+    let (phase, leading) = (shard.view(Placement::read)?.phase, shard.group.leading());
     let (Phase::Bucket, Some(leader)) = (phase, leading.leader) else { return Ok(false) };
     if leading.here {
         return Ok(phase_at_leader(shard).await? == Phase::Bucket);
@@ -184,15 +198,16 @@ async fn is_all_in_bucket(cx: &Objects, shard: &Shard) -> Result<bool> {
 
 /// Deletes files that were moved to the bucket, or that the state does not name and that are too
 /// old for `apply` to record.
-async fn delete_unneeded(cx: &Arc<Objects>, shard: &Shard) -> Result<()> {
-    let store = cx.store.clone();
+async fn delete_unneeded(objects: &Arc<Objects>, shard: &Shard) -> Result<()> {
+    let cx = &objects.cx;
+    let store = objects.store.clone();
     // A move back that starts after the leader's answer changes `writes`, which stops the deletion.
     let (writes, all) = blocking(move || (store.writes(), store.all())).await?;
     let mut all = all.map_err(not_done)?;
     all.retain(|of| cx.shard(&of.chat).number == shard.number);
     let moved = !all.is_empty() && is_all_in_bucket(cx, shard).await?;
     for of in all {
-        let (store, shard) = (cx.store.clone(), shard.clone());
+        let (store, shard) = (objects.store.clone(), shard.clone());
         let swept = blocking(move || {
             for chunk in store.chunks(&of).map_err(not_done)? {
                 let (named, time) = shard.view(|kv| {

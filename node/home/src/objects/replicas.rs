@@ -1,6 +1,6 @@
 //! Stores chunks on the home's nodes or in its bucket, and fetches them back.
 
-use crate::context::blocking;
+use crate::context::{Context, blocking};
 use crate::error::{Result, not_done};
 use crate::objects::Objects;
 use crate::objects::bucket::to_client;
@@ -30,7 +30,7 @@ type ChunkSends = FuturesUnordered<BoxFuture<'static, (NodeId, Result<(), String
 
 /// Stores a new chunk durably, where the shard's placement says.
 pub async fn store(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,
     sealed: SealedChunk,
@@ -38,9 +38,9 @@ pub async fn store(
 ) -> Result<()> {
     let (placement, sealed) = (shard.view(Placement::read)?, Arc::new(sealed));
     if placement.target().is_none() {
-        return store_on_disks(cx, shard, chunk, sealed, permit).await;
+        return store_on_disks(objects, shard, chunk, sealed, permit).await;
     }
-    let bucket = cx.buckets.open(shard.number, &placement.folder).await.map_err(to_client)?;
+    let bucket = objects.buckets.open(shard.number, &placement.folder).await.map_err(to_client)?;
     bucket.put(chunk, sealed).await.map_err(to_client)
 }
 
@@ -48,17 +48,17 @@ pub async fn store(
 ///
 /// The remaining sends continue in the background and hold the permit `permit` until they end.
 pub async fn store_on_disks(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,
     sealed: Arc<SealedChunk>,
     permit: OwnedSemaphorePermit,
 ) -> Result<()> {
-    let members = shard.members();
+    let members = shard.group.members();
     let mut sends = ChunkSends::new();
     for node in members.voters.iter().chain(&members.learners).copied() {
-        let (cx, sealed) = (cx.clone(), sealed.clone());
-        sends.push(Box::pin(async move { (node, put(&cx, node, chunk, sealed).await) }));
+        let (objects, sealed) = (objects.clone(), sealed.clone());
+        sends.push(Box::pin(async move { (node, put(&objects, node, chunk, sealed).await) }));
     }
     drop(sealed);
     let needed = members.voters.len() / 2 + 1;
@@ -83,13 +83,14 @@ pub async fn store_on_disks(
 }
 
 async fn put(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     node: NodeId,
     chunk: ChunkRef,
     sealed: Arc<SealedChunk>,
 ) -> Result<(), String> {
+    let cx = &objects.cx;
     if node == cx.config.node {
-        return store_local(cx, chunk, sealed).await;
+        return store_local(objects, chunk, sealed).await;
     }
     let sealed_ms = sealed.sealed_ms;
     let sealed = ChunkBytes(bytes::Bytes::from_owner(SharedChunk(sealed)));
@@ -108,34 +109,35 @@ impl AsRef<[u8]> for SharedChunk {
 
 /// Writes a chunk to this node's own disk.
 pub async fn store_local(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     chunk: ChunkRef,
     sealed: Arc<SealedChunk>,
 ) -> Result<(), String> {
+    let cx = &objects.cx;
     // A rolled-back node applies nothing, and deletes chunks that its state does not name.
-    let out = cx.shards.first().map(|shard| shard.rolled_back()).unwrap_or_default();
+    let out = cx.shards.first().map(|shard| shard.group.rolled_back()).unwrap_or_default();
     if let Some(why) = out.get(&cx.config.node) {
         return Err(format!("this node is excluded: {why}"));
     }
-    let store = cx.store.clone();
+    let store = objects.store.clone();
     let written = blocking(move || store.put(&chunk, &sealed)).await;
     written.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
 }
 
 /// Reads an undamaged chunk from this node's disk.
-pub async fn load_local(cx: &Arc<Objects>, chunk: ChunkRef) -> Option<SealedChunk> {
-    let store = cx.store.clone();
+pub async fn load_local(objects: &Arc<Objects>, chunk: ChunkRef) -> Option<SealedChunk> {
+    let store = objects.store.clone();
     let found = blocking(move || store.get(&chunk)).await.ok()?;
     found.inspect_err(|e| tracing::error!("a chunk's file cannot be read: {e}")).ok()?
 }
 
 /// Reads a local chunk that passes `check`.
 pub async fn read_local<T: Send + 'static>(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     chunk: ChunkRef,
     check: &ChunkCheck<T>,
 ) -> Option<T> {
-    run_check(check, &Arc::new(load_local(cx, chunk).await?)).await
+    run_check(check, &Arc::new(load_local(objects, chunk).await?)).await
 }
 
 /// Verifies an encrypted chunk and converts it, for example by decrypting it.
@@ -155,7 +157,7 @@ pub fn is_named(shard: &Shard, chunk: &ChunkRef) -> Result<bool> {
 ///
 /// Returns `None` only if every place that could have it answered.
 pub async fn fetch<T: Send + 'static>(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     chunk: ChunkRef,
     check: &ChunkCheck<T>,
@@ -163,7 +165,7 @@ pub async fn fetch<T: Send + 'static>(
     let placement = shard.view(Placement::read)?;
     let mut in_bucket = Ok(None);
     if placement.needs_bucket() {
-        let bucket = cx.buckets.open(shard.number, &placement.folder);
+        let bucket = objects.buckets.open(shard.number, &placement.folder);
         in_bucket = async { bucket.await?.get(chunk).await }.await;
     }
     if let Ok(Some(sealed)) = &in_bucket
@@ -172,7 +174,7 @@ pub async fn fetch<T: Send + 'static>(
         return Ok(Some((made, sealed.clone())));
     }
     if placement.phase != Phase::Bucket
-        && let Some(found) = fetch_from_nodes(cx, shard, chunk, check).await?
+        && let Some(found) = fetch_from_nodes(&objects.cx, shard, chunk, check).await?
     {
         return Ok(Some(found));
     }
@@ -187,12 +189,12 @@ pub async fn fetch<T: Send + 'static>(
 ///
 /// Returns `None` only if all of them answered and none has it.
 pub async fn fetch_from_nodes<T: Send + 'static>(
-    cx: &Arc<Objects>,
+    cx: &Arc<Context>,
     shard: &Shard,
     chunk: ChunkRef,
     check: &ChunkCheck<T>,
 ) -> Result<Option<(T, Arc<SealedChunk>)>> {
-    let members = shard.members();
+    let members = shard.group.members();
     let mut silent = None;
     let others = members.voters.iter().chain(&members.learners);
     for node in others.filter(|n| **n != cx.config.node) {

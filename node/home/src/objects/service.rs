@@ -42,7 +42,8 @@ impl Chunks {
         let Some(node) = node else {
             return self.seal(&caller, (of, index), bytes).await;
         };
-        ask(&self.0, node, about_chunk::Seal(caller, of, index, ChunkBytes(bytes)), wait_ms).await?
+        ask(&self.0.cx, node, about_chunk::Seal(caller, of, index, ChunkBytes(bytes)), wait_ms)
+            .await?
     }
 
     /// Decrypts a chunk on the leader `node`, or locally if it is `None`.
@@ -56,33 +57,33 @@ impl Chunks {
         let Some(node) = node else {
             return self.open(&caller, (of, index)).await;
         };
-        let opened = ask(&self.0, node, about_chunk::Open(caller, of, index), wait_ms).await??;
+        let opened = ask(&self.0.cx, node, about_chunk::Open(caller, of, index), wait_ms).await??;
         Ok(convert(opened, |bytes| bytes.into_vec().into()))
     }
 
     async fn seal(&self, caller: &Caller, at: (ObjectRef, u32), bytes: Bytes) -> Result<At<()>> {
-        let shard = self.0.shard(&at.0.chat).led()?;
-        let who = admit(&self.0, caller, GrantAction::Write, Some(at.0.chat)).await?;
+        let shard = self.0.cx.shard(&at.0.chat).led()?;
+        let who = admit(&self.0.access, caller, GrantAction::Write, Some(at.0.chat)).await?;
         let index = upload::put_chunk(&self.0, &shard, &who, at, bytes).await?;
         Ok(At { shard: shard.number, index, value: () })
     }
 
     async fn open(&self, caller: &Caller, at: (ObjectRef, u32)) -> Result<At<Bytes>> {
-        let shard = self.0.shard(&at.0.chat).led()?;
-        let who = admit(&self.0, caller, GrantAction::Read, Some(at.0.chat)).await?;
+        let shard = self.0.cx.shard(&at.0.chat).led()?;
+        let who = admit(&self.0.access, caller, GrantAction::Read, Some(at.0.chat)).await?;
         let value = download::chunk(&self.0, &shard, &who, at).await?;
         // Objects are immutable, so no ReadIndex is needed.
-        Ok(At { shard: shard.number, index: shard.applied(), value })
+        Ok(At { shard: shard.number, index: shard.group.applied(), value })
     }
 
     fn shard(&self, number: u32) -> Result<&Shard, ServiceError> {
-        let shard = self.0.shards.get(number as usize);
+        let shard = self.0.cx.shards.get(number as usize);
         shard.ok_or_else(|| ServiceError::Invalid("no such shard".into()))
     }
 
     async fn lacks(&self, shard: u32, index: u64) -> Result<Option<bool>, ServiceError> {
         let shard = self.shard(shard)?;
-        if shard.applied() < index {
+        if shard.group.applied() < index {
             return Ok(None);
         }
         let lacks = repair::lacks_any(&self.0, shard).await;
@@ -127,7 +128,7 @@ impl Service for Chunks {
 impl ExternalData for Chunks {
     async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String> {
         let request = about_chunk::Lacks { shard: group, index };
-        match ask(&self.0, node, request, LACKS_MS_MAX).await {
+        match ask(&self.0.cx, node, request, LACKS_MS_MAX).await {
             Ok(Some(lacks)) => Ok(!lacks),
             Ok(None) => Err("the node has not caught up with the log yet".into()),
             Err(e) => Err(e.to_string()),

@@ -1,6 +1,7 @@
 //! Objects over shards and custodians in memory, and two nodes' chunks in directories.
 
 use super::repair;
+use crate::operations::leader::Parts;
 use crate::tests::accounts::{ANNA, BORIS};
 use crate::tests::world::{World, append, caller};
 use bytes::Bytes;
@@ -92,9 +93,9 @@ fn files(w: &World, node: usize) -> Vec<PathBuf> {
 
 /// One round of repair of a chat's shard on a node.
 async fn repair(w: &World, node: usize, chat: ChatId) {
-    let cx = &w.homes[node].parts.objects;
+    let Parts { cx, objects, .. } = &w.homes[node].parts;
     let mut checked = None;
-    let round = repair::round(cx, cx.shard(&chat), &mut checked);
+    let round = repair::round(objects, cx.shard(&chat), &mut checked);
     round.await.unwrap();
 }
 
@@ -191,11 +192,11 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
     // Only the follower's own scan detects corruption in its copy.
     flip(&files(&w, 2)[2]);
     std::fs::remove_file(&files(&w, 2)[0]).unwrap();
-    let cx = &w.homes[1].parts.objects;
-    assert!(repair::lacks_any(cx, cx.shard(&chat)).await.unwrap());
+    let Parts { cx, objects, .. } = &w.homes[1].parts;
+    assert!(repair::lacks_any(objects, cx.shard(&chat)).await.unwrap());
     repair(&w, 1, chat).await;
     assert_eq!(contents(2), good);
-    assert!(!repair::lacks_any(cx, cx.shard(&chat)).await.unwrap());
+    assert!(!repair::lacks_any(objects, cx.shard(&chat)).await.unwrap());
     // If both copies are corrupt, no data is returned.
     flip(&files(&w, 1)[0]);
     flip(&files(&w, 2)[0]);
@@ -214,7 +215,7 @@ async fn files_go_when_the_state_can_name_them_no_more_and_not_before() {
     send(&w, 0, chat, id(&upload), 0, &all).await;
     send(&w, 0, chat, id(&upload), 0, &all).await;
     assert_eq!(files(&w, 2).len(), 5);
-    let cx = &w.homes[0].parts.objects;
+    let cx = &w.homes[0].parts.cx;
     let shard = cx.shard(&chat);
     let sweep = async |ahead_ms: u64| {
         let now = cx.clock.wall() + ahead_ms;

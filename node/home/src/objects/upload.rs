@@ -2,7 +2,7 @@
 
 use crate::access::{Author, AuthorizedCaller, require_right};
 use crate::context::blocking;
-use crate::data_keys::create_epoch;
+use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, rejected};
 use crate::objects::description::{self, Description};
 use crate::objects::store::SealedChunk;
@@ -49,7 +49,7 @@ fn layout(request: &BeginUpload) -> Result<Layout> {
 
 /// Begins an upload. The log index is 0 for a retry.
 pub async fn begin(
-    cx: &Arc<Objects>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     who: &AuthorizedCaller,
     chat: ChatId,
@@ -68,7 +68,7 @@ pub async fn begin(
         if let Some(of) = named.map(|blob| ObjectRef { chat, blob })
             && let Some(head) = find_head(shard, &of)?
         {
-            compare(cx, &author, &of, &head, (layout, &about)).await?;
+            compare(data_keys, &author, &of, &head, (layout, &about)).await?;
             return Ok((0, show(shard, who, &of)?));
         }
         if shard.view(|kv| read::is_deleted_upload(kv, &chat, &device, &idempotency))? {
@@ -83,12 +83,12 @@ pub async fn begin(
             return Err(invalid("only objects in a dialogue can expire after being seen"));
         }
         let (key, lease) =
-            create_epoch::writable_key(cx, shard, &chat, Writing::New(1), &author).await?;
+            create_epoch::writable_key(data_keys, shard, &chat, Writing::New(1), &author).await?;
         who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut rand::rng());
-        let place = description::binding(cx.config.deployment, &of, key.key_id);
+        let place = description::binding(data_keys.cx.config.deployment, &of, key.key_id);
         let wrapped = blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key);
         let step = UploadStep::Begin(objects::BeginUpload {
             key,
@@ -133,7 +133,7 @@ fn find_head(shard: &Shard, of: &ObjectRef) -> Result<Option<ObjectHead>> {
 
 /// Checks that a retry describes the same object. Without the key, only the length is compared.
 async fn compare(
-    cx: &Arc<Objects>,
+    data_keys: &Arc<DataKeys>,
     who: &Author,
     of: &ObjectRef,
     head: &ObjectHead,
@@ -144,10 +144,13 @@ async fn compare(
         return Err(other());
     }
     let key = KeyRef { chat: of.chat, key_id: head.key_id };
-    match cx.key_to_write(key, head.epoch, who).await {
+    match data_keys.key_to_write(key, head.epoch, who).await {
         Ok(lease) => {
-            let opened =
-                Description::open(&description::unwrap_key(cx, of, head, &lease)?, of, &head.about);
+            let opened = Description::open(
+                &description::unwrap_key(&data_keys.cx, of, head, &lease)?,
+                of,
+                &head.about,
+            );
             let same = opened.map_err(|e| damaged(of, &e))? == *about;
             same.then_some(()).ok_or_else(other)
         }
@@ -208,7 +211,7 @@ fn complete_already(of: &ObjectRef) -> OperationError {
 
 /// Encrypts a chunk with a fresh nonce, stores it durably, and commits its tag.
 pub async fn put_chunk(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     who: &AuthorizedCaller,
     (of, index): (ObjectRef, u32),
@@ -224,8 +227,9 @@ pub async fn put_chunk(
         };
         return Err(invalid(detail));
     }
-    let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
-    let blob_key = description::fetch_key(cx, who, &of, &row.head, Reason::Write).await?;
+    let permit = objects.permits.clone().acquire_owned().await.map_err(not_done)?;
+    let blob_key =
+        description::fetch_key(&objects.data_keys, who, &of, &row.head, Reason::Write).await?;
     let sealed = blocking(move || {
         let last = layout.is_last(index);
         blob::seal_chunk(&blob_key, &of.blob, index, last, rand::random(), &plain)
@@ -234,10 +238,10 @@ pub async fn put_chunk(
     let tag = blob::chunk_tag(&bytes).ok_or_else(|| not_done("the encrypted chunk has no tag"))?;
     // Use at least the entry time, because a former leader's clock may have been ahead.
     let time = shard.view(read::meta)?.time_ms;
-    let sealed_ms = cx.clock.wall().max(time);
+    let sealed_ms = objects.cx.clock.wall().max(time);
     let chunk = ChunkRef { of, index, tag };
     let generation = shard.view(Placement::read)?.generation;
-    replicas::store(cx, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
+    replicas::store(objects, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
     quorate_net::failpoint!("home::chunk_stored");
     let step = UploadStep::Stored(ChunksStored {
         upload: of,
@@ -259,7 +263,7 @@ pub async fn put_chunk(
 
 /// Turns an upload into an object. The log index is 0 for a retry.
 pub async fn complete(
-    cx: &Arc<Objects>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     who: &AuthorizedCaller,
     of: &ObjectRef,
@@ -270,7 +274,7 @@ pub async fn complete(
             if object.head.device != who.device() {
                 return Err(no_object(of));
             }
-            return Ok((at, download::describe(cx, who, of, object).await?));
+            return Ok((at, download::describe(data_keys, who, of, object).await?));
         }
         require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
         let row = own_upload(shard, who, of)?;
@@ -279,7 +283,7 @@ pub async fn complete(
             let detail = format!("only {} of {chunks} chunks are stored", row.stored);
             return Err(refusal(UploadRefusal::Incomplete, detail));
         }
-        let key = description::fetch_key(cx, who, of, &row.head, Reason::Write).await?;
+        let key = description::fetch_key(data_keys, who, of, &row.head, Reason::Write).await?;
         let manifest = manifest(shard, of, row.head.layout)?.seal(&key, &of.blob, rand::random());
         let step =
             UploadStep::Complete(CompleteUpload { upload: *of, changes: row.changes, manifest });

@@ -1,7 +1,7 @@
 //! Chunk requests between the nodes of one home.
 
+use crate::context::Context;
 use crate::error::Result;
-use crate::objects::Objects;
 use bytes::Bytes;
 use quorate_core::types::{NodeId, WallMs, codec};
 use quorate_home::objects::placement::{BucketFolder, Phase};
@@ -59,7 +59,7 @@ quorate_protocol::requests! {
 
 /// Asks another node of this home.
 pub async fn ask<R: Request<ChunkRequest>>(
-    cx: &Objects,
+    cx: &Context,
     node: NodeId,
     request: R,
     wait_ms: u64,

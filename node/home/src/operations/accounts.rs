@@ -39,7 +39,7 @@ impl NumberAccountStatement {
     }
 
     async fn check(&self, leader: &Leader) -> StatementReplies {
-        check_account_statement(leader, self.payload.account, &self.signed).await
+        check_account_statement(&leader.cx, self.payload.account, &self.signed).await
     }
 
     /// Whether the statement was relayed before.
@@ -50,7 +50,8 @@ impl NumberAccountStatement {
         let is_numbered = newest.is_some_and(|(_, newest)| newest.hash() == self.signed.hash());
         // Revocations and vetoes need no number, and can bypass the home.
         let may_be_known = is_numbered || self.payload.change.restricts();
-        Ok(checked.is_vouched(&leader.current_policy()) || (may_be_known && checked.has_holder()))
+        Ok(checked.is_vouched(&leader.cx.current_policy())
+            || (may_be_known && checked.has_holder()))
     }
 
     async fn commit(&self, leader: &Leader, replaces: Option<StatementHash>) -> Result<Reply> {
@@ -61,8 +62,8 @@ impl NumberAccountStatement {
     /// Relays the statement if it follows the custodians' tip and its number is free.
     async fn append(&self, leader: &Leader) -> Result<StatementAcks> {
         let AccountStatement { account, number, previous, .. } = self.payload;
-        let (chain, policy) = (ChainId::Account(account), &leader.current_policy());
-        let _turn = leader.accounts.get(account).lock_owned().await;
+        let (chain, policy) = (ChainId::Account(account), &leader.cx.current_policy());
+        let _turn = leader.locks.accounts.get(account).lock_owned().await;
         let newest = leader.shard.view(|kv| read::account_statement(kv, &account))?;
         // The statement before this one may have reached only some custodians. If it is not their
         // tip even after this delivery, they refuse it, and its number is free again.
@@ -70,7 +71,7 @@ impl NumberAccountStatement {
         if let Some((taken, statement)) = newest
             && taken.saturating_add(1) >= number
         {
-            broadcast(leader, chain, &statement).await;
+            broadcast(&leader.access, chain, &statement).await;
             replaces = Some(StatementHash(statement.hash()));
         }
         let checked = self.check(leader).await;
@@ -91,8 +92,9 @@ impl NumberAccountStatement {
     }
 
     async fn relay(&self, leader: &Leader) -> Result<StatementAcks> {
-        let replies = broadcast(leader, ChainId::Account(self.payload.account), &self.signed).await;
-        replies.into_reply(&leader.active_policy(), !self.payload.change.restricts())
+        let replies =
+            broadcast(&leader.access, ChainId::Account(self.payload.account), &self.signed).await;
+        replies.into_reply(&leader.cx.active_policy(), !self.payload.change.restricts())
     }
 }
 
@@ -122,7 +124,7 @@ impl LeaderOperation for NumberAccountStatement {
 
 /// Reports a check that too few custodians passed. Nobody has got the statement.
 fn refused(leader: &Leader, checked: StatementReplies) -> OperationError {
-    let (policy, accepted) = (leader.current_policy(), checked.accepted());
+    let (policy, accepted) = (leader.cx.current_policy(), checked.accepted());
     // A refusal is not the reason if the silent custodians could still outvote it.
     match checked.refusal().filter(|_| !policy.satisfied_by(&(&accepted | &checked.silent))) {
         Some(why) => why.into(),
@@ -143,7 +145,7 @@ impl LeaderOperation for ForgetChain {
         ShardRef::Shard(self.shard)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        leader.directory.forget(&self.chain);
+        leader.access.directory.forget(&self.chain);
         Ok((leader.index, ()))
     }
 }

@@ -63,7 +63,7 @@ impl LeaderOperation for ReadJournal {
         ShardRef::Shard(self.shard)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        Ok((leader.index, journal_page(leader, &leader.shard, &self.after)?))
+        Ok((leader.index, journal_page(&leader.cx, &leader.shard, &self.after)?))
     }
 }
 
@@ -146,7 +146,7 @@ impl LeaderOperation for ChangeMove {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         match leader.shard.propose(Command::Move(self.step)).await? {
-            (index, Reply::Done) => leader.update_active_policy().map(|()| (index, ())),
+            (index, Reply::Done) => leader.cx.update_active_policy().map(|()| (index, ())),
             (_, Reply::NotFound) => Err(invalid("no move of shares was started")),
             (_, other) => Err(rejected("move", other)),
         }
@@ -184,16 +184,17 @@ impl LeaderOperation for ReadMove {
         })?;
         let counts = counts.into_iter().map(|(class, count)| (class.policy, count));
         for (policy, count) in current.map(|id| (id, 0)).into_iter().chain(counts) {
-            keys.push((leader.known_policy(shard, &policy)?.canonical(), count));
+            keys.push((leader.cx.known_policy(shard, &policy)?.canonical(), count));
         }
         let retiring = shard.view(state::retiring)?;
-        let notes = leader.move_notes[shard.number as usize].lock();
+        let notes = leader.cx.move_notes[shard.number as usize].lock();
         if progress.state == MoveState::Retiring {
             let reasons = notes.unretired.iter().filter(|(id, _)| retiring.contains(id));
             progress.waits_for.extend(reasons.map(|(id, why)| format!("{id}: {why}")));
         }
         if let Some((since, before)) = notes.since.filter(|_| progress.state == MoveState::Moving) {
-            let work = progress.remaining.saturating_mul(leader.clock.mono().saturating_sub(since));
+            let work =
+                progress.remaining.saturating_mul(leader.cx.clock.mono().saturating_sub(since));
             progress.seconds_left = work.checked_div(1_000 * progress.moved.saturating_sub(before));
             progress.waits_for.extend(notes.waits_for.clone());
         }

@@ -41,14 +41,15 @@ impl LeaderOperation for AddChat {
         let (id, request) = (self.body.chat(), self.body);
         let statement = Envelope::from(&request.genesis);
         let profile = write_records::encode_content(&request.profile)?;
-        let creator = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
-        check_genesis(leader, &creator, &id, &statement)?;
+        let creator =
+            access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
+        check_genesis(&leader.cx, &creator, &id, &statement)?;
         let is_new = leader.shard.view(|kv| read::chat(kv, &id))?.is_none()
             && create(leader, id, &creator, statement).await?;
         let who = if is_new { creator.into_creator_of(id) } else { leader.writer(id).await? };
         let messages = vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)];
         let records = NewRecords { who: Author::Person(who), profile: true, messages };
-        let (written, _) = leader.writers.append(leader, id, records).await?;
+        let (written, _) = leader.writers.append(&leader.data_keys, id, records).await?;
         Ok((written, Chat { profile: Some(request.profile), ..show(&leader.shard, &id)? }))
     }
 }
@@ -69,7 +70,7 @@ impl LeaderOperation for GetChat {
             && profile_epoch(&leader.shard, &self.chat)?
                 .is_some_and(|epoch| !who.joined_after(epoch))
         {
-            let profile = open_records::message(leader, &who, self.chat, 0).await?;
+            let profile = open_records::message(&leader.data_keys, &who, self.chat, 0).await?;
             chat.profile = Some(profile.content);
         }
         Ok((leader.index, chat))
@@ -91,9 +92,12 @@ impl LeaderOperation for ResealProfile {
         if profile_epoch(shard, &chat)?.is_none_or(|epoch| epoch == last) {
             return Ok((index, Nothing));
         }
-        let profile = open_records::message(leader, &who, chat, 0).await?;
+        let profile = open_records::message(&leader.data_keys, &who, chat, 0).await?;
         let admin = Author::Person(who);
-        Ok((write_records::reseal_profile(leader, &admin, chat, profile, None).await?, Nothing))
+        Ok((
+            write_records::reseal_profile(&leader.data_keys, &admin, chat, profile, None).await?,
+            Nothing,
+        ))
     }
 }
 
@@ -111,7 +115,7 @@ impl LeaderOperation for GetChatHead {
     /// Visible to members, holders of a valid invite, and everyone if the chat is public.
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = &self.chat;
-        let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
         let (row, member, invite) = leader.shard.view(|kv| {
             let invite = match &self.query.invite {
                 Some(key) => read::invite(kv, chat, key)?,
@@ -120,7 +124,7 @@ impl LeaderOperation for GetChatHead {
             let member = read::member(kv, chat, &who.account())?;
             Ok((read::chat(kv, chat)?, member, invite))
         })?;
-        let counts = invite.is_some_and(|i| leader.clock.wall() < i.limits.expires_ms);
+        let counts = invite.is_some_and(|i| leader.cx.clock.wall() < i.limits.expires_ms);
         let row = row.filter(|row| member.is_some() || row.head.public_from.is_some() || counts);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
         let (head, public_from) = (row.head.head, row.head.public_from);
@@ -142,7 +146,7 @@ impl LeaderOperation for ListShardChats {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let ChatsQuery { after, limit, profile } = self.query;
-        let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
         let chats = list(&leader.shard, &who, after, limit.0)?;
         let chats = match profile {
             true => with_profiles(leader, &who, chats).await,
@@ -184,16 +188,16 @@ async fn create(
     who: &AuthorizedCaller,
     statement: Envelope,
 ) -> Result<bool> {
-    let replies = statements::submit_to_all(leader, ChainId::Chat(id), &statement).await;
+    let replies = statements::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
-    if !leader.current_policy().satisfied_by(&accepted) {
+    if !leader.cx.current_policy().satisfied_by(&accepted) {
         return Err(match replies.refused.values().next() {
             Some(why) => why.clone().into(),
-            None => no_quorum(&leader.current_policy(), accepted, replies.silent).into(),
+            None => no_quorum(&leader.cx.current_policy(), accepted, replies.silent).into(),
         });
     }
     let created = Command::CreateChat(ChatStatement {
-        deployment: leader.config.deployment,
+        deployment: leader.cx.config.deployment,
         statement,
         account: who.account(),
         device: who.public,
@@ -264,8 +268,8 @@ async fn with_profiles(
     let granted: Vec<ChatId> =
         granted.filter(|id| access::require_chat(&who.grant, id).is_ok()).collect();
     let device = *who.grant.device();
-    leader.directory.warm(leader, who.account(), device, &granted).await;
-    let _place = leader.large_reads.place(who.account()).await;
+    leader.access.directory.warm(&leader.cx, who.account(), device, &granted).await;
+    let _place = leader.data_keys.large_reads.place(who.account()).await;
     let mut left = LISTED_PROFILES_BYTES_MAX;
     let mut fits = |id: &ChatId| match leader.shard.view(|kv| read::head(kv, id, 0)) {
         Ok(Some(head)) if head.bytes <= SMALL_RECORD_BYTES_MAX => true,
@@ -279,7 +283,7 @@ async fn with_profiles(
     let opened = chats.into_iter().map(|(fits, id, mut chat)| async move {
         if fits
             && let Ok(who) = leader.reader(id).await
-            && let Ok(message) = open_records::message(leader, &who, id, 0).await
+            && let Ok(message) = open_records::message(&leader.data_keys, &who, id, 0).await
         {
             chat.profile = Some(message.content);
         }

@@ -58,7 +58,7 @@ impl LeaderOperation for DrillChat {
                 continue;
             }
             who.may(&chat, epoch)?;
-            let mut split = KeySplit::load(leader, KeyRef { chat, key_id })?;
+            let mut split = KeySplit::load(&leader.cx, KeyRef { chat, key_id })?;
             split.only.clone_from(&only);
             found.push(split);
         }
@@ -68,18 +68,20 @@ impl LeaderOperation for DrillChat {
         let reason = if request.drill { Reason::Drill } else { Reason::Read };
         let authority = Authority::Grant(who.grant.clone(), reason);
         let (mut keys, mut opened) = (Vec::new(), BTreeMap::new());
-        for (split, result) in gather(leader, new_lease_key(), authority, found).await {
+        for (split, result) in gather(&leader.cx, new_lease_key(), authority, found).await {
             if let Ok(quorum) = &result {
-                let key =
-                    split.combine(leader, quorum).await.map_err(OperationError::without_retry)?;
+                let key = split
+                    .combine(&leader.cx, quorum)
+                    .await
+                    .map_err(OperationError::without_retry)?;
                 opened.insert(
                     key.epoch,
-                    Opener::new(leader.config.deployment, split.key, &key.data_key),
+                    Opener::new(leader.cx.config.deployment, split.key, &key.data_key),
                 );
             }
             keys.push(report(&split, &result, nonce)?);
         }
-        let messages = open(leader, chat, who.account(), opened).await?;
+        let messages = open(&leader.data_keys, chat, who.account(), opened).await?;
         Ok((leader.index, Drilled { keys, messages }))
     }
 }
@@ -142,7 +144,7 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
 
 /// Decrypts those of the chat's first messages whose keys were obtained.
 async fn open(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     chat: ChatId,
     reader: AccountId,
     mut keys: BTreeMap<EpochNo, Opener>,
@@ -150,7 +152,7 @@ async fn open(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let (turn, cx) = (cx.large_reads.turn(reader).await, cx.clone());
+    let (turn, cx) = (data_keys.large_reads.turn(reader).await, data_keys.cx.clone());
     let work = move || {
         let loaded = open_records::load(&cx, &chat, &reader, 1, MESSAGES_MAX, Some(&turn))?;
         let (records, _) = loaded.unwrap_or_default();

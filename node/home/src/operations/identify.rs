@@ -36,15 +36,15 @@ impl LeaderOperation for Identify {
         use GrantRefusal::{ChatForked, ChatNotGranted, ChatUnknown, NotMember, ServiceCredential};
         let who = match leader.reader(self.0).await {
             Err(OperationError::Home(HomeError::Denied { why: ServiceCredential, .. })) => {
-                leader.require_checked_clock().await?;
-                let id = access::identify_service(leader, &leader.shard, &leader.caller)?.0;
+                leader.cx.require_checked_clock().await?;
+                let id = access::identify_service(&leader.cx, &leader.shard, &leader.caller)?.0;
                 return Ok((leader.index, Identified { id, public: None }));
             }
             // Some operations, such as joining a chat, need no membership.
             Err(OperationError::Home(HomeError::Denied {
                 why: ChatNotGranted | ChatUnknown | ChatForked | NotMember,
                 ..
-            })) => admit(leader, &leader.caller, GrantAction::Read, None).await?,
+            })) => admit(&leader.access, &leader.caller, GrantAction::Read, None).await?,
             other => other?,
         };
         Ok((leader.index, Identified { id: who.account().0, public: Some(who.public) }))

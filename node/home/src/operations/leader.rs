@@ -1,6 +1,7 @@
 //! The trait for operations that run on a shard's leader.
 
-use crate::access::{self, AuthorizedCaller};
+use crate::access::{self, Access, AuthorizedCaller};
+use crate::context::Context;
 use crate::context::locks::LockMap;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, not_done};
@@ -13,7 +14,6 @@ use quorate_http::home_api::{At, Caller, HomeError};
 use quorate_protocol::peer::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::ops::Deref;
 use std::sync::Arc;
 
 /// An operation that runs on a shard's leader, whichever node received it.
@@ -62,79 +62,80 @@ impl ShardRef {
 /// Locks of signers and accounts that are kept while not in use.
 const CHAINS_MAX: usize = 4_096;
 
-/// The parts of a node that operations work with.
-pub struct Parts {
-    pub keys: Arc<DataKeys>,
-    pub objects: Arc<Objects>,
-    pub writers: Arc<Writers>,
+/// The locks that put statements in order.
+#[derive(Default)]
+pub struct StatementLocks {
     /// Taken before [`DataKeys::chains`], so that each account has one place in a chat's queue.
     pub signers: LockMap<(ChatId, AccountId), (), CHAINS_MAX>,
     /// Serialises each account's statements.
     pub accounts: LockMap<AccountId, (), CHAINS_MAX>,
 }
 
-impl Deref for Parts {
-    type Target = Arc<DataKeys>;
-    fn deref(&self) -> &Arc<DataKeys> {
-        &self.keys
-    }
+/// The parts of a node that operations work with.
+#[derive(Clone)]
+pub struct Parts {
+    pub cx: Arc<Context>,
+    pub access: Arc<Access>,
+    pub data_keys: Arc<DataKeys>,
+    pub objects: Arc<Objects>,
+    pub writers: Arc<Writers>,
+    pub locks: Arc<StatementLocks>,
 }
 
-/// The context of one operation on a shard's leader.
+/// One operation on a shard's leader: the node's [`Parts`], the shard and the caller.
 pub struct Leader {
-    parts: Arc<Parts>,
+    pub cx: Arc<Context>,
+    pub access: Arc<Access>,
+    pub data_keys: Arc<DataKeys>,
+    pub objects: Arc<Objects>,
+    pub writers: Arc<Writers>,
+    pub locks: Arc<StatementLocks>,
     pub shard: Shard,
     pub caller: Caller,
     /// For a read, the result of ReadIndex.
     pub index: u64,
 }
 
-impl Deref for Leader {
-    type Target = Arc<Parts>;
-    fn deref(&self) -> &Arc<Parts> {
-        &self.parts
-    }
-}
-
 impl Leader {
     /// Admits the caller as a member who may read the chat.
     pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        let who = access::admit(self, &self.caller, GrantAction::Read, Some(chat)).await;
-        who.inspect(|who| self.fetch_for_deletions(chat, who, Reason::Read))
+        let who = access::admit(&self.access, &self.caller, GrantAction::Read, Some(chat)).await;
+        who.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, Reason::Read))
     }
 
     /// Admits the caller as a member who may write to the chat.
     pub async fn writer(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        let who = access::admit(self, &self.caller, GrantAction::Write, Some(chat)).await;
-        who.inspect(|who| self.fetch_for_deletions(chat, who, Reason::Write))
+        let who = access::admit(&self.access, &self.caller, GrantAction::Write, Some(chat)).await;
+        who.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, Reason::Write))
     }
 }
 
 /// Runs an operation on this node, or fails with [`OperationError::NotLeader`].
 pub async fn perform<O: LeaderOperation>(
-    parts: &Arc<Parts>,
+    parts: &Parts,
     caller: Caller,
     operation: &O,
 ) -> Result<At<O::Reply>> {
-    let number = operation.shard().number(parts.shard_count());
-    let shard = parts.shards.get(number as usize);
+    let number = operation.shard().number(parts.cx.shard_count());
+    let shard = parts.cx.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
-    if parts.config.is_drill && operation.is_drill_read() {
-        parts.require_loaded_drill()?;
+    if parts.cx.config.is_drill && operation.is_drill_read() {
+        parts.cx.require_loaded_drill()?;
     } else if !O::RESTORES {
-        parts.require_no_drill()?;
+        parts.cx.require_no_drill()?;
         if shard.is_restoring() {
             return Err(not_done("the home is being restored").without_retry());
         }
     }
     if O::WRITES && !O::RESTORES {
-        parts.require_empty_or_not_replaced()?;
+        parts.cx.require_empty_or_not_replaced()?;
     }
     let index = if O::WRITES { 0 } else { shard.read_index().await? };
     if let (false, ShardRef::Chat(chat)) = (O::WRITES, operation.shard()) {
         shard.end_late_timers(chat).await?;
     }
-    let leader = Leader { parts: parts.clone(), shard, caller, index };
+    let Parts { cx, access, data_keys, objects, writers, locks } = parts.clone();
+    let leader = Leader { cx, access, data_keys, objects, writers, locks, shard, caller, index };
     let mut is_current = !O::WRITES;
     let (index, value) = loop {
         match operation.clone().run(&leader).await {

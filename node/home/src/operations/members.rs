@@ -60,7 +60,7 @@ impl LeaderOperation for ListInvites {
         let devices: BTreeSet<_> = rows.iter().map(|(_, i)| (i.issuer, i.device)).collect();
         for (account, device) in devices {
             let issuer = Subject { account, device, chat: None };
-            if is_revoked(leader.directory.standing(leader, issuer, &[]).await)? {
+            if is_revoked(leader.access.directory.standing(&leader.cx, issuer, &[]).await)? {
                 revoked.insert((account, device));
             }
         }
@@ -87,10 +87,10 @@ pub async fn reserve_inviter(
         && let Some(invite) = leader.shard.view(|kv| read::invite(kv, &statement.chat, &key))?
     {
         // Custodians go by the statement's date, which the joining device chooses.
-        let why = if leader.clock.wall() >= invite.limits.expires_ms {
+        let why = if leader.cx.clock.wall() >= invite.limits.expires_ms {
             MembershipRefusal::INVITE_EXPIRED
         } else if is_revoked(
-            reserve_signer(leader, invite.issuer, invite.device, hash, behind).await,
+            reserve_signer(&leader.cx, invite.issuer, invite.device, hash, behind).await,
         )? {
             MembershipRefusal::INVITE_OF_REVOKED_DEVICE
         } else {
@@ -114,7 +114,7 @@ pub fn require_visible_tip(leader: &Leader, statement: &ChatStatement) -> Result
     Err(refused(&match statement.change {
         ChatChange::Join { invite: Some(key), .. } => {
             match leader.shard.view(|kv| read::invite(kv, chat, &key))? {
-                Some(invite) if leader.clock.wall() < invite.limits.expires_ms => return Ok(()),
+                Some(invite) if leader.cx.clock.wall() < invite.limits.expires_ms => return Ok(()),
                 Some(_) => MembershipRefusal::INVITE_EXPIRED,
                 None => MembershipRefusal::INVITE_UNKNOWN,
             }

@@ -21,11 +21,12 @@ impl LeaderOperation for AppendMessages {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let records = NewRecords {
-            who: access::author(leader, &leader.shard, &leader.caller, self.chat).await?,
+            who: access::author(&leader.access, &leader.shard, &leader.caller, self.chat).await?,
             profile: false,
             messages: write_records::contents(self.body)?,
         };
-        let (index, messages) = leader.writers.append(leader, self.chat, records).await?;
+        let (index, messages) =
+            leader.writers.append(&leader.data_keys, self.chat, records).await?;
         Ok((index, Appended { messages }))
     }
 }
@@ -43,10 +44,11 @@ impl LeaderOperation for EditMessage {
         }
         let (who, now) = (leader.writer(self.chat).await?, self.body.now);
         let (mandate, former) =
-            deletions::command(leader, &who, self.chat, &self.body.former, now)?;
+            deletions::command(&leader.cx, &who, self.chat, &self.body.former, now)?;
         let (index, written) =
-            write_records::edit(leader, &Author::Person(who.clone()), self, former).await?;
-        deletions::follow_up(leader, &who, &mandate, now, written.repeated);
+            write_records::edit(&leader.data_keys, &Author::Person(who.clone()), self, former)
+                .await?;
+        deletions::follow_up(&leader.data_keys, &who, &mandate, now, written.repeated);
         Ok((index, written))
     }
 }
@@ -61,10 +63,11 @@ impl LeaderOperation for GetMessage {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let Self { chat, id } = self;
-        let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, id, 1);
-        let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
-        leader.fetch_for_deletions(chat, &who, Reason::Read);
-        Ok((leader.index, open_records::message(leader, &who, chat, id).await?))
+        let ahead =
+            |grant: &Arc<Grant>| open_records::prefetch(&leader.data_keys, grant, chat, id, 1);
+        let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
+        leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
+        Ok((leader.index, open_records::message(&leader.data_keys, &who, chat, id).await?))
     }
 }
 
@@ -78,9 +81,11 @@ impl LeaderOperation for ListMessages {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, from, limit) = (self.chat, self.query.from.unwrap_or(1), self.query.limit.0);
-        let ahead = |grant: &Arc<Grant>| open_records::prefetch(leader, grant, chat, from, limit);
-        let who = access::admit_reader(leader, &leader.caller, chat, ahead).await?;
-        leader.fetch_for_deletions(chat, &who, Reason::Read);
-        Ok((leader.index, open_records::page(leader, &who, chat, from, limit).await?))
+        let ahead = |grant: &Arc<Grant>| {
+            open_records::prefetch(&leader.data_keys, grant, chat, from, limit)
+        };
+        let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
+        leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
+        Ok((leader.index, open_records::page(&leader.data_keys, &who, chat, from, limit).await?))
     }
 }

@@ -43,7 +43,6 @@ use quorate_protocol::api::{
 use quorate_protocol::api::{CancelDeletion, ListPendingDeletions};
 use quorate_protocol::releases::ListKeyReleases;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 macro_rules! operations {
     (leader: $($client:ident),*; node: $($node:ident),*; internal: $($internal:ident),*;) => {
@@ -65,7 +64,7 @@ macro_rules! operations {
             /// Runs a forwarded operation and encodes its result.
             pub async fn answer(
                 self,
-                parts: &Arc<Parts>,
+                parts: &Parts,
                 caller: Caller,
             ) -> serde_json::Result<Vec<u8>> {
                 match self {
@@ -105,7 +104,7 @@ operations! {
 }
 
 async fn answer<O: LeaderOperation>(
-    parts: &Arc<Parts>,
+    parts: &Parts,
     caller: Caller,
     operation: O,
 ) -> serde_json::Result<Vec<u8>> {

@@ -26,7 +26,7 @@ impl LeaderOperation for StartUpload {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.writer(self.chat).await?;
-        upload::begin(&leader.objects, &leader.shard, &who, self.chat, self.body).await
+        upload::begin(&leader.data_keys, &leader.shard, &who, self.chat, self.body).await
     }
 }
 
@@ -50,7 +50,7 @@ impl LeaderOperation for CompleteUpload {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.writer(self.chat).await?;
-        upload::complete(&leader.objects, &leader.shard, &who, &of(self.chat, self.object)).await
+        upload::complete(&leader.data_keys, &leader.shard, &who, &of(self.chat, self.object)).await
     }
 }
 
@@ -75,7 +75,7 @@ impl LeaderOperation for GetObject {
         let who = leader.reader(self.chat).await?;
         let of = of(self.chat, self.object);
         let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
-        Ok((leader.index, download::describe(&leader.objects, &who, &of, row).await?))
+        Ok((leader.index, download::describe(&leader.data_keys, &who, &of, row).await?))
     }
 }
 
@@ -87,7 +87,7 @@ impl LeaderOperation for ListObjects {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
         let (after, limit) = (self.query.after, self.query.limit.0);
-        let list = download::list(&leader.objects, &leader.shard, &who, &self.chat, after, limit);
+        let list = download::list(&leader.data_keys, &leader.shard, &who, &self.chat, after, limit);
         Ok((leader.index, list.await?))
     }
 }
@@ -106,15 +106,15 @@ impl LeaderOperation for PlaceObjects {
         ShardRef::Shard(self.shard)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (cx, shard) = (&leader.objects, &leader.shard);
+        let (objects, shard) = (&leader.objects, &leader.shard);
         shard.read_index().await?;
         if let Some(request) = &self.step {
-            relocate::step(cx, shard, request).await?;
+            relocate::step(objects, shard, request).await?;
         }
         let placement = shard.view(Placement::read)?;
         let mut problems = Vec::new();
         if self.step.is_none() && placement.needs_bucket() {
-            problems = relocate::probe(cx, shard, &placement.folder).await;
+            problems = relocate::probe(objects, shard, &placement.folder).await;
         }
         let Placement { phase, folder, progress, .. } = placement;
         let CopyProgress { copied, lost, total, .. } = progress;

@@ -4,9 +4,9 @@
 //! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
 use crate::access::AuthorizedCaller;
-use crate::context::blocking;
 use crate::context::large_reads::{SMALL_READ_BYTES_MAX, Turn};
 use crate::context::leases::LeasedKey;
+use crate::context::{Context, blocking};
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use quorate_authz::grant::Grant;
@@ -29,7 +29,7 @@ type MissingKeys = BTreeMap<KeyId, EpochNo>;
 
 /// Returns up to `limit` messages, starting at `from`. The caller must have run ReadIndex.
 pub async fn page(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     chat: ChatId,
     from: MessageId,
@@ -38,8 +38,8 @@ pub async fn page(
     let (mut keys, mut is_large) = (LeasedKeys::new(), false);
     // An attempt is repeated only with more keys, or with a turn for large reads.
     loop {
-        let (work, allowed) = (cx.clone(), who.clone());
-        let attempt = in_turn(cx, who.account(), is_large, move |turn| {
+        let (work, allowed) = (data_keys.cx.clone(), who.clone());
+        let attempt = in_turn(data_keys, who.account(), is_large, move |turn| {
             let turn = is_large.then_some(turn);
             let loaded = load(&work, &chat, &allowed.account(), from, limit, turn)?;
             let Some((mut records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
@@ -58,7 +58,7 @@ pub async fn page(
             Attempt::Done(page) => return Ok(page),
             Attempt::Large => is_large = true,
             Attempt::Missing(missing) => {
-                for (key_id, lease) in cx.keys(chat, missing, who).await {
+                for (key_id, lease) in data_keys.keys(chat, missing, who).await {
                     keys.insert(key_id, lease?);
                 }
             }
@@ -68,14 +68,14 @@ pub async fn page(
 
 /// Runs `work` on a blocking thread. The turn lasts until the caller has the result.
 async fn in_turn<T: Send + 'static>(
-    cx: &DataKeys,
+    data_keys: &DataKeys,
     account: AccountId,
     is_large: bool,
     work: impl FnOnce(&Turn) -> T + Send + 'static,
 ) -> Result<T> {
     let turn = match is_large {
-        true => cx.large_reads.turn(account).await,
-        false => cx.large_reads.small_turn(account).await,
+        true => data_keys.large_reads.turn(account).await,
+        false => data_keys.large_reads.small_turn(account).await,
     };
     blocking(move || (work(&turn), turn)).await.map(|(done, _turn)| done)
 }
@@ -88,11 +88,12 @@ enum Attempt {
 }
 
 pub async fn message(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     chat: ChatId,
     id: MessageId,
 ) -> Result<Message> {
+    let cx = &data_keys.cx;
     let (account, missing) = (who.account(), || not_found(format!("message {id} of chat {chat}")));
     // The loop repeats only if the message is edited while its key is fetched.
     loop {
@@ -101,20 +102,20 @@ pub async fn message(
             cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::heads));
         let (_, head) = head?.pop().ok_or_else(missing)?;
         let key = KeyRef { chat, key_id: head.key_id };
-        let lease = cx.key(key, head.epoch, Reason::Read, who).await?;
+        let lease = data_keys.key(key, head.epoch, Reason::Read, who).await?;
         let is_large = head.bytes > SMALL_READ_BYTES_MAX;
         let own = cx.clone();
         let work = move || {
-            let cx = own;
+            let cx = &own;
             let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
             let has_same_key = (row.epoch, row.key_id) == (head.epoch, head.key_id);
-            has_same_key.then(|| open(&cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
+            has_same_key.then(|| open(cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
         };
         // Decrypting a small record is cheaper than a thread hop.
         let opened = match head.bytes < 16 << 10 {
             true => work()?,
-            false => in_turn(cx, account, is_large, move |_| work()).await??,
+            false => in_turn(data_keys, account, is_large, move |_| work()).await??,
         };
         if let Some(message) = opened {
             metrics::counter!("quorate_home_records_read_total").increment(1);
@@ -125,15 +126,16 @@ pub async fn message(
 
 /// Starts fetching a page's keys while its reader is still being admitted.
 pub fn prefetch(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     grant: &Arc<Grant>,
     chat: ChatId,
     from: MessageId,
     limit: usize,
 ) {
-    let (cx, grant) = (cx.clone(), grant.clone());
+    let (data_keys, grant) = (data_keys.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
     quorate_net::platform::spawn_blocking(move || {
+        let cx = &data_keys.cx;
         let heads = cx.shard(&chat).view(|kv| {
             let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
             page_for(kv, &chat, &grant.claims().account, ids, limit, read::heads)
@@ -144,7 +146,7 @@ pub fn prefetch(
         let first = member.ok().flatten().map_or(0, |member| member.from_epoch);
         for epoch in epochs.into_iter().filter(|epoch| *epoch >= first) {
             if let Ok(key) = cx.current_key(chat, epoch) {
-                cx.prefetch(&grant, key, epoch, Reason::Read);
+                data_keys.prefetch(&grant, key, epoch, Reason::Read);
             }
         }
     });
@@ -152,7 +154,7 @@ pub fn prefetch(
 
 /// Returns a page's records and the next id. Without a large turn, returns `None` for a large page.
 pub fn load(
-    cx: &DataKeys,
+    cx: &Context,
     chat: &ChatId,
     reader: &AccountId,
     from: MessageId,
@@ -186,7 +188,7 @@ pub fn load(
 
 /// Checks that the grant covers the records, and adds their leased keys. Returns the other keys.
 fn add_leased(
-    cx: &DataKeys,
+    cx: &Context,
     who: &AuthorizedCaller,
     chat: &ChatId,
     records: &[(MessageId, RecordRow)],
@@ -208,7 +210,7 @@ fn add_leased(
 }
 
 fn open_all(
-    cx: &DataKeys,
+    cx: &Context,
     chat: &ChatId,
     records: Records,
     keys: &LeasedKeys,
@@ -235,7 +237,7 @@ fn open_all(
 }
 
 pub fn open(
-    cx: &DataKeys,
+    cx: &Context,
     opener: &mut Opener,
     chat: &ChatId,
     id: MessageId,

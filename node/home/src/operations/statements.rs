@@ -5,6 +5,7 @@
 
 use crate::access::directory::reserve_signer;
 use crate::access::{self, Access};
+use crate::context::Context;
 use crate::context::moves::ActivePolicy;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
@@ -57,7 +58,7 @@ impl LeaderOperation for SubmitChatStatement {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = self.chat;
         // A joining account is not a member yet. Check its device; the statement proves the rest.
-        let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
         let statement = Envelope::from(&self.body.statement);
         let s = match statement.read("chat statement") {
             Ok(ChatPayload::Statement(s)) if s.chat == chat => s,
@@ -85,7 +86,7 @@ impl LeaderOperation for SubmitChatStatement {
             }
         };
         let command = |device| {
-            let (deployment, statement) = (leader.config.deployment, statement.clone());
+            let (deployment, statement) = (leader.cx.config.deployment, statement.clone());
             Command::ChatStatement(ChatStatement {
                 deployment,
                 statement,
@@ -98,26 +99,28 @@ impl LeaderOperation for SubmitChatStatement {
             check_locally(leader, &chat, &command(who.public)).await?;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
-        let _place = leader.signers.get((chat, s.account)).lock_owned().await;
-        let mut settled = leader.chains.get(chat).lock_owned().await;
+        let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;
+        let mut settled = leader.data_keys.chains.get(chat).lock_owned().await;
         let head = visible_head()?;
         let mut behind = BTreeSet::new();
         // Only one statement can be undone, so the previous one must be settled first.
         if s.number > head.number {
-            behind = settle(leader, &chat, &mut settled).await?;
-            if leader.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
+            behind = settle(&leader.access, &chat, &mut settled).await?;
+            if leader.cx.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
                 let reason = format!("the statement is over {minutes} minutes old; sign it again");
                 return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
             }
         }
         check_locally(leader, &chat, &command(who.public)).await?;
-        let signer = reserve_signer(leader, s.account, s.device, hash, &behind);
+        let signer = reserve_signer(&leader.cx, s.account, s.device, hash, &behind);
         let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
         // An epoch that is being opened has the expiry of the former timer.
         let no_opening = match s.change {
-            ChatChange::SetTimer { .. } => Some(leader.openings.chats.get(chat).lock_owned().await),
+            ChatChange::SetTimer { .. } => {
+                Some(leader.data_keys.openings.chats.get(chat).lock_owned().await)
+            }
             _ => None,
         };
         let (index, reply) = leader.shard.propose(command(PublicKey(signer.public))).await?;
@@ -127,10 +130,10 @@ impl LeaderOperation for SubmitChatStatement {
             Reply::NotFound => return Err(no_chat(&chat)),
             other => return Err(rejected("statement", other)),
         };
-        let replies = broadcast(leader, ChainId::Chat(chat), &statement).await;
+        let replies = broadcast(&leader.access, ChainId::Chat(chat), &statement).await;
         if !repeated || s.number == head.number {
             conclude(
-                leader,
+                &leader.cx,
                 UndoStatement { chat, number: s.number, hash },
                 &replies,
                 &mut settled,
@@ -146,7 +149,7 @@ impl LeaderOperation for SubmitChatStatement {
             s.change,
             ChatChange::Add { .. } | ChatChange::Invite { .. } | ChatChange::Join { .. }
         );
-        Ok((index, replies.into_reply(&leader.active_policy(), gives_access)?))
+        Ok((index, replies.into_reply(&leader.cx.active_policy(), gives_access)?))
     }
 }
 
@@ -163,10 +166,11 @@ async fn check_locally(leader: &Leader, chat: &ChatId, command: &Command) -> Res
 ///
 /// Returns the custodians that refuse it, if the others form a quorum.
 pub async fn settle(
-    cx: &Access,
+    access: &Access,
     chat: &ChatId,
     settled: &mut Option<u64>,
 ) -> Result<BTreeSet<CustodianId>> {
+    let cx = &access.cx;
     let head = cx.shard(chat).chat(chat)?.head.head;
     // The custodians accepted the genesis before this home did.
     if *settled == Some(head.number) || head.number == 0 {
@@ -175,7 +179,7 @@ pub async fn settle(
     let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, head.number))?;
     let newest =
         newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
-    let replies = broadcast(cx, ChainId::Chat(*chat), newest).await;
+    let replies = broadcast(access, ChainId::Chat(*chat), newest).await;
     let undo = UndoStatement { chat: *chat, number: head.number, hash: head.hash };
     conclude(cx, undo, &replies, settled).await?;
     if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
@@ -191,7 +195,7 @@ pub async fn settle(
 
 /// Marks a chat's newest statement as settled if nobody refused it, or undoes it if all did.
 async fn conclude(
-    cx: &Access,
+    cx: &Context,
     undo: UndoStatement,
     replies: &StatementReplies,
     settled: &mut Option<u64>,
@@ -332,15 +336,15 @@ impl StatementReplies {
 }
 
 /// Sends a statement to every custodian, and invalidates the chain's cache before and after.
-pub async fn broadcast(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
-    cx.directory.forget(&chain);
-    let replies = submit_to_all(cx, chain, statement).await;
-    cx.directory.forget(&chain);
+pub async fn broadcast(access: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
+    access.directory.forget(&chain);
+    let replies = submit_to_all(&access.cx, chain, statement).await;
+    access.directory.forget(&chain);
     replies
 }
 
 /// Like [`broadcast`], but keeps the cache. Only for a genesis, which takes no right away.
-pub async fn submit_to_all(cx: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
+pub async fn submit_to_all(cx: &Context, chain: ChainId, statement: &Envelope) -> StatementReplies {
     let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
     collect(&cx.active_policy(), submit).await
 }
@@ -349,7 +353,7 @@ pub async fn submit_to_all(cx: &Access, chain: ChainId, statement: &Envelope) ->
 ///
 /// They get no signatures. Otherwise one of them could pass on a statement that the home then refuses.
 pub async fn check_account_statement(
-    cx: &Access,
+    cx: &Context,
     account: AccountId,
     statement: &Envelope,
 ) -> StatementReplies {
@@ -396,7 +400,7 @@ async fn next_before<F: Future>(
 }
 
 /// Returns the most reported chain of an account from number `from`, with each custodian's signed tip.
-pub async fn account_chain(cx: &Access, account: AccountId, from: u64) -> Result<AccountChain> {
+pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Result<AccountChain> {
     let chain = ChainId::Account(account);
     let request = to_custodian::AccountChain(ChainRequest {
         home: cx.config.home.clone(),
@@ -448,7 +452,7 @@ type StatementReply = Result<SignedTip, StatementRefused>;
 
 /// Sends a statement to one custodian, preceded by any earlier chat statements that it lacks.
 async fn submit_to(
-    cx: &Access,
+    cx: &Context,
     custodian: &CustodianId,
     chain: &ChainId,
     statement: &Envelope,
@@ -478,7 +482,7 @@ async fn submit_to(
 }
 
 async fn send(
-    cx: &Access,
+    cx: &Context,
     custodian: &CustodianId,
     chain: &ChainId,
     statement: &Envelope,
@@ -506,13 +510,13 @@ async fn send(
     Some(reply)
 }
 
-fn request_for(cx: &Access, statement: &Envelope) -> StatementRequest {
+fn request_for(cx: &Context, statement: &Envelope) -> StatementRequest {
     let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
     StatementRequest { home, deployment, statement: statement.clone() }
 }
 
 async fn ask(
-    cx: &Access,
+    cx: &Context,
     custodian: &CustodianId,
     chain: &ChainId,
     request: impl Request<CustodianRequest, Reply = StatementReply>,
@@ -532,7 +536,7 @@ async fn ask(
     }
 }
 
-fn verify_tip(cx: &Access, custodian: &CustodianId, chain: &ChainId, head: &SignedTip) -> bool {
+fn verify_tip(cx: &Context, custodian: &CustodianId, chain: &ChainId, head: &SignedTip) -> bool {
     let log_key = cx.custodians.log_key(custodian);
     log_key.is_some_and(|key| head.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
 }

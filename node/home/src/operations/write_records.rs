@@ -4,8 +4,8 @@
 //! and the shard commits their proposals in batches.
 
 use crate::access::{Author, require_right};
-use crate::context::blocking;
 use crate::context::leases::LeasedKey;
+use crate::context::{Context, blocking};
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, not_found, rejected};
 use crate::shard::Shard;
@@ -118,7 +118,7 @@ impl Writers {
     /// Queues a request and waits for its result.
     pub async fn append(
         self: &Arc<Self>,
-        cx: &Arc<DataKeys>,
+        data_keys: &Arc<DataKeys>,
         chat: ChatId,
         append: NewRecords,
     ) -> AppendResult {
@@ -135,7 +135,7 @@ impl Writers {
             }
             queue.push_back(job);
             if !busy {
-                tokio::spawn(run(self.clone(), cx.clone(), chat));
+                tokio::spawn(run(self.clone(), data_keys.clone(), chat));
             }
         }
         wait.await.unwrap_or_else(|_| Err(OperationError::Unknown("the write's task ended".into())))
@@ -178,10 +178,10 @@ impl Drop for QueueGuard<'_> {
     }
 }
 
-async fn run(writers: Arc<Writers>, cx: Arc<DataKeys>, chat: ChatId) {
+async fn run(writers: Arc<Writers>, data_keys: Arc<DataKeys>, chat: ChatId) {
     let mut guard = QueueGuard(&writers, Some(chat));
     while let Some(mut group) = writers.take(&chat) {
-        if let Err(e) = write(&cx, chat, &mut group).await {
+        if let Err(e) = write(&data_keys, chat, &mut group).await {
             for job in &mut group {
                 job.finish(Err(e.clone()));
             }
@@ -194,14 +194,16 @@ async fn run(writers: Arc<Writers>, cx: Arc<DataKeys>, chat: ChatId) {
 type RecordIndex = (usize, usize);
 
 /// Writes a group. On error, the caller must fail the unfinished jobs.
-async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Result<()> {
+async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Result<()> {
+    let cx = &data_keys.cx;
     let shard = cx.shard(&chat).clone();
     let mut turns = 0;
     while turns < ATTEMPTS_MAX {
         if group.iter().all(|job| job.done.is_none()) {
             return Ok(());
         }
-        let WritePlan { row, permitted, fresh } = answer_repeats(cx, &shard, &chat, group).await?;
+        let WritePlan { row, permitted, fresh } =
+            answer_repeats(data_keys, &shard, &chat, group).await?;
         let Some(who) = fresh.first().map(|(j, _)| group[*j].append.who.clone()) else {
             return Ok(());
         };
@@ -210,7 +212,7 @@ async fn write(cx: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Res
         }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
         let found = create_epoch::writable_key_from(
-            cx,
+            data_keys,
             &shard,
             &chat,
             Some(row.clone()),
@@ -337,7 +339,7 @@ struct WritePlan {
 
 /// Answers the jobs that were fully written before, and plans the rest.
 async fn answer_repeats(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     shard: &Shard,
     chat: &ChatId,
     group: &mut [AppendJob],
@@ -368,11 +370,12 @@ async fn answer_repeats(
             continue;
         }
         let live = |r: &IdempotencyRow| {
-            time.max(cx.clock.wall()).saturating_sub(r.at_ms) < quorate_home::IDEMPOTENCY_MS_MAX
+            time.max(data_keys.cx.clock.wall()).saturating_sub(r.at_ms)
+                < quorate_home::IDEMPOTENCY_MS_MAX
         };
         let rows: Vec<_> = rows.into_iter().map(|r| r.filter(live)).collect();
         // Compare before writing anything, so that the request stays atomic.
-        let known = repeated(cx, chat, job, &rows).await;
+        let known = repeated(data_keys, chat, job, &rows).await;
         if !known.as_ref().is_ok_and(|known| known.len() < rows.len()) {
             job.finish(known.map(|known| (job.index, known)));
             continue;
@@ -404,7 +407,7 @@ async fn answer_repeats(
 
 /// Returns the original results of a job's repeated records. Fails if a content differs.
 async fn repeated(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     chat: &ChatId,
     job: &AppendJob,
     rows: &[Option<IdempotencyRow>],
@@ -414,7 +417,7 @@ async fn repeated(
         let Some(row) = row else { continue };
         out.push(match job.wrote.get(&place) {
             Some(own) => own.clone(),
-            None => compare(cx, &job.append.who, chat, row, content).await?,
+            None => compare(data_keys, &job.append.who, chat, row, content).await?,
         });
     }
     Ok(out)
@@ -424,21 +427,22 @@ async fn repeated(
 ///
 /// If the digest's key is replaced, unavailable or not granted, the comparison is skipped.
 async fn compare(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     who: &Author,
     chat: &ChatId,
     row: &IdempotencyRow,
     content: &[u8],
 ) -> Result<Written> {
     let key = KeyRef { chat: *chat, key_id: row.key_id };
-    let (epoch, record) = cx
+    let (epoch, record) = data_keys
+        .cx
         .shard(chat)
         .view(|kv| Ok((read::epoch_of(kv, &key)?, shown_record(kv, chat, row.id)?)))?;
     let (IdempotencyRow { id, revision, at_ms, .. }, deleted) = (row.clone(), record.is_none());
     let first = Written { id, revision, at_ms, repeated: true, deleted };
     // A comparison would let the writer's device confirm guesses of deleted content.
     let Some((epoch, _)) = epoch.filter(|_| !deleted) else { return Ok(first) };
-    match cx.key_to_write(key, epoch, who).await {
+    match data_keys.key_to_write(key, epoch, who).await {
         Ok(lease) if bool::from(lease.subkeys().digest(content).ct_eq(&row.digest)) => {}
         Ok(_) => return Err(HomeError::IdempotencyMismatch.into()),
         Err(e) => tracing::info!(%chat, "answered a retry without comparing its content: {e}"),
@@ -452,7 +456,7 @@ fn binding(deployment: DeploymentId, key: KeyRef, id: MessageId, revision: u32) 
 }
 
 async fn seal_all(
-    cx: &Arc<DataKeys>,
+    cx: &Arc<Context>,
     key: KeyRef,
     lease: LeasedKey,
     first: MessageId,
@@ -496,11 +500,12 @@ fn record(
 
 /// Replaces a record's content if the record is at the expected revision.
 pub async fn edit(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     who: &Author,
     edit: api::EditMessage,
     former: RecordDeletion,
 ) -> Result<(u64, Written)> {
+    let cx = &data_keys.cx;
     let api::EditMessage { chat, id, revision, body } = edit;
     let (content, idempotency) = (encode_content(&body.content)?, body.idempotency_key);
     let (shard, device) = (cx.shard(&chat), who.device());
@@ -508,7 +513,7 @@ pub async fn edit(
     let digested = [&id.to_le_bytes()[..], &revision.to_le_bytes(), &content].concat();
     for _ in 0..ATTEMPTS_MAX {
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
-            return Ok((0, compare(cx, who, &chat, &row, &digested).await?));
+            return Ok((0, compare(data_keys, who, &chat, &row, &digested).await?));
         }
         let author = shard.view(|kv| shown_head(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
@@ -529,15 +534,22 @@ pub async fn edit(
                 }
             }
         }
-        let (key, lease) =
-            create_epoch::writable_key_from(cx, shard, &chat, Some(row), what, who, exemption)
-                .await?;
+        let (key, lease) = create_epoch::writable_key_from(
+            data_keys,
+            shard,
+            &chat,
+            Some(row),
+            what,
+            who,
+            exemption,
+        )
+        .await?;
         let at = binding(cx.config.deployment, key, id, revision.saturating_add(1));
         let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
         let edit = Box::new(EditMessage { key, message: id, revision, record });
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         // A deletion does not cover a version that follows it in the raft log.
-        let _deletions = cx.deleters.chats.get(chat).lock_owned().await;
+        let _deletions = data_keys.deleters.chats.get(chat).lock_owned().await;
         if shard.view(|kv| shown_head(kv, &chat, id))?.is_none() {
             continue;
         }
@@ -566,18 +578,19 @@ fn edit_refused(chat: &ChatId, id: u64, reply: Reply) -> OperationError {
 ///
 /// With `deletion`, custodians accept a key that does not expire although the chat has a timer.
 pub async fn reseal_profile(
-    cx: &Arc<DataKeys>,
+    data_keys: &Arc<DataKeys>,
     admin: &Author,
     chat: ChatId,
     profile: api::Message,
     deletion: Option<&quorate_authz::envelope::Envelope>,
 ) -> Result<u64> {
+    let cx = &data_keys.cx;
     let (shard, revision) = (cx.shard(&chat), profile.revision);
     let content = encode_content(&profile.content)?;
     let (row, what) = (shard.chat(&chat)?, Writing::Again(0));
     let exemption = row.head.timer.and(deletion);
     let (key, lease) =
-        create_epoch::writable_key_from(cx, shard, &chat, Some(row), what, admin, exemption)
+        create_epoch::writable_key_from(data_keys, shard, &chat, Some(row), what, admin, exemption)
             .await?;
     let place = binding(cx.config.deployment, key, 0, revision);
     let sealed = message::seal(&lease.subkeys(), &place, rand::random(), &content);

@@ -25,7 +25,6 @@ use quorate_net::workers::ChangeSignals;
 use quorate_protocol::peer::KeyRef;
 use quorate_raft::store::View;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -99,20 +98,13 @@ pub trait ShardGroup: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct Shard {
     pub number: u32,
-    group: Arc<dyn ShardGroup>,
+    pub group: Arc<dyn ShardGroup>,
     proposals: ProposalQueue,
     /// The monotonic time until which new commands wait.
     held_until: Arc<AtomicU64>,
     /// Lets one reader of each chat end its overdue timers, while the others wait.
     ending_timers: Arc<LockMap<ChatId, (), LOCKS_MAX>>,
     clock: Clock,
-}
-
-impl Deref for Shard {
-    type Target = dyn ShardGroup;
-    fn deref(&self) -> &Self::Target {
-        &*self.group
-    }
 }
 
 impl Shard {
@@ -214,7 +206,7 @@ impl Shard {
 
     /// The shard, if this node leads it.
     pub fn led(&self) -> Result<Shard> {
-        let leading = self.leading();
+        let leading = self.group.leading();
         if leading.here { Ok(self.clone()) } else { Err(OperationError::NotLeader(leading.leader)) }
     }
 

@@ -19,7 +19,7 @@ async fn the_entry_time_is_set_back_once_all_nodes_agree() {
     // Two wrong custodians of six change nothing.
     set_clocks(["br", "ch"], MONTH_MS);
     let chat = w.chat("a").await;
-    let cx = &w.home().parts;
+    let cx = &w.home().parts.cx;
     let shard = cx.shard(&chat);
     assert_eq!(entry_time_ahead_ms(cx, shard).unwrap(), None);
 

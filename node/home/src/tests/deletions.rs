@@ -69,15 +69,15 @@ pub async fn purge(w: &World, d: &Deletion) {
 async fn the_old_key_leaves_the_lease_then_waits_for_all_voters_and_is_erased_again_after_a_rollback()
  {
     let (w, chat) = written().await;
-    let (old, d) = (w.home().parts.current_key(chat, 0).unwrap(), of_messages(chat, &[2]));
+    let (old, d) = (w.home().parts.cx.current_key(chat, 0).unwrap(), of_messages(chat, &[2]));
     let first = submit(&w, &d, false).await.unwrap();
     assert_eq!((first.level, first.keys[0].stage), (DeletionLevel::Hidden, KeyStage::Collecting));
-    assert!(w.home().parts.leases.get(&old).is_some());
+    assert!(w.home().parts.cx.leases.get(&old).is_some());
     set_lag(&w, 999);
     w.net.set(&["sg"], Mode::Lies);
     assert!(submit(&w, &d, true).await.unwrap().repeated);
     wait_for(&w, &d, |shown| shown.keys[0].stage == KeyStage::Replicating).await;
-    until("the lease ends", WAIT_MS, || w.home().parts.leases.get(&old).is_none()).await;
+    until("the lease ends", WAIT_MS, || w.home().parts.cx.leases.get(&old).is_none()).await;
     assert_eq!(w.net.releases(), 0, "the lease was used");
     let all = w.all(chat).await;
     assert_eq!((all.len(), &all[0].content), (1, &content("x")));
@@ -106,7 +106,7 @@ async fn a_new_leader_uses_the_mandate_and_asks_again_after_a_lost_answer() {
     w.net.all().for_each(|c| c.faults().loses_mandates = 1);
     w.elect(2);
     wait_for(&w, &d, |shown| shown.level == DeletionLevel::Purged).await;
-    assert_eq!(w.homes[1].parts.leases.metrics().0, 0, "neither key is leased");
+    assert_eq!(w.homes[1].parts.cx.leases.metrics().0, 0, "neither key is leased");
     assert_eq!(w.all(chat).await[0].content, content("y"));
 }
 
@@ -204,14 +204,15 @@ async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
 async fn a_request_that_outlives_its_nodes_leadership_leaves_no_lease() {
     let (w, chat) = written().await;
     let parts = &w.homes[0].parts;
-    let who = access::admit(parts, &caller(), GrantAction::Write, Some(chat)).await.unwrap();
-    let key = parts.current_key(chat, 0).unwrap();
+    let who =
+        access::admit(&parts.access, &caller(), GrantAction::Write, Some(chat)).await.unwrap();
+    let key = parts.cx.current_key(chat, 0).unwrap();
     w.drop_leases();
-    assert!(parts.exact_key(key, 0, Reason::Write, &who).await.is_ok(), "the control");
+    assert!(parts.data_keys.exact_key(key, 0, Reason::Write, &who).await.is_ok(), "the control");
     w.elect(2);
-    until("the lease ends", WAIT_MS, || parts.leases.get(&key).is_none()).await;
-    assert!(parts.exact_key(key, 0, Reason::Write, &who).await.is_err());
-    assert_eq!(parts.leases.metrics().0, 0);
+    until("the lease ends", WAIT_MS, || parts.cx.leases.get(&key).is_none()).await;
+    assert!(parts.data_keys.exact_key(key, 0, Reason::Write, &who).await.is_err());
+    assert_eq!(parts.cx.leases.metrics().0, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -234,7 +235,7 @@ async fn without_a_mandate_any_read_by_a_member_brings_the_old_key() {
 async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
     let (w, chat) = written().await;
     let (parts, d) = (&w.homes[0].parts, of_messages(chat, &[1]));
-    let lock = &parts.deleters.chats.get(chat);
+    let lock = &parts.data_keys.deleters.chats.get(chat);
     let held = lock.lock().await;
     let waiting = |n: usize| {
         until("they queue", WAIT_MS, move || std::sync::Arc::strong_count(lock) == 2 + n)
@@ -252,5 +253,5 @@ async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
     let (deleted, edited, ()) =
         tokio::join!(w.homes[0].delete(caller(), chat, request), edit, release);
     assert!(deleted.is_ok() && matches!(edited, Err(HomeError::NotFound { .. })), "{edited:?}");
-    assert_eq!(parts.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
+    assert_eq!(parts.cx.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
 }

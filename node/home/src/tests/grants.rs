@@ -43,7 +43,7 @@ pub(crate) fn add(who: Person, from_epoch: EpochNo) -> ChatChange {
 
 /// The next statement of a chat as this home has it.
 pub(crate) fn next(w: &World, by: Person, chat: ChatId, change: ChatChange) -> Envelope {
-    let shard = w.home().parts.shard(&chat);
+    let shard = w.home().parts.cx.shard(&chat);
     let row = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap();
     let head = row.head.head;
     by.says(chat, head.number + 1, head.hash, change)
@@ -194,7 +194,7 @@ async fn a_revoked_device_and_a_removed_member_are_refused_under_a_lease_too() {
         custodian.submit_account_statement(ANNA.revocation()).await;
     }
     // The change bypassed this home, so simulate the expiry of its cache.
-    w.home().parts.directory.clear();
+    w.home().parts.access.directory.clear();
     let refused = w.home().message(caller(), chat, 1).await;
     assert_eq!(why(refused), GrantRefusal::DeviceRevoked);
     assert_eq!(w.net.releases(), before, "all of it under a lease");
@@ -233,7 +233,7 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     // A retry succeeds; a different statement with the same number is not forwarded.
     let again = say(&w, ANNA, chat, added).await.unwrap();
     assert_eq!(again.acks.len(), 6);
-    let shard = w.home().parts.shard(&chat).clone();
+    let shard = w.home().parts.cx.shard(&chat).clone();
     let kept = shard.view(|kv| read::statements(kv, &chat, 2)).unwrap();
     let previous = StatementHash(kept[0].hash());
     let fork = ANNA.says(chat, 3, previous, ChatChange::Leave);
@@ -396,7 +396,7 @@ async fn a_spent_budget_says_when_to_come_back_and_opens_no_epoch() {
 async fn many_callers_ask_custodians_once() {
     let (w, chat) = ready().await;
     let w = Arc::new(w);
-    w.home().parts.directory.clear();
+    w.home().parts.access.directory.clear();
     let before = lookups(&w);
     let mut tasks = Vec::new();
     for _ in 0..50 {
@@ -431,7 +431,7 @@ async fn chats_of_one_grant_are_asked_about_together() {
         written.await.unwrap();
         chats.push(chat);
     }
-    w.home().parts.directory.clear();
+    w.home().parts.access.directory.clear();
     let before = lookups(&w);
     for chat in &chats {
         let read = w.home().message(ANNA.calls(&chats), *chat, 1).await;
@@ -499,7 +499,7 @@ async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     let (w, chat) = ready().await;
     w.disable_hedging();
     let cold = async |caller: Caller| {
-        w.home().parts.directory.forget(&ChainId::Chat(chat));
+        w.home().parts.access.directory.forget(&ChainId::Chat(chat));
         w.drop_leases();
         let (asked, before) = (Instant::now(), w.net.releases());
         w.net.lookups_wait.store(before + 1, Ordering::Relaxed);

@@ -31,7 +31,7 @@ async fn large_reads_of_an_account_take_turns_and_delay_no_other_read() {
     let mut large = append(&["a", "b", "c"]);
     large.messages.iter_mut().for_each(|m| m.content = content(&"x".repeat(400_000)));
     w.home().append(caller(), chat, large).await.unwrap();
-    let turn = w.home().parts.large_reads.turn(ANNA.account()).await;
+    let turn = w.home().parts.data_keys.large_reads.turn(ANNA.account()).await;
     let mut page = Box::pin(w.home().page(caller(), chat, 1, 50));
     let mut message = Box::pin(w.home().message(caller(), chat, 2));
     let others = async {
@@ -60,7 +60,7 @@ async fn small_reads_of_an_account_are_limited_and_many_small_messages_count_as_
         one.messages[0].content = content(&"x".repeat(bytes));
         w.home().append(caller(), chat, one).await.unwrap();
     }
-    let (home, reads) = (w.home(), &w.home().parts.large_reads);
+    let (home, reads) = (w.home(), &w.home().parts.data_keys.large_reads);
     let others = async || {
         for _ in 0..3 {
             home.page(BORIS.calls(&[chat]), chat, 2, 80).await.unwrap();
@@ -98,8 +98,8 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
     };
     refuse().await;
     let parts = &w.home().parts;
-    let _chain = parts.chains.get(chat).lock_owned().await;
-    let _edits = parts.deleters.chats.get(chat).lock_owned().await;
+    let _chain = parts.data_keys.chains.get(chat).lock_owned().await;
+    let _edits = parts.data_keys.deleters.chats.get(chat).lock_owned().await;
     let work = || w.proposals() + w.net.get("ch").lookups();
     let before = work();
     for _ in 0..40 {
@@ -115,7 +115,8 @@ async fn a_removal_waits_for_one_statement_of_each_account() {
     let (w, added) = (Arc::new(w), add(BORIS, 0));
     say(&w, ANNA, chat, next(&w, ANNA, chat, added)).await.unwrap();
     let parts = &w.home().parts;
-    let (chain, place) = (parts.chains.get(chat), parts.signers.get((chat, BORIS.account())));
+    let (chain, place) =
+        (parts.data_keys.chains.get(chat), parts.locks.signers.get((chat, BORIS.account())));
     let held = chain.lock().await;
     // These can be checked only under the chat's lock.
     let ahead = BORIS.says(chat, 9, StatementHash([0; 32]), ChatChange::Leave);
@@ -139,7 +140,7 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     for name in ["a", "b", "c", "d", "e"] {
         chats.push(w.chat(name).await);
     }
-    let number = |chat| w.home().parts.shard(chat).number;
+    let number = |chat| w.home().parts.cx.shard(chat).number;
     let pairs = chats.iter().flat_map(|a| chats.iter().map(move |b| (a, b)));
     let (&timed, &other) =
         pairs.into_iter().find(|(a, b)| a != b && number(a) == number(b)).unwrap();
@@ -147,7 +148,7 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     say(&w, ANNA, timed, next(&w, ANNA, timed, set)).await.unwrap();
     let written = w.home().append(caller(), timed, append(&["x"])).await.unwrap().value;
     // Like after an outage, no worker has ended the timer.
-    let shard = w.home().parts.shard(&timed);
+    let shard = w.home().parts.cx.shard(&timed);
     shard.hold_writes(600_000);
     until("the timer is overdue", 60_000, || wall() > written.messages[0].at_ms + 2_100).await;
     assert!(shard.view(|kv| any_due(kv, Some(&timed), wall())).unwrap());

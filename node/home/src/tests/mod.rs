@@ -210,7 +210,7 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
     for name in ["ch", "is", "sg"] {
         w.net.get(name).freeze(FreezeScope::Chat(a)).await;
     }
-    until("the lease of a is gone", 1_000, || w.home().parts.leases.metrics().0 == 1).await;
+    until("the lease of a is gone", 1_000, || w.home().parts.cx.leases.metrics().0 == 1).await;
     let e = w.home().message(caller(), a, 0).await.unwrap_err();
     let HomeError::Quorum { problem, .. } = &e else { panic!("{e:?}") };
     assert!(
@@ -221,7 +221,7 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
     for name in ["ch", "is", "sg"] {
         w.net.get(name).decide(Action::Thaw { scope: ThawScope::Chat(a) }).await;
     }
-    until("thawed", 1_500, || w.home().parts.leases.usable(&a).len() == 6).await;
+    until("thawed", 1_500, || w.home().parts.cx.leases.usable(&a).len() == 6).await;
     assert!(w.home().message(caller(), a, 0).await.is_ok());
 }
 
@@ -230,10 +230,10 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     let w = World::new().await;
     let chat = w.chat("a").await;
     let parts = &w.homes[0].parts;
-    let shard = parts.shard(&chat).clone();
+    let shard = parts.cx.shard(&chat).clone();
     let last = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().last.unwrap();
     // The old leader dies after the intent committed and before anything was sent.
-    let sessions = parts.sessions.ensure(parts, &shard, &policy()).await.unwrap();
+    let sessions = parts.data_keys.sessions.ensure(&parts.cx, &shard, &policy()).await.unwrap();
     let prepared = {
         let cx = EpochTarget {
             now_ms: 0,
@@ -246,7 +246,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
         opening::prepare(&cx, &policy(), &sessions, &mut rand::rng()).unwrap()
     };
-    shard.propose_at(parts.clock.wall(), prepared.command()).await.unwrap();
+    shard.propose_at(parts.cx.clock.wall(), prepared.command()).await.unwrap();
     w.elect(2);
     let open = || shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().open.unwrap().key_id;
     until("it is open", 5_000, || open() == prepared.key().key_id).await;
@@ -311,7 +311,7 @@ async fn a_damaged_record_is_named_and_never_returned() {
     let w = World::new().await;
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap();
-    let shard = w.home().parts.shard(&chat).number as usize;
+    let shard = w.home().parts.cx.shard(&chat).number as usize;
     {
         let mut held = w.groups[shard].kv.lock().unwrap();
         let (one, two) = (1u64, 2u64);
@@ -329,10 +329,10 @@ async fn a_damaged_record_is_named_and_never_returned() {
 async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
     let w = World::new().await;
     w.chat("a").await;
-    assert_eq!(w.home().parts.leases.metrics().0, 1);
+    assert_eq!(w.home().parts.cx.leases.metrics().0, 1);
     w.home().shutdown().await;
-    assert_eq!(w.home().parts.leases.metrics().0, 0);
-    let left = w.home().parts.shards[0].propose_at(1, Command::Sweep).await;
+    assert_eq!(w.home().parts.cx.leases.metrics().0, 0);
+    let left = w.home().parts.cx.shards[0].propose_at(1, Command::Sweep).await;
     assert!(left.is_ok(), "the groups are the caller's to stop");
 }
 
@@ -340,7 +340,7 @@ async fn shutdown_ends_the_tasks_and_wipes_the_leases() {
 async fn a_leader_that_has_not_caught_up_does_not_refuse_a_valid_write() {
     let w = World::new().await;
     let chat = w.chat("a").await;
-    let group = &w.groups[w.home().parts.shard(&chat).number as usize];
+    let group = &w.groups[w.home().parts.cx.shard(&chat).number as usize];
     let state = || group.kv.lock().unwrap().0.clone();
     let mut before = state();
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();

@@ -90,7 +90,7 @@ async fn result(w: &World, signed_order: &Envelope) -> (Vec<Manifest>, Vec<Discl
 }
 
 fn key_of(w: &World, chat: ChatId, epoch: EpochNo) -> KeyRef {
-    let shard = w.home().parts.shard(&chat);
+    let shard = w.home().parts.cx.shard(&chat);
     let row = shard.view(|kv| read::epoch(kv, &chat, epoch));
     let key_id = row.unwrap().unwrap().key_id;
     KeyRef { chat, key_id }
@@ -155,7 +155,7 @@ async fn an_order_opens_its_dates_to_its_recipient_with_enough_legal_systems() {
     assert_eq!(opened[0].releases.len(), 3, "{opened:?}");
     assert!(manifests[0].withheld.is_empty());
     for home in &w.homes {
-        let leased = home.parts.leases.get(&key_of(&w, chat, 0));
+        let leased = home.parts.cx.leases.get(&key_of(&w, chat, 0));
         assert!(leased.is_none(), "a key taken for an order is not leased");
     }
     // A freeze overrides the order.
@@ -276,7 +276,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     let plain = chunks.open_chunk(&key, &object, index, &sealed).unwrap();
     assert_eq!(*plain, photo);
     for home in &w.homes {
-        assert!(home.parts.leases.get(&key_of(&w, chat, 0)).is_none());
+        assert!(home.parts.cx.leases.get(&key_of(&w, chat, 0)).is_none());
     }
 }
 

@@ -339,7 +339,7 @@ impl World {
         for home in &self.homes {
             for id in self.net.custodians.keys() {
                 // The hedge delay follows this moving average, which stays high for 150 replies.
-                home.parts.custodians.state(id).latency_ms = Some(1e12);
+                home.parts.cx.custodians.state(id).latency_ms = Some(1e12);
             }
         }
     }
@@ -347,7 +347,7 @@ impl World {
     /// As if every lease had expired.
     pub fn drop_leases(&self) {
         for home in &self.homes {
-            home.parts.leases.remove_if(|_| true);
+            home.parts.cx.leases.remove_if(|_| true);
         }
     }
 

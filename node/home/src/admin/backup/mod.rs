@@ -9,6 +9,7 @@ mod takeover;
 use crate::error::Result;
 use crate::forward::Home;
 use crate::objects::replicas::{self, ChunkCheck};
+use crate::operations::leader::Parts;
 use files::{chunk_ref, sign, verify};
 use quorate_core::crypto::blob::chunk_tag;
 use quorate_core::types::codec;
@@ -32,17 +33,19 @@ pub struct Backups {
 
 impl Backups {
     pub async fn answer(&self, home: &Home, request: BackupRequest) -> Result<Value, HomeError> {
-        let (snapshot, level) = (&self.snapshot, home.parts.shards[0].feature_level());
+        let (snapshot, level) = (&self.snapshot, home.parts.cx.shards[0].group.feature_level());
         snapshot.keep_alive();
         takeover::admit(home, &request).await?;
         let first_ms = || {
-            Ok::<_, HomeError>(home.parts.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0))
+            Ok::<_, HomeError>(
+                home.parts.cx.shards[0].view(read::meta)?.backup.first_ms.unwrap_or(0),
+            )
         };
         Ok(match request {
             BackupRequest::Begin { first_ms: of_target, purpose } => {
                 snapshot::require_same_home(home, of_target).await?;
                 let (at_ms, shards) =
-                    (snapshot.begin(home, purpose).await?, home.parts.shards.len());
+                    (snapshot.begin(home, purpose).await?, home.parts.cx.shards.len());
                 json!(Manifest {
                     at_ms,
                     first_ms: first_ms()?,
@@ -52,7 +55,9 @@ impl Backups {
             }
             BackupRequest::Newest => {
                 shards::catch_up_with(home, 0).await?;
-                json!(home.parts.shards[0].view(read::meta)?.backup.newest.map(|(at_ms, _)| at_ms))
+                json!(
+                    home.parts.cx.shards[0].view(read::meta)?.backup.newest.map(|(at_ms, _)| at_ms)
+                )
             }
             BackupRequest::Snapshot(begun_ms, request) => {
                 let is_pruning = matches!(request, SnapshotRequest::IsNewest);
@@ -70,7 +75,7 @@ impl Backups {
                     SnapshotRequest::Sign(manifest) => {
                         snapshot.indexes(begun_ms, manifest.at_ms)?;
                         let manifest = Manifest { level, first_ms: first_ms()?, ..manifest };
-                        json!(sign(&home.parts, None, codec::encode(BACKUP_VERSION, &manifest))?)
+                        json!(sign(&home.parts.cx, None, codec::encode(BACKUP_VERSION, &manifest))?)
                     }
                     SnapshotRequest::Complete(at_ms) => {
                         json!(snapshot.complete(home, begun_ms, at_ms).await?)
@@ -80,7 +85,7 @@ impl Backups {
             }
             BackupRequest::Chunk(name) => json!(Self::chunk(home, name).await?),
             BackupRequest::Verify(chunk, file, former) => {
-                json!(verify(&home.parts, chunk, &file, &former))
+                json!(verify(&home.parts.cx, chunk, &file, &former))
             }
             BackupRequest::Disable => {
                 json!(shards::commit_everywhere(home, &BackupStep::Disable).await?)
@@ -94,7 +99,7 @@ impl Backups {
 
     /// A node that is behind does not know a new chunk either, so it catches up before it says yes.
     async fn is_deleted(home: &Home, chunk: &ChunkRef) -> Result<bool> {
-        let shard = home.parts.shard(&chunk.of.chat);
+        let shard = home.parts.cx.shard(&chunk.of.chat);
         if replicas::is_named(shard, chunk)? {
             return Ok(false);
         }
@@ -103,14 +108,14 @@ impl Backups {
     }
 
     async fn chunk(home: &Home, name: ChunkName) -> Result<Option<Binary>> {
-        let (cx, chunk) = (&home.parts.objects, chunk_ref(name));
+        let (Parts { cx, objects, .. }, chunk) = (&home.parts, chunk_ref(name));
         let shard = cx.shard(&name.chat);
         let check: ChunkCheck<Vec<u8>> =
             Arc::new(move |bytes| (chunk_tag(bytes) == Some(name.tag)).then(|| bytes.to_vec()));
-        let bytes = match replicas::read_local(cx, chunk, &check).await {
+        let bytes = match replicas::read_local(objects, chunk, &check).await {
             Some(bytes) => bytes,
             None if Self::is_deleted(home, &chunk).await? => return Ok(None),
-            None => match replicas::fetch(cx, shard, chunk, &check).await? {
+            None => match replicas::fetch(objects, shard, chunk, &check).await? {
                 Some((bytes, _)) => bytes,
                 None if Self::is_deleted(home, &chunk).await? => return Ok(None),
                 None => return Err(crate::objects::no_object(&chunk.of)),

@@ -7,6 +7,7 @@ use crate::error::{Result, invalid, no_quorum, not_done};
 use crate::forward::Home;
 use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
+use crate::operations::leader::Parts;
 use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
 use quorate_core::migration;
@@ -39,7 +40,7 @@ const OWN_CHATS_MAX: usize = 8;
 
 /// Repeats a chat's latest deletions before a drill reads it, because production goes on.
 pub async fn update_drill_chat(home: &Home, chat: ChatId) -> Result<()> {
-    let cx = &home.parts;
+    let cx = &home.parts.cx;
     cx.require_loaded_drill()?;
     let row = cx.shards[0].view(restore_row)?.ok_or_else(|| not_done("no restore has begun"))?;
     if cx.shard(&chat).view(|kv| read::chat(kv, &chat))?.is_none() {
@@ -75,12 +76,12 @@ impl Restore<'_> {
                     "the shards are still raising their feature level; try again",
                 ));
             }
-            RestoreRequest::Begin { is_drill: true, .. } if !home.parts.config.is_drill => {
+            RestoreRequest::Begin { is_drill: true, .. } if !home.parts.cx.config.is_drill => {
                 return Err(invalid(
                     "this is not a drill's node; create one with `quorate home new-drill`, and name its directory with --deployment",
                 ));
             }
-            RestoreRequest::Begin { is_drill: false, .. } if home.parts.config.is_drill => {
+            RestoreRequest::Begin { is_drill: false, .. } if home.parts.cx.config.is_drill => {
                 return Err(invalid("this is a drill's node, which cannot take over; use --drill"));
             }
             RestoreRequest::Begin { shards, .. } => json!(self.begin(shards).await?),
@@ -93,22 +94,23 @@ impl Restore<'_> {
                 json!(self.store_chunk(name, &file, &former).await?)
             }
             RestoreRequest::SkipChunk(name) => {
-                let shard = home.parts.shard(&name.chat).number;
+                let shard = home.parts.cx.shard(&name.chat).number;
                 json!(self.commit(shard, RestoreStep::Damaged(name)).await?)
             }
-            RestoreRequest::HasBegun => json!(home.parts.shards[0].view(restore_row)?.is_some()),
+            RestoreRequest::HasBegun => json!(home.parts.cx.shards[0].view(restore_row)?.is_some()),
             RestoreRequest::Compare { after, drops_changed } => {
                 json!(self.compare_page(after, drops_changed).await?)
             }
-            RestoreRequest::Finish if home.parts.config.is_drill => {
+            RestoreRequest::Finish if home.parts.cx.config.is_drill => {
                 // Reads look for keys that moved after the backup under the shard's policy.
-                for shard in &home.parts.shards {
-                    set_policy(&home.parts, shard).await?;
+                for shard in &home.parts.cx.shards {
+                    set_policy(&home.parts.cx, shard).await?;
                 }
                 json!(self.commit(0, RestoreStep::Compared(HeldChats::END)).await?)
             }
             RestoreRequest::Finish => {
-                let (policy, margins) = (&home.parts.config.policy, home.parts.config.margins);
+                let (policy, margins) =
+                    (&home.parts.cx.config.policy, home.parts.cx.config.margins);
                 let today = SetPolicy { canonical: policy.canonical(), margins };
                 let redirect = BackupStep::Restore(backup_ms, RestoreStep::RedirectMove(today));
                 commit_everywhere(home, &redirect).await?;
@@ -136,7 +138,7 @@ impl Restore<'_> {
     }
 
     fn read_all<T>(&self, read: impl Fn(&dyn KvRead) -> KvResult<T>) -> Result<Vec<T>> {
-        self.home.parts.shards.iter().map(|shard| shard.view(&read)).collect()
+        self.home.parts.cx.shards.iter().map(|shard| shard.view(&read)).collect()
     }
 
     async fn commit(&self, shard: u32, step: RestoreStep) -> Result<()> {
@@ -144,13 +146,13 @@ impl Restore<'_> {
     }
 
     async fn begin(&self, shards: u32) -> Result<Vec<Option<u64>>> {
-        if shards != self.home.parts.shard_count() {
+        if shards != self.home.parts.cx.shard_count() {
             return Err(invalid(format!("the backup needs new nodes with home.shards = {shards}")));
         }
         let states = || self.read_all(|kv| Ok((read::meta(kv)?, restore_row(kv)?)));
-        if let Some(row) = self.home.parts.shards[0].view(restore_row)?
+        if let Some(row) = self.home.parts.cx.shards[0].view(restore_row)?
             && row.backup_ms != self.backup_ms
-            && self.home.parts.shards[0].is_restoring()
+            && self.home.parts.cx.shards[0].is_restoring()
         {
             let (id, is_drill) = (row.backup_ms, self.home.parts.cx.config.is_drill);
             return Err(invalid(match is_drill {
@@ -176,17 +178,17 @@ impl Restore<'_> {
     }
 
     async fn store_chunk(&self, name: ChunkName, file: &Binary, former: &[String]) -> Result<bool> {
-        let cx = &self.home.parts.objects;
+        let Parts { cx, objects, .. } = &self.home.parts;
         let shard = cx.shard(&name.chat);
         let Some(Binary(bytes)) = verify(cx, Some(name), file, former) else { return Ok(false) };
-        let permit = cx.permits.clone().acquire_owned().await.map_err(not_done)?;
+        let permit = objects.permits.clone().acquire_owned().await.map_err(not_done)?;
         let sealed = SealedChunk { sealed_ms: cx.clock.wall(), bytes };
-        replicas::store(cx, shard, chunk_ref(name), sealed, permit).await.map(|()| true)
+        replicas::store(objects, shard, chunk_ref(name), sealed, permit).await.map(|()| true)
     }
 
     /// Asks all reachable custodians. Fails unless their answers allow a decision.
     async fn ask<R: Request<CustodianRequest>>(&self, request: R) -> Result<Answers<R::Reply>> {
-        let (cx, request) = (&self.home.parts, &request);
+        let (cx, request) = (&self.home.parts.cx, &request);
         self.gather(|id| async move {
             cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await.ok()
         })
@@ -194,7 +196,7 @@ impl Restore<'_> {
     }
 
     async fn holdings(&self, keys: Vec<KeyRef>) -> Result<Answers<Vec<Option<Holding>>>> {
-        let (cx, request) = (&self.home.parts, &reshare_step::Holdings(keys));
+        let (cx, request) = (&self.home.parts.cx, &reshare_step::Holdings(keys));
         self.gather(|id| async move {
             Some(cx.ask_reshare(&id, request.clone(), ANSWER_MS_MAX).await.ok()?.ok()?.keys)
         })
@@ -206,7 +208,7 @@ impl Restore<'_> {
         &self,
         ask: impl Fn(CustodianId) -> F,
     ) -> Result<Answers<T>> {
-        let cx = &self.home.parts;
+        let cx = &self.home.parts.cx;
         let reachable =
             cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
         let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
@@ -224,9 +226,9 @@ impl Restore<'_> {
     /// It samples each shard's first keys, because a move begins with them. Only a report of a
     /// blocking set counts: such a set could also stop the restore by not answering.
     async fn check_later_moves(&self) -> Result<()> {
-        let policy = &self.home.parts.config.policy;
+        let policy = &self.home.parts.cx.config.policy;
         let own = policy.id();
-        for shard in &self.home.parts.shards {
+        for shard in &self.home.parts.cx.shards {
             let splits = shard.view(|kv| next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX))?;
             let number = shard.view(read::meta)?.move_number;
             let (under_own, others): (Vec<_>, Vec<_>) =
@@ -266,7 +268,7 @@ impl Restore<'_> {
         drops_changed: bool,
     ) -> Result<Option<ChatId>> {
         quorate_net::failpoint!("home::restore_compare", |_| Err(not_done("failpoint")));
-        let cx = &self.home.parts;
+        let cx = &self.home.parts.cx;
         if after.is_none() {
             join_all(
                 cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
@@ -308,7 +310,7 @@ impl Restore<'_> {
 
     /// Continues with a chat's deletions for at least one page. Returns whether none is left.
     async fn repeat_deletions(&self, chat: ChatId, until: Mono) -> Result<bool> {
-        let (cx, shard) = (&self.home.parts, self.home.parts.shard(&chat));
+        let (cx, shard) = (&self.home.parts.cx, self.home.parts.cx.shard(&chat));
         let saved = shard.view(|kv| repeated_until(kv, &chat))?;
         let mut after = saved.unwrap_or(compare::first_deletion(self.backup_ms));
         let mut knows_orphans = false;
@@ -335,7 +337,7 @@ impl Restore<'_> {
 
     /// Stores the keys that only the lost home knew, so that repeated deletions destroy them too.
     async fn note_orphans(&self, chat: ChatId) -> Result<()> {
-        let (policy, shard) = (&self.home.parts.config.policy, self.home.parts.shard(&chat));
+        let (policy, shard) = (&self.home.parts.cx.config.policy, self.home.parts.cx.shard(&chat));
         let comparison = shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, false))?;
         let answers = self.inventories(&comparison).await?;
         let orphans = shard.view(|kv| comparison.orphans(kv, policy, &answers))?;
@@ -349,7 +351,7 @@ impl Restore<'_> {
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
     async fn compare_chat(&self, chat: ChatId, drops_changed: bool) -> Result<()> {
         let (config, shard, mut reached) =
-            (&self.home.parts.config, self.home.parts.shard(&chat), None);
+            (&self.home.parts.cx.config, self.home.parts.cx.shard(&chat), None);
         loop {
             let comparison =
                 shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, drops_changed))?;

@@ -14,8 +14,8 @@ const POLL_MS: u64 = 2;
 /// Runs `action`, and waits until this node has applied the log index that it returns.
 async fn run(home: &Home, shard: u32, action: ShardAction) -> Result<u64> {
     let index = Box::pin(home.run(internal_caller(), ShardCommand { shard, action })).await?.index;
-    let (cx, began) = (&home.parts, home.parts.clock.mono());
-    while cx.shards[shard as usize].applied() < index {
+    let (cx, began) = (&home.parts.cx, home.parts.cx.clock.mono());
+    while cx.shards[shard as usize].group.applied() < index {
         if cx.clock.mono() - began > OPERATION_MS_MAX {
             return Err(not_done(format!("this node is behind the leader of shard {shard}")));
         }
@@ -30,7 +30,7 @@ pub async fn commit(home: &Home, shard: u32, step: &BackupStep) -> Result<()> {
 }
 
 pub async fn commit_everywhere(home: &Home, step: &BackupStep) -> Result<()> {
-    try_join_all((0..home.parts.shard_count()).map(|shard| commit(home, shard, step)))
+    try_join_all((0..home.parts.cx.shard_count()).map(|shard| commit(home, shard, step)))
         .await
         .map(drop)
 }
@@ -42,5 +42,5 @@ pub async fn catch_up_with(home: &Home, shard: u32) -> Result<()> {
 /// Brings this node up to date, and returns each shard's index. New writes wait for `hold_ms`.
 pub async fn catch_up(home: &Home, hold_ms: u64) -> Result<Vec<u64>> {
     let ask = |shard| run(home, shard, ShardAction::ReadIndex { hold_ms: Some(hold_ms) });
-    try_join_all((0..home.parts.shard_count()).map(ask)).await
+    try_join_all((0..home.parts.cx.shard_count()).map(ask)).await
 }

@@ -51,7 +51,7 @@ fn lost_snapshot() -> OperationError {
 
 /// Fails if another run has begun. While backups are disabled, only pruning may go on.
 pub async fn require_newest(home: &Home, begun_ms: WallMs, is_pruning: bool) -> Result<()> {
-    let latest = || home.parts.shards[0].view(read::meta).map(|meta| meta.backup.begun_ms);
+    let latest = || home.parts.cx.shards[0].view(read::meta).map(|meta| meta.backup.begun_ms);
     // A node that is behind must neither permit a removal, nor end a run that is the newest.
     if is_pruning || latest()? != Some(begun_ms) {
         catch_up_with(home, 0).await?;
@@ -66,7 +66,7 @@ pub async fn require_newest(home: &Home, begun_ms: WallMs, is_pruning: bool) -> 
 /// It would become the newest backup, and those of the lost home would expire.
 pub async fn require_same_home(home: &Home, first_ms: Option<WallMs>) -> Result<()> {
     catch_up(home, 0).await?;
-    let shards = &home.parts.shards;
+    let shards = &home.parts.cx.shards;
     let is_unused = |shard: &Shard| shard.view(read::meta).is_ok_and(|meta| meta.is_unused());
     let why = if shards.iter().all(is_unused) {
         "this home has no chats, so there is nothing to back up"
@@ -89,11 +89,11 @@ async fn take_and_release(home: &Home) -> Result<Snapshot> {
 
 /// Takes the views between two equal readings of all commit indexes, so they show one instant.
 async fn take(home: &Home) -> Result<Snapshot> {
-    let shards = &home.parts.shards;
+    let shards = &home.parts.cx.shards;
     let hold_ms = if shards.len() > 1 { HOLD_MS } else { 0 };
     for _ in 0..ATTEMPTS_MAX {
         let indexes = catch_up(home, hold_ms).await?;
-        let views = shards.iter().map(|shard| shard.snapshot()).collect::<Result<_>>()?;
+        let views = shards.iter().map(|shard| shard.group.snapshot()).collect::<Result<_>>()?;
         if shards.len() == 1 || catch_up(home, hold_ms).await? == indexes {
             return Ok(Snapshot { indexes, views, changed: Vec::new() });
         }
@@ -103,13 +103,13 @@ async fn take(home: &Home) -> Result<Snapshot> {
 
 impl Slot {
     pub async fn begin(&self, home: &Home, purpose: BackupPurpose) -> Result<WallMs> {
-        let (cx, begun_ms) = (home.parts.clone(), home.parts.clock.wall());
+        let (cx, begun_ms) = (home.parts.cx.clone(), home.parts.cx.clock.wall());
         let is_following = purpose == BackupPurpose::Follow;
         {
             let mut run = self.0.lock();
             *run = Run { begun_ms, is_following, ..Run::default() };
             // The command below then separates the noted changes from those in the first snapshot.
-            cx.shards.iter().for_each(|shard| shard.signals().keys.reset(is_following));
+            cx.shards.iter().for_each(|shard| shard.group.signals().keys.reset(is_following));
         }
         let slot = self.0.clone();
         tokio::spawn(async move {
@@ -121,13 +121,16 @@ impl Slot {
                 }
                 if !is_running || std::mem::replace(&mut run.is_idle, true) {
                     *run = Run::default();
-                    return cx.shards.iter().for_each(|shard| shard.signals().keys.reset(false));
+                    return cx
+                        .shards
+                        .iter()
+                        .for_each(|shard| shard.group.signals().keys.reset(false));
                 }
             }
         });
         let is_pruning = purpose == BackupPurpose::Prune;
         // Pruning must not make deletions wait again after `--disable`.
-        if !is_pruning || home.parts.shards[0].view(read::meta)?.backup.begun_ms.is_some() {
+        if !is_pruning || home.parts.cx.shards[0].view(read::meta)?.backup.begun_ms.is_some() {
             commit_everywhere(home, &BackupStep::Begun { at_ms: begun_ms }).await?;
         }
         if !is_pruning {
@@ -145,7 +148,7 @@ impl Slot {
         since_ms: WallMs,
         keep_ms: Option<WallMs>,
     ) -> Result<WallMs> {
-        let at_ms = home.parts.clock.wall().max(since_ms.saturating_add(1));
+        let at_ms = home.parts.cx.clock.wall().max(since_ms.saturating_add(1));
         self.with(begun_ms, |_| Some(()))?;
         let mut snapshot = take_and_release(home).await?;
         self.with(begun_ms, |run| {
@@ -153,8 +156,9 @@ impl Slot {
             if latest_ms != since_ms {
                 return (latest_ms > since_ms).then_some(Ok(latest_ms));
             }
-            let shards = home.parts.shards.iter().zip(&snapshot.indexes);
-            let changed = shards.map(|(shard, at)| shard.signals().keys.take(*at).map(Arc::from));
+            let shards = home.parts.cx.shards.iter().zip(&snapshot.indexes);
+            let changed =
+                shards.map(|(shard, at)| shard.group.signals().keys.take(*at).map(Arc::from));
             let Some(changed) = changed.collect() else {
                 let why = "the node could not note all changes, so the next backup is a full one";
                 return Some(Err(unavailable(why)));

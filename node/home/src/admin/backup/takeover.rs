@@ -31,15 +31,15 @@ type Reports = BTreeMap<CustodianId, Result<Takeovers, String>>;
 pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
     match request {
         BackupRequest::Restore(..) | BackupRequest::Verify(..) | BackupRequest::Chunk(_)
-            if home.parts.config.is_drill =>
+            if home.parts.cx.config.is_drill =>
         {
             Ok(())
         }
-        _ if home.parts.config.is_drill => Err(HomeError::Drill.into()),
+        _ if home.parts.cx.config.is_drill => Err(HomeError::Drill.into()),
         BackupRequest::Restore(_, RestoreRequest::Finish) => {
             catch_up(home, 0).await?;
             let failed = "the restore cannot end, because this cluster has not taken over";
-            let won = home.parts.custodians.incarnation().won;
+            let won = home.parts.cx.custodians.incarnation().won;
             require_serving(home, failed, &ask(home, None).await, (won, true)).map(drop)
         }
         // A repeated restore that had ended asks only for the losses, and must not report success.
@@ -48,13 +48,13 @@ pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
             RestoreRequest::Compare { .. } | RestoreRequest::Losses { .. },
         ) => {
             catch_up(home, 0).await?;
-            home.parts.require_not_replaced()
+            home.parts.cx.require_not_replaced()
         }
         BackupRequest::Restore(..)
         | BackupRequest::Takeover(_)
         | BackupRequest::Verify(..)
         | BackupRequest::Disable => Ok(()),
-        _ => home.parts.require_served().await,
+        _ => home.parts.cx.require_served().await,
     }
 }
 
@@ -72,7 +72,7 @@ pub async fn answer(home: &Home, request: TakeoverRequest) -> Result<Value> {
 }
 
 async fn ask(home: &Home, step: Option<Box<SignedTakeover>>) -> Reports {
-    let (cx, request) = (&home.parts, &to_custodian::Takeover(step));
+    let (cx, request) = (&home.parts.cx, &to_custodian::Takeover(step));
     let ask = |id: CustodianId| async move {
         let report = cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await;
         (id, report.map(|known| *known).map_err(|e| e.to_string()))
@@ -84,7 +84,7 @@ async fn ask(home: &Home, step: Option<Box<SignedTakeover>>) -> Reports {
 ///
 /// A backup can be from before a move, so a policy with a custodian that has left is not in use.
 fn policies_in_use(home: &Home) -> Result<Vec<Arc<Policy>>> {
-    let (cx, mut stored) = (&home.parts, BTreeMap::new());
+    let (cx, mut stored) = (&home.parts.cx, BTreeMap::new());
     for shard in &cx.shards {
         for (class, _) in shard.view(key_counts)? {
             stored.insert(class.policy, cx.known_policy(shard, &class.policy)?);
@@ -128,7 +128,7 @@ fn require_serving(
     reports: &Reports,
     (number, is_confirmed): (u64, bool),
 ) -> Result<BTreeSet<CustodianId>> {
-    let own = home.parts.custodians.incarnation();
+    let own = home.parts.cx.custodians.incarnation();
     let serves = |known: &Takeovers| {
         known.newest().map(|step| &step.body).is_some_and(|newest| {
             (Some(newest.cluster), newest.number) == (own.id(), number)
@@ -139,7 +139,7 @@ fn require_serving(
 }
 
 fn require_not_lost(home: &Home) -> Result<()> {
-    let custodians = &home.parts.custodians;
+    let custodians = &home.parts.cx.custodians;
     let own = custodians.incarnation();
     match custodians.confirmed_takeover().filter(|confirmed| own.has_lost_to(confirmed)) {
         Some(winner) => Err(HomeError::Replaced { takeover: winner.number }.into()),
@@ -148,20 +148,20 @@ fn require_not_lost(home: &Home) -> Result<()> {
 }
 
 async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<PreparedTakeover> {
-    if home.parts.transport.own_descriptor().is_none_or(|own| own.identity_key.0 != identity) {
+    if home.parts.cx.transport.own_descriptor().is_none_or(|own| own.identity_key.0 != identity) {
         return Err(invalid(format!(
             "this is not the identity key of home {}; use identity.key from its entity's directory",
-            home.parts.config.home
+            home.parts.cx.config.home
         )));
     }
     // A restore prepares before it loads the files, and submits its claim afterwards.
-    let is_restore = yields && home.parts.shards[0].view(restore_row)?.is_some();
-    if !is_restore && home.parts.is_empty() {
+    let is_restore = yields && home.parts.cx.shards[0].view(restore_row)?.is_some();
+    if !is_restore && home.parts.cx.is_empty() {
         return Err(invalid(
             "this cluster has no chats, so a takeover would leave users with an empty home; point client.toml at the right cluster, or run `quorate home restore`",
         ));
     }
-    let (custodians, reports) = (&home.parts.custodians, ask(home, None).await);
+    let (custodians, reports) = (&home.parts.cx.custodians, ask(home, None).await);
     if yields {
         require_not_lost(home)?;
     }
@@ -196,7 +196,7 @@ async fn submit(home: &Home, step: Box<SignedTakeover>) -> Result<BTreeSet<Custo
 
 /// Finds the keys that were destroyed while another cluster was served.
 async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<CheckedKeys> {
-    let cx = &home.parts;
+    let cx = &home.parts.cx;
     let shard = cx.shards.get(number as usize).ok_or_else(|| invalid("there is no such shard"))?;
     if number == 0 && cursor.is_empty() {
         let trusted = cx.transport.custodians();

@@ -1,8 +1,7 @@
 //! Compares this node's clock with the custodians', and repairs entry times that ran ahead.
 
-use crate::context::Context;
 use crate::context::custodians::custodian_node;
-use crate::data_keys::LedShard;
+use crate::context::{Context, LedShard};
 use crate::error::Result;
 use crate::shard::{CLOCK_OFF_MS_MAX, Shard};
 use futures::StreamExt;
@@ -45,7 +44,7 @@ impl Worker for Comparison {
             self.wrong_until = now + PROBATION_MS;
         }
         for shard in &cx.shards {
-            shard.avoid_leading(now < self.wrong_until);
+            shard.group.avoid_leading(now < self.wrong_until);
         }
         Ok(Next::After(cx.clock.node.compare_after()))
     }
@@ -106,7 +105,7 @@ pub fn entry_time_ahead_ms(cx: &Context, shard: &Shard) -> Result<Option<u64>> {
 }
 
 pub fn start_repair(led: &LedShard, workers: &Workers) {
-    let changes = led.1.signals().tables(&[table::META], CHECK_ENTRY_TIME_MS);
+    let changes = led.1.group.signals().tables(&[table::META], CHECK_ENTRY_TIME_MS);
     workers.add("repair-entry-time").woken_by(changes).spawn_fn(led, repair_entry_time);
 }
 
@@ -125,7 +124,7 @@ async fn repair_entry_time((cx, shard): LedShard) -> WorkResult {
 }
 
 async fn voters_agree(cx: &Context, shard: &Shard, reading: Reading) -> bool {
-    let others = shard.members().voters.into_iter().filter(|node| *node != cx.config.node);
+    let others = shard.group.members().voters.into_iter().filter(|node| *node != cx.config.node);
     let offsets = join_all(others.map(|node| offset_of(cx, cx.peer(node), reading))).await;
     offsets.iter().all(|offset| offset.is_some_and(|ms| ms.unsigned_abs() <= AHEAD_MS_MAX))
 }

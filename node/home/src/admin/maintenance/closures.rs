@@ -1,7 +1,6 @@
 //! Applies to a shard the closings of accounts that enough custodians report.
 
-use crate::context::Context;
-use crate::data_keys::LedShard;
+use crate::context::{Context, LedShard};
 use crate::error::{Result, not_done};
 use crate::shard::Shard;
 use quorate_authz::identity::agree_to_close;

@@ -1,8 +1,8 @@
 //! Starts a shard's workers when this node begins to lead it, and stops them when that ends.
 
 use super::{PerCustodian, clocks, closures, outbox, proofs};
-use crate::context::Context;
-use crate::data_keys::{LedShard, create_epoch, moves};
+use crate::context::{Context, LedShard};
+use crate::data_keys::{DataKeys, create_epoch, moves};
 use crate::deletion;
 use crate::error::{Result, rejected};
 use crate::operations::disclosure::register;
@@ -30,7 +30,7 @@ const RESTORE_MS: u64 = 200;
 
 /// Follows the leadership. It never waits for other nodes, so it notices each change at once.
 struct Leadership {
-    cx: Arc<Parts>,
+    parts: Parts,
     shard: Shard,
     workers: Workers,
     /// The leadership, and whether the shard is being restored.
@@ -38,11 +38,11 @@ struct Leadership {
     term: Option<Workers>,
 }
 
-pub fn start(cx: &Arc<Parts>, shard: &Shard, workers: &Workers) {
-    let signals = shard.signals();
+pub fn start(parts: &Parts, shard: &Shard, workers: &Workers) {
+    let signals = shard.group.signals();
     let worker = workers.add("follow-leadership").woken_by([signals.leadership.wakeup(0)]);
     worker.woken_by(signals.tables(&[table::META], RESTORE_MS)).spawn(Leadership {
-        cx: cx.clone(),
+        parts: parts.clone(),
         shard: shard.clone(),
         workers: workers.clone(),
         seen: Default::default(),
@@ -52,8 +52,8 @@ pub fn start(cx: &Arc<Parts>, shard: &Shard, workers: &Workers) {
 
 impl Worker for Leadership {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let Self { cx, shard, .. } = &*self;
-        let now @ (leading, is_restoring) = (shard.leading(), shard.is_restoring());
+        let Self { parts: Parts { cx, access, data_keys, .. }, shard, .. } = &*self;
+        let now @ (leading, is_restoring) = (shard.group.leading(), shard.is_restoring());
         if now == self.seen {
             return Ok(Next::Idle);
         }
@@ -64,16 +64,16 @@ impl Worker for Leadership {
             cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
         }
         if self.seen.0.here {
-            cx.sessions.clear(shard.number).await;
+            data_keys.sessions.clear(shard.number).await;
         }
         if leading.here {
             // Statements may have been added or undone under another leader.
-            cx.directory.clear();
-            cx.chains.retain(|_| false);
+            access.directory.clear();
+            data_keys.chains.retain(|_| false);
         }
         self.term = (leading.here && !is_restoring && !cx.config.is_drill).then(|| {
             let term = self.workers.scope("");
-            let state = ((cx.keys.clone(), shard.clone()), term.clone());
+            let state = ((data_keys.clone(), shard.clone()), term.clone());
             term.add("take-over").backoff_max(TAKE_OVER_BACKOFF_MAX).spawn_fn(&state, take_over);
             term
         });
@@ -83,29 +83,31 @@ impl Worker for Leadership {
 }
 
 /// Starts the workers of a term.
-async fn take_over((led, workers): (LedShard, Workers)) -> WorkResult {
+async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkResult {
+    let led = (with_keys.0.cx.clone(), with_keys.1.clone());
     let (cx, shard) = &led;
     // The workers must not read state from before this term.
     shard.read_index().await?;
     set_policy(cx, shard).await?;
-    let new_intents = shard.signals().tables(&[table::INTENT], OPENING_MS);
-    workers.add("resume-intents").woken_by(new_intents).spawn_fn(&led, resume_intents);
+    let new_intents = shard.group.signals().tables(&[table::INTENT], OPENING_MS);
+    workers.add("resume-intents").woken_by(new_intents).spawn_fn(&with_keys, resume_intents);
     workers.add("sweep-rows").start_after(SWEEP_ROWS_EVERY).spawn_fn(&led, sweep_rows);
     clocks::start_repair(&led, &workers);
     closures::start(&led, &workers);
-    deletion::start(&led, &workers);
-    moves::start(&led, &workers);
+    deletion::start(&led, &with_keys.0, &workers);
+    moves::start(&led, &with_keys.0, &workers);
     let (worker, cx) = (workers.add("start-queues"), cx.clone());
     let worker = worker.woken_by([cx.custodian_news.wakeup(0)]);
     worker.spawn(PerCustodian::new(&cx, &workers, move |custodian, workers| {
         let (cx, shard) = led.clone();
-        start_queues(&Recipient { cx, shard, custodian }, workers);
+        start_queues(&Recipient { cx, shard, custodian }, &with_keys.0, workers);
     }));
     Ok(Next::Done)
 }
 
-fn start_queues(to: &Recipient, workers: &Workers) {
-    to.deliver(workers, "deliver-shares", (&[table::OUTBOX], OPENING_MS), outbox::Shares);
+fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
+    let shares = outbox::Shares(data_keys.clone());
+    to.deliver(workers, "deliver-shares", (&[table::OUTBOX], OPENING_MS), shares);
     to.deliver(workers, "abandon-keys", (&[table::ABANDONED], 0), outbox::Abandonments);
     // Only the tick starts these two: receipts should share proofs, and requests send the register.
     to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
@@ -113,7 +115,7 @@ fn start_queues(to: &Recipient, workers: &Workers) {
         to.deliver(workers, "send-register", (&[], 0), register::MissingEntries);
     }
     deletion::start_queues(to, workers);
-    moves::start_queue(to, workers);
+    moves::start_queue(to, data_keys, workers);
 }
 
 /// Makes the policy in this node's file the shard's.
@@ -136,10 +138,11 @@ pub(crate) async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
 }
 
 /// Completes or abandons the intents that this node is not already working on.
-async fn resume_intents((cx, shard): LedShard) -> WorkResult {
+async fn resume_intents((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
     let found = shard.view(|kv| read::pending_intents(kv, None, INTENTS_MAX))?;
-    let left = found.iter().filter(|intent| !cx.openings.is_running(&intent.key().key_id));
-    let resumed = left.map(|intent| create_epoch::resume_locked(&cx, &shard, intent.key().chat));
+    let left = found.iter().filter(|intent| !data_keys.openings.is_running(&intent.key().key_id));
+    let resumed =
+        left.map(|intent| create_epoch::resume_locked(&data_keys, &shard, intent.key().chat));
     join_all(resumed).await.into_iter().collect::<Result<()>>()?;
     Ok(Next::poll_if(!found.is_empty(), OPENING_MS))
 }

@@ -24,10 +24,10 @@ const POLICY_MS: u64 = 20;
 /// Pause between two looks at the trusted custodians.
 const TRUSTED_MS: u64 = 1_000;
 
-pub fn start(parts: &Arc<Parts>, workers: &Workers) {
-    let cx: &Arc<Context> = parts;
+pub fn start(parts: &Parts, workers: &Workers) {
+    let cx = &parts.cx;
     let changes = |tables, delay_ms| {
-        cx.shards.iter().flat_map(move |shard| shard.signals().tables(tables, delay_ms))
+        cx.shards.iter().flat_map(move |shard| shard.group.signals().tables(tables, delay_ms))
     };
     let leased = cx.leases.inserted.wakeup(GAUGES_MS);
     workers.add("expire-leases").woken_by([leased]).spawn_fn(cx, |cx| async move {
@@ -40,7 +40,7 @@ pub fn start(parts: &Arc<Parts>, workers: &Workers) {
         cx.update_active_policy()?;
         Ok(Next::Idle)
     });
-    let applied = cx.shards.iter().map(|shard| shard.signals().applied.wakeup(GAUGES_MS));
+    let applied = cx.shards.iter().map(|shard| shard.group.signals().applied.wakeup(GAUGES_MS));
     workers.add("update-gauges").woken_by(applied).spawn_fn(cx, update_gauges);
     clocks::start(cx, workers);
     journal::start(cx, workers);

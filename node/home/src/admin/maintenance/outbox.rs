@@ -1,5 +1,6 @@
 //! The queues of shares and of abandoned keys that a custodian has not confirmed.
 
+use crate::data_keys::DataKeys;
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use futures::future::join_all;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 /// Timeout for an `Abandon` request.
 const ABANDON_MS_MAX: u64 = 2_000;
 
-pub struct Shares;
+pub struct Shares(pub Arc<DataKeys>);
 
 impl Queue for Shares {
     type Item = OutboxItem;
@@ -29,15 +30,16 @@ impl Queue for Shares {
     }
 
     async fn send(&mut self, to: &Recipient, page: Vec<OutboxItem>) -> Result<Sent> {
+        let data_keys = &self.0;
         let Recipient { cx, shard, custodian } = to;
         let (mut sent, mut sends) = (Sent::leaving(page.len()), Vec::new());
         for OutboxItem { session, item, .. } in page {
-            if !cx.openings.is_running(&item.key_id)
+            if !data_keys.openings.is_running(&item.key_id)
                 && let Some(session) = shard.view(|kv| read::session(kv, &session))?
             {
                 let key = KeyRef { chat: item.chat, key_id: item.key_id };
                 sends.push(async move {
-                    (key, cx.stores.send(cx, shard.number, Arc::new(session), item).await)
+                    (key, data_keys.stores.send(cx, shard.number, Arc::new(session), item).await)
                 });
             }
         }

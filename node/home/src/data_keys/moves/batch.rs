@@ -2,7 +2,7 @@
 
 use super::repair::Repairer;
 use crate::context::Context;
-use crate::data_keys::DataKeys;
+use crate::data_keys::openings::Openings;
 use crate::error::{OperationError, Result, not_done, rejected};
 use crate::shard::Shard;
 use futures::future::join_all;
@@ -69,7 +69,8 @@ impl From<OperationError> for BatchError {
 }
 
 pub struct Mover<'a> {
-    pub cx: &'a DataKeys,
+    pub cx: &'a Arc<Context>,
+    pub openings: &'a Openings,
     pub shard: &'a Shard,
     pub number: u32,
     to: Arc<Policy>,
@@ -93,11 +94,18 @@ fn frozen_at(id: &CustodianId) -> OperationError {
 }
 
 impl<'a> Mover<'a> {
-    pub fn new(cx: &'a DataKeys, shard: &'a Shard, job: &MoveRow, number: u32) -> Result<Self> {
+    pub fn new(
+        cx: &'a Arc<Context>,
+        openings: &'a Openings,
+        shard: &'a Shard,
+        job: &MoveRow,
+        number: u32,
+    ) -> Result<Self> {
         let to = cx.known_policy(shard, &job.to)?;
         let receivers = to.structure().leaves().into_iter().cloned().collect();
         Ok(Self {
             cx,
+            openings,
             shard,
             number,
             to,
@@ -209,7 +217,8 @@ impl<'a> Mover<'a> {
             let missed = keys.iter().filter(|one| !one.holders.contains(absent));
             let missed = Vec::from_iter(missed.map(|one| one.key));
             // If this fails, the keys move without that dealer.
-            _ = Repairer { cx: self.cx, shard: self.shard, absent }.repair(&missed).await;
+            let Self { cx, openings, shard, .. } = *self;
+            _ = Repairer { cx, openings, shard, absent }.repair(&missed).await;
         }
     }
 
@@ -345,7 +354,7 @@ impl<'a> Mover<'a> {
             }
         }
         // A task of its own, because a pause must not end this between the switch and the leases.
-        let (context, shard) = (Arc::<Context>::clone(cx), self.shard.clone());
+        let (context, shard) = (cx.clone(), self.shard.clone());
         let refs =
             Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.key.chat, key_id: k.key.key_id }));
         let switch = tokio::spawn(async move {
@@ -482,7 +491,7 @@ impl<'a> Mover<'a> {
 
 /// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
 pub async fn ask_each<R: Request<ReshareRequest>>(
-    cx: &DataKeys,
+    cx: &Context,
     ids: &[CustodianId],
     batch: &Batch,
     wait_ms: u64,

@@ -4,7 +4,8 @@ mod batch;
 mod repair;
 mod retire;
 
-use crate::data_keys::LedShard;
+use crate::context::LedShard;
+use crate::data_keys::DataKeys;
 use crate::error::Result;
 use crate::queue::Recipient;
 use crate::shard::{Shard, sleep_ms};
@@ -20,6 +21,7 @@ use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::api::moves::MoveState;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::collections::HashSet;
+use std::sync::Arc;
 
 /// Pause between two looks at the state of a running move.
 const POLL_MS: u64 = 250;
@@ -34,20 +36,28 @@ const FIRST_READS_MS: u64 = 1_000;
 /// Delay of a repair, so that many keys share it.
 const REPAIR_MS: u64 = 5_000;
 
-pub fn start(led @ (cx, shard): &LedShard, workers: &Workers) {
-    let commands = shard.signals().tables(&[table::MOVE, table::KEY_COUNT], POLL_MS);
-    workers.add("move-shares").woken_by(commands).spawn(MoveRunner(led.clone()));
+pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &Workers) {
+    let commands = shard.group.signals().tables(&[table::MOVE, table::KEY_COUNT], POLL_MS);
+    workers
+        .add("move-shares")
+        .woken_by(commands)
+        .spawn(MoveRunner((data_keys.clone(), shard.clone())));
     let read = cx.move_notes[shard.number as usize].lock().first_read.wakeup(FIRST_READS_MS);
     workers.add("record-first-reads").woken_by([read]).spawn_fn(led, record_first_reads);
-    let queued = shard.signals().tables(&[table::RETIRE_QUEUE], POLL_MS);
+    let queued = shard.group.signals().tables(&[table::RETIRE_QUEUE], POLL_MS);
     workers.add("give-up-lost-shares").woken_by(queued).spawn_fn(led, retire::give_up_lost);
 }
 
-pub fn start_queue(to: &Recipient, workers: &Workers) {
+pub fn start_queue(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     let changes = (&[table::RETIRE_QUEUE, table::MOVE][..], POLL_MS);
     to.deliver(workers, "retire-shares", changes, retire::OldShares::default());
     let changes = (&[table::MISSING_SHARE][..], REPAIR_MS);
-    to.deliver(workers, "repair-shares", changes, repair::MissingShares::default());
+    to.deliver(
+        workers,
+        "repair-shares",
+        changes,
+        repair::MissingShares::new(data_keys.openings.clone()),
+    );
 }
 
 /// Returns the move and its number, if it has keys left and is not paused.
@@ -58,12 +68,13 @@ fn running(shard: &Shard) -> Result<Option<(MoveRow, u32)>> {
     })
 }
 
-struct MoveRunner(LedShard);
+struct MoveRunner(LedShard<DataKeys>);
 
 impl Worker for MoveRunner {
     /// Moves keys until the move ends, pauses or is replaced.
     async fn work(&mut self, step: &Step) -> WorkResult {
-        let (cx, shard) = &self.0;
+        let (data_keys, shard) = &self.0;
+        let cx = &data_keys.cx;
         let (job, notes) = (running(shard)?, &cx.move_notes[shard.number as usize]);
         notes.lock().since = job.as_ref().map(|(job, _)| (cx.clock.mono(), job.moved));
         notes.lock().waits_for = None;
@@ -74,7 +85,7 @@ impl Worker for MoveRunner {
             }
             Ok(Next::Again)
         };
-        let walk = Walk::new(Mover::new(cx, shard, &job, number)?, &job, step);
+        let walk = Walk::new(Mover::new(cx, &data_keys.openings, shard, &job, number)?, &job, step);
         tokio::select! {
             next = changed => next,
             _ = join_all(Vec::from_iter((0..BATCHES_MAX).map(|_| walk.work()))) => Ok(Next::Again),
@@ -148,7 +159,7 @@ impl<'a> Walk<'a> {
 
     /// Adds keys that are in use, and then the next ones after `cursor`.
     fn add_keys(&self, keys: &mut Vec<Candidate>, cursor: &mut Vec<u8>, size: usize) -> Result<()> {
-        let Mover { cx, shard, number, .. } = self.mover;
+        let Mover { cx, openings, shard, number, .. } = self.mover;
         let in_use = cx.move_notes[shard.number as usize].lock().in_use.take(size - keys.len());
         let rows = shard.view(|kv| {
             let mut rows = Vec::new();
@@ -163,7 +174,7 @@ impl<'a> Walk<'a> {
         })?;
         for (key, row) in rows {
             // A share that is still on its way would arrive after the old ones were destroyed.
-            let is_ready = row.is_unmoved(number) && !cx.openings.is_running(&key.key_id);
+            let is_ready = row.is_unmoved(number) && !openings.is_running(&key.key_id);
             if is_ready && self.in_flight.lock().insert(key.key_id) {
                 keys.push(Candidate::new(key, &row));
             }

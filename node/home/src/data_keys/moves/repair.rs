@@ -1,8 +1,8 @@
 //! Has the other custodians give one the shares that never reached it. The home opens no key.
 
 use super::batch::{BatchError, STEP_MS_MAX, ask_each, refusal};
-use crate::context::CustodianStanding;
-use crate::data_keys::DataKeys;
+use crate::context::{Context, CustodianStanding};
+use crate::data_keys::openings::Openings;
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
@@ -19,6 +19,7 @@ use quorate_protocol::peer::{
 };
 use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Attempts for one batch. Each leaves out the keys that were refused in the one before.
 const ATTEMPTS_MAX: usize = 3;
@@ -26,9 +27,15 @@ const ATTEMPTS_MAX: usize = 3;
 type Set = BTreeSet<CustodianId>;
 type OwedKey = (MovedKey, EpochRow);
 
-#[derive(Default)]
 pub struct MissingShares {
+    openings: Arc<Openings>,
     standings: Vec<CustodianStanding>,
+}
+
+impl MissingShares {
+    pub fn new(openings: Arc<Openings>) -> Self {
+        Self { openings, standings: Vec::new() }
+    }
 }
 
 impl Queue for MissingShares {
@@ -54,12 +61,14 @@ impl Queue for MissingShares {
     }
 
     async fn send(&mut self, to: &Recipient, keys: Vec<MovedKey>) -> Result<Sent> {
-        Repairer { cx: &to.cx, shard: &to.shard, absent: &to.custodian }.repair(&keys).await
+        let Recipient { cx, shard, custodian: absent } = to;
+        Repairer { cx, openings: &self.openings, shard, absent }.repair(&keys).await
     }
 }
 
 pub struct Repairer<'a> {
-    pub cx: &'a DataKeys,
+    pub cx: &'a Arc<Context>,
+    pub openings: &'a Openings,
     pub shard: &'a Shard,
     /// The custodian that lacks shares.
     pub absent: &'a CustodianId,
@@ -72,11 +81,11 @@ fn key_ref(key: &MovedKey) -> KeyRef {
 impl Repairer<'_> {
     /// Repairs as many of the shares as it can now, and commits the results.
     pub async fn repair(&self, keys: &[MovedKey]) -> Result<Sent> {
-        let Self { cx, shard, absent } = *self;
+        let Self { cx, openings, shard, absent } = *self;
         let (mut sent, mut owed) = (Sent::default(), Vec::new());
         for key in keys {
             let row = shard.view(|kv| live_split(kv, key))?.filter(|row| row.opened_ms.is_some());
-            match row.filter(|_| !cx.openings.is_running(&key.key_id)) {
+            match row.filter(|_| !openings.is_running(&key.key_id)) {
                 Some(row) => owed.extend(is_owed(&row, absent).then_some((*key, row))),
                 None => sent.left += 1,
             }

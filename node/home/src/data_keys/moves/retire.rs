@@ -1,7 +1,6 @@
 //! Asks custodians to destroy the old shares of moved keys, until they attest it.
 
-use crate::context::Context;
-use crate::data_keys::LedShard;
+use crate::context::{Context, LedShard};
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;

@@ -41,7 +41,7 @@ impl LeaderOperation for PlanDeletion {
         let (account, shard) = (leader.writer(chat).await?.account(), leader.shard.clone());
         let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
         let selection = Selection { chat, account, what, ranges, objects };
-        let now_ms = leader.clock.wall();
+        let now_ms = leader.cx.clock.wall();
         let work = move || {
             shard.view(|kv| {
                 let (plan, now_ms) = (plan(kv, &selection)?, now_ms.max(read::meta(kv)?.time_ms));
@@ -72,12 +72,12 @@ impl LeaderOperation for SubmitDeletion {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, now) = (self.chat, self.body.now);
         let who = leader.writer(chat).await?;
-        let (mandate, command) = command(leader, &who, chat, &self.body.statement, now)?;
+        let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
         let outcome = match leader.shard.refusal(&step).await? {
             Some(refusal) => (0, refusal),
             None => {
-                let _edits = leader.deleters.chats.get(chat).lock_owned().await;
+                let _edits = leader.data_keys.deleters.chats.get(chat).lock_owned().await;
                 leader.shard.propose(step).await?
             }
         };
@@ -86,7 +86,7 @@ impl LeaderOperation for SubmitDeletion {
             (_, Reply::NotFound) => return Err(nothing_to_delete(&chat)),
             (_, other) => return Err(rejected("deletion", other)),
         };
-        follow_up(leader, &who, &mandate, now, repeated);
+        follow_up(&leader.data_keys, &who, &mandate, now, repeated);
         if mandate.deletion().pending
             && mandate.deletion().what == DeletionScope::Clear
             && !repeated
@@ -94,7 +94,7 @@ impl LeaderOperation for SubmitDeletion {
             pending::move_profile(leader, &who, &mandate).await;
         }
         // The deletion is committed, so a failure here must not be reported as "not done".
-        let shown = show(leader, chat, who.account(), mandate.id()).await;
+        let shown = show(&leader.cx, chat, who.account(), mandate.id()).await;
         let shown = shown.map_err(|e| OperationError::Unknown(e.to_string()))?;
         Ok((index, Deletion { repeated, ..shown.deletion }))
     }
@@ -109,10 +109,10 @@ impl LeaderOperation for RetryDeletion {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, hash) = (self.chat, self.deletion);
         // The chat may have ended, so this cannot ask for a membership.
-        let who = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
         access::require_chat(&who.grant, &chat)?;
-        let shown = show(leader, chat, who.account(), hash).await?;
-        let (_, command) = command(leader, &who, chat, &self.body.statement, false)?;
+        let shown = show(&leader.cx, chat, who.account(), hash).await?;
+        let (_, command) = command(&leader.cx, &who, chat, &self.body.statement, false)?;
         match leader.shard.propose(Command::Deletion(DeletionStep::Retry(hash, command))).await? {
             (index, Reply::Done) => Ok((index, shown.deletion)),
             (_, other) => Err(rejected("deletion", other)),
@@ -145,7 +145,7 @@ pub fn command(
 ///
 /// The old keys are fetched now, because the caller may leave the chat within the window.
 pub fn follow_up(
-    cx: &DataKeys,
+    data_keys: &DataKeys,
     who: &AuthorizedCaller,
     mandate: &Mandate,
     now: bool,
@@ -155,8 +155,8 @@ pub fn follow_up(
     let (d, chat) = (mandate.deletion(), mandate.deletion().chat);
     metrics::counter!("quorate_home_deletions_total", "what" => d.what.name())
         .increment(u64::from(!repeated));
-    cx.deleters.insert(chat, who);
-    let to_replace = cx.shard(&chat).view(|kv| {
+    data_keys.deleters.insert(chat, who);
+    let to_replace = data_keys.cx.shard(&chat).view(|kv| {
         let epochs = match d.what {
             DeletionScope::Clear => Vec::from_iter(read::head(kv, &chat, 0)?.map(|row| row.epoch)),
             _ => d.epochs.clone(),
@@ -170,10 +170,10 @@ pub fn follow_up(
         Ok(keys)
     });
     for (key_id, epoch) in to_replace.unwrap_or_default() {
-        cx.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, Reason::Write);
+        data_keys.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, Reason::Write);
     }
     if now || d.what.ends_epochs() {
-        cx.deleters.urgent.raise();
+        data_keys.deleters.urgent.raise();
     }
 }
 
@@ -184,7 +184,7 @@ impl LeaderOperation for ListDeletions {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, after, limit) = (self.chat, self.query.after, self.query.limit.0);
-        let (account, cx) = (signer(leader, &chat).await?, leader.keys.clone());
+        let (account, cx) = (signer(leader, &chat).await?, leader.cx.clone());
         let list = blocking(move || {
             let rows =
                 cx.shard(&chat).view(|kv| deletions(kv, &chat, &account, after.as_ref(), limit))?;
@@ -205,7 +205,7 @@ impl LeaderOperation for GetDeletion {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let account = signer(leader, &self.chat).await?;
-        Ok((leader.index, show(leader, self.chat, account, self.deletion).await?.deletion))
+        Ok((leader.index, show(&leader.cx, self.chat, account, self.deletion).await?.deletion))
     }
 }
 
@@ -216,10 +216,10 @@ impl LeaderOperation for GetDeletionProof {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let account = signer(leader, &self.chat).await?;
-        let mut proof = show(leader, self.chat, account, self.deletion).await?;
-        proof.home_signature.at_ms = leader.clock.wall();
-        let bytes = proof.report_bytes(&leader.config.deployment);
-        let signed = leader.transport.attest(&bytes).map_err(not_done)?;
+        let mut proof = show(&leader.cx, self.chat, account, self.deletion).await?;
+        proof.home_signature.at_ms = leader.cx.clock.wall();
+        let bytes = proof.report_bytes(&leader.cx.config.deployment);
+        let signed = leader.cx.transport.attest(&bytes).map_err(not_done)?;
         proof.home_signature.certificate = hex::encode(signed.certificate);
         proof.home_signature.signature = hex::encode(signed.signature);
         Ok((leader.index, proof))
@@ -228,7 +228,7 @@ impl LeaderOperation for GetDeletionProof {
 
 /// Admits a caller who need not be a member any more. It sees only its account's deletions.
 async fn signer(leader: &Leader, chat: &ChatId) -> Result<AccountId> {
-    let who = access::admit(leader, &leader.caller, GrantAction::Read, None).await?;
+    let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
     access::require_chat(&who.grant, chat).map(|()| who.account())
 }
 

@@ -60,7 +60,7 @@ impl LeaderOperation for CancelDeletion {
         let (chat, hash, statement) =
             (self.chat, self.deletion, Envelope::from(&self.body.statement));
         // The caller may have been removed, so the shard checks its right.
-        let who = access::admit(leader, &leader.caller, GrantAction::Write, None).await?;
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
         access::require_chat(&who.grant, &chat)?;
         let named = Cancellation::read(&statement).map_err(|why| refused(why.code(), why))?;
         if (named.chat, named.cancels) != (chat, hash) {
@@ -72,7 +72,7 @@ impl LeaderOperation for CancelDeletion {
         if !leader.shard.view(|kv| may_cancel(kv, &chat, &account, 0))? {
             leader.writer(chat).await?;
         }
-        let (deployment, home) = (leader.config.deployment, leader.config.home.clone());
+        let (deployment, home) = (leader.cx.config.deployment, leader.cx.config.home.clone());
         let command =
             RecordDeletion { deployment, home, statement, account, device: who.public, now: false };
         let step = Command::Deletion(DeletionStep::Cancel(command));
@@ -116,9 +116,16 @@ fn to_api((mandate, row): (Mandate, PendingRow), meta: &Meta) -> PendingDeletion
 pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, clear: &Mandate) {
     let chat = clear.deletion().chat;
     let work = async {
-        let profile = open_records::message(leader, who, chat, 0).await?;
+        let profile = open_records::message(&leader.data_keys, who, chat, 0).await?;
         let admin = Author::Person(who.clone());
-        write_records::reseal_profile(leader, &admin, chat, profile, Some(clear.envelope())).await
+        write_records::reseal_profile(
+            &leader.data_keys,
+            &admin,
+            chat,
+            profile,
+            Some(clear.envelope()),
+        )
+        .await
     };
     if !matches!(tokio::time::timeout(MOVE_PROFILE_MAX, work).await, Ok(Ok(_))) {
         tracing::info!(%chat, "the profile stays in an epoch that a pending deletion clears");

@@ -47,14 +47,15 @@ impl LeaderOperation for MarkSeen {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, who) = (self.chat, leader.writer(self.chat).await?);
-        let (mandate, deletion) = super::command(leader, &who, chat, &self.body.statement, true)?;
+        let (mandate, deletion) =
+            super::command(&leader.cx, &who, chat, &self.body.statement, true)?;
         let blob = mandate.deletion().objects.first();
         let of = ObjectRef {
             chat,
             blob: *blob.ok_or_else(|| invalid("the statement names no object"))?,
         };
         let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
-        let ttl_s = download::describe(&leader.objects, &who, &of, row).await?.seen_ttl_s;
+        let ttl_s = download::describe(&leader.data_keys, &who, &of, row).await?.seen_ttl_s;
         let ttl_s =
             ttl_s.ok_or_else(|| super::refused("no_timer", "the object has no seen_ttl_s"))?;
         let seen = Command::Timer(TimerStep::Seen { deletion, ttl_s });
@@ -79,7 +80,7 @@ impl LeaderOperation for ListRemovedTexts {
         let after = self.query.after.as_deref().map_or(Some((0, 0)), parse_position);
         let after =
             after.ok_or_else(|| invalid("`after` must be the `next` of an earlier page"))?;
-        let turn = leader.large_reads.turn(who.account()).await;
+        let turn = leader.data_keys.large_reads.turn(who.account()).await;
         let (found, next) = load(leader, &who, chat, after, self.query.limit.0)?;
         let admin_keys = fetch_admin_keys(leader, &who, chat, &found).await?;
         let mut opened = Vec::with_capacity(found.len());
@@ -88,15 +89,15 @@ impl LeaderOperation for ListRemovedTexts {
             let opener = match text.removed.admin_key.and_then(|id| admin_keys.get(&id)) {
                 Some(key) => text
                     .removed
-                    .opener(leader.config.deployment, chat, key)
+                    .opener(leader.cx.config.deployment, chat, key)
                     .ok_or_else(|| not_done("a record key of the admin list is damaged"))?,
-                None => {
-                    leader.opener(&leader.key(own, text.record.epoch, Reason::Read, &who).await?)
-                }
+                None => leader.cx.opener(
+                    &leader.data_keys.key(own, text.record.epoch, Reason::Read, &who).await?,
+                ),
             };
             opened.push((text, opener));
         }
-        let cx = leader.keys.clone();
+        let cx = leader.cx.clone();
         let open = move |(ListedText { id, record, removed }, mut opener)| {
             let message = open_records::open(&cx, &mut opener, &chat, id, record)?;
             Ok(RemovedText { message, until_ms: removed.until_ms })
@@ -130,7 +131,7 @@ fn load(
             return Ok((texts, None));
         };
         (after, bytes) = ((text.id, text.record.revision), bytes + text.record.sealed.len());
-        if !who.joined_after(text.record.epoch) && leader.clock.wall() < text.removed.until_ms {
+        if !who.joined_after(text.record.epoch) && leader.cx.clock.wall() < text.removed.until_ms {
             who.may(&chat, text.record.epoch)?;
             keys.insert((text.record.epoch, text.removed.admin_key));
             texts.push(text);
@@ -151,7 +152,7 @@ async fn fetch_admin_keys(
     for id in BTreeSet::from_iter(texts.iter().filter_map(id_of)) {
         let split = leader.shard.view(|kv| admin_key(kv, &id))?;
         splits.push(KeySplit::of(
-            leader,
+            &leader.cx,
             chat,
             id.epoch,
             split.ok_or_else(|| not_done("an admin key has just expired"))?,
@@ -159,8 +160,8 @@ async fn fetch_admin_keys(
     }
     let (authority, mut keys) =
         (Authority::Grant(who.grant.clone(), Reason::Read), BTreeMap::new());
-    for (split, quorum) in gather(leader, new_lease_key(), authority, splits).await {
-        keys.insert(split.key.key_id, split.open(leader, &quorum?).await?);
+    for (split, quorum) in gather(&leader.cx, new_lease_key(), authority, splits).await {
+        keys.insert(split.key.key_id, split.open(&leader.cx, &quorum?).await?);
     }
     Ok(keys)
 }

@@ -68,11 +68,11 @@ impl LeaderOperation for DiscloseRecords {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (request, shard) = (self.0, &leader.shard);
         let part = match (request.chat, &request.objects) {
-            (Some(chat), None) => part(leader, shard, &request, chat).await?,
+            (Some(chat), None) => part(&leader.cx, shard, &request, chat).await?,
             (Some(chat), Some(of)) => {
                 objects::disclose(&leader.objects, shard, &request, chat, of).await?
             }
-            (None, _) => listing(leader, &request).await?,
+            (None, _) => listing(&leader.cx, &request).await?,
         };
         Ok((leader.index, part))
     }

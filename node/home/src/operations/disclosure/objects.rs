@@ -32,31 +32,33 @@ type ObjectInScope = (BlobId, ObjectRow, Vec<u8>);
 
 /// Builds a part with either the keys of a chat's objects or one chunk.
 pub async fn disclose(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     request: &ExecuteOrder,
     chat: ChatId,
     of: &ObjectsOf,
 ) -> Result<Part> {
+    let cx = &objects.cx;
     match *of {
         ObjectsOf::After(after) => {
             let scope = resolve_scope(cx, request, &chat).await?;
-            part(cx, shard, scope, chat, after).await
+            part(objects, shard, scope, chat, after).await
         }
         ObjectsOf::Chunk { object, index } => {
             in_force(cx, request)?;
-            chunk(cx, shard, ObjectRef { chat, blob: object }, index).await
+            chunk(objects, shard, ObjectRef { chat, blob: object }, index).await
         }
     }
 }
 
 async fn part(
-    cx: &Arc<Objects>,
+    objects: &Arc<Objects>,
     shard: &Shard,
     scope: OrderScope,
     chat: ChatId,
     after: Option<BlobId>,
 ) -> Result<Part> {
+    let cx = &objects.cx;
     let (found, open, next) = scan(shard, &scope, &chat, after)?;
     let under = found.iter().map(|(_, r, _)| r.head.epoch);
     let (opened, withheld) = obtain_keys(cx, scope.id, chat, open, under.collect()).await?;
@@ -168,7 +170,7 @@ fn seal(
 }
 
 /// Returns an encrypted chunk. No scope check is needed, since operators can read the file anyway.
-async fn chunk(cx: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
+async fn chunk(objects: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
     let tag = shard.view(|kv| match shown_object(kv, &of)? {
         Some(_) => read::tag(kv, &of, index),
         None => Ok(None),
@@ -177,10 +179,11 @@ async fn chunk(cx: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> R
     let chunk = ChunkRef { of, index, tag };
     let right: replicas::ChunkCheck<Vec<u8>> =
         Arc::new(move |sealed| (blob::chunk_tag(sealed) == Some(tag)).then(|| sealed.to_vec()));
-    let sealed = match replicas::read_local(cx, chunk, &right).await {
+    let sealed = match replicas::read_local(objects, chunk, &right).await {
         Some(sealed) => sealed,
         None => {
-            let found = replicas::fetch(cx, shard, chunk, &right).await.map_err(unavailable)?;
+            let found =
+                replicas::fetch(objects, shard, chunk, &right).await.map_err(unavailable)?;
             found.ok_or_else(|| damaged(&of, &blob::BlobError::Chunk { index }))?.0
         }
     };

@@ -38,8 +38,9 @@ impl LeaderOperation for EnterDisclosure {
             other => return Err(rejected("disclosure", other)),
         }
         // The queue retries, and reports failures.
-        let custodians = leader.transport.custodians();
-        join_all(custodians.keys().map(|custodian| sync(leader, &leader.shard, custodian))).await;
+        let custodians = leader.cx.transport.custodians();
+        join_all(custodians.keys().map(|custodian| sync(&leader.cx, &leader.shard, custodian)))
+            .await;
         Ok((index, ()))
     }
 }
