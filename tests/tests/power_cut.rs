@@ -8,11 +8,12 @@
 //! success although its data was lost. It probably saw that its transaction had ended, but not that
 //! the aborted journal had discarded it. Such late acknowledgements are only counted and printed.
 
-use quorate_raft::store::StoreKind;
+use quorate_raft::store::{self, Changes, Store, StoreKind};
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
 use quorate_tests::powercut::{Image, skipped};
 use quorate_tests::storage_load::{read_acks, verify};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 const GROUPS: u32 = 8;
@@ -127,4 +128,69 @@ fn nothing_acknowledged_is_lost_with_redb() {
 #[test]
 fn nothing_acknowledged_is_lost_with_sled() {
     cut_many(StoreKind::Sled);
+}
+
+/// The rows of one round. Every fourth round is large, so the others leave free pages.
+fn rows_of(round: u64) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    let count = if round % 4 == 1 { 128 } else { 4u8 };
+    (0..count)
+        .map(move |n| ([&round.to_be_bytes()[..], &[n]].concat(), vec![round as u8 ^ n; 30_000]))
+}
+
+/// Durably replaces each round's rows by those of the next one, until the disk fails.
+fn write_rounds(store: &dyn Store, acknowledged: &AtomicU64) {
+    for round in acknowledged.load(SeqCst) + 1.. {
+        let removed = rows_of(round - 1).map(|(key, _)| (key, None));
+        let rows = removed.chain(rows_of(round).map(|(key, value)| (key, Some(value)))).collect();
+        let meta = Some(round.to_be_bytes().to_vec());
+        if store.commit(Changes { rows, meta }, true).is_err() {
+            return;
+        }
+        acknowledged.store(round, SeqCst);
+    }
+}
+
+/// A hole in a page that a recovery needs would lose rows that were durable long before.
+#[test]
+fn nothing_acknowledged_is_lost_while_space_is_returned() {
+    if skipped("power cuts") {
+        return;
+    }
+    for journal in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut image = Image::create(dir.path(), "node", IMAGE_MIB, journal).unwrap();
+        let data = image.dir().join("data");
+        let open = || store::open(StoreKind::Redb, &data, 1 << 20).unwrap();
+        let mut round = 0;
+        for _ in 0..cuts().div_ceil(4) {
+            let (store, acknowledged, returned) =
+                (open(), AtomicU64::new(round), AtomicU64::new(0));
+            let before_cut = std::thread::scope(|threads| {
+                threads.spawn(|| write_rounds(&*store, &acknowledged));
+                threads.spawn(|| {
+                    while let Ok(usage) = store.reclaim(true) {
+                        returned.fetch_add(usage.returned_bytes, SeqCst);
+                    }
+                });
+                let start = Instant::now();
+                while returned.load(SeqCst) == 0 && start.elapsed() < 3 * EXIT_WAIT_MAX {
+                    std::thread::sleep(Duration::from_millis(2));
+                }
+                std::thread::sleep(Duration::from_millis(rand::random_range(0..300)));
+                let before_cut = acknowledged.load(SeqCst);
+                image.cut().unwrap();
+                before_cut
+            });
+            assert!(returned.into_inner() > 0, "no hole was punched");
+            drop(store);
+            image.restart().unwrap();
+
+            let store = open();
+            let view = store.view().unwrap();
+            round = u64::from_be_bytes(view.meta().unwrap().unwrap().try_into().unwrap());
+            assert!(round >= before_cut, "round {before_cut} was durable, but {round} is there");
+            let rows = view.rows_after(None, 1000).unwrap();
+            assert!(rows.into_iter().eq(rows_of(round)), "round {round} is damaged");
+        }
+    }
 }
