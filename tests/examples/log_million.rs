@@ -32,8 +32,8 @@ use quorate_log::publish::{
     witness_name, witness_vkey,
 };
 use quorate_log::{
-    Log, NodeRows, TABLE_ENTRY, TABLE_HEAD, TABLE_NODE, TABLE_OPENING, entry_bytes,
-    inclusion_proof, leaf_hash, verify_inclusion,
+    DISCLOSED_FIELDS, ENTRIES, Log, NODES, NodeRows, TIP, entry_bytes, inclusion_proof, leaf_hash,
+    verify_inclusion,
 };
 use quorate_net::clock::system_clock;
 use quorate_net::workers::{ChangeSignals, Workers};
@@ -317,10 +317,13 @@ fn bytes(node: &OneNode, size: u64) {
     let of = |table: u8| by.get(&table).copied().unwrap_or(0) as f64 / size as f64;
     println!(
         "bytes an entry: {:.0} of entry, {:.0} of hashes, {:.0} of openings; {:.0} of everything else that a stored share takes",
-        of(TABLE_ENTRY) + of(TABLE_HEAD),
-        of(TABLE_NODE),
-        of(TABLE_OPENING),
-        by.iter().filter(|(t, _)| **t > TABLE_OPENING).map(|(_, n)| *n as f64).sum::<f64>()
+        of(ENTRIES.id.number) + of(TIP.id.number),
+        of(NODES.id.number),
+        of(DISCLOSED_FIELDS.id.number),
+        by.iter()
+            .filter(|(t, _)| **t > DISCLOSED_FIELDS.id.number)
+            .map(|(_, n)| *n as f64)
+            .sum::<f64>()
             / size as f64
     );
 }

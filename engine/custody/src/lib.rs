@@ -29,11 +29,14 @@ pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
 pub use leader::{departure::*, moves::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
+pub use state::epochs::EpochKey;
+pub use state::retention::{About, Expiry, Retention, TableRules};
 pub use state::rows::{
-    AccountRow, CLOSURES, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeOrigin, FreezeRow,
-    HomeRow, LinkRow, PolicyRow, ShareRow, TABLES, Tombstone, TombstoneCause, VersionRow,
-    VersionState, authorities, home_entities as homes,
+    AccountRow, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeOrigin, FreezeRow, HomeRow,
+    LinkRow, PolicyRow, ShareRow, Tombstone, TombstoneCause, VersionRow, VersionState, authorities,
+    home_entities as homes,
 };
+pub use state::tables::{self, TABLES};
 pub use state::{
     accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::kept_deletions::*,
     erasure::pending::*, erasure::remaining::*, erasure::*, held_retirements::*,

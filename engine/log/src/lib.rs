@@ -26,8 +26,8 @@ pub use entry::{
     HexBytes, KeyLine, KeyOutcome, OperatorMark, RESTORE_DRILL, Subject,
 };
 pub use log::{
-    EntryRef, Log, NodeRows, TABLE_ENTRY, TABLE_HEAD, TABLE_NODE, TABLE_OPENING, TIME_MS_MAX,
-    entry_bytes, erase_openings, openings, prune,
+    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, TIME_MS_MAX, TIP, entry_bytes,
+    erase_openings, openings, prune,
 };
 pub use merkle::{CompactRange, Hash, empty_root, leaf_hash, node_hash};
 pub use proof::{

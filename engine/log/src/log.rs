@@ -1,27 +1,24 @@
 //! Storage of the log in replicated state.
 //!
-//! | first byte | rest of the key | value |
-//! |---|---|---|
-//! | `0x01` tip | – | compact range and last entry time, codec |
-//! | `0x02` entry | index, 8 bytes big-endian | the JSON that was hashed |
-//! | `0x03` node | level, 1 byte; index, 8 bytes big-endian | 32-byte hash of a perfect subtree; level 0 of pruned entries only |
-//! | `0x04` disclosed fields | entry index, 8 bytes big-endian | salts and values, codec |
-//!
 //! A leaf hash is recomputed from its entry. An append therefore writes the entry, its disclosed
 //! fields, the tip, and one inner node on average.
 
 use super::entry::{DisclosedField, Entry};
 use super::merkle::{CompactRange, Hash, leaf_hash};
 use super::proof::{NodeSource, ProofError};
-use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::table::{Raw, RawArray, Table};
 use quorate_core::types::{ChatId, WallMs};
 use serde::{Deserialize, Serialize};
 
-pub const TABLE_HEAD: u8 = 0x01;
-pub const TABLE_ENTRY: u8 = 0x02;
-pub const TABLE_NODE: u8 = 0x03;
-pub const TABLE_OPENING: u8 = 0x04;
+/// The compact range, and the time of the last entry.
+pub const TIP: Table<(), Log> = Table::new(0x01, "log-head");
+/// The JSON that was hashed, by index.
+pub const ENTRIES: Table<u64, Raw> = Table::new(0x02, "log-entry");
+/// The hashes of perfect subtrees, by level and index. Level 0 has pruned entries only.
+pub const NODES: Table<(u8, u64), RawArray<32>> = Table::new(0x03, "log-node");
+/// The salts and values of each entry's commitments.
+pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> = Table::new(0x04, "log-opening");
 
 /// The latest possible entry time: the year 2200.
 ///
@@ -29,9 +26,6 @@ pub const TABLE_OPENING: u8 = 0x04;
 /// limited: a custodian may be idle for years, and a wrong clock would pass any limit in several
 /// steps. Leaders compare their clocks instead.
 pub const TIME_MS_MAX: WallMs = 7_258_118_400_000;
-
-const HEAD_VERSION: u8 = 1;
-const OPENING_VERSION: u8 = 1;
 
 /// Identifies the log entry of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,13 +44,12 @@ pub struct Log {
 
 impl Log {
     /// Reads the tip. A missing row means an empty log; a damaged row is an error.
-    pub fn load<K: KvRead + ?Sized>(kv: &K) -> Result<Self, KvError> {
-        let Some(bytes) = kv.get(&[TABLE_HEAD])? else { return Ok(Self::default()) };
-        codec::decode("log tip", HEAD_VERSION, &bytes).map_err(|e| KvError(e.to_string()))
+    pub fn load(kv: &dyn KvRead) -> Result<Self, KvError> {
+        Ok(TIP.get(kv, ())?.unwrap_or_default())
     }
 
-    pub fn save<K: Kv + ?Sized>(&self, kv: &mut K) -> Result<(), KvError> {
-        kv.put(&[TABLE_HEAD], &codec::encode(HEAD_VERSION, self))
+    pub fn save(&self, kv: &mut dyn Kv) -> Result<(), KvError> {
+        TIP.put(kv, (), self)
     }
 
     /// Entries so far; the index of the next one.
@@ -86,26 +79,23 @@ impl Log {
     ///
     /// # Errors
     /// If the store fails or the entry is too large: no decision may go unrecorded.
-    pub fn append<K: Kv + ?Sized>(
+    pub fn append(
         &mut self,
-        kv: &mut K,
+        kv: &mut dyn Kv,
         entry: &Entry,
         openings: &[DisclosedField],
     ) -> Result<EntryRef, KvError> {
         debug_assert_eq!(entry.index, self.size());
         let json = entry.to_json().map_err(|e| KvError(e.to_string()))?;
         let leaf = leaf_hash(&json);
-        kv.put(&indexed(TABLE_ENTRY, entry.index), &json)?;
+        ENTRIES.put(kv, entry.index, &json)?;
         if !openings.is_empty() {
-            kv.put(
-                &indexed(TABLE_OPENING, entry.index),
-                &codec::encode(OPENING_VERSION, &openings),
-            )?;
+            DISCLOSED_FIELDS.put(kv, entry.index, &openings.to_vec())?;
         }
         let mut written = Ok(());
         self.range.append(leaf, |level, index, hash| {
             if written.is_ok() {
-                written = kv.put(&node_key(level, index), hash);
+                written = NODES.put(kv, (level, index), hash);
             }
         });
         written?;
@@ -114,37 +104,19 @@ impl Log {
     }
 }
 
-fn indexed(table: u8, index: u64) -> [u8; 9] {
-    let mut key = [table; 9];
-    key[1..].copy_from_slice(&index.to_be_bytes());
-    key
-}
-
-fn node_key(level: u8, index: u64) -> [u8; 10] {
-    let mut key = [TABLE_NODE; 10];
-    key[1] = level;
-    key[2..].copy_from_slice(&index.to_be_bytes());
-    key
-}
-
 /// The bytes of entry `index`, as they were hashed.
-pub fn entry_bytes<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Option<Vec<u8>>, KvError> {
-    kv.get(&indexed(TABLE_ENTRY, index))
+pub fn entry_bytes(kv: &dyn KvRead, index: u64) -> Result<Option<Vec<u8>>, KvError> {
+    ENTRIES.get(kv, index)
 }
 
 /// Returns the disclosed fields of entry `index` that have not been erased.
-pub fn openings<K: KvRead + ?Sized>(kv: &K, index: u64) -> Result<Vec<DisclosedField>, KvError> {
-    match kv.get(&indexed(TABLE_OPENING, index))? {
-        None => Ok(Vec::new()),
-        Some(bytes) => {
-            codec::decode("openings", OPENING_VERSION, &bytes).map_err(|e| KvError(e.to_string()))
-        }
-    }
+pub fn openings(kv: &dyn KvRead, index: u64) -> Result<Vec<DisclosedField>, KvError> {
+    Ok(DISCLOSED_FIELDS.get(kv, index)?.unwrap_or_default())
 }
 
 /// Erases all disclosed fields of an entry, or those of `chat`, and returns their number.
-pub fn erase_openings<K: Kv + ?Sized>(
-    kv: &mut K,
+pub fn erase_openings(
+    kv: &mut dyn Kv,
     index: u64,
     chat: Option<&ChatId>,
 ) -> Result<usize, KvError> {
@@ -152,27 +124,27 @@ pub fn erase_openings<K: Kv + ?Sized>(
     let before = left.len();
     left.retain(|o| chat.is_some_and(|c| o.value.0 != c.0));
     if left.is_empty() {
-        kv.delete(&indexed(TABLE_OPENING, index))?;
+        DISCLOSED_FIELDS.delete(kv, index)?;
     } else {
-        kv.put(&indexed(TABLE_OPENING, index), &codec::encode(OPENING_VERSION, &left))?;
+        DISCLOSED_FIELDS.put(kv, index, &left)?;
     }
     Ok(before - left.len())
 }
 
 /// Deletes an entry and its disclosed fields, but keeps its leaf hash for proofs.
-pub fn prune<K: Kv + ?Sized>(kv: &mut K, index: u64) -> Result<(), KvError> {
+pub fn prune(kv: &mut dyn Kv, index: u64) -> Result<(), KvError> {
     let Some(json) = entry_bytes(kv, index)? else {
         return Ok(());
     };
-    kv.put(&node_key(0, index), &leaf_hash(&json))?;
-    kv.delete(&indexed(TABLE_ENTRY, index))?;
-    kv.delete(&indexed(TABLE_OPENING, index))
+    NODES.put(kv, (0, index), &leaf_hash(&json))?;
+    ENTRIES.delete(kv, index)?;
+    DISCLOSED_FIELDS.delete(kv, index)
 }
 
 /// The stored hashes, for proofs.
-pub struct NodeRows<'a, K: KvRead + ?Sized>(pub &'a K);
+pub struct NodeRows<'a>(pub &'a dyn KvRead);
 
-impl<K: KvRead + ?Sized> NodeSource for NodeRows<'_, K> {
+impl NodeSource for NodeRows<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {
         let fail = |reason: String| ProofError::Source { level, index, reason };
         let missing = || fail("not stored".into());
@@ -182,8 +154,6 @@ impl<K: KvRead + ?Sized> NodeSource for NodeRows<'_, K> {
                 return Ok(leaf_hash(&entry));
             }
         }
-        let row =
-            self.0.get(&node_key(level, index)).map_err(|e| fail(e.0))?.ok_or_else(missing)?;
-        Hash::try_from(row.as_slice()).map_err(|_| fail("not 32 bytes".into()))
+        NODES.get(self.0, (level, index)).map_err(|e| fail(e.0))?.ok_or_else(missing)
     }
 }

@@ -192,7 +192,7 @@ pub(crate) struct RewrapProgress {
 #[derive(Default)]
 pub(crate) struct ScrubProgress {
     /// The cursor of the current pass.
-    pub at: Option<Vec<u8>>,
+    pub at: Option<quorate_custody::EpochKey>,
     pub rest_until: Option<Instant>,
     /// Keys whose shares are missing or damaged, in the current pass and in the previous one.
     pub unsound: BTreeSet<KeyId>,

@@ -5,8 +5,7 @@ use crate::command::reply::Effect;
 use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterTip};
 use crate::state::audits::{self, AuditedRow, PRUNE_ENTRIES_MAX, PrunedRow};
 use crate::state::budget::{POSSESSION_BUDGET, REGISTER_BUDGET};
-use crate::state::rows::{self, AUDITED, PRUNED};
-use crate::state::{view, witness};
+use crate::state::{tables, view, witness};
 use quorate_authz::auditor::Auditor;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CheckpointRef, LogRoot};
@@ -73,7 +72,7 @@ impl Run<'_> {
             return Ok(Effect::Unchanged);
         }
         let row = AuditedRow { head, auditor: by.id(), name: by.name.clone(), time_ms: now_ms };
-        rows::put(self.kv, &[AUDITED], &row)?;
+        tables::AUDITED.put(self.kv, (), &row)?;
         Ok(Effect::Done)
     }
 
@@ -103,7 +102,7 @@ impl Run<'_> {
             prune(self.kv, index)?;
         }
         let row = PrunedRow { kept_from: c.kept_from, time_ms: draft.time_ms(), audit };
-        rows::put(self.kv, &[PRUNED], &row)?;
+        tables::PRUNED.put(self.kv, (), &row)?;
         Ok(Effect::Done)
     }
 
@@ -133,7 +132,7 @@ impl Run<'_> {
         }
         let row =
             DisclosureSeen { number: c.head.number, hash: c.head.hash, entry: draft.entry.index };
-        rows::put(self.kv, &rows::register_key(&c.home), &row)?;
+        tables::REGISTER.put(self.kv, &c.home, &row)?;
         Ok(Effect::Done)
     }
 }

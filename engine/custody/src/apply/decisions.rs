@@ -8,9 +8,8 @@ use crate::command::reply::Effect;
 use crate::command::trust::RecoverOfficers;
 use crate::state::budget::ORDER_BUDGET;
 use crate::state::chains::custodians;
-use crate::state::memberships;
-use crate::state::rows::{self, ROSTER};
 use crate::state::view;
+use crate::state::{memberships, tables};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, PROPOSALS_OPEN_MAX,
@@ -123,7 +122,7 @@ impl<'a> Run<'a> {
     }
 
     fn appoint(&mut self, roster: &Roster) -> ActionResult {
-        rows::put(self.kv, &[ROSTER], roster)?;
+        tables::ROSTER.put(self.kv, (), roster)?;
         let (n, quorum) = (roster.officers().len(), roster.quorum());
         Ok(Effect::Decided { detail: format!("{n} officers, {quorum} of them must agree") })
     }
@@ -203,9 +202,9 @@ impl<'a> Run<'a> {
                 let state = view::order(self.kv, &id)?;
                 let state = state.ok_or_else(|| OfficerRefusal::Unknown(id.to_string()))?;
                 let next = state.decide(roster, &d, at)?;
-                rows::put(self.kv, &rows::order_key(&id), &next)?;
+                tables::ORDER.put(self.kv, id, &next)?;
                 if d.verdict == Verdict::Approve {
-                    rows::put(self.kv, &rows::approval_key(&id, &d.officer), &draft.entry.index)?;
+                    tables::APPROVED_AT.put(self.kv, (id, d.officer), &draft.entry.index)?;
                 }
                 let status = next.status(roster, self.custody.cool_off_ms, at.now_ms);
                 Ok(Effect::Decided { detail: format!("the order is {} here", status.name()) })
@@ -243,9 +242,9 @@ impl<'a> Run<'a> {
         }
         for chat in &chats {
             draft.chat(chat);
-            self.kv.put(&rows::order_chat_key(&id, chat), &[])?;
+            tables::ORDER_CHAT.insert(self.kv, (id, chat))?;
         }
-        rows::put(self.kv, &rows::order_key(&id), &state)?;
+        tables::ORDER.put(self.kv, id, &state)?;
         Ok(Effect::Decided { detail: format!("order {id} is open here") })
     }
 
@@ -284,18 +283,17 @@ impl<'a> Run<'a> {
                 _ => (ProposalOutcome::Carried, "carried"),
             };
             if outcome != ProposalOutcome::Failed {
-                self.kv.put(&rows::decided_key(draft.time_ms(), &id), &[])?;
+                tables::DECIDED.insert(self.kv, (draft.time_ms(), id))?;
             }
             state.outcome = outcome;
             draft.entry.acts.push(name.into());
         }
-        let open = rows::proposal_open_key(state.expires_ms, &id);
         if state.outcome == ProposalOutcome::Open {
-            self.kv.put(&open, &[])?;
+            tables::PROPOSAL_OPEN.insert(self.kv, (state.expires_ms, id))?;
         } else {
-            self.kv.delete(&open)?;
+            tables::PROPOSAL_OPEN.delete(self.kv, (state.expires_ms, id))?;
         }
-        rows::put(self.kv, &rows::proposal_key(&id), &state)?;
+        tables::PROPOSAL.put(self.kv, id, &state)?;
         Ok(effect)
     }
 }

@@ -4,9 +4,9 @@ use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
 use crate::command::OrderRelease;
 use crate::command::reply::Effect;
-use crate::state::rows::{self, ShareRow};
-use crate::state::view;
+use crate::state::rows::ShareRow;
 use crate::state::waiting::order_status;
+use crate::state::{tables, view};
 use quorate_authz::orders::{Order, OrderState};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId, OrderId, WallMs};
@@ -47,7 +47,7 @@ struct ValidOrder {
 impl Permission for ValidOrder {
     fn check_chat(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<(), Denial> {
         let covered = self.order.scope.chats.contains(chat)
-            || kv.get(&rows::order_chat_key(&self.id, chat))?.is_some();
+            || tables::ORDER_CHAT.contains(kv, (self.id, chat))?;
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }
 
@@ -67,7 +67,7 @@ impl Permission for ValidOrder {
     fn save(&mut self, kv: &mut dyn Kv, entry: u64) -> Result<(), KvError> {
         if self.state.executed.is_none() {
             self.state.executed = Some(entry);
-            rows::put(kv, &rows::order_key(&self.id), &self.state)?;
+            tables::ORDER.put(kv, self.id, &self.state)?;
         }
         Ok(())
     }

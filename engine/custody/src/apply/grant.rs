@@ -1,12 +1,13 @@
 //! Releases under a grant that a user's device signed.
 
-use super::release::{Denial, Permission, ReleaseCall, index_by_time, prune};
+use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
 use crate::command::Release;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
-use crate::state::chains;
-use crate::state::rows::{self, GRANT, GRANT_AGE, GrantRow, ShareRow};
+use crate::state::retention::prune;
+use crate::state::rows::{GrantKey, GrantRow, ShareRow};
+use crate::state::{chains, tables};
 use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, GrantRefusal};
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -64,11 +65,11 @@ impl Run<'_> {
         {
             return Err(GrantRefusal::ActionNotGranted.into());
         }
-        let row = rows::get::<GrantRow>(self.kv, &rows::grant_key(&device, &grant.claims().id))?;
+        let row = tables::GRANT.get(self.kv, GrantKey { device, id: grant.claims().id })?;
         match row {
             Some(row) if row.hash != hash.0 => return Err(GrantRefusal::IdReused.into()),
             Some(_) => {}
-            None => prune(self.kv, GRANT, GRANT_AGE, now_ms)?,
+            None => prune(self.kv, tables::GRANT, tables::GRANT_AGE, now_ms)?,
         }
         self.custody.known.keep(&grant, None);
         let mut members = BTreeMap::new();
@@ -122,10 +123,10 @@ impl Permission for ValidGrant {
 
     fn save(&mut self, kv: &mut dyn Kv, _: u64) -> Result<(), KvError> {
         self.budget.save(kv)?;
-        let key = rows::grant_key(self.grant.device(), &self.grant.claims().id);
+        let key = GrantKey { device: *self.grant.device(), id: self.grant.claims().id };
         if self.is_new {
-            index_by_time(kv, GRANT_AGE, self.grant.expires_ms(), &key)?;
+            tables::GRANT_AGE.insert(kv, (self.grant.expires_ms(), key))?;
         }
-        rows::put(kv, &key, &GrantRow { hash: self.grant.hash().0, spent: self.spent })
+        tables::GRANT.put(kv, key, &GrantRow { hash: self.grant.hash().0, spent: self.spent })
     }
 }

@@ -7,9 +7,8 @@ use crate::command::{
     AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, NodeStarted, Operator, UseVersion,
     VOTERS_MAX, Voters,
 };
-use crate::state::key_access::approved_node_key;
-use crate::state::rows::{self, VOTERS, VersionRow, VersionState};
-use crate::state::view;
+use crate::state::rows::{VersionRow, VersionState};
+use crate::state::{tables, view};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{NodeId, WallMs, codec};
 use quorate_log::HexBytes;
@@ -44,13 +43,12 @@ impl Run<'_> {
         if c.what != KeyEventKind::HandedOver {
             return Ok(Effect::Done);
         }
-        let key = rows::handover_key(c.node);
-        let last: Option<WallMs> = rows::get(self.kv, &key)?;
+        let last = tables::HANDOVER.get(self.kv, c.node)?;
         let now = draft.time_ms();
         if last.is_some_and(|at| at.saturating_add(HANDOVER_MS_MIN) > now) {
             return Ok(draft.refuse("this node had a key handover recently; unlock it manually"));
         }
-        rows::put(self.kv, &key, &now)?;
+        tables::HANDOVER.put(self.kv, c.node, &now)?;
         Ok(Effect::Done)
     }
 
@@ -60,7 +58,7 @@ impl Run<'_> {
         for (version, mut row) in view::versions(self.kv, KeyKind::Sealing)? {
             if let Some(statement) = row.statement.as_mut().filter(|_| Some(version) < current) {
                 statement.expires_ms = statement.expires_ms.min(end_ms);
-                rows::put(self.kv, &rows::version_key(KeyKind::Sealing, version), &row)?;
+                tables::VERSION.put(self.kv, (KeyKind::Sealing, version), &row)?;
             }
         }
         Ok(())
@@ -73,15 +71,15 @@ impl Run<'_> {
     ) -> Result<Effect, KvError> {
         record_version(draft, c.kind, c.version);
         draft.entry.node = Some(c.node);
-        let key = rows::version_key(c.kind, c.version);
-        let mut row = rows::get(self.kv, &key)?.unwrap_or_else(|| VersionRow {
-            fingerprint: c.fingerprint,
-            state: VersionState::Attesting,
-            attested: BTreeSet::new(),
-            since_ms: draft.time_ms(),
-            statement: None,
-            used_from: None,
-        });
+        let mut row =
+            tables::VERSION.get(self.kv, (c.kind, c.version))?.unwrap_or_else(|| VersionRow {
+                fingerprint: c.fingerprint,
+                state: VersionState::Attesting,
+                attested: BTreeSet::new(),
+                since_ms: draft.time_ms(),
+                statement: None,
+                used_from: None,
+            });
         if row.fingerprint != c.fingerprint {
             return Ok(draft.refuse("another key has this version number; use the next one"));
         }
@@ -95,8 +93,8 @@ impl Run<'_> {
             return Ok(Effect::Unchanged);
         }
         // From now on the node proves that it has a key, so a copy of its disk is not enough.
-        self.kv.delete(&approved_node_key(c.node))?;
-        rows::put(self.kv, &key, &row)?;
+        tables::APPROVED_NODE.delete(self.kv, c.node)?;
+        tables::VERSION.put(self.kv, (c.kind, c.version), &row)?;
         Ok(Effect::Done)
     }
 
@@ -110,8 +108,7 @@ impl Run<'_> {
             let bytes = codec::encode(1, statement);
             draft.entry.statement = Some(HexBytes(Sha256::digest(bytes).into()));
         }
-        let key = rows::version_key(c.kind, c.version);
-        let Some(mut row) = rows::get::<VersionRow>(self.kv, &key)? else {
+        let Some(mut row) = tables::VERSION.get(self.kv, (c.kind, c.version))? else {
             return Ok(draft.refuse("no node attested this version"));
         };
         if row.fingerprint != c.fingerprint {
@@ -141,8 +138,8 @@ impl Run<'_> {
         row.used_from = Some(draft.entry.index);
         row.since_ms = draft.time_ms();
         row.statement = c.statement.clone();
-        rows::put(self.kv, &key, &row)?;
-        rows::put(self.kv, &rows::current_key(c.kind), &c.version)?;
+        tables::VERSION.put(self.kv, (c.kind, c.version), &row)?;
+        tables::CURRENT.put(self.kv, c.kind, &c.version)?;
         Ok(Effect::Done)
     }
 
@@ -172,8 +169,7 @@ impl Run<'_> {
         c: DropVersion,
     ) -> Result<Effect, KvError> {
         record_version(draft, c.kind, c.version);
-        let key = rows::version_key(c.kind, c.version);
-        let Some(mut row) = rows::get::<VersionRow>(self.kv, &key)? else {
+        let Some(mut row) = tables::VERSION.get(self.kv, (c.kind, c.version))? else {
             return Ok(draft.refuse("no such version"));
         };
         if row.state == VersionState::Dropped {
@@ -186,9 +182,9 @@ impl Run<'_> {
         row.state = VersionState::Dropped;
         row.since_ms = draft.time_ms();
         row.statement = None;
-        rows::put(self.kv, &key, &row)?;
+        tables::VERSION.put(self.kv, (c.kind, c.version), &row)?;
         if current == Some(c.version) {
-            self.kv.delete(&rows::current_key(c.kind))?;
+            tables::CURRENT.delete(self.kv, c.kind)?;
         }
         Ok(Effect::Done)
     }
@@ -205,7 +201,7 @@ impl Run<'_> {
         }
         Ok(match c.kind {
             KeyKind::Wrapping => {
-                let live: u64 = rows::get(self.kv, &rows::live_key(c.version))?.unwrap_or(0);
+                let live = tables::LIVE.get(self.kv, c.version)?.unwrap_or(0);
                 if live > 0 {
                     Some(format!("{live} shares are wrapped under it"))
                 } else if current == Some(c.version) {
@@ -246,7 +242,7 @@ impl Run<'_> {
             entry: draft.entry.index,
             time_ms: draft.time_ms(),
         };
-        rows::put(self.kv, &rows::started_key(c.node), &row)?;
+        tables::STARTED.put(self.kv, c.node, &row)?;
         Ok(Effect::Done)
     }
 
@@ -257,9 +253,9 @@ impl Run<'_> {
             return Ok(Effect::Unchanged);
         }
         for gone in before.difference(&c.voters) {
-            self.kv.delete(&rows::started_key(*gone))?;
+            tables::STARTED.delete(self.kv, *gone)?;
         }
-        rows::put(self.kv, &[VOTERS], &c.voters)?;
+        tables::VOTERS.put(self.kv, (), &c.voters)?;
         Ok(Effect::Done)
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! The user's device is offline by then, so the signed deletion statement gives the permission.
 
-use super::release::{Denial, Permission, ReleaseCall, index_by_time, prune};
+use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
 use crate::state::budget::ReleaseBudget;
 use crate::state::erasure::pending_deletions::obstacle;
-use crate::state::rows::{self, MANDATE, MANDATE_AGE, MandateRow, ShareRow};
-use crate::state::{chains, memberships};
+use crate::state::retention::prune;
+use crate::state::rows::{MandateRow, ShareRow};
+use crate::state::{chains, memberships, tables};
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::MemberStanding;
@@ -53,9 +54,9 @@ impl Run<'_> {
         let kind = chains::chat(self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
         let wrote_from = memberships::wrote_from(self.kv, (&d.account, &d.chat))?;
         let budget = ReleaseBudget::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
-        let row: Option<MandateRow> = rows::get(self.kv, &rows::mandate_key(&mandate.id()))?;
+        let row = tables::MANDATE.get(self.kv, mandate.id())?;
         if row.is_none() {
-            prune(self.kv, MANDATE, MANDATE_AGE, now_ms)?;
+            prune(self.kv, tables::MANDATE, tables::MANDATE_AGE, now_ms)?;
         }
         let row = row.unwrap_or_default();
         Ok(ValidMandate { mandate, kind, member, wrote_from, lease_key: c.lease_key, row, budget })
@@ -98,8 +99,8 @@ impl Permission for ValidMandate {
 
     fn save(&mut self, kv: &mut dyn Kv, _: u64) -> Result<(), KvError> {
         self.budget.save(kv)?;
-        let key = rows::mandate_key(&self.mandate.id());
-        index_by_time(kv, MANDATE_AGE, self.mandate.deletion().ends_ms(), &key)?;
-        rows::put(kv, &key, &self.row)
+        let id = self.mandate.id();
+        tables::MANDATE_AGE.insert(kv, (self.mandate.deletion().ends_ms(), id))?;
+        tables::MANDATE.put(kv, id, &self.row)
     }
 }

@@ -24,16 +24,17 @@ pub use {destroy::ABANDON_MS_MAX, keys::HANDOVER_MS_MIN, release::REQUEST_KEEP_M
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
-use crate::state::epochs;
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
+use crate::state::{epochs, tables};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
 use quorate_authz::officers::Floor;
 use quorate_authz::orders::COOL_OFF_MS_MIN;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
+use quorate_core::types::table::TableId;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, WallMs};
 use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, HexBytes, KeyLine, KeyOutcome,
@@ -119,6 +120,10 @@ impl Machine for Custody {
         let Run { log, kv, .. } = run;
         log.save(kv)?;
         Ok(ApplyReply::Applied(applied).encode())
+    }
+
+    fn tables(&self) -> Vec<TableId> {
+        tables::TABLES.iter().map(|table| table.id).collect()
     }
 }
 
@@ -285,9 +290,9 @@ impl Run<'_> {
         cause: TombstoneCause,
     ) -> Result<(), KvError> {
         if let Some(row) = held {
-            self.kv.delete(&rows::share_key(key_id))?;
+            tables::SHARE.delete(self.kv, key_id)?;
             self.unschedule(key_id, row)?;
-            self.kv.delete(&rows::accepted_erasure_key(key_id))?;
+            tables::ACCEPTED_ERASURE.delete(self.kv, key_id)?;
             *self.keys_of_homes.entry(row.home.clone()).or_default() -= 1;
             if cause == TombstoneCause::Erased {
                 record_erasure(self.kv, (&row.home, &row.chat, row.epoch), key_id, row.stored_ms)?;
@@ -301,13 +306,12 @@ impl Run<'_> {
                 *self.live.entry(version).or_default() -= 1;
             }
         }
-        let key = rows::tombstone_key(key_id);
         let held = match held {
             Some(row) => Some(row.destroyed()),
-            None => rows::get::<Tombstone>(self.kv, &key)?.and_then(|moved| moved.held),
+            None => tables::TOMBSTONE.get(self.kv, key_id)?.and_then(|moved| moved.held),
         };
         let stone = Tombstone { cause, entry: draft.entry.index, time_ms: draft.time_ms(), held };
-        rows::put(self.kv, &key, &stone)
+        tables::TOMBSTONE.put(self.kv, key_id, &stone)
     }
 
     fn flush_live(&mut self) -> Result<(), KvError> {
@@ -316,12 +320,11 @@ impl Run<'_> {
             HomeErasures::update(self.kv, &home, |budget| budget.count_keys(change, now_ms))?;
         }
         for (version, change) in std::mem::take(&mut self.live) {
-            let key = rows::live_key(version);
-            let before: u64 = rows::get(self.kv, &key)?.unwrap_or(0);
+            let before = tables::LIVE.get(self.kv, version)?.unwrap_or(0);
             let after = before.checked_add_signed(change).ok_or_else(|| {
                 KvError(format!("negative share count for wrapping version {version}"))
             })?;
-            rows::put(self.kv, &key, &after)?;
+            tables::LIVE.put(self.kv, version, &after)?;
         }
         Ok(())
     }

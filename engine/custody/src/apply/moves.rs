@@ -5,16 +5,15 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes};
 use crate::state::budget::MOVE_BUDGET;
-use crate::state::epochs;
 use crate::state::erasure::{self, frozen_periods};
 use crate::state::held_retirements::{remember_held, take_held};
 use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
-    self, DestroyedShare, FreezeOrigin, FreezeRow, MoveApproval, ShareRow, Tombstone,
-    TombstoneCause,
+    DestroyedShare, FreezeKind, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
 };
 use crate::state::view::{self, FREEZES_MAX, Held};
+use crate::state::{epochs, tables};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::planted;
 use quorate_core::types::kv::KvError;
@@ -44,31 +43,30 @@ impl Run<'_> {
         let known = stored_report(self.kv, &c.peer)?.unwrap_or_default().scopes;
         let scopes = (&(&known - &c.thawed) | &c.frozen).into_iter().take(FREEZES_MAX).collect();
         let report = FreezeReport { policies: c.policies.clone(), scopes };
-        rows::put(self.kv, &rows::peer_freezes_key(&c.peer), &report).map(|()| Effect::Done)
+        tables::PEER_FREEZES.put(self.kv, &c.peer, &report).map(|()| Effect::Done)
     }
 
     /// Ends the operators' freeze, and an inherited one unless the old custodians still cause it.
     pub(super) fn thaw(&mut self, scope: &FreezeScope, now_ms: WallMs) -> Result<(), KvError> {
-        let [own, inherited] = rows::freeze_keys(scope);
-        self.end_freeze(&own, scope, now_ms)?;
-        if self.kv.get(&inherited)?.is_some()
+        self.end_freeze(FreezeKind::Own, scope, now_ms)?;
+        if tables::FREEZE.contains(self.kv, (FreezeKind::Inherited, scope))?
             && Reports::load(self.kv, &self.custody.custodian, now_ms)?.blocked(scope).is_none()
         {
-            self.end_freeze(&inherited, scope, now_ms)?;
+            self.end_freeze(FreezeKind::Inherited, scope, now_ms)?;
         }
         Ok(())
     }
 
     fn end_freeze(
         &mut self,
-        key: &[u8],
+        kind: FreezeKind,
         scope: &FreezeScope,
         now_ms: WallMs,
     ) -> Result<(), KvError> {
-        if let Some(row) = rows::get::<FreezeRow>(self.kv, key)? {
+        if let Some(row) = tables::FREEZE.get(self.kv, (kind, scope))? {
             frozen_periods::record(self.kv, scope, (row.time_ms, now_ms))?;
         }
-        self.kv.delete(key)
+        tables::FREEZE.delete(self.kv, (kind, scope))
     }
 
     pub(super) fn inherit_freeze(
@@ -79,9 +77,9 @@ impl Run<'_> {
         let names = Vec::from_iter(c.by.iter().map(CustodianId::as_str)).join(", ");
         record_scope(draft, &c.scope);
         (draft.entry.from_policy, draft.entry.reason) = (Some(c.from), Some(names.clone()));
-        let [_, key] = rows::freeze_keys(&c.scope);
+        let kind = FreezeKind::Inherited;
         if !c.is_frozen {
-            return self.end_freeze(&key, &c.scope, draft.time_ms()).map(|()| Effect::Done);
+            return self.end_freeze(kind, &c.scope, draft.time_ms()).map(|()| Effect::Done);
         }
         if !is_source(self.kv, &c.from, draft.time_ms())? {
             return Ok(draft.refuse("no move from this policy is approved"));
@@ -93,7 +91,7 @@ impl Run<'_> {
             origin: FreezeOrigin::Move { from: c.from },
             reason: format!("inherited in a move from {names}; it ends when enough of them thaw"),
         };
-        rows::put(self.kv, &key, &row).map(|()| Effect::Done)
+        tables::FREEZE.put(self.kv, (kind, c.scope), &row).map(|()| Effect::Done)
     }
 
     fn move_step(&mut self, draft: &mut Draft<'_>, c: &Move) -> Result<Effect, MoveError> {
@@ -155,7 +153,7 @@ impl Run<'_> {
             {
                 let newest = row.dealt_into.entry(policy).or_default();
                 *newest = batch.generation.max(*newest);
-                rows::put(self.kv, &rows::share_key(&key.key_id), &*row)?;
+                tables::SHARE.put(self.kv, key.key_id, &row)?;
             }
             if planted("destroyed-too-early")
                 && let Held::Share(row) = view::share(self.kv, &key.key_id)?
@@ -249,7 +247,7 @@ impl Run<'_> {
                     dealt_into,
                 }
             };
-            rows::put(self.kv, &rows::share_key(&key_id), &row)?;
+            tables::SHARE.put(self.kv, key_id, &row)?;
             *self.live.entry(version).or_default() += 1;
         }
         epochs::insert(self.kv, &batch.home, &indexed)?;
@@ -259,10 +257,10 @@ impl Run<'_> {
     /// Schedules the expiry of a key that is new here, and forgets that it once moved away.
     fn admit_key(&mut self, home: &HomeId, key: &MovedKey, held: &Held) -> Result<(), KvError> {
         if matches!(held, Held::Tombstone(_)) {
-            self.kv.delete(&rows::tombstone_key(&key.key_id))?;
+            tables::TOMBSTONE.delete(self.kv, key.key_id)?;
             epochs::remove(self.kv, (home, &key.chat), key.epoch, &key.key_id)?;
         }
-        key.expires_ms.map_or(Ok(()), |at| self.kv.put(&rows::expiry_key(at, &key.key_id), &[]))
+        key.expires_ms.map_or(Ok(()), |at| tables::EXPIRY.insert(self.kv, (at, key.key_id)))
     }
 
     fn retire(
@@ -306,12 +304,12 @@ impl Run<'_> {
 
     /// Refuses the home's new keys under the old policy from now on. A refresh ends nothing.
     fn end_old_policy(&mut self, route: &Route, home: &HomeId) -> Result<(), KvError> {
-        let key = rows::move_key(&route.from.id(), &route.to.id());
         if route.from != route.to
-            && let Some(mut approval) = rows::get::<MoveApproval>(self.kv, &key)?
+            && let Some(mut approval) =
+                tables::MOVE.get(self.kv, (route.from.id(), route.to.id()))?
             && approval.used_by.insert(home.clone())
         {
-            rows::put(self.kv, &key, &approval)?;
+            tables::MOVE.put(self.kv, (route.from.id(), route.to.id()), &approval)?;
         }
         Ok(())
     }
@@ -340,7 +338,7 @@ impl Run<'_> {
         if let Some(oldest) = new.into_iter().next() {
             old.iter().for_each(|share| *self.live.entry(share.version).or_default() -= 1);
             let row = ShareRow { newer: row.newer[old.len()..].to_vec(), dealt_into, ..oldest };
-            rows::put(self.kv, &rows::share_key(&key.key_id), &row)?;
+            tables::SHARE.put(self.kv, key.key_id, &row)?;
         } else {
             self.destroy(draft, &key.key_id, Some(row), TombstoneCause::Moved)?;
             self.leave(draft, route, batch, key, dealt_into)?;
@@ -367,6 +365,6 @@ impl Run<'_> {
         });
         let (entry, time_ms) = (draft.entry.index, draft.time_ms());
         let stone = Tombstone { cause: TombstoneCause::Moved, entry, time_ms, held };
-        rows::put(self.kv, &rows::tombstone_key(&key.key_id), &stone)
+        tables::TOMBSTONE.put(self.kv, key.key_id, &stone)
     }
 }

@@ -6,12 +6,11 @@ use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseOpenings, Freeze, Operator};
 use crate::state::erasure::budget::HomeErasures;
-use crate::state::erasure::frozen_periods;
-use crate::state::erasure::pending::{Cancellation, cancellation_key};
-use crate::state::key_access::{approved_node_key, approved_slot_key};
+use crate::state::erasure::pending::Cancellation;
+use crate::state::erasure::{HoldRow, frozen_periods};
 use crate::state::moves::{LossDeclaration, homes_that_left, is_source};
-use crate::state::rows::{self, FREEZE, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow, ROSTER};
-use crate::state::view;
+use crate::state::rows::{self, FreezeKind, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow};
+use crate::state::{tables, view};
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{
     Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, Roster, ShredKey, ThawScope,
@@ -47,25 +46,26 @@ impl Run<'_> {
     pub(super) fn freeze(&mut self, draft: &mut Draft<'_>, c: &Freeze) -> Result<Effect, KvError> {
         record_operator(draft, &c.operator, &c.reason);
         record_scope(draft, &c.scope);
-        let [key, _] = rows::freeze_keys(&c.scope);
+        let key = (FreezeKind::Own, c.scope);
         // An earlier thaw that still waits for cosignatures must not end this freeze.
         let again = self.cancel_waiting(
             |_, act| matches!(act, Action::Thaw { scope } if freeze_scope(scope) == c.scope),
         )?;
-        if let Some(row) = rows::get::<FreezeRow>(self.kv, &key)?.filter(|_| !again) {
+        if let Some(row) = tables::FREEZE.get(self.kv, key)?.filter(|_| !again) {
             // Nor may a thaw that is signed and not yet submitted.
-            rows::put(self.kv, &key, &FreezeRow { newest_ms: draft.time_ms(), ..row })?;
+            tables::FREEZE.put(self.kv, key, &FreezeRow { newest_ms: draft.time_ms(), ..row })?;
             return Ok(Effect::Unchanged);
         }
         // One place is reserved, so that freezing everything is never refused.
-        let full = self.kv.scan(&[FREEZE, 1], &[FREEZE + 1], FREEZES_MAX - 1, false)?;
+        let others = tables::FREEZE.all().after((FreezeKind::Own, FreezeScope::All));
+        let full = others.raw(self.kv, FREEZES_MAX - 1)?;
         if c.scope != FreezeScope::All && full.len() == FREEZES_MAX - 1 && !again {
             return Ok(draft.refuse(format!(
                 "{} chats are frozen already; thaw some or freeze everything",
                 full.len()
             )));
         }
-        if let Some(replaced) = rows::get::<FreezeRow>(self.kv, &key)? {
+        if let Some(replaced) = tables::FREEZE.get(self.kv, key)? {
             frozen_periods::record(self.kv, &c.scope, (replaced.time_ms, draft.time_ms()))?;
         }
         let row = FreezeRow {
@@ -75,7 +75,7 @@ impl Run<'_> {
             origin: FreezeOrigin::Operator(c.operator.clone()),
             reason: c.reason.clone(),
         };
-        rows::put(self.kv, &key, &row)?;
+        tables::FREEZE.put(self.kv, key, &row)?;
         Ok(Effect::Done)
     }
 
@@ -98,12 +98,15 @@ impl Run<'_> {
     }
 
     fn approve_policy(&mut self, entry: u64, policy: &Policy) -> Result<Effect, KvError> {
-        let key = rows::policy_key(&policy.id());
         // After a move away from the policy, a new approval lets homes use it again.
-        if self.kv.get(&key)?.is_some() && !is_source(self.kv, &policy.id(), 0)? {
+        if tables::POLICY.contains(self.kv, policy.id())? && !is_source(self.kv, &policy.id(), 0)? {
             return Ok(Effect::Unchanged);
         }
-        rows::put(self.kv, &key, &PolicyRow { entry, canonical: policy.canonical() })?;
+        tables::POLICY.put(
+            self.kv,
+            policy.id(),
+            &PolicyRow { entry, canonical: policy.canonical() },
+        )?;
         Ok(Effect::Done)
     }
 
@@ -117,12 +120,11 @@ impl Run<'_> {
         roster.after(act)?;
         let own = self.custody.floor;
         let floor = roster.floor().map_or(own, |f| f.higher(&own));
-        let approved = |key: &[u8], what: String| match self.kv.get(key)?.is_some()
-            || self.revokes_waiting(act)?
-        {
-            true => Ok(()),
-            false => Err(impossible(format!("no {what} is approved here"))),
-        };
+        let approved =
+            |is_stored: bool, what: String| match is_stored || self.revokes_waiting(act)? {
+                true => Ok(()),
+                false => Err(impossible(format!("no {what} is approved here"))),
+            };
         match act {
             Action::ApprovePolicy { canonical, members }
             | Action::ApproveMove { canonical, members, .. } => {
@@ -149,15 +151,18 @@ impl Run<'_> {
                 self.settled(draft, account, discard).map(drop)
             }
             Action::DismissAuditor { auditor } => {
-                approved(&rows::auditor_key(auditor), format!("auditor {auditor}"))
+                approved(tables::AUDITOR.contains(self.kv, auditor)?, format!("auditor {auditor}"))
             }
             Action::WithdrawHome { home } | Action::SetErasureBudget { home, .. } => {
-                approved(&rows::home_key(home), format!("home {home}"))
+                approved(tables::HOME_ENTITY.contains(self.kv, home)?, format!("home {home}"))
             }
-            Action::WithdrawAuthority { authority } => {
-                approved(&rows::authority_key(authority), format!("authority {authority}"))
+            Action::WithdrawAuthority { authority } => approved(
+                tables::AUTHORITY.contains(self.kv, authority)?,
+                format!("authority {authority}"),
+            ),
+            Action::EndHold { chat } => {
+                approved(tables::HOLD.contains(self.kv, chat)?, "hold of this chat".into())
             }
-            Action::EndHold { chat } => approved(&rows::hold_key(chat), "hold of this chat".into()),
             _ => Ok(()),
         }
     }
@@ -180,7 +185,7 @@ impl Run<'_> {
                 let (end_ms, receivers) = (draft.time_ms() + MOVE_MS, to.custodians());
                 let used_by = homes_that_left(self.kv, from)?;
                 let approval = MoveApproval { entry, end_ms, receivers, used_by };
-                rows::put(self.kv, &rows::move_key(from, &to.id()), &approval)?;
+                tables::MOVE.put(self.kv, (from, to.id()), &approval)?;
                 if to.identities().contains_key(&self.custody.custodian) {
                     self.approve_policy(entry, &to)?;
                 }
@@ -188,16 +193,16 @@ impl Run<'_> {
             Action::DeclareLost { policy, custodians } => {
                 let (custodians, end_ms) = (custodians.clone(), draft.time_ms() + MOVE_MS);
                 let row = LossDeclaration { custodians, end_ms };
-                rows::put(self.kv, &LossDeclaration::key(policy), &row)?;
+                tables::DECLARED_LOST.put(self.kv, policy, &row)?;
             }
             Action::Thaw { scope } => self.thaw(&freeze_scope(scope), draft.time_ms())?,
             Action::Hold { chat } => {
-                rows::put(self.kv, &rows::hold_key(chat), &(draft.time_ms() + HOLD_MS))?
+                tables::HOLD.put(self.kv, chat, &HoldRow { until_ms: draft.time_ms() + HOLD_MS })?
             }
-            Action::EndHold { chat } => self.kv.delete(&rows::hold_key(chat))?,
+            Action::EndHold { chat } => tables::HOLD.delete(self.kv, chat)?,
             Action::CancelErasures { scope } => {
                 let row = Cancellation { entry, time_ms: draft.time_ms() };
-                rows::put(self.kv, &cancellation_key(scope), &row)?
+                tables::CANCELLATION.put(self.kv, scope, &row)?
             }
             Action::SetErasureBudget { home, budget } => {
                 HomeErasures::update(self.kv, home, |row| row.set(*budget))?
@@ -213,42 +218,36 @@ impl Run<'_> {
                         "{AUDITORS_MAX} auditors are admitted already; dismiss one first"
                     )));
                 }
-                rows::put(self.kv, &rows::auditor_key(&auditor.id()), auditor)?;
+                tables::AUDITOR.put(self.kv, auditor.id(), auditor)?;
             }
-            Action::DismissAuditor { auditor } => self.kv.delete(&rows::auditor_key(auditor))?,
+            Action::DismissAuditor { auditor } => tables::AUDITOR.delete(self.kv, auditor)?,
             Action::AcceptCheckpoint { head } => return Ok(self.accept_checkpoint(draft, head)?),
             Action::ApproveHome { home, entity, ca } => {
-                rows::put(self.kv, &rows::home_key(home), entity)?;
-                rows::put(self.kv, &rows::home_row_key(home), &rows::HomeRow { ca: ca.0, entry })?;
+                tables::HOME_ENTITY.put(self.kv, home, entity)?;
+                tables::HOME.put(self.kv, home, &rows::HomeRow { ca: ca.0, entry })?;
             }
             Action::WithdrawHome { home } => {
-                self.kv.delete(&rows::home_key(home))?;
-                self.kv.delete(&rows::home_row_key(home))?;
+                tables::HOME_ENTITY.delete(self.kv, home)?;
+                tables::HOME.delete(self.kv, home)?;
             }
             Action::ApproveAuthority { record } => {
-                rows::put(self.kv, &rows::authority_key(&record.id), record)?
+                tables::AUTHORITY.put(self.kv, &record.id, record)?
             }
             Action::WithdrawAuthority { authority } => {
-                self.kv.delete(&rows::authority_key(authority))?
+                tables::AUTHORITY.delete(self.kv, authority)?
             }
             Action::ApproveCustodians { custodians } => {
                 let mut others = custodians.clone();
                 others.remove(&self.custody.custodian);
-                rows::put(self.kv, &[rows::CUSTODIANS], &rows::CustodiansRow { others, entry })?;
+                tables::CUSTODIANS.put(self.kv, (), &rows::CustodiansRow { others, entry })?;
             }
             Action::ApproveNode { node, key } => {
                 let end_ms = draft.time_ms() + NODE_APPROVAL_MS;
-                rows::put(self.kv, &approved_node_key(*node), &(*key, end_ms))?
+                tables::APPROVED_NODE.put(self.kv, node, &(*key, end_ms))?
             }
-            Action::ApproveSlot { slot, keys } => {
-                rows::put(self.kv, &approved_slot_key(slot), keys)?
-            }
+            Action::ApproveSlot { slot, keys } => tables::APPROVED_SLOT.put(self.kv, slot, keys)?,
             Action::EndorseOfficers { appointment } => {
-                rows::put(
-                    self.kv,
-                    &rows::endorsed_key(&appointment.custodian),
-                    &appointment.hash(),
-                )?;
+                tables::ENDORSED.put(self.kv, &appointment.custodian, &appointment.hash())?;
             }
             Action::SettleChat(branch) => self.keep_branch(draft, branch)?,
             Action::SettleFork { account, discard } => {
@@ -256,7 +255,7 @@ impl Run<'_> {
                 self.store_account(&history)?;
             }
             _ => match roster.after(act)? {
-                Some(next) => rows::put(self.kv, &[ROSTER], &next)?,
+                Some(next) => tables::ROSTER.put(self.kv, (), &next)?,
                 None => return Ok(Effect::Unchanged),
             },
         }

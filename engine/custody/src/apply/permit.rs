@@ -11,7 +11,7 @@ use crate::state::waiting::{
     waiting, waits_for,
 };
 use crate::state::witness::lost;
-use crate::state::{rows, view};
+use crate::state::{tables, view};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::officers::{
     Action, ErasureScope, Proposal, ProposalId, ProposalOutcome, Roster,
@@ -84,13 +84,12 @@ impl Run<'_> {
                 return outdated("the scope was frozen");
             }
         }
-        let from = rows::decided_key(since_ms, &ProposalId([0; 32]));
-        let later = self.kv.scan(&from, &[rows::DECIDED + 1], LATER_DECISIONS_MAX, false)?;
+        let later = tables::DECIDED.all().from(since_ms).keys(self.kv, LATER_DECISIONS_MAX)?;
         if later.len() == LATER_DECISIONS_MAX {
             return outdated("the officers made many other decisions");
         }
-        for (key, _) in later {
-            let state = view::proposal(self.kv, &ProposalId(rows::suffix(&key, 9)?))?;
+        for (_, id) in later {
+            let state = view::proposal(self.kv, &id)?;
             let decided = state.and_then(|state| state.proposal().ok());
             if decided.is_none_or(|decided| outdates(&decided.act, &proposal.act)) {
                 return outdated("the officers decided otherwise");
@@ -118,7 +117,7 @@ impl Run<'_> {
                 !crate::state::view::has_freeze(self.kv, &freeze_scope(scope))?
             }
             Action::ApproveAuthority { record } => {
-                self.kv.get(&rows::authority_key(&record.id))?.is_some()
+                tables::AUTHORITY.contains(self.kv, &record.id)?
             }
             _ => false,
         };
@@ -145,7 +144,7 @@ impl Run<'_> {
             )));
         }
         let row = WaitingRow { act: text, proposal, time_ms };
-        rows::put(self.kv, &rows::waiting_key(draft.entry.index), &row)?;
+        tables::WAITING.put(self.kv, draft.entry.index, &row)?;
         Ok(Effect::Waits { needed: witnesses.needed, of: witnesses.seen.len() })
     }
 
@@ -212,10 +211,10 @@ impl Run<'_> {
         id: ProposalId,
         outcome: ProposalOutcome,
     ) -> Result<(), KvError> {
-        self.kv.delete(&rows::waiting_key(entry))?;
+        tables::WAITING.delete(self.kv, entry)?;
         let Some(mut state) = view::proposal(self.kv, &id)? else { return Ok(()) };
         state.outcome = outcome;
-        rows::put(self.kv, &rows::proposal_key(&id), &state)
+        tables::PROPOSAL.put(self.kv, id, &state)
     }
 
     /// Starts a log entry.

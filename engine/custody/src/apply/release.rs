@@ -7,7 +7,9 @@ use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
 use crate::state::budget::{ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET};
 use crate::state::erasure::pending::pending;
-use crate::state::rows::{self, REQUEST, REQUEST_AGE, RequestRow, ShareRow, TombstoneCause};
+use crate::state::retention::prune;
+use crate::state::rows::{self, RequestRow, ShareRow, TombstoneCause};
+use crate::state::tables;
 use crate::state::view::{self, Held};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::GrantRefusal;
@@ -20,8 +22,6 @@ use std::collections::BTreeSet;
 
 /// How long a request id stays bound to its request.
 pub const REQUEST_KEEP_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Expired rows removed for each new row. More than one, so that the table shrinks again.
-const PRUNED_PER_INSERT: usize = 2;
 
 /// The fields that all release commands share.
 pub(super) struct ReleaseCall<'a> {
@@ -140,7 +140,7 @@ impl Run<'_> {
         permission: &mut dyn Permission,
     ) -> Result<Vec<Result<Granted, Refusal>>, KvError> {
         let frozen = view::frozen_among(self.kv, call.keys.iter().map(|key| key.chat))?;
-        let any_pending = !rows::scan(self.kv, rows::PENDING, 1)?.is_empty();
+        let any_pending = tables::PENDING.all().any(self.kv)?;
         let charged_before = request.charged.len();
         let mut release = |n: u16, key: &KeyRef| -> Result<Granted, Denial> {
             permission.check_chat(self.kv, &key.chat)?;
@@ -157,7 +157,7 @@ impl Run<'_> {
             request.charged.insert(n);
             if !row.released {
                 row.released = true;
-                rows::put(self.kv, &rows::share_key(&key.key_id), &row)?;
+                tables::SHARE.put(self.kv, key.key_id, &row)?;
             }
             let ShareRow { chat, policy, commitment, version, wrapped, generation, newer, .. } =
                 row;
@@ -184,18 +184,17 @@ impl Run<'_> {
             permission.save(self.kv, draft.entry.index)?;
         }
         if request.charged.len() > charged_before {
-            rows::put(self.kv, &rows::request_key(&call.request), &request)?;
+            tables::REQUEST.put(self.kv, call.request, &request)?;
         }
         Ok(results)
     }
 
     /// Frees the id of a new request that got no log entry, so that it leaves no rows either.
     pub(super) fn unbind_request(&mut self, id: &RequestId, now_ms: WallMs) -> Result<(), KvError> {
-        let key = rows::request_key(id);
-        let row: Option<RequestRow> = rows::get(self.kv, &key)?;
+        let row = tables::REQUEST.get(self.kv, id)?;
         if row.is_some_and(|row| row.time_ms == now_ms && row.charged.is_empty()) {
-            self.kv.delete(&key)?;
-            self.kv.delete(&rows::keyed(REQUEST_AGE, &[&now_ms.to_be_bytes(), &key[1..]]))?;
+            tables::REQUEST.delete(self.kv, id)?;
+            tables::REQUEST_AGE.delete(self.kv, (now_ms, id))?;
         }
         Ok(())
     }
@@ -208,14 +207,14 @@ impl Run<'_> {
     ) -> Result<Option<RequestRow>, KvError> {
         let fields = (call.keys, call.authority, call.lease_key, call.home, call.node);
         let binding = blake3::derive_key(labels::REQUEST_BINDING, &codec::encode(1, &fields));
-        let key = rows::request_key(&call.request);
-        if let Some(row) = rows::get::<RequestRow>(self.kv, &key)? {
+        if let Some(row) = tables::REQUEST.get(self.kv, call.request)? {
             return Ok((row.binding == binding).then_some(row));
         }
         let row = RequestRow { binding, time_ms, charged: BTreeSet::new() };
-        rows::put(self.kv, &key, &row)?;
-        index_by_time(self.kv, REQUEST_AGE, time_ms, &key)?;
-        prune(self.kv, REQUEST, REQUEST_AGE, time_ms.saturating_sub(REQUEST_KEEP_MS))?;
+        tables::REQUEST.put(self.kv, call.request, &row)?;
+        tables::REQUEST_AGE.insert(self.kv, (time_ms, call.request))?;
+        let end_ms = time_ms.saturating_sub(REQUEST_KEEP_MS);
+        prune(self.kv, tables::REQUEST, tables::REQUEST_AGE, end_ms)?;
         Ok(Some(row))
     }
 }
@@ -231,27 +230,6 @@ fn releasable(held: Held, home: &HomeId, key: &KeyRef, now: WallMs) -> Result<Sh
         Held::Share(row) if row.expires_ms.is_some_and(|at| at <= now) => Err(Refusal::Tombstoned),
         Held::Share(row) => Ok(*row),
     }
-}
-
-/// Lists the row under `key` in the table `index`, where [`prune`] finds it.
-pub(super) fn index_by_time(
-    kv: &mut dyn Kv,
-    index: u8,
-    at_ms: WallMs,
-    key: &[u8],
-) -> Result<(), KvError> {
-    kv.put(&rows::keyed(index, &[&at_ms.to_be_bytes(), &key[1..]]), &[])
-}
-
-/// Removes a few rows of `table` that `index` lists before `end_ms`.
-pub(super) fn prune(kv: &mut dyn Kv, table: u8, index: u8, end_ms: WallMs) -> Result<(), KvError> {
-    let end = rows::keyed(index, &[&end_ms.to_be_bytes()]);
-    for (old, _) in kv.scan(&[index], &end, PRUNED_PER_INSERT, false)? {
-        let id = old.get(end.len()..).ok_or_else(|| rows::malformed(&old))?;
-        kv.delete(&rows::keyed(table, &[id]))?;
-        kv.delete(&old)?;
-    }
-    Ok(())
 }
 
 fn outcome(refusal: Refusal) -> KeyOutcome {

@@ -5,8 +5,8 @@ use crate::command::reply::Effect;
 use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
 use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::moves::homes_that_left;
-use crate::state::rows::{self, ShareRow, Tombstone, VersionRow, VersionState};
-use crate::state::{epochs, view};
+use crate::state::rows::{ShareRow, VersionState};
+use crate::state::{epochs, tables, view};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{HomeId, PolicyId};
@@ -26,8 +26,7 @@ impl Run<'_> {
         }
         let mut done = 0;
         for item in &c.items {
-            let key = rows::share_key(&item.key_id);
-            let Some(mut row) = rows::get::<ShareRow>(self.kv, &key)? else {
+            let Some(mut row) = tables::SHARE.get(self.kv, item.key_id)? else {
                 continue;
             };
             let newer =
@@ -37,7 +36,7 @@ impl Run<'_> {
             let Some((_, version, wrapped)) = found.filter(|_| item.from != c.to) else { continue };
             (*version, *wrapped) = (c.to, item.wrapped.clone());
             drop(all);
-            rows::put(self.kv, &key, &row)?;
+            tables::SHARE.put(self.kv, item.key_id, &row)?;
             *self.live.entry(item.from).or_default() -= 1;
             *self.live.entry(c.to).or_default() += 1;
             done += 1;
@@ -60,8 +59,7 @@ impl Run<'_> {
             let refused = vec![StoreOutcome::HomeNotApproved; c.items.len()];
             return Ok(Effect::Stored(refused));
         }
-        let version: Option<VersionRow> =
-            rows::get(self.kv, &rows::version_key(KeyKind::Wrapping, c.version))?;
+        let version = tables::VERSION.get(self.kv, (KeyKind::Wrapping, c.version))?;
         if !version.is_some_and(|v| v.state == VersionState::InUse) {
             for i in &c.items {
                 draft.key(&i.chat, i.key_id, KeyOutcome::VersionGone, None);
@@ -109,12 +107,11 @@ impl Run<'_> {
         item: &StoreItem,
         approved: &mut BTreeSet<PolicyId>,
     ) -> Result<StoreOutcome, KvError> {
-        let stone: Option<Tombstone> = rows::get(self.kv, &rows::tombstone_key(&item.key_id))?;
+        let stone = tables::TOMBSTONE.get(self.kv, item.key_id)?;
         if stone.is_some() {
             return Ok(StoreOutcome::Tombstoned);
         }
-        let key = rows::share_key(&item.key_id);
-        if let Some(row) = rows::get::<ShareRow>(self.kv, &key)? {
+        if let Some(row) = tables::SHARE.get(self.kv, item.key_id)? {
             let same = is_same_share(&row, &c.home, item);
             return Ok(if same { StoreOutcome::AlreadyStored } else { StoreOutcome::Conflict });
         }
@@ -127,7 +124,7 @@ impl Run<'_> {
             return Ok(StoreOutcome::Tombstoned);
         }
         if !approved.contains(&item.policy) {
-            if self.kv.get(&rows::policy_key(&item.policy))?.is_none()
+            if !tables::POLICY.contains(self.kv, item.policy)?
                 || homes_that_left(self.kv, &item.policy)?.contains(&c.home)
             {
                 return Ok(StoreOutcome::PolicyNotApproved);
@@ -155,9 +152,9 @@ impl Run<'_> {
             newer: Vec::new(),
             dealt_into: [].into(),
         };
-        rows::put(self.kv, &key, &row)?;
+        tables::SHARE.put(self.kv, item.key_id, &row)?;
         if let Some(at) = item.expires_ms {
-            self.kv.put(&rows::expiry_key(at, &item.key_id), &[])?;
+            tables::EXPIRY.insert(self.kv, (at, item.key_id))?;
         }
         *self.live.entry(c.version).or_default() += 1;
         *self.keys_of_homes.entry(row.home).or_default() += 1;

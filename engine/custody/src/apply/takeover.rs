@@ -3,8 +3,8 @@
 use super::{Draft, Run};
 use crate::command::HomeCluster;
 use crate::command::reply::Effect;
-use crate::state::rows;
-use crate::state::takeovers::{takeover_key, takeover_time_key, takeovers};
+use crate::state::tables;
+use crate::state::takeovers::takeovers;
 use quorate_core::types::kv::KvError;
 use quorate_protocol::takeover::SignedTakeover;
 
@@ -28,8 +28,8 @@ impl Run<'_> {
         let Some(next) = takeovers(self.kv, home)?.with(c) else {
             return Ok(draft.refuse("a takeover with this or a higher number came first"));
         };
-        rows::put(self.kv, &takeover_key(home), &next)?;
-        rows::put(self.kv, &takeover_time_key(home), &draft.time_ms())?;
+        tables::TAKEOVER.put(self.kv, home, &next)?;
+        tables::TAKEOVER_TIME.put(self.kv, home, &draft.time_ms())?;
         Ok(Effect::Done)
     }
 }

@@ -5,12 +5,10 @@
 use super::Run;
 use crate::command::StoreItem;
 use crate::state::erasure::verify_deletion;
-use crate::state::rows::{self, ShareRow};
-use crate::state::{chains, epochs};
-use quorate_authz::membership::{ADMIN_KEY_MS_MAX, MembershipDelta, SignedTimer};
+use crate::state::{chains, epochs, tables};
+use quorate_authz::membership::{ADMIN_KEY_MS_MAX, SignedTimer};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, WallMs};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Earlier timers that are searched for the one of an old epoch.
 const EARLIER_TIMERS_MAX: usize = 64;
@@ -20,9 +18,6 @@ const EPOCH_KEYS_MAX: usize = 64;
 const EXEMPT_EPOCHS_MAX: usize = 8;
 /// Statements of a chat whose exemptions are counted. Older ones exempt nothing.
 const EXEMPTIONS_MAX: usize = 64;
-
-/// The date of a statement → the epochs that it exempted.
-type Exemptions = BTreeMap<WallMs, BTreeSet<EpochNo>>;
 
 impl Run<'_> {
     /// Returns whether the share may have its expiry, and counts an exemption that it needs.
@@ -44,8 +39,7 @@ impl Run<'_> {
         let mut timer = chat.timer;
         for _ in 0..EARLIER_TIMERS_MAX {
             let Some(later) = timer.filter(|timer| epoch < timer.from_epoch) else { break };
-            let before: Option<MembershipDelta> =
-                rows::get(self.kv, &rows::undo_key(&item.chat, later.number))?;
+            let before = tables::CHAT_UNDO.get(self.kv, (item.chat, later.number))?;
             timer = before.and_then(|before| before.head.timer);
         }
         let Some(timer) = timer else { return Ok(item.expires_ms.is_none()) };
@@ -87,8 +81,7 @@ impl Run<'_> {
         (chat, epoch): (&ChatId, EpochNo),
         signed_ms: WallMs,
     ) -> Result<bool, KvError> {
-        let key = rows::exemptions_key(chat, home);
-        let mut all: Exemptions = rows::get(self.kv, &key)?.unwrap_or_default();
+        let mut all = tables::EXEMPTIONS.get(self.kv, (chat, home))?.unwrap_or_default();
         all.entry(signed_ms).or_default().insert(epoch);
         if all.len() > EXEMPTIONS_MAX {
             all.pop_first();
@@ -96,7 +89,7 @@ impl Run<'_> {
         if all.get(&signed_ms).is_none_or(|epochs| epochs.len() > EXEMPT_EPOCHS_MAX) {
             return Ok(false);
         }
-        rows::put(self.kv, &key, &all).map(|()| true)
+        tables::EXEMPTIONS.put(self.kv, (chat, home), &all).map(|()| true)
     }
 }
 
@@ -104,7 +97,7 @@ impl Run<'_> {
 fn replaces_equal_key(kv: &dyn KvRead, home: &HomeId, item: &StoreItem) -> Result<bool, KvError> {
     let epoch = item.epoch..=item.epoch;
     for stored in epochs::scan(kv, (home, &item.chat), epoch, EPOCH_KEYS_MAX, true)? {
-        let row: Option<ShareRow> = rows::get(kv, &rows::share_key(&stored.key))?;
+        let row = tables::SHARE.get(kv, stored.key)?;
         if row.is_some_and(|row| row.expires_ms == item.expires_ms) {
             return Ok(true);
         }

@@ -8,7 +8,7 @@ use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::command::trust::{CUSTODIANS_MAX, Party, Unapproved};
-use crate::state::rows::{self, CUSTODIANS, CustodiansRow, HomeRow};
+use crate::state::{rows, tables};
 use quorate_authz::chain::Source;
 use quorate_authz::identity::{AuthorityRecord, ENTITY_BYTES_MAX};
 use quorate_authz::officers::{ApprovedCustodian, Bootstrap, Dependence, Floor};
@@ -105,7 +105,7 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         (home, ca): (&HomeId, &[u8; 32]),
     ) -> Result<bool, KvError> {
-        let row: Option<HomeRow> = rows::get(self.kv, &rows::home_row_key(home))?;
+        let row = tables::HOME.get(self.kv, home)?;
         let why = match row {
             Some(row) if row.ca == *ca => return Ok(false),
             Some(_) => "this custodian's officers approved this home with another CA",
@@ -124,7 +124,7 @@ impl Run<'_> {
         if c.source == Source::Client {
             return Ok(None);
         }
-        let row: Option<CustodiansRow> = rows::get(self.kv, &[CUSTODIANS])?;
+        let row = tables::CUSTODIANS.get(self.kv, ())?;
         let others = row.map(|r| r.others).unwrap_or_default();
         let stranger = |(id, key): &(&CustodianId, &[u8; 32])| {
             others.get(*id).is_none_or(|c| c.identity.0 != **key)

@@ -4,7 +4,7 @@ use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
 use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
 use crate::state::erasure::frozen_periods;
-use crate::state::rows::{self, COSIGNED, LOST};
+use crate::state::tables;
 use crate::state::witness::{
     COSIGNED_AGAIN_MS, CosignedBy, CosignedRow, LOST_MAX, LostRow, WitnessedRow, cosigned, lost,
     witnessed,
@@ -65,7 +65,7 @@ impl Run<'_> {
             head: SeenCheckpoint { size: new.size, root: new.root, time_s: time_ms / 1000 },
             note: c.note.clone(),
         };
-        rows::put(self.kv, &rows::witnessed_key(&c.log), &row)?;
+        tables::WITNESSED.put(self.kv, &c.log, &row)?;
         Ok(Ok(row.head))
     }
 
@@ -109,7 +109,7 @@ impl Run<'_> {
                 row.by.insert(witness.clone(), CosignedBy { size, time_s });
             }
         }
-        rows::put(self.kv, &[COSIGNED], &row)?;
+        tables::COSIGNED.put(self.kv, (), &row)?;
         Ok(Effect::Done)
     }
 
@@ -144,7 +144,7 @@ impl Run<'_> {
     fn close(&mut self, draft: &Draft<'_>, mut row: LostRow) -> Result<Effect, KvError> {
         row.noticed_ms = draft.time_ms();
         row.closed.get_or_insert(draft.entry.index);
-        rows::put(self.kv, &[LOST], &row)?;
+        tables::LOST.put(self.kv, (), &row)?;
         // A restriction in the lost part of the log may have cancelled any of them.
         self.cancel_waiting(|_, _| true)?;
         Ok(Effect::Done)
@@ -186,7 +186,7 @@ impl Run<'_> {
                 time_s: draft.time_ms() / 1000,
             };
             let row = WitnessedRow { head: seen, note: String::new() };
-            rows::put(self.kv, &rows::witnessed_key(&head.log), &row)?;
+            tables::WITNESSED.put(self.kv, &head.log, &row)?;
             return Ok(Effect::Done);
         }
         if !self.own_head(head.size, &head.root.0)? {
@@ -200,9 +200,9 @@ impl Run<'_> {
         // Not the present time: repeating this decision on an old image must not outdate later
         // checkpoints.
         row.reopened_ms = Some(row.noticed_ms);
-        rows::put(self.kv, &[LOST], &row)?;
+        tables::LOST.put(self.kv, (), &row)?;
         // The stored cosignatures belong to the lost history.
-        self.kv.delete(&[COSIGNED])?;
+        tables::COSIGNED.delete(self.kv, ())?;
         Ok(Effect::Done)
     }
 }

@@ -15,6 +15,8 @@ pub enum KeyKind {
     Wrapping,
 }
 
+quorate_core::key_part! { enum KeyKind { Sealing = 0, Wrapping = 1 } }
+
 impl KeyKind {
     /// Returns the name used in log entries, vault labels and status.
     pub fn as_str(self) -> &'static str {

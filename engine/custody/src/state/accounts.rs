@@ -1,8 +1,8 @@
 //! Queries about accounts: their statements on all branches, closings, and releases.
 
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
-use crate::state::rows::{self, ANNOUNCED, AccountRow, CLOSES, CLOSURE, CLOSURES, LinkRow};
-use crate::state::view;
+use crate::state::rows::{self, LinkRow};
+use crate::state::{tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
@@ -22,7 +22,7 @@ const ENTRIES_SEARCHED_MAX: u64 = 4_096;
 const RELEASES_PER_PAGE: usize = 64;
 
 pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountHistory>, KvError> {
-    rows::get(kv, &rows::history_key(id))
+    tables::HISTORY.get(kv, id)
 }
 
 /// Returns the account as it would be with this statement, or the refusal. Changes nothing.
@@ -117,17 +117,15 @@ pub fn account_branch(
 }
 
 fn link_at(kv: &dyn KvRead, id: &AccountId, position: usize) -> Result<LinkRow, KvError> {
-    let row = rows::get(kv, &rows::link_key(&ChainId::Account(*id), position as u64))?;
+    let row = tables::CHAIN.get(kv, (ChainId::Account(*id), position as u64))?;
     row.ok_or_else(|| KvError("a statement of an account is missing".into()))
 }
 
 /// Returns the changes that the feed names, from log entry `since` on if there are not too many.
 pub fn announced_changes(kv: &dyn KvRead, since: u64) -> Result<ChainChanges, KvError> {
     let mut from = since.max(Log::load(kv)?.size().saturating_sub(ANNOUNCED_ENTRIES));
-    let start = rows::keyed(ANNOUNCED, &[&from.to_be_bytes()]);
-    let found = kv.scan(&start, &[ANNOUNCED + 1], CHANGES_PER_FEED_MAX, true)?;
-    let chains: Vec<(ChainId, u64)> =
-        found.iter().map(|(_, row)| rows::decode(row)).collect::<Result<_, _>>()?;
+    let found = tables::ANNOUNCED.all().from(from).reverse().keys(kv, CHANGES_PER_FEED_MAX)?;
+    let chains = Vec::from_iter(found.into_iter().map(|(entry, chain)| (chain, entry)));
     if let Some((_, oldest)) = chains.get(CHANGES_PER_FEED_MAX - 1) {
         from = oldest + 1;
     }
@@ -136,39 +134,40 @@ pub fn announced_changes(kv: &dyn KvRead, since: u64) -> Result<ChainChanges, Kv
 
 /// Whether this custodian agrees at `now_ms` that the account is to be closed.
 pub fn is_due_to_close(kv: &dyn KvRead, id: &AccountId, now_ms: WallMs) -> Result<bool, KvError> {
-    let row: Option<AccountRow> = rows::get(kv, &rows::account_key(id))?;
+    let row = tables::ACCOUNT.get(kv, id)?;
     Ok(row.is_some_and(|row| row.closes_ms <= now_ms))
 }
 
+/// When an account is due to close, or 0 if it is closed.
+pub type ClosingKey = (WallMs, AccountId);
+
 /// Returns the next page of accounts whose closing is due but not complete.
 ///
-/// `cursor` starts empty, and is empty again after the last page.
+/// `cursor` starts as `None`, and is `None` again after the last page.
 pub fn due_to_close(
     kv: &dyn KvRead,
     now_ms: WallMs,
-    cursor: &mut Vec<u8>,
+    cursor: &mut Option<ClosingKey>,
 ) -> Result<Vec<AccountId>, KvError> {
-    let end = rows::keyed(CLOSES, &[&now_ms.saturating_add(1).to_be_bytes()]);
-    let found = kv.scan(&rows::keyed(CLOSES, &[cursor]), &end, ACCOUNTS_PER_PAGE, false)?;
-    *cursor = found.get(ACCOUNTS_PER_PAGE - 1).map_or(Vec::new(), |(key, _)| key[1..].to_vec());
-    found.iter().map(|(key, _)| rows::suffix(key, 9).map(AccountId)).collect()
+    let due = tables::CLOSES.all().from::<ClosingKey>(cursor.unwrap_or_default()).through(now_ms);
+    let found = due.keys(kv, ACCOUNTS_PER_PAGE)?;
+    *cursor = found.get(ACCOUNTS_PER_PAGE - 1).copied();
+    Ok(found.into_iter().map(|(_, account)| account).collect())
 }
 
 pub fn closure_count(kv: &dyn KvRead) -> Result<u64, KvError> {
-    let last = kv.scan(&[CLOSURE], &[CLOSURE + 1], 1, true)?.pop();
-    last.map_or(Ok(0), |(key, _)| Ok(u64::from_be_bytes(rows::suffix(&key, 1)?) + 1))
+    Ok(tables::CLOSURE.all().reverse().first(kv)?.map_or(0, |(number, _)| number + 1))
 }
 
 /// Returns a page of the closed accounts in order of closing, without the first `skip`.
 pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvError> {
-    let found = kv.scan(&rows::closure_key(skip), &[CLOSURE + 1], ACCOUNTS_PER_PAGE, false)?;
-    found.iter().map(|(_, row)| rows::decode(row)).collect()
+    tables::CLOSURE.all().from(skip).values(kv, ACCOUNTS_PER_PAGE)
 }
 
 /// Whether closed accounts have left a chat without anybody who can read or join it.
 pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
     let is_private = chains::chat(kv, chat)?.is_some_and(|head| head.public_from.is_none());
-    Ok(is_private && CLOSURES.is_deserted(kv, chat)?)
+    Ok(is_private && tables::CLOSURES.is_deserted(kv, chat)?)
 }
 
 /// Searches a part of the log for the requests of keys that `home` made for `account`.

@@ -4,7 +4,7 @@
 //! remain valid, and a saved copy of an entry can still be verified.
 
 use crate::command::Prune;
-use crate::state::rows::{self, AUDITED, PRUNED, get};
+use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AuditorId, CheckpointRef, HomeId, WallMs};
 use quorate_log::publish::WIDTH;
@@ -44,20 +44,20 @@ pub(crate) struct SweepRow {
     pub due_ms: WallMs,
     /// By this time, the rows of all pruned entries are old enough to expire.
     pub until_ms: WallMs,
-    /// The key at which the current pass continues.
+    /// The stored key, of any table, at which the current pass continues.
     pub next: Vec<u8>,
 }
 
 pub(crate) fn due_sweep(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<SweepRow>, KvError> {
-    Ok(get::<SweepRow>(kv, &[rows::SWEEP])?.filter(|sweep| sweep.due_ms <= now_ms))
+    Ok(tables::SWEEP.get(kv, ())?.filter(|sweep| sweep.due_ms <= now_ms))
 }
 
 pub fn audited(kv: &dyn KvRead) -> Result<Option<AuditedRow>, KvError> {
-    get(kv, &[AUDITED])
+    tables::AUDITED.get(kv, ())
 }
 
 pub fn pruned(kv: &dyn KvRead) -> Result<Option<PrunedRow>, KvError> {
-    get(kv, &[PRUNED])
+    tables::PRUNED.get(kv, ())
 }
 
 /// Returns the index of the first entry that was not pruned.
@@ -67,7 +67,7 @@ pub fn kept_from(kv: &dyn KvRead) -> Result<u64, KvError> {
 
 /// Returns the index of the first entry whose disclosed fields have not expired.
 pub(crate) fn fields_kept_from(kv: &dyn KvRead) -> Result<u64, KvError> {
-    Ok(kept_from(kv)?.max(get(kv, &[rows::FIELDS_KEPT])?.unwrap_or(0)))
+    Ok(kept_from(kv)?.max(tables::FIELDS_KEPT.get(kv, ())?.unwrap_or(0)))
 }
 
 /// Returns whether disclosed fields or rows have to be erased for their age.
@@ -82,7 +82,7 @@ pub fn fields_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> 
 
 /// Returns the recorded tip of a home's register of metadata disclosures.
 pub fn register_row(kv: &dyn KvRead, home: &HomeId) -> Result<Option<DisclosureSeen>, KvError> {
-    get(kv, &rows::register_key(home))
+    tables::REGISTER.get(kv, home)
 }
 
 pub(crate) fn entry_time(kv: &dyn KvRead, index: u64) -> Result<WallMs, KvError> {

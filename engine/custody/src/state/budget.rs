@@ -1,7 +1,7 @@
 //! Token buckets in replicated state, refilled by entry time.
 
-use crate::state::erasure::budget::forget_erasures;
-use crate::state::rows::{BUDGET, get, put};
+use crate::state::retention::{Age, Expires};
+use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
 use serde::{Deserialize, Serialize};
@@ -64,21 +64,63 @@ pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
+/// Whose bucket of a [`Budget`] pays.
+#[derive(Clone, Debug)]
+pub(crate) enum Spender {
+    /// All who have no bucket of their own.
+    Anybody,
+    Account(AccountId),
+    Home(HomeId),
+    HomeNode(HomeId, NodeId),
+    /// A home's restore drills.
+    Drills(HomeId),
+    /// A home's moves of shares.
+    Moves(HomeId),
+}
+
+quorate_core::key_part! {
+    enum Spender {
+        Anybody = 0,
+        Account(account) = 1,
+        Home(home) = 2,
+        HomeNode(home, node) = 3,
+        Drills(home) = 4,
+        Moves(home) = 5,
+    }
+}
+
 #[derive(Serialize, Deserialize)]
-struct BucketRow {
+pub(crate) struct BucketRow {
     /// Tokens times [`HOUR_MS`], so that refilling by the millisecond loses nothing.
     level: u64,
     time_ms: WallMs,
 }
 
+impl Expires for BucketRow {
+    /// A bucket that was unused for a year is full, like one without a row.
+    fn remainder(self, age: Age) -> Option<Self> {
+        (self.time_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
 impl Budget {
-    fn key(&self, subject: &[u8]) -> Vec<u8> {
-        [&[BUDGET, self.id], subject].concat()
+    fn load(&self, kv: &dyn KvRead, spender: &Spender) -> Result<Option<BucketRow>, KvError> {
+        match spender {
+            Spender::Account(account) => tables::ACCOUNT_BUCKET.get(kv, (account, self.id)),
+            other => tables::BUDGET.get(kv, (self.id, other)),
+        }
     }
 
-    fn level(&self, kv: &dyn KvRead, subject: &[u8], time_ms: WallMs) -> Result<u64, KvError> {
+    fn store(&self, kv: &mut dyn Kv, spender: &Spender, row: &BucketRow) -> Result<(), KvError> {
+        match spender {
+            Spender::Account(account) => tables::ACCOUNT_BUCKET.put(kv, (account, self.id), row),
+            other => tables::BUDGET.put(kv, (self.id, other), row),
+        }
+    }
+
+    fn level(&self, kv: &dyn KvRead, spender: &Spender, time_ms: WallMs) -> Result<u64, KvError> {
         let full = self.capacity * HOUR_MS;
-        let row = get::<BucketRow>(kv, &self.key(subject))?;
+        let row = self.load(kv, spender)?;
         Ok(row.map_or(full, |r| {
             let back = time_ms.saturating_sub(r.time_ms).saturating_mul(self.per_hour);
             r.level.saturating_add(back).min(full)
@@ -92,43 +134,29 @@ impl Budget {
         time_ms: WallMs,
         n: u64,
     ) -> Result<Result<(), u64>, KvError> {
-        self.spend_for(kv, &[], time_ms, n)
+        self.spend_for(kv, &Spender::Anybody, time_ms, n)
     }
 
-    /// Like [`Self::spend`], from the bucket of `subject`.
+    /// Like [`Self::spend`], from the bucket of `spender`.
     pub(crate) fn spend_for(
         &self,
         kv: &mut dyn Kv,
-        subject: &[u8],
+        spender: &Spender,
         time_ms: WallMs,
         n: u64,
     ) -> Result<Result<(), u64>, KvError> {
         if n == 0 {
             return Ok(Ok(()));
         }
-        let level = self.level(kv, subject, time_ms)?;
+        let level = self.level(kv, spender, time_ms)?;
         let cost = n * HOUR_MS;
         if level < cost {
             return Ok(Err((cost - level).div_ceil(self.per_hour)));
         }
         let level = level - cost;
-        put(kv, &self.key(subject), &BucketRow { level, time_ms })?;
+        self.store(kv, spender, &BucketRow { level, time_ms })?;
         Ok(Ok(()))
     }
-}
-
-/// Removes an account's buckets that were last used before `before_ms`, and so are full.
-pub(crate) fn forget_account(
-    kv: &mut dyn Kv,
-    account: &AccountId,
-    before_ms: WallMs,
-) -> Result<(), KvError> {
-    for key in [ACCOUNT_BUDGET, REFUSAL_BUDGET, REPETITION_BUDGET].map(|b| b.key(&account.0)) {
-        if get::<BucketRow>(kv, &key)?.is_some_and(|row| row.time_ms < before_ms) {
-            kv.delete(&key)?;
-        }
-    }
-    forget_erasures(kv, account, before_ms)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -142,7 +170,7 @@ pub struct Exhausted {
 /// The three buckets that limit a release. A key takes a token from all of them or from none.
 pub struct ReleaseBudget {
     time_ms: WallMs,
-    buckets: [(Budget, Vec<u8>, u64); 3],
+    buckets: [(Budget, Spender, u64); 3],
     /// The part of the account's level that this release must leave.
     account_reserve: u64,
     taken: bool,
@@ -156,7 +184,7 @@ impl ReleaseBudget {
         home: &HomeId,
         node: NodeId,
     ) -> Result<Self, KvError> {
-        let node = [&node.to_be_bytes(), home.as_str().as_bytes()].concat();
+        let node = Spender::HomeNode(home.clone(), node);
         Self::open_with(kv, time_ms, account, (HOME_NODE_BUDGET, node))
     }
 
@@ -167,7 +195,7 @@ impl ReleaseBudget {
         account: &AccountId,
         home: &HomeId,
     ) -> Result<Self, KvError> {
-        let drills = (DRILL_BUDGET, home.as_str().as_bytes().to_vec());
+        let drills = (DRILL_BUDGET, Spender::Drills(home.clone()));
         let account_reserve = ACCOUNT_BUDGET.capacity / 2 * HOUR_MS;
         Ok(Self { account_reserve, ..Self::open_with(kv, time_ms, account, drills)? })
     }
@@ -176,18 +204,18 @@ impl ReleaseBudget {
         kv: &dyn KvRead,
         time_ms: WallMs,
         account: &AccountId,
-        caller: (Budget, Vec<u8>),
+        caller: (Budget, Spender),
     ) -> Result<Self, KvError> {
-        let bucket = |budget: Budget, subject: Vec<u8>| {
-            let level = budget.level(kv, &subject, time_ms)?;
-            Ok((budget, subject, level))
+        let bucket = |budget: Budget, spender: Spender| {
+            let level = budget.level(kv, &spender, time_ms)?;
+            Ok((budget, spender, level))
         };
         Ok(Self {
             time_ms,
             buckets: [
-                bucket(ACCOUNT_BUDGET, account.0.to_vec())?,
+                bucket(ACCOUNT_BUDGET, Spender::Account(*account))?,
                 bucket(caller.0, caller.1)?,
-                bucket(OVERALL_BUDGET, Vec::new())?,
+                bucket(OVERALL_BUDGET, Spender::Anybody)?,
             ],
             account_reserve: 0,
             taken: false,
@@ -214,9 +242,9 @@ impl ReleaseBudget {
         if !self.taken {
             return Ok(());
         }
-        for (budget, subject, level) in &self.buckets {
+        for (budget, spender, level) in &self.buckets {
             let row = BucketRow { level: *level, time_ms: self.time_ms };
-            put(kv, &budget.key(subject), &row)?;
+            budget.store(kv, spender, &row)?;
         }
         Ok(())
     }
@@ -270,16 +298,16 @@ mod tests {
     #[test]
     fn a_node_and_all_together_run_dry_whoever_asks() {
         let mut kv = MemKv::default();
-        let dry = |budget: Budget, subject: &[u8], kv: &mut MemKv| {
+        let dry = |budget: Budget, spender: &Spender, kv: &mut MemKv| {
             let (level, time_ms) = (0, 1000);
-            put(kv, &budget.key(subject), &BucketRow { level, time_ms }).unwrap();
+            budget.store(kv, spender, &BucketRow { level, time_ms }).unwrap();
         };
-        let node = [&1u64.to_be_bytes(), b"ae".as_slice()].concat();
+        let node = Spender::HomeNode(HomeId::new("ae").unwrap(), 1);
         dry(HOME_NODE_BUDGET, &node, &mut kv);
         let name = |r: Result<(), Exhausted>| r.map_err(|s| s.of.name);
         assert_eq!(name(open(&kv, 1000, 1, 1).take()), Err("home node"));
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Ok(()));
-        dry(OVERALL_BUDGET, &[], &mut kv);
+        dry(OVERALL_BUDGET, &Spender::Anybody, &mut kv);
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Err("overall"));
         // An unused budget is not written to the store.
         let before = kv.clone();

@@ -1,13 +1,11 @@
 //! Queries about account chains and chat chains.
 
-use crate::state::rows::{
-    self, AccountRow, CHAIN, CHANGED, CUSTODIANS, ChatRow, CustodiansRow, DISPUTED, FORK, ForkRow,
-    HomeRow, LinkRow, get,
-};
+use crate::state::rows::{CustodiansRow, ForkRow, HomeRow};
+use crate::state::tables;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
-use quorate_authz::membership::{ChatHead, ChatPayload, Member};
+use quorate_authz::membership::{ChatHead, ChatPayload};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
@@ -34,7 +32,7 @@ pub struct ChainTip {
 }
 
 pub fn account(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountState>, KvError> {
-    Ok(get::<AccountRow>(kv, &rows::account_key(id))?.map(|row| row.state))
+    Ok(tables::ACCOUNT.get(kv, id)?.map(|row| row.state))
 }
 
 pub fn device(
@@ -48,12 +46,12 @@ pub fn device(
 }
 
 pub fn chat(kv: &dyn KvRead, id: &ChatId) -> Result<Option<ChatHead>, KvError> {
-    Ok(get::<ChatRow>(kv, &rows::chat_key(id))?.map(|row| row.head))
+    Ok(tables::CHAT_HEAD.get(kv, id)?.map(|row| row.head))
 }
 
 /// Returns the account that created a chat, also if it has left.
 pub(crate) fn creator(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
-    let first: Option<LinkRow> = rows::get(kv, &rows::link_key(&ChainId::Chat(*chat), 0))?;
+    let first = tables::CHAIN.get(kv, (ChainId::Chat(*chat), 0))?;
     Ok(match first.map(|link| link.envelope.read("chat statement")) {
         Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis.creator),
         _ => None,
@@ -65,14 +63,14 @@ pub fn member(
     id: &ChatId,
     account: &AccountId,
 ) -> Result<MemberStanding, KvError> {
-    if kv.get(&rows::fork_key(&ChainId::Chat(*id)))?.is_some() {
+    if tables::FORK.contains(kv, id)? {
         return Ok(MemberStanding::Forked);
     }
-    if kv.get(&rows::chat_key(id))?.is_none() {
+    if !tables::CHAT_HEAD.contains(kv, id)? {
         return Ok(MemberStanding::UnknownChat);
     }
-    let mut row: Option<Member> = get(kv, &rows::member_key(id, account))?;
-    if let Some(succession) = rows::CLOSURES.succession(kv, id)? {
+    let mut row = tables::MEMBER.get(kv, (id, account))?;
+    if let Some(succession) = tables::CLOSURES.succession(kv, id)? {
         row = row.map(|member| succession.promote(account, member));
     }
     Ok(row.map_or(MemberStanding::NotMember, |m| MemberStanding::Member {
@@ -82,22 +80,22 @@ pub fn member(
 }
 
 pub fn home_row(kv: &dyn KvRead, id: &HomeId) -> Result<Option<HomeRow>, KvError> {
-    get(kv, &rows::home_row_key(id))
+    tables::HOME.get(kv, id)
 }
 
 pub fn custodians(kv: &dyn KvRead) -> Result<Option<CustodiansRow>, KvError> {
-    get(kv, &[CUSTODIANS])
+    tables::CUSTODIANS.get(kv, ())
 }
 
 pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, KvError> {
     let head = match chain {
         ChainId::Account(id) => {
-            get::<AccountRow>(kv, &rows::account_key(id))?.map(|r| (r.state.head, r.last, r.digest))
+            tables::ACCOUNT.get(kv, id)?.map(|r| (r.state.head, r.last, r.digest))
         }
         ChainId::Chat(id) => self::chat(kv, id)?.map(|c| (c.head, c.head.number, c.head.hash.0)),
     };
     let Some((head, last, digest)) = head else { return Ok(None) };
-    let link: Option<LinkRow> = get(kv, &rows::link_key(chain, last))?;
+    let link = tables::CHAIN.get(kv, (chain, last))?;
     let link = link.ok_or_else(|| KvError("a chain's newest statement is missing".into()))?;
     Ok(Some(ChainTip {
         chain: *chain,
@@ -105,17 +103,15 @@ pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, K
         hash: head.hash,
         entry: link.entry,
         time_ms: link.time_ms,
-        forked: kv.get(&rows::fork_key(chain))?.is_some(),
+        forked: matches!(chain, ChainId::Chat(chat) if tables::FORK.contains(kv, chat)?),
         digest,
     }))
 }
 
 /// Returns the tips of the chains that changed at or after log entry `since`, oldest first.
 pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<ChainTip>, KvError> {
-    let from = rows::changed_key(since);
     let mut out = Vec::new();
-    for (_, value) in kv.scan(&from, &[CHANGED + 1], limit, false)? {
-        let chain: ChainId = rows::decode(&value)?;
+    for chain in tables::CHANGED.all().from(since).values(kv, limit)? {
         let head = chain_tip(kv, &chain)?;
         out.push(head.ok_or_else(|| KvError("a changed chain has no tip".into()))?);
     }
@@ -124,18 +120,14 @@ pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<Ch
 
 /// Returns the statements from position `from` on, up to [`STATEMENTS_BYTES_MAX`].
 pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Envelope>, KvError> {
-    let start = rows::link_key(chain, from);
-    let mut end = rows::link_key(chain, u64::MAX);
-    end.push(0);
-    debug_assert_eq!(start.first(), Some(&CHAIN));
+    let links = tables::CHAIN.under(chain).from((chain, from));
     let (mut out, mut bytes) = (Vec::new(), 0);
-    for (_, value) in kv.scan(&start, &end, STATEMENTS_MAX, false)? {
+    for (_, value) in links.raw(kv, STATEMENTS_MAX)? {
         bytes += value.len();
         if bytes > STATEMENTS_BYTES_MAX && !out.is_empty() {
             break;
         }
-        let link: LinkRow = rows::decode(&value)?;
-        out.push(link.envelope);
+        out.push(tables::CHAIN.decode_row(value)?.envelope);
     }
     Ok(out)
 }
@@ -145,7 +137,7 @@ pub fn chat_statement_hash(
     chat: &ChatId,
     number: u64,
 ) -> Result<Option<StatementHash>, KvError> {
-    let row: Option<LinkRow> = get(kv, &rows::link_key(&ChainId::Chat(*chat), number))?;
+    let row = tables::CHAIN.get(kv, (ChainId::Chat(*chat), number))?;
     Ok(row.map(|r| StatementHash(r.envelope.hash())))
 }
 
@@ -155,31 +147,29 @@ pub fn kept_statement(
     chat: &ChatId,
     number: u64,
 ) -> Result<Option<StatementHash>, KvError> {
-    get(kv, &rows::kept_key(chat, number))
+    tables::KEPT.get(kv, (chat, number))
 }
 
 /// Whether officers ever chose a branch of this chat.
 pub fn has_settlement(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
-    Ok(!rows::scan_pairs(kv, rows::KEPT, &chat.0, 1)?.is_empty())
+    tables::KEPT.under(chat).any(kv)
 }
 
 /// Returns the chats that lack a statement which officers chose.
 pub fn settling_chats(kv: &dyn KvRead) -> Result<Vec<ChatId>, KvError> {
-    let found = rows::scan(kv, rows::SETTLING, FORKS_READ_MAX)?;
-    found.iter().map(|(key, _)| rows::suffix(key, 1).map(ChatId)).collect()
+    tables::SETTLING.all().keys(kv, FORKS_READ_MAX)
 }
 
 /// Returns the forked chats.
 pub fn forks(kv: &dyn KvRead) -> Result<Vec<(ChatId, ForkRow)>, KvError> {
-    let found = kv.scan(&[FORK], &[FORK + 1], FORKS_READ_MAX, false)?;
-    found.iter().map(|(k, v)| Ok((ChatId(rows::suffix(k, 2)?), rows::decode(v)?))).collect()
+    tables::FORK.all().rows(kv, FORKS_READ_MAX)
 }
 
 /// Returns the accounts with a fork that the rules could not settle.
 pub fn disputed_accounts(kv: &dyn KvRead) -> Result<Vec<AccountState>, KvError> {
     let mut out = Vec::new();
-    for (key, _) in rows::scan(kv, DISPUTED, FORKS_READ_MAX)? {
-        out.extend(account(kv, &AccountId(rows::suffix(&key, 1)?))?);
+    for id in tables::DISPUTED.all().keys(kv, FORKS_READ_MAX)? {
+        out.extend(account(kv, &id)?);
     }
     Ok(out)
 }

@@ -7,7 +7,7 @@
 //! Any approved home can store keys under any chat's id. A chat's rows are therefore ordered by
 //! home first, so that one home's keys never use up the limit of a search for another's.
 
-use crate::state::rows::{self, CHAT_EPOCH, INDEXED};
+use crate::state::tables;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId};
@@ -18,7 +18,7 @@ const ROWS_PER_PERIOD: u64 = 32_768;
 
 /// Counts the rows that were ever inserted.
 fn inserted(kv: &dyn KvRead) -> Result<u64, KvError> {
-    Ok(rows::get(kv, &[INDEXED])?.unwrap_or(0))
+    Ok(tables::INDEXED.get(kv, ())?.unwrap_or(0))
 }
 
 fn period_of(row: u64) -> u32 {
@@ -32,23 +32,8 @@ fn periods(kv: &dyn KvRead) -> Result<RangeInclusive<u32>, KvError> {
 /// A chat, and the home that stored keys for it.
 pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
 
-/// The epoch and the key id, with which the key of a row ends.
-const SUFFIX_BYTES: usize = KeyEpoch::LEN + KeyId::LEN;
-
-fn home_prefix(period: u32, (home, chat): HomeChat<'_>) -> Vec<u8> {
-    rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0, home.as_str().as_bytes(), &[0]])
-}
-
-fn row_key(period: u32, of: HomeChat<'_>, epoch: KeyEpoch, key: &KeyId) -> Vec<u8> {
-    [&home_prefix(period, of)[..], &epoch.to_bytes(), &key.0].concat()
-}
-
-pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<StoredEpoch, KvError> {
-    let [purpose, a, b, c, d, id @ ..] =
-        rows::suffix::<SUFFIX_BYTES>(key, key.len().saturating_sub(SUFFIX_BYTES))?;
-    let epoch = KeyEpoch::from_bytes([purpose, a, b, c, d]).ok_or_else(|| rows::malformed(key))?;
-    Ok(StoredEpoch { epoch, stored_ms: rows::decode(value)?, key: KeyId(id) })
-}
+/// A place in the index: period, chat, home, epoch and key.
+pub type EpochKey = (u32, ChatId, HomeId, KeyEpoch, KeyId);
 
 pub(crate) fn insert(
     kv: &mut dyn Kv,
@@ -60,23 +45,23 @@ pub(crate) fn insert(
     }
     let before = inserted(kv)?;
     for (chat, stored) in new {
-        let key = row_key(period_of(before), (home, chat), stored.epoch, &stored.key);
-        rows::put(kv, &key, &stored.stored_ms)?;
+        let key = (period_of(before), chat, home, stored.epoch, stored.key);
+        tables::CHAT_EPOCH.put(kv, key, &stored.stored_ms)?;
     }
-    rows::put(kv, &[INDEXED], &(before + new.len() as u64))
+    tables::INDEXED.put(kv, (), &(before + new.len() as u64))
 }
 
 /// Removes a key's row. Searches from the newest period, so it is cheap for a recent key.
 pub(crate) fn remove(
     kv: &mut dyn Kv,
-    of: HomeChat<'_>,
+    (home, chat): HomeChat<'_>,
     epoch: KeyEpoch,
     id: &KeyId,
 ) -> Result<(), KvError> {
     for period in periods(kv)?.rev() {
-        let key = row_key(period, of, epoch, id);
-        if kv.get(&key)?.is_some() {
-            return kv.delete(&key);
+        let key = (period, chat, home, epoch, id);
+        if tables::CHAT_EPOCH.contains(kv, key)? {
+            return tables::CHAT_EPOCH.delete(kv, key);
         }
     }
     Ok(())
@@ -90,12 +75,12 @@ pub(crate) fn content_from(first: EpochNo) -> RangeInclusive<KeyEpoch> {
 /// Returns up to `limit` of a home's keys of a chat, ordered by epoch and key id.
 pub(crate) fn scan(
     kv: &dyn KvRead,
-    of: HomeChat<'_>,
+    (home, chat): HomeChat<'_>,
     epochs: RangeInclusive<KeyEpoch>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
-    merge(kv, periods(kv)?.map(|period| home_prefix(period, of)), epochs, limit, reverse)
+    merge(kv, chat, periods(kv)?.map(|period| (period, home)), epochs, limit, reverse)
 }
 
 /// Like [`scan`], for the keys of all homes together.
@@ -106,33 +91,34 @@ pub(crate) fn scan_all_homes(
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
-    let mut prefixes = Vec::new();
+    let mut places = Vec::new();
     for period in periods(kv)? {
-        let mut from = rows::keyed(CHAT_EPOCH, &[&period.to_be_bytes(), &chat.0]);
-        // Names are ASCII.
-        let to = [&from[..], &[0xff]].concat();
-        while let Some((mut prefix, _)) = kv.scan(&from, &to, 1, false)?.pop() {
-            prefix.truncate(prefix.len().saturating_sub(SUFFIX_BYTES));
-            from = [&prefix[..], &[0xff; SUFFIX_BYTES + 1]].concat();
-            prefixes.push(prefix);
+        let mut rest = tables::CHAT_EPOCH.under::<(u32, ChatId)>((period, chat)).reverse();
+        while let Some(((_, _, home, ..), _)) = rest.first(kv)? {
+            rest = rest.before((period, chat, &home));
+            places.push((period, home));
         }
     }
-    merge(kv, prefixes.into_iter(), epochs, limit, reverse)
+    places.sort();
+    merge(kv, chat, places.iter().map(|(period, home)| (*period, home)), epochs, limit, reverse)
 }
 
-fn merge(
+/// Reads the chat's keys in each pair of a period and a home.
+fn merge<'a>(
     kv: &dyn KvRead,
-    prefixes: impl Iterator<Item = Vec<u8>>,
+    chat: &ChatId,
+    places: impl Iterator<Item = (u32, &'a HomeId)>,
     epochs: RangeInclusive<KeyEpoch>,
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
     let mut found = Vec::new();
-    for prefix in prefixes.filter(|_| !epochs.is_empty()) {
-        let start = [&prefix[..], &epochs.start().to_bytes()].concat();
-        let end = [&prefix[..], &epochs.end().to_bytes(), &[0xff; KeyId::LEN + 1]].concat();
-        for (key, value) in kv.scan(&start, &end, limit, reverse)? {
-            found.push(decode(&key, &value)?);
+    for (period, home) in places.filter(|_| !epochs.is_empty()) {
+        let [start, end] = [epochs.start(), epochs.end()].map(|epoch| (period, chat, home, epoch));
+        let range = tables::CHAT_EPOCH.all().from(start).through(end);
+        let range = if reverse { range.reverse() } else { range };
+        for ((.., epoch, key), stored_ms) in range.rows(kv, limit)? {
+            found.push(StoredEpoch { epoch, stored_ms, key });
         }
         found.sort_by(|a, b| {
             let order = (a.epoch, a.key).cmp(&(b.epoch, b.key));
@@ -161,11 +147,13 @@ mod tests {
         .unwrap();
         // A share may arrive after those of later epochs.
         for (period, epoch) in [(0, 2), (0, 5), (1, 9), (3, 0), (3, 3)] {
-            rows::put(&mut kv, &[INDEXED], &(period * ROWS_PER_PERIOD)).unwrap();
+            tables::INDEXED.put(&mut kv, (), &(period * ROWS_PER_PERIOD)).unwrap();
             let epoch = KeyEpoch::Content(epoch);
             let stored = || StoredEpoch { epoch, stored_ms: period, key };
             insert(&mut kv, &home, &[(chat, stored()), (ChatId([2; 32]), stored())]).unwrap();
-            assert!(kv.0.contains_key(&row_key(period as u32, (&home, &chat), epoch, &key)));
+            assert!(
+                tables::CHAT_EPOCH.contains(&kv, (period as u32, chat, &home, epoch, key)).unwrap()
+            );
         }
         let admin_key = StoredEpoch { epoch: KeyEpoch::Admin(1), stored_ms: 0, key };
         insert(&mut kv, &home, &[(chat, admin_key)]).unwrap();

@@ -5,8 +5,7 @@
 
 use crate::command::{Move, MoveStep};
 use crate::state::erasure::blocked;
-use crate::state::erasure::pending::{Cancellation, cancellation_key};
-use crate::state::rows::{self, HELD_BATCH, HELD_RETIREMENT};
+use crate::state::tables;
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId, WallMs};
@@ -16,18 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Forgets a batch, and returns the chats that it waited for.
 pub(crate) fn take_held(kv: &mut dyn Kv, batch: &Batch) -> Result<BTreeSet<ChatId>, KvError> {
     let (hash, mut chats) = (batch.hash(), BTreeSet::new());
-    let command_key = rows::keyed(HELD_RETIREMENT, &[&hash]);
-    if kv.get(&command_key)?.is_none() {
+    if !tables::HELD_RETIREMENT.contains(kv, hash)? {
         return Ok(chats);
     }
     for key in &batch.keys {
-        let index_key = rows::keyed(HELD_BATCH, &[&key.chat.0, &hash]);
-        if kv.get(&index_key)?.is_some() {
-            kv.delete(&index_key)?;
+        if tables::HELD_BATCH.contains(kv, (key.chat, hash))? {
+            tables::HELD_BATCH.delete(kv, (key.chat, hash))?;
             chats.insert(key.chat);
         }
     }
-    kv.delete(&command_key).map(|()| chats)
+    tables::HELD_RETIREMENT.delete(kv, hash).map(|()| chats)
 }
 
 /// Remembers `command` if a hold `kept` shares. A freeze only prolongs the wait of `waited`.
@@ -47,23 +44,22 @@ pub(crate) fn remember_held(
     }
     let hash = command.batch.hash();
     for chat in chats {
-        kv.put(&rows::keyed(HELD_BATCH, &[&chat.0, &hash]), &[])?;
+        tables::HELD_BATCH.insert(kv, (chat, hash))?;
     }
-    rows::put(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]), &(entry, command))
+    tables::HELD_RETIREMENT.put(kv, hash, &(entry, command.clone()))
 }
 
 /// Returns a retirement to repeat, because the hold of one of its chats has ended.
 pub fn due_retirement(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<Move>, KvError> {
-    let mut from = vec![HELD_BATCH];
-    while let Some((key, _)) = kv.scan(&from, &[HELD_BATCH + 1], 1, false)?.pop() {
-        let chat = ChatId(*key[1..].first_chunk().ok_or_else(|| rows::malformed(&key))?);
-        let hash: [u8; 32] = rows::suffix(&key, 1 + chat.0.len())?;
+    let mut after = None;
+    while let Some(((chat, hash), _)) = tables::HELD_BATCH.all().resume(after).first(kv)? {
         if blocked(kv, &chat, now_ms)?.is_none()
-            && let Some((entry, command)) = rows::get(kv, &rows::keyed(HELD_RETIREMENT, &[&hash]))?
+            && let Some((entry, command)) = tables::HELD_RETIREMENT.get(kv, hash)?
         {
             return keep_cancelled(kv, entry, command).map(Some);
         }
-        from = rows::keyed(HELD_BATCH, &[&chat.0, &[0xff; 33]]);
+        // The chat's other batches wait for the same hold.
+        after = Some((chat, [u8::MAX; 32]));
     }
     Ok(None)
 }
@@ -74,7 +70,7 @@ fn keep_cancelled(kv: &dyn KvRead, entry: u64, mut command: Move) -> Result<Move
     for key in &command.batch.keys {
         for scope in [ErasureScope::Home(command.batch.home.clone()), ErasureScope::Chat(key.chat)]
         {
-            let latest: Option<Cancellation> = rows::get(kv, &cancellation_key(&scope))?;
+            let latest = tables::CANCELLATION.get(kv, scope)?;
             keep.extend(latest.is_some_and(|row| entry < row.entry).then_some(key.key_id));
         }
     }

@@ -6,10 +6,10 @@
 //! after its custodian was switched off.
 
 use crate::command::{InheritFreeze, PeerFreezes};
-use crate::state::chains;
 use crate::state::moves::approvals;
 use crate::state::rows::{self, FreezeOrigin};
 use crate::state::view::{self, FREEZES_MAX};
+use crate::state::{chains, tables};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, PolicyId, WallMs};
@@ -40,7 +40,7 @@ pub fn freeze_report(kv: &dyn KvRead) -> Result<FreezeReport, KvError> {
 pub fn move_receivers(kv: &dyn KvRead, now_ms: WallMs) -> Result<BTreeSet<CustodianId>, KvError> {
     let mut all = BTreeSet::new();
     for (from, approval) in approvals(kv)? {
-        if now_ms < approval.end_ms && kv.get(&rows::policy_key(&from))?.is_some() {
+        if now_ms < approval.end_ms && tables::POLICY.contains(kv, from)? {
             all.extend(approval.receivers);
         }
     }
@@ -76,7 +76,7 @@ pub(crate) fn stored_report(
     kv: &dyn KvRead,
     peer: &CustodianId,
 ) -> Result<Option<FreezeReport>, KvError> {
-    rows::get(kv, &rows::peer_freezes_key(peer))
+    tables::PEER_FREEZES.get(kv, peer)
 }
 
 /// Returns the command that stores what is new in a report. It keeps only `watched` policies.

@@ -2,7 +2,7 @@
 
 use crate::state::erasure::pending::pending;
 use crate::state::view::{self, Held};
-use crate::state::{chains, epochs, rows};
+use crate::state::{chains, epochs, rows, tables};
 use quorate_authz::chain::ChainId;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -61,13 +61,9 @@ pub fn held_chats(
     home: &HomeId,
     after: Option<ChatId>,
 ) -> Result<HeldChats, KvError> {
-    let [from, to] =
-        [after.unwrap_or(ChatId([0; 32])), HeldChats::END].map(|id| rows::chat_key(&id));
+    let chats = tables::CHAT_HEAD.all().after(after.unwrap_or_default()).before(HeldChats::END);
     let mut page = HeldChats { chats: Vec::new(), until: HeldChats::END };
-    for (count, (key, _)) in
-        (1..).zip(kv.scan(&[&from[..], &[0]].concat(), &to, CHATS_PER_PAGE, false)?)
-    {
-        let chat = ChatId(rows::suffix(&key, 1)?);
+    for (count, chat) in (1..).zip(chats.keys(kv, CHATS_PER_PAGE)?) {
         if !keys_of(kv, home, &chat)?.is_empty() {
             page.chats.push(chat);
         }

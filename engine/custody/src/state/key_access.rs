@@ -3,14 +3,14 @@
 //! The reasons are in `docs/decisions/0022-officers-approve-key-access.md`.
 
 use crate::command::KeyKind;
-use crate::state::rows::{self, APPROVED_NODE, APPROVED_SLOT, VersionState};
+use crate::state::rows::VersionState;
+use crate::state::tables;
 use crate::state::view::key_version;
 use crate::state::waiting::has_stored_shares;
 use quorate_authz::officers::KeyHash;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, NodeId, WallMs};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// A change of who can obtain the custodian's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,14 +19,6 @@ pub enum KeyAccess {
     Node { node: NodeId, key: KeyHash },
     /// A node installs the key slot with this fingerprint. With `None`, it removes the slot.
     Slot { name: CustodianId, key: Option<KeyHash> },
-}
-
-pub(crate) fn approved_node_key(node: NodeId) -> Vec<u8> {
-    rows::keyed(APPROVED_NODE, &[&node.to_be_bytes()])
-}
-
-pub(crate) fn approved_slot_key(name: &CustodianId) -> Vec<u8> {
-    rows::keyed(APPROVED_SLOT, &[name.as_str().as_bytes()])
 }
 
 impl KeyAccess {
@@ -38,14 +30,12 @@ impl KeyAccess {
     /// Returns whether the officers approved it.
     pub fn is_approved(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
         Ok(match self {
-            Self::Node { node, key } => {
-                rows::get::<(KeyHash, WallMs)>(kv, &approved_node_key(*node))?
-                    .is_some_and(|(approved, end_ms)| approved == *key && now_ms < end_ms)
-            }
-            Self::Slot { name, key } => {
-                rows::get::<BTreeSet<KeyHash>>(kv, &approved_slot_key(name))?
-                    .is_some_and(|all| key.map_or(all.is_empty(), |key| all.contains(&key)))
-            }
+            Self::Node { node, key } => tables::APPROVED_NODE
+                .get(kv, node)?
+                .is_some_and(|(approved, end_ms)| approved == *key && now_ms < end_ms),
+            Self::Slot { name, key } => tables::APPROVED_SLOT
+                .get(kv, name)?
+                .is_some_and(|all| key.map_or(all.is_empty(), |key| all.contains(&key))),
         })
     }
 }

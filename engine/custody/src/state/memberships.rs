@@ -4,7 +4,8 @@
 //! index; they check the current member rows.
 
 use crate::state::erasure::pending_deletions::record_departure;
-use crate::state::rows::{self, MEMBERSHIP, get};
+use crate::state::retention::{Age, Expires};
+use crate::state::tables;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::membership::{ChatAction, Member, MembershipDelta};
 use quorate_authz::orders::{OrderScope, SCOPE_MAX};
@@ -34,6 +35,12 @@ impl MembershipPeriod {
     }
 }
 
+impl Expires for MembershipPeriod {
+    fn remainder(self, age: Age) -> Option<Self> {
+        self.until_ms.is_none_or(|at_ms| at_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
 /// Records that `account` joined or left `chat`.
 pub(crate) fn moved(
     kv: &mut dyn Kv,
@@ -44,18 +51,28 @@ pub(crate) fn moved(
     if !is_in {
         record_departure(kv, chat, taken_ms)?;
     }
-    let key = rows::membership_key(account, chat);
-    let before: Option<MembershipPeriod> = get(&*kv, &key)?;
+    let before = tables::MEMBERSHIP.get(kv, (account, chat))?;
     let earliest = made_ms.min(taken_ms);
     let period = MembershipPeriod {
         from_ms: before.map_or(earliest, |b| b.from_ms.min(earliest)),
         until_ms: (!is_in).then_some(made_ms.max(taken_ms)),
     };
-    if before == Some(period) { Ok(()) } else { rows::put(kv, &key, &period) }
+    if before == Some(period) {
+        Ok(())
+    } else {
+        tables::MEMBERSHIP.put(kv, (account, chat), &period)
+    }
 }
 
 /// The roles that an account lost in a chat, each with its first epoch and the time of the loss.
-type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
+pub(crate) type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
+
+impl Expires for FormerRoles {
+    fn remainder(mut self, age: Age) -> Option<Self> {
+        self.retain(|_, (_, lost_ms)| *lost_ms >= age.limit_ms());
+        (!self.is_empty()).then_some(self)
+    }
+}
 
 /// Remembers a role that the account loses by becoming `next`. Call it before storing `next`.
 pub(crate) fn keep_former_role(
@@ -68,28 +85,27 @@ pub(crate) fn keep_former_role(
     let Some(old) = old.filter(|old| next.is_none_or(|next| next.role < old.role)) else {
         return Ok(());
     };
-    let key = rows::former_role_key(account, chat);
-    let mut roles: FormerRoles = get(&*kv, &key)?.unwrap_or_default();
+    let mut roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     // Joining again with a later epoch must not void the statements of the earlier membership.
     let from_epoch =
         roles.get(&old.role).map_or(old.from_epoch, |(from, _)| old.from_epoch.min(*from));
     roles.insert(old.role, (from_epoch, now_ms));
-    rows::put(kv, &key, &roles)
+    tables::FORMER_ROLE.put(kv, (account, chat), &roles)
 }
 
 fn stored_member(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<Member>, KvError> {
-    let member: Option<Member> = get(kv, &rows::member_key(chat, account))?;
-    let succession = rows::CLOSURES.succession(kv, chat)?;
+    let member = tables::MEMBER.get(kv, (chat, account))?;
+    let succession = tables::CLOSURES.succession(kv, chat)?;
     Ok(member.map(|member| succession.map_or(member, |s| s.promote(account, member))))
 }
 
 /// The number of a statement that ended a right to write → the first epoch of that right.
 ///
 /// Only a lower epoch is added. The rows stay as long as the chat's chain, which says the same.
-type FormerWriter = BTreeMap<u64, EpochNo>;
+pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
 
 /// Remembers who loses the right to write by `delta`. Call it before storing `delta`.
 pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> Result<(), KvError> {
@@ -98,11 +114,10 @@ pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> R
     for (account, _) in delta.members.iter().filter(|(_, next)| !next.as_ref().is_some_and(writes))
     {
         let Some(old) = stored_member(&*kv, (account, chat))?.filter(writes) else { continue };
-        let key = rows::former_writer_key(chat, account);
-        let mut ended: FormerWriter = get(&*kv, &key)?.unwrap_or_default();
+        let mut ended = tables::FORMER_WRITER.get(kv, (chat, account))?.unwrap_or_default();
         if ended.values().all(|from_epoch| old.from_epoch < *from_epoch) {
             ended.insert(delta.head.head.number, old.from_epoch);
-            rows::put(kv, &key, &ended)?;
+            tables::FORMER_WRITER.put(kv, (chat, account), &ended)?;
         }
     }
     Ok(())
@@ -114,10 +129,13 @@ pub(crate) fn discard_former_writer(
     (account, chat): (&AccountId, &ChatId),
     number: u64,
 ) -> Result<(), KvError> {
-    let key = rows::former_writer_key(chat, account);
-    let Some(mut ended) = get::<FormerWriter>(&*kv, &key)? else { return Ok(()) };
+    let Some(mut ended) = tables::FORMER_WRITER.get(kv, (chat, account))? else { return Ok(()) };
     ended.remove(&number);
-    if ended.is_empty() { kv.delete(&key) } else { rows::put(kv, &key, &ended) }
+    if ended.is_empty() {
+        tables::FORMER_WRITER.delete(kv, (chat, account))
+    } else {
+        tables::FORMER_WRITER.put(kv, (chat, account), &ended)
+    }
 }
 
 /// Returns the first epoch in which the account could write under a right that has ended.
@@ -125,7 +143,7 @@ pub(crate) fn wrote_from(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<EpochNo>, KvError> {
-    let ended: Option<FormerWriter> = get(kv, &rows::former_writer_key(chat, account))?;
+    let ended = tables::FORMER_WRITER.get(kv, (chat, account))?;
     Ok(ended.and_then(|ended| ended.into_values().min()))
 }
 
@@ -135,7 +153,7 @@ pub(crate) fn former_role(
     (account, chat): (&AccountId, &ChatId),
     at_ms: WallMs,
 ) -> Result<Option<MemberStanding>, KvError> {
-    let roles: FormerRoles = get(kv, &rows::former_role_key(account, chat))?.unwrap_or_default();
+    let roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     let then =
         roles.into_iter().rfind(|(_, (_, lost_ms))| at_ms <= lost_ms + STATEMENT_AHEAD_MS_MAX);
     Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch }))
@@ -146,36 +164,23 @@ pub(crate) fn demoted_ms(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<WallMs>, KvError> {
-    let roles: FormerRoles = get(kv, &rows::former_role_key(account, chat))?.unwrap_or_default();
+    let roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     Ok(roles.range(Role::Admin..).map(|(_, (_, lost_ms))| *lost_ms).max())
 }
 
-/// Removes a membership and roles that ended before `before_ms`.
-pub(crate) fn forget(
-    kv: &mut dyn Kv,
-    (account, chat): (&AccountId, &ChatId),
-    before_ms: WallMs,
-) -> Result<(), KvError> {
-    let key = rows::membership_key(account, chat);
-    if get::<MembershipPeriod>(&*kv, &key)?
-        .and_then(|p| p.until_ms)
-        .is_some_and(|at| at < before_ms)
-    {
-        kv.delete(&key)?;
-    }
-    retain_former_roles(kv, (account, chat), |_, lost_ms| lost_ms >= before_ms)
-}
-
-/// Keeps the former roles for which `keep` holds, given the time of their loss.
+/// Keeps the former roles for which `keep` holds.
 pub(crate) fn retain_former_roles(
     kv: &mut dyn Kv,
     (account, chat): (&AccountId, &ChatId),
-    keep: impl Fn(Role, WallMs) -> bool,
+    keep: impl Fn(Role) -> bool,
 ) -> Result<(), KvError> {
-    let key = rows::former_role_key(account, chat);
-    let Some(mut roles) = get::<FormerRoles>(&*kv, &key)? else { return Ok(()) };
-    roles.retain(|role, (_, lost_ms)| keep(*role, *lost_ms));
-    if roles.is_empty() { kv.delete(&key) } else { rows::put(kv, &key, &roles) }
+    let Some(mut roles) = tables::FORMER_ROLE.get(kv, (account, chat))? else { return Ok(()) };
+    roles.retain(|role, _| keep(*role));
+    if roles.is_empty() {
+        tables::FORMER_ROLE.delete(kv, (account, chat))
+    } else {
+        tables::FORMER_ROLE.put(kv, (account, chat), &roles)
+    }
 }
 
 /// Returns the chats that the scope's accounts were in during its dates, or a refusal.
@@ -186,18 +191,15 @@ pub(crate) fn chats_of(
     let mut left = MEMBERSHIPS_READ_MAX;
     let mut chats = BTreeSet::new();
     for account in &scope.accounts {
-        let found = rows::scan_pairs(kv, MEMBERSHIP, &account.0, left + 1)?;
+        let found = tables::MEMBERSHIP.under(account).rows(kv, left + 1)?;
         if found.len() > left {
             return Ok(Err(format!(
                 "its accounts are or were in more than {MEMBERSHIPS_READ_MAX} chats here; name fewer accounts, or chats"
             )));
         }
         left -= found.len();
-        for (key, value) in &found {
-            if rows::decode::<MembershipPeriod>(value)?.overlaps(scope) {
-                chats.insert(ChatId(rows::suffix(key, 33)?));
-            }
-        }
+        let during = found.into_iter().filter(|(_, period)| period.overlaps(scope));
+        chats.extend(during.map(|((_, chat), _)| chat));
         if chats.len() > ORDER_CHATS_MAX {
             return Ok(Err(format!(
                 "its accounts were in more than {ORDER_CHATS_MAX} chats during its dates; split it by dates or accounts, or name chats"

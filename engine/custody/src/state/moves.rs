@@ -2,7 +2,8 @@
 
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::remaining::precedes_erasure;
-use crate::state::rows::{self, CHANGED, MOVE, MoveApproval, ShareRow, TombstoneCause};
+use crate::state::rows::{MoveApproval, ShareRow, TombstoneCause};
+use crate::state::tables;
 use crate::state::view::{self, Held};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -40,12 +41,6 @@ pub(crate) struct LossDeclaration {
     pub end_ms: WallMs,
 }
 
-impl LossDeclaration {
-    pub fn key(policy: &PolicyId) -> Vec<u8> {
-        rows::keyed(rows::DECLARED_LOST, &[&policy.0])
-    }
-}
-
 /// Returns the end of the officers' approval of a move. A refresh needs only the policy's.
 fn approved_until(
     kv: &dyn KvRead,
@@ -53,18 +48,15 @@ fn approved_until(
     to: &PolicyId,
 ) -> Result<Option<WallMs>, KvError> {
     if from == to {
-        return Ok(kv.get(&rows::policy_key(to))?.map(|_| WallMs::MAX));
+        return Ok(tables::POLICY.contains(kv, to)?.then_some(WallMs::MAX));
     }
-    Ok(rows::get::<MoveApproval>(kv, &rows::move_key(from, to))?.map(|approval| approval.end_ms))
+    Ok(tables::MOVE.get(kv, (from, to))?.map(|approval| approval.end_ms))
 }
 
 /// Returns each approved move with its old policy, also after the approval has ended.
 pub(crate) fn approvals(kv: &dyn KvRead) -> Result<Vec<(PolicyId, MoveApproval)>, KvError> {
-    let read = |(key, value): (Vec<u8>, Vec<u8>)| {
-        let from = key[1..].first_chunk().ok_or_else(|| rows::malformed(&key))?;
-        Ok((PolicyId(*from), rows::decode(&value)?))
-    };
-    rows::scan(kv, MOVE, view::LIST_MAX)?.into_iter().map(read).collect()
+    let found = tables::MOVE.all().rows(kv, view::LIST_MAX)?;
+    Ok(found.into_iter().map(|((from, _), approval)| (from, approval)).collect())
 }
 
 /// Returns whether the officers approved a move away from `policy` that lasts beyond `at_ms`.
@@ -105,8 +97,7 @@ pub(crate) fn is_leaving(
 
 /// Returns the log index after the newest statement of any account or chat.
 pub(crate) fn chains_end(kv: &dyn KvRead) -> Result<u64, KvError> {
-    let newest = kv.scan(&[CHANGED], &[CHANGED + 1], 1, true)?.pop();
-    newest.map_or(Ok(0), |(key, _)| Ok(u64::from_be_bytes(rows::suffix(&key, 1)?) + 1))
+    Ok(tables::CHANGED.all().reverse().first(kv)?.map_or(0, |(entry, _)| entry + 1))
 }
 
 pub(crate) fn is_same_key(row: &ShareRow, home: &HomeId, key: &MovedKey) -> bool {
@@ -141,7 +132,7 @@ impl Route {
             return Ok(());
         }
         let (policy, absent) = (self.from.id(), &self.from.custodians() - dealers);
-        let declared = rows::get::<LossDeclaration>(kv, &LossDeclaration::key(&policy))?;
+        let declared = tables::DECLARED_LOST.get(kv, policy)?;
         let lost = declared.filter(|row| at_ms < row.end_ms).unwrap_or_default().custodians;
         if absent.is_subset(&lost) {
             return Ok(());
@@ -157,7 +148,7 @@ impl Route {
         id: &CustodianId,
         at_ms: WallMs,
     ) -> Result<(), MoveError> {
-        let declared = rows::get::<LossDeclaration>(kv, &LossDeclaration::key(&self.from.id()))?;
+        let declared = tables::DECLARED_LOST.get(kv, self.from.id())?;
         if declared.is_some_and(|row| at_ms < row.end_ms && row.custodians.contains(id)) {
             return Err(MoveRefusal::Invalid(format!("the officers declared {id} lost")).into());
         }
@@ -247,7 +238,7 @@ impl Route {
             );
         }
         let frozen = view::frozen_among(kv, batch.keys.iter().map(|key| key.chat))?;
-        let any_pending = !rows::scan(kv, rows::PENDING, 1)?.is_empty();
+        let any_pending = tables::PENDING.all().any(kv)?;
         let (mut out, mut refused) = (Vec::new(), BTreeMap::new());
         for key in &batch.keys {
             let is_due = key.expires_ms.is_some_and(|at| at <= now_ms)

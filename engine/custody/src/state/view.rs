@@ -1,12 +1,12 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
 use crate::command::{KeyKind, VOTERS_MAX};
-use crate::state::epochs;
+use crate::state::epochs::{self, EpochKey};
 use crate::state::memberships::ORDER_CHATS_MAX;
 use crate::state::rows::{
-    self, AUDITOR, CHAT_EPOCH, EXPIRY, FREEZE, FreezeRow, ORDER, POLICY, PROPOSAL_OPEN, PolicyRow,
-    ROSTER, SHARE, ShareRow, Tombstone, VERSION, VOTERS, VersionRow, VersionState, get,
+    FreezeKind, FreezeRow, PolicyRow, ShareRow, Tombstone, VersionRow, VersionState,
 };
+use crate::state::tables;
 use crate::state::waiting::order_status;
 use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
@@ -73,10 +73,10 @@ impl Overview {
 }
 
 pub fn share(kv: &dyn KvRead, id: &KeyId) -> Result<Held, KvError> {
-    if let Some(row) = get(kv, &rows::share_key(id))? {
+    if let Some(row) = tables::SHARE.get(kv, id)? {
         return Ok(Held::Share(Box::new(row)));
     }
-    Ok(get(kv, &rows::tombstone_key(id))?.map_or(Held::Nothing, Held::Tombstone))
+    Ok(tables::TOMBSTONE.get(kv, id)?.map_or(Held::Nothing, Held::Tombstone))
 }
 
 /// A page of shares, and the cursor of the next page if there is one.
@@ -89,56 +89,45 @@ pub fn under_other_versions(
     after: Option<KeyId>,
     rows_max: usize,
 ) -> Result<SharePage, KvError> {
-    // Appending a zero gives the next possible key.
-    let from = after.map_or(vec![SHARE], |id| rows::keyed(SHARE, &[&id.0, &[0]]));
-    let found = kv.scan(&from, &[SHARE + 1], rows_max, false)?;
+    let found = tables::SHARE.all().resume(after).rows(kv, rows_max)?;
     let full = found.len() == rows_max;
     let (mut out, mut last) = (Vec::new(), None);
-    for (key, value) in found {
-        let id = rows::suffix(&key, 1)?;
-        last = Some(KeyId(id));
-        let row: ShareRow = rows::decode(&value)?;
-        out.extend(row.generations().filter(|r| r.version != current).map(|r| (KeyId(id), r)));
+    for (id, row) in found {
+        last = Some(id);
+        out.extend(row.generations().filter(|r| r.version != current).map(|r| (id, r)));
     }
     Ok((out, last.filter(|_| full)))
 }
 
 /// A page of key states, and the cursor of the next page if there is one.
-pub type HeldPage = (Vec<(KeyId, Held)>, Option<Vec<u8>>);
+pub type HeldPage = (Vec<(KeyId, Held)>, Option<EpochKey>);
 
 /// Returns the state of up to `rows_max` stored keys, in the order of the chats' index.
 ///
 /// The keys come from a separate index, so a lost share shows up as [`Held::Nothing`].
 pub fn stored_after(
     kv: &dyn KvRead,
-    after: Option<&[u8]>,
+    after: Option<EpochKey>,
     rows_max: usize,
 ) -> Result<HeldPage, KvError> {
-    // Appending a zero gives the next possible key.
-    let from = after.map_or(vec![CHAT_EPOCH], |at| [at, &[0]].concat());
-    let found = kv.scan(&from, &[CHAT_EPOCH + 1], rows_max, false)?;
-    let full = found.len() == rows_max;
-    let mut out = Vec::with_capacity(found.len());
-    for (key, value) in &found {
-        let stored = epochs::decode(key, value)?;
-        out.push((stored.key, share(kv, &stored.key)?));
-    }
-    let last = found.into_iter().next_back().map(|(key, _)| key);
-    Ok((out, last.filter(|_| full)))
+    let found = tables::CHAT_EPOCH.all().resume(after).keys(kv, rows_max)?;
+    let held = found.iter().map(|(.., key)| Ok((*key, share(kv, key)?)));
+    let next = found.last().cloned().filter(|_| found.len() == rows_max);
+    Ok((held.collect::<Result<_, KvError>>()?, next))
 }
 
 pub fn freezes(kv: &dyn KvRead) -> Result<Vec<(FreezeScope, FreezeRow)>, KvError> {
-    let found = kv.scan(&[FREEZE], &[FREEZE + 1], FREEZES_MAX, false)?;
-    found.iter().map(|(k, v)| Ok((rows::freeze_scope(k)?, rows::decode(v)?))).collect()
+    let found = tables::FREEZE.all().rows(kv, FREEZES_MAX)?;
+    Ok(found.into_iter().map(|((_, scope), row)| (scope, row)).collect())
 }
 
 /// Returns the admitted auditors, including expired ones.
 pub fn auditors(kv: &dyn KvRead) -> Result<Vec<Auditor>, KvError> {
-    rows::scan(kv, AUDITOR, AUDITORS_MAX)?.iter().map(|(_, v)| rows::decode(v)).collect()
+    tables::AUDITOR.all().values(kv, AUDITORS_MAX)
 }
 
 pub fn auditor(kv: &dyn KvRead, id: &AuditorId) -> Result<Option<Auditor>, KvError> {
-    get(kv, &rows::auditor_key(id))
+    tables::AUDITOR.get(kv, id)
 }
 
 /// Returns the active freezes. Positions are log indices, like a receipt's `entry`.
@@ -159,7 +148,7 @@ pub fn feed(kv: &dyn KvRead) -> Result<Feed, KvError> {
 
 /// Returns the version that new shares use.
 pub fn version_in_use(kv: &dyn KvRead, kind: KeyKind) -> Result<Option<u32>, KvError> {
-    get(kv, &rows::current_key(kind))
+    tables::CURRENT.get(kv, kind)
 }
 
 pub fn key_version(
@@ -167,7 +156,7 @@ pub fn key_version(
     kind: KeyKind,
     version: u32,
 ) -> Result<Option<VersionRow>, KvError> {
-    get(kv, &rows::version_key(kind, version))
+    tables::VERSION.get(kv, (kind, version))
 }
 
 /// Returns the voters that have not attested `version`.
@@ -186,10 +175,9 @@ pub(crate) fn lacking(
 
 /// Returns all versions of `kind`, oldest first.
 pub fn versions(kv: &dyn KvRead, kind: KeyKind) -> Result<Vec<(u32, VersionRow)>, KvError> {
-    let (from, to) = ([VERSION, kind as u8], [VERSION, kind as u8 + 1]);
     // Newest first, so that the limit never hides the versions in use.
-    let found = kv.scan(&from, &to, LIST_MAX, true)?.into_iter().rev();
-    found.map(|(k, v)| Ok((u32::from_be_bytes(rows::suffix(&k, 2)?), rows::decode(&v)?))).collect()
+    let found = tables::VERSION.under(kind).reverse().rows(kv, LIST_MAX)?;
+    Ok(found.into_iter().rev().map(|((_, version), row)| (version, row)).collect())
 }
 
 /// Returns the statement of the current sealing key. The caller checks its expiry.
@@ -203,8 +191,8 @@ pub fn sealing_statement(kv: &dyn KvRead) -> Result<Option<SealingKeyStatement>,
 
 /// Returns whether exactly this scope has a freeze, be it an operator's or an inherited one.
 pub(crate) fn has_freeze(kv: &dyn KvRead, scope: &FreezeScope) -> Result<bool, KvError> {
-    let [own, inherited] = rows::freeze_keys(scope);
-    Ok(kv.get(&own)?.is_some() || kv.get(&inherited)?.is_some())
+    let has = |kind: FreezeKind| tables::FREEZE.contains(kv, (kind, scope));
+    Ok(has(FreezeKind::Own)? || has(FreezeKind::Inherited)?)
 }
 
 /// Returns whether everything is frozen, by a freeze or after a rollback.
@@ -222,7 +210,7 @@ pub(crate) fn frozen_among(
         return Ok(chats.collect());
     }
     let mut frozen = BTreeSet::new();
-    if rows::scan(kv, FREEZE, 1)?.is_empty() || planted("freeze-unchecked") {
+    if !tables::FREEZE.all().any(kv)? || planted("freeze-unchecked") {
         return Ok(frozen);
     }
     let all = has_freeze(kv, &FreezeScope::All)?;
@@ -236,57 +224,52 @@ pub(crate) fn frozen_among(
 
 /// Returns whether a sweep of expired shares has work to do at `now_ms`.
 pub fn due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
-    let end = rows::expiry_key(now_ms.saturating_add(1), &KeyId([0; 16]));
-    Ok(!kv.scan(&[EXPIRY], &end, 1, false)?.is_empty() && !is_all_frozen(kv)?)
+    Ok(tables::EXPIRY.all().through(now_ms).any(kv)? && !is_all_frozen(kv)?)
 }
 
 pub fn approved_policy(kv: &dyn KvRead, id: &PolicyId) -> Result<Option<PolicyRow>, KvError> {
-    get(kv, &rows::policy_key(id))
+    tables::POLICY.get(kv, id)
 }
 
 pub fn approved_policies(kv: &dyn KvRead) -> Result<Vec<PolicyId>, KvError> {
-    rows::scan(kv, POLICY, LIST_MAX)?
-        .iter()
-        .map(|(k, _)| rows::suffix(k, 1).map(PolicyId))
-        .collect()
+    tables::POLICY.all().keys(kv, LIST_MAX)
 }
 
 pub fn voters(kv: &dyn KvRead) -> Result<BTreeSet<NodeId>, KvError> {
-    Ok(get(kv, &[VOTERS])?.unwrap_or_default())
+    Ok(tables::VOTERS.get(kv, ())?.unwrap_or_default())
 }
 
 /// Returns the program that each node reported at its last start, ordered by node.
 pub fn programs(kv: &dyn KvRead) -> Result<Vec<(NodeId, StartedRow)>, KvError> {
     // There can be as many learners as voters.
-    let found = rows::scan(kv, rows::STARTED, 2 * VOTERS_MAX)?.into_iter();
-    found.map(|(k, v)| Ok((u64::from_be_bytes(rows::suffix(&k, 1)?), rows::decode(&v)?))).collect()
+    tables::STARTED.all().rows(kv, 2 * VOTERS_MAX)
 }
 
 pub fn roster(kv: &dyn KvRead) -> Result<Option<Roster>, KvError> {
-    get(kv, &[ROSTER])
+    tables::ROSTER.get(kv, ())
 }
 
 pub fn proposal(kv: &dyn KvRead, id: &ProposalId) -> Result<Option<ProposalState>, KvError> {
-    get(kv, &rows::proposal_key(id))
+    tables::PROPOSAL.get(kv, id)
 }
 
 /// Returns the proposals that are open at `now_ms`, ordered by expiry.
 pub fn proposals_open(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ProposalState>, KvError> {
-    let from = rows::proposal_open_key(now_ms.saturating_add(1), &ProposalId([0; 32]));
+    let open = tables::PROPOSAL_OPEN.all().from(now_ms.saturating_add(1));
     let mut out = Vec::new();
-    for (key, _) in kv.scan(&from, &[PROPOSAL_OPEN + 1], PROPOSALS_OPEN_MAX, false)? {
-        out.extend(proposal(kv, &ProposalId(rows::suffix(&key, 9)?))?);
+    for (_, id) in open.keys(kv, PROPOSALS_OPEN_MAX)? {
+        out.extend(proposal(kv, &id)?);
     }
     Ok(out)
 }
 
 pub fn order(kv: &dyn KvRead, id: &OrderId) -> Result<Option<OrderState>, KvError> {
-    get(kv, &rows::order_key(id))
+    tables::ORDER.get(kv, id)
 }
 
 /// Returns up to 1,024 submitted orders.
 pub fn orders(kv: &dyn KvRead) -> Result<Vec<OrderState>, KvError> {
-    rows::scan(kv, ORDER, ORDERS_LISTED_MAX)?.iter().map(|(_, v)| rows::decode(v)).collect()
+    tables::ORDER.all().values(kv, ORDERS_LISTED_MAX)
 }
 
 /// Returns when the first key of `epoch`, or else of the next known epoch, was stored.
@@ -333,8 +316,8 @@ pub struct ChatEpochs {
 
 /// Returns the chats that the order's accounts resolved to at submission.
 pub fn order_chats(kv: &dyn KvRead, id: &OrderId) -> Result<BTreeSet<ChatId>, KvError> {
-    let found = rows::scan_pairs(kv, rows::ORDER_CHAT, &id.0, ORDER_CHATS_MAX)?;
-    found.iter().map(|(k, _)| rows::suffix(k, 33).map(ChatId)).collect()
+    let found = tables::ORDER_CHAT.under(id).keys(kv, ORDER_CHATS_MAX)?;
+    Ok(found.into_iter().map(|(_, chat)| chat).collect())
 }
 
 /// Returns the chats and devices of the order's accounts, if the order is in force.
@@ -412,7 +395,7 @@ pub fn overview(kv: &dyn KvRead) -> Result<Overview, KvError> {
     let mut live = Vec::new();
     for (version, row) in versions(kv, KeyKind::Wrapping)? {
         if row.state != VersionState::Dropped {
-            live.push((version, get(kv, &rows::live_key(version))?.unwrap_or(0)));
+            live.push((version, tables::LIVE.get(kv, version)?.unwrap_or(0)));
         }
     }
     let wrapping = version_in_use(kv, KeyKind::Wrapping)?;

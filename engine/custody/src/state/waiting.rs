@@ -19,7 +19,7 @@
 //! when they take effect, against the officers, quorum and floor of that moment.
 
 use crate::state::chains::custodians;
-use crate::state::rows::{self, CHAT_EPOCH, ROSTER, WAITING, get};
+use crate::state::tables;
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
 use quorate_authz::identity::RECOVERY_WAIT_MS;
@@ -99,7 +99,7 @@ impl WaitsFor {
 
 /// Returns whether a share was ever stored here, except for epochs that were abandoned.
 pub fn has_stored_shares(kv: &dyn KvRead) -> Result<bool, KvError> {
-    Ok(!kv.scan(&[CHAT_EPOCH], &[CHAT_EPOCH + 1], 1, false)?.is_empty())
+    tables::CHAT_EPOCH.all().any(kv)
 }
 
 pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
@@ -116,7 +116,7 @@ pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
         (id, size)
     });
     let seen: BTreeMap<_, _> = seen.collect();
-    let roster: Option<Roster> = get(kv, &[ROSTER])?;
+    let roster = tables::ROSTER.get(kv, ())?;
     // The set of custodians may have shrunk since the officers chose the number.
     let needed = roster.and_then(|r| r.witnesses()).unwrap_or(seen.len() / 2 + 1).min(seen.len());
     Ok(WaitsFor::Witnesses(Witnesses { needed, seen }))
@@ -124,24 +124,17 @@ pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
 
 /// Returns the waiting permissions with their entry indexes, oldest first.
 pub fn waiting(kv: &dyn KvRead) -> Result<Vec<(u64, WaitingRow)>, KvError> {
-    let found = kv.scan(&[WAITING], &[WAITING + 1], WAITING_MAX, false)?;
-    let one = |(key, value): &(Vec<u8>, Vec<u8>)| Ok((entry_of(key)?, rows::decode(value)?));
-    found.iter().map(one).collect()
-}
-
-fn entry_of(key: &[u8]) -> Result<u64, KvError> {
-    let entry = key.get(1..).and_then(|b| b.try_into().ok());
-    entry.map(u64::from_be_bytes).ok_or_else(|| KvError("malformed key of a waiting row".into()))
+    tables::WAITING.all().rows(kv, WAITING_MAX)
 }
 
 /// Returns the hash of the new officers of `custodian` that this custodian endorsed last.
 pub fn endorsed(kv: &dyn KvRead, custodian: &CustodianId) -> Result<Option<[u8; 32]>, KvError> {
-    get(kv, &rows::endorsed_key(custodian))
+    tables::ENDORSED.get(kv, custodian)
 }
 
 /// Returns the entry of the newest restriction in `chain`, which signing its tip would confirm.
 pub fn restricted_at(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<u64>, KvError> {
-    get(kv, &rows::restricted_key(chain))
+    tables::RESTRICTED.get(kv, chain)
 }
 
 /// Returns an order's status. Only cosigned approvals allow releases.
@@ -159,7 +152,7 @@ pub fn order_status(
     let waits = waits_for(kv)?;
     let mut seen = state.clone();
     for officer in state.approvals.keys() {
-        let at: Option<u64> = get(kv, &rows::approval_key(&state.id(), officer))?;
+        let at = tables::APPROVED_AT.get(kv, (state.id(), officer))?;
         if at.is_some_and(|entry| !waits.saw(entry)) {
             seen.approvals.remove(officer);
         }

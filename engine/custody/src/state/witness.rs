@@ -1,7 +1,7 @@
 //! Checkpoints: those of peer custodians that this one cosigned, and its own cosigned ones.
 
 use crate::state::audits::kept_from;
-use crate::state::rows::{self, COSIGNED, LOST, get};
+use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_log::publish::SeenCheckpoint;
@@ -57,15 +57,15 @@ pub struct LostRow {
 }
 
 pub fn witnessed(kv: &dyn KvRead, log: &CustodianId) -> Result<Option<WitnessedRow>, KvError> {
-    get(kv, &rows::witnessed_key(log))
+    tables::WITNESSED.get(kv, log)
 }
 
 pub fn cosigned(kv: &dyn KvRead) -> Result<Option<CosignedRow>, KvError> {
-    get(kv, &[COSIGNED])
+    tables::COSIGNED.get(kv, ())
 }
 
 pub fn lost(kv: &dyn KvRead) -> Result<Option<LostRow>, KvError> {
-    get(kv, &[LOST])
+    tables::LOST.get(kv, ())
 }
 
 /// Returns whether the first `size` entries of this log have this root.

@@ -115,9 +115,9 @@ fn entries_go_when_they_are_old_and_audited_and_their_hashes_stay() {
 fn rows_about_people_expire_although_their_entries_were_pruned_early() {
     let mut b = grown();
     let start_ms = b.clock;
-    let keys = [1, 2, 3].map(|n| rows::membership_key(&person(), &chat(n)));
+    let keys = [1, 2, 3].map(|n| tables::MEMBERSHIP.key((person(), chat(n))));
     for (key, until_ms) in keys.iter().zip([Some(start_ms), Some(start_ms + 30 * DAY), None]) {
-        rows::put(&mut b.kv, key, &(start_ms, until_ms)).unwrap();
+        b.kv.0.insert(key.clone(), codec::encode(1, &(start_ms, until_ms)));
     }
     b.effect(signed("ch", 600, root(&b, 600), 9));
     let early = Prune { kept_from: 512, keep_ms: 0 };
@@ -155,4 +155,24 @@ fn a_register_only_goes_on_from_what_was_recorded() {
     let row = register_row(&b.kv, &home("ae")).unwrap().unwrap();
     assert_eq!((row.number, row.hash), (2, [2; 32]));
     assert_eq!(register_row(&b.kv, &home("af")).unwrap(), None);
+}
+
+#[test]
+fn a_sweep_removes_only_ended_holds_and_roles_that_were_lost_a_year_ago() {
+    let mut b = grown();
+    let (start_ms, key) = (b.clock, (person(), chat(1)));
+    for (n, days) in [(1, 30), (2, 400)] {
+        let hold = crate::state::erasure::HoldRow { until_ms: start_ms + days * DAY };
+        tables::HOLD.put(&mut b.kv, chat(n), &hold).unwrap();
+    }
+    let recent = (Role::Member, (0, start_ms + 30 * DAY));
+    tables::FORMER_ROLE
+        .put(&mut b.kv, key, &[recent, (Role::Admin, (0, start_ms))].into())
+        .unwrap();
+    b.effect(signed("ch", 600, root(&b, 600), 9));
+    b.effect(Command::Audits(Audits::Prune(Prune { kept_from: 512, keep_ms: 0 })));
+    b.clock = start_ms + 364 * DAY;
+    b.effect(Command::Audits(Audits::ExpireFields));
+    assert_eq!(tables::HOLD.all().keys(&b.kv, 9).unwrap(), [chat(2)]);
+    assert_eq!(tables::FORMER_ROLE.get(&b.kv, key).unwrap(), Some([recent].into()));
 }

@@ -526,13 +526,13 @@ fn an_account_closes_only_when_it_is_due_and_all_its_groups_get_an_admin() {
     for n in 0..=u8::MAX {
         let mut other = ChatId::default();
         other.0[31] = n;
-        w.b.kv.0.insert(crate::state::rows::membership_key(&first, &other), Vec::new());
+        w.b.kv.0.insert(tables::MEMBERSHIP.key((first, other)), Vec::new());
     }
     assert!(refused(&w.b.effect(close(first)), "the account's owner has not"));
     w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100]), Source::Client));
     let named = announced_changes(&w.b.kv, 1).unwrap().chains;
     assert_eq!(named, [(ChainId::Account(first), w.b.last_entry().index)]);
-    let due = |w: &World| due_to_close(&w.b.kv, w.b.clock, &mut Vec::new()).unwrap();
+    let due = |w: &World| due_to_close(&w.b.kv, w.b.clock, &mut None).unwrap();
     for role in [Role::Member, Role::Admin] {
         assert_eq!(due(&w), [first]);
         assert_eq!(w.b.effect(close(first)), Effect::Done);
@@ -563,8 +563,8 @@ fn a_restricted_account_gets_keys_for_reading_but_not_for_searches() {
     let is_refused = |w: &mut World, request, reason| {
         let Command::Release(c) = release(request, vec![key_ref(1, 1)]) else { unreachable!() };
         // The bench's grants name another account, so it gets this one's state.
-        let row = w.b.kv.0[&crate::state::rows::account_key(&w.accounts[0])].clone();
-        w.b.kv.0.insert(crate::state::rows::account_key(&person()), row);
+        let row = w.b.kv.0[&tables::ACCOUNT.key(w.accounts[0])].clone();
+        w.b.kv.0.insert(tables::ACCOUNT.key(person()), row);
         w.b.effect(Command::Release(Release { reason, ..c }));
         w.b.last_entry().refused.is_some()
     };

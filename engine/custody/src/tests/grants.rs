@@ -209,7 +209,7 @@ fn the_ceiling_counts_keys_once_a_request_and_never_forgets_before_the_end() {
     let other = sign(Claims { ceiling: 3, ..good() });
     refused_again(&mut b, &other);
     // The row is deleted after expiry; the time check then refuses the grant.
-    let rows = |b: &Bench| b.kv.0.range(vec![rows::GRANT]..vec![rows::GRANT_AGE + 1]).count();
+    let rows = |b: &Bench| row_count(&b.kv, tables::GRANT) + row_count(&b.kv, tables::GRANT_AGE);
     assert_eq!(rows(&b), 2);
     b.clock += 900_000;
     assert_eq!(results(&b.effect(release(5, vec![one]))), [Ok(1)]);

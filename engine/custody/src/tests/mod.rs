@@ -30,6 +30,7 @@ use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
+use quorate_core::types::table::{Key, RowFormat, Table};
 use quorate_core::types::*;
 use quorate_log::{Entry, Log, NodeSource, leaf_hash, testkit::naive};
 use quorate_protocol::peer::*;
@@ -49,6 +50,10 @@ const SAID: u8 = 0x7e;
 
 fn machine(name: &str, identity: [u8; 32]) -> Custody {
     Custody::new(custodian(name), identity).serving(DEPLOYMENT).with_standings(Arc::new(Said))
+}
+
+fn row_count<K: Key, R: RowFormat>(kv: &MemKv, table: Table<K, R>) -> usize {
+    table.all().raw(kv, usize::MAX).unwrap().len()
 }
 
 fn device_key() -> SigningKey {

@@ -402,8 +402,7 @@ fn compare(b: &Bench, m: &Model) -> Result<(), TestCaseError> {
     prop_assert_eq!(view.freezes, m.frozen.len());
     prop_assert_eq!(view.log_time_ms, m.now);
     let timed = m.shares.values().filter(|s| s.expires.is_some()).count();
-    let rows = b.kv.0.range(vec![rows::EXPIRY]..vec![rows::EXPIRY + 1]);
-    prop_assert_eq!(rows.count(), timed);
+    prop_assert_eq!(row_count(&b.kv, tables::EXPIRY), timed);
     Ok(())
 }
 

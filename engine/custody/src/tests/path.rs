@@ -151,7 +151,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     // Damage one wrapped share at rest.
     let Held::Share(mut row) = share(&b.kv, &key(3)).unwrap() else { panic!("stored above") };
     row.wrapped.0[30] ^= 1;
-    rows::put(&mut b.kv, &rows::share_key(&key(3)), &row).unwrap();
+    tables::SHARE.put(&mut b.kv, key(3), &row).unwrap();
     let granted = b.propose(vec![command]).remove(0).granted().unwrap();
     let log_key = SigningKey::generate(&mut rng);
     let lease = LeaseSender::new(&place, &ask.lease_key, &mut rng).unwrap();

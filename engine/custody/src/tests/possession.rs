@@ -28,7 +28,7 @@ fn auditor(n: u8) -> Auditor {
 fn a_question_is_one_entry_and_takes_an_auditor_whom_the_officers_admitted() {
     let mut b = Bench::ready();
     let (known, asked) = (auditor(1), asked(&[1, 2, 3]));
-    rows::put(&mut b.kv, &rows::auditor_key(&known.id()), &known).unwrap();
+    tables::AUDITOR.put(&mut b.kv, known.id(), &known).unwrap();
     assert_eq!(b.effect(check(&known, &asked)), Effect::Done);
     let entry = b.last_entry();
     assert_eq!((entry.kind, entry.done, entry.checked), (EntryKind::Possession, true, Some(3)));
@@ -50,7 +50,7 @@ fn a_question_is_one_entry_and_takes_an_auditor_whom_the_officers_admitted() {
 fn an_auditors_questions_cannot_fill_the_log() {
     let mut b = Bench::ready();
     let known = auditor(1);
-    rows::put(&mut b.kv, &rows::auditor_key(&known.id()), &known).unwrap();
+    tables::AUDITOR.put(&mut b.kv, known.id(), &known).unwrap();
     let most = POSSESSION_BUDGET.capacity;
     let left = POSSESSION_BUDGET.spend(&mut b.kv, T0, most - 1).unwrap();
     assert_eq!(left, Ok(()));
@@ -93,16 +93,14 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
     b.effect(shred(vec![key_ref(1, 5)]));
     let entry = b.last_entry().index;
     // Corrupt one byte, delete one row and swap one share.
-    let row = |b: &Bench, n: u8| -> ShareRow {
-        rows::get(&b.kv, &rows::share_key(&key(n))).unwrap().unwrap()
-    };
+    let row = |b: &Bench, n: u8| -> ShareRow { tables::SHARE.get(&b.kv, key(n)).unwrap().unwrap() };
     let mut rotten = row(&b, 2);
     rotten.wrapped.0[WRAPPED_LEN / 2] ^= 1;
-    rows::put(&mut b.kv, &rows::share_key(&key(2)), &rotten).unwrap();
-    b.kv.0.remove(&rows::share_key(&key(3)));
+    tables::SHARE.put(&mut b.kv, key(2), &rotten).unwrap();
+    tables::SHARE.delete(&mut b.kv, key(3)).unwrap();
     let mut other = row(&b, 4);
     other.commitment[0] ^= 1;
-    rows::put(&mut b.kv, &rows::share_key(&key(4)), &other).unwrap();
+    tables::SHARE.put(&mut b.kv, key(4), &other).unwrap();
 
     let asked = asked(&[1, 2, 3, 4, 5]);
     let held: Vec<_> = (asked.keys.iter()).map(|k| (*k, super::share(&b.kv, k).unwrap())).collect();
@@ -125,7 +123,7 @@ fn whole_shares_have_proofs_and_the_others_say_what_is_wrong() {
 
     // The node's own scan uses a separate index, so it detects missing rows.
     let (first, at) = stored_after(&b.kv, None, 2).unwrap();
-    let (rest, end) = stored_after(&b.kv, at.as_deref(), 9).unwrap();
+    let (rest, end) = stored_after(&b.kv, at, 9).unwrap();
     assert_eq!((first.len(), rest.len(), end), (2, 3, None));
     let gone = first.iter().chain(&rest).filter(|(_, h)| *h == Held::Nothing);
     assert_eq!(gone.map(|(k, _)| *k).collect::<Vec<_>>(), [key(3)]);

@@ -32,7 +32,7 @@ fn stores_are_write_once() {
     assert_eq!(openings[1].value.0, chat(2).0);
     assert_eq!(openings[1].commitment(), entry.chats[1].0);
 
-    let row = b.kv.0[&rows::share_key(&key(1))].clone();
+    let row = b.kv.0[&tables::SHARE.key(key(1))].clone();
     let other_chat = StoreItem { chat: chat(3), ..item(1, 1, 1) };
     let other_expiry = StoreItem { expires_ms: Some(T0 + 9), ..item(1, 1, 1) };
     let other_epoch = StoreItem { epoch: KeyEpoch::Content(EPOCH + 1), ..item(1, 1, 1) };
@@ -41,7 +41,7 @@ fn stores_are_write_once() {
         b.effect(store(1, vec![item(1, 1, 9), other_chat, other_expiry, other_epoch, rewrapped])),
         Effect::Stored(vec![Conflict, Conflict, Conflict, Conflict, AlreadyStored])
     );
-    assert_eq!(b.kv.0[&rows::share_key(&key(1))], row, "never overwritten");
+    assert_eq!(b.kv.0[&tables::SHARE.key(key(1))], row, "never overwritten");
     let mut foreign =
         StoreShares { home: home("zz"), ca: CA, version: 1, items: vec![item(1, 1, 1)] };
     assert_eq!(b.effect(Command::StoreShares(foreign.clone())), Effect::Stored(vec![Conflict]));
@@ -103,10 +103,8 @@ fn request_ids_are_forgotten_after_a_week_and_not_before() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 1), item(1, 2, 2)]));
     b.effect(release(1, vec![key_ref(1, 1)]));
-    let count = |b: &Bench| {
-        let tables = [rows::REQUEST, rows::REQUEST_AGE];
-        tables.map(|t| b.kv.0.range(vec![t]..vec![t + 1]).count())
-    };
+    let count =
+        |b: &Bench| [row_count(&b.kv, tables::REQUEST), row_count(&b.kv, tables::REQUEST_AGE)];
     b.clock += REQUEST_KEEP_MS;
     b.effect(release(2, vec![key_ref(1, 1)]));
     assert_eq!(count(&b), [2, 2]);

@@ -246,3 +246,14 @@ fn erased_openings_leave_the_log_as_it_was() {
     assert_eq!(left.len(), 1);
     assert_eq!(left[0].value.0, chat(2).0);
 }
+
+#[test]
+fn the_format_page_describes_every_table() {
+    let page = include_str!("../../../../docs/format.md");
+    let section = page.split("\n## ").find(|text| text.starts_with("Custodian\n")).unwrap();
+    let numbers: String = section.lines().filter_map(|line| line.split('|').nth(1)).collect();
+    for table in TABLES {
+        let number = format!("`{:#04x}`", table.id.number);
+        assert!(numbers.contains(&number), "docs/format.md lacks {number} ({})", table.id.name);
+    }
+}

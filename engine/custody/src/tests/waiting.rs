@@ -44,7 +44,7 @@ pub(super) fn watched(mut b: Bench) -> Bench {
         },
         entry: 0,
     };
-    rows::put(&mut kv, &[rows::CUSTODIANS], &custodians).unwrap();
+    tables::CUSTODIANS.put(&mut kv, (), &custodians).unwrap();
     b.kv = kv;
     b.effect(store(1, vec![item(1, 1, 1)]));
     b

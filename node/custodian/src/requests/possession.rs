@@ -88,8 +88,7 @@ impl Custodian {
             }
             scrub.at.clone()
         };
-        let (held, next) =
-            self.view(|kv| quorate_custody::stored_after(kv, at.as_deref(), most))?;
+        let (held, next) = self.view(|kv| quorate_custody::stored_after(kv, at, most))?;
         let this = self.clone();
         let work = move || {
             let (mut sound, mut unsound) = (0, Vec::new());
@@ -122,7 +121,7 @@ impl Custodian {
         held.is_ok_and(|held| self.opens(key, &held))
     }
 
-    fn record_scrub(&self, unsound: Vec<KeyId>, next: Option<Vec<u8>>) {
+    fn record_scrub(&self, unsound: Vec<KeyId>, next: Option<quorate_custody::EpochKey>) {
         let mut scrub = self.0.scrub.lock();
         for key in unsound {
             if scrub.unsound.len() < NAMED_MAX && scrub.unsound.insert(key) {

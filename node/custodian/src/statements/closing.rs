@@ -8,7 +8,7 @@ use crate::custodian::Custodian;
 use crate::statements::exchange::to_peer;
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
-use quorate_custody::{CloseAccount, Command};
+use quorate_custody::{CloseAccount, ClosingKey, Command};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeSet;
 
@@ -17,12 +17,12 @@ const PAGE_MS: u64 = 1_000;
 
 struct Closer {
     custodian: Custodian,
-    cursor: Vec<u8>,
+    cursor: Option<ClosingKey>,
 }
 
 pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
     let leadership = custodian.0.consensus.signals().leadership.wakeup(PAGE_MS);
-    let closer = Closer { custodian: custodian.clone(), cursor: Vec::new() };
+    let closer = Closer { custodian: custodian.clone(), cursor: None };
     workers.add("close-accounts").woken_by([leadership]).spawn(closer);
 }
 
@@ -30,12 +30,12 @@ impl Worker for Closer {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let is_leader = self.custodian.0.consensus.lead().is_leader;
         let any_due = is_leader && close_next(&self.custodian, &mut self.cursor).await?;
-        Ok(Next::poll_if(any_due || (is_leader && !self.cursor.is_empty()), PAGE_MS))
+        Ok(Next::poll_if(any_due || (is_leader && self.cursor.is_some()), PAGE_MS))
     }
 }
 
 /// Returns whether any account of the next page was due here.
-async fn close_next(custodian: &Custodian, cursor: &mut Vec<u8>) -> RequestResult<bool> {
+async fn close_next(custodian: &Custodian, cursor: &mut Option<ClosingKey>) -> RequestResult<bool> {
     let due = custodian.view(|kv| quorate_custody::due_to_close(kv, custodian.now(), cursor))?;
     let any_due = !due.is_empty();
     let due = custodian.due_among(due)?;

@@ -3,8 +3,7 @@
 use super::*;
 
 fn row(n: u8) -> Vec<u8> {
-    let (table, _) = quorate_custody::TABLES.iter().find(|(_, name)| *name == "share").unwrap();
-    [&[*table], &key(n).0[..]].concat()
+    quorate_custody::tables::SHARE.key(key(n))
 }
 
 #[tokio::test]

@@ -44,10 +44,10 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
             "batch": describe_batch(view, &entry)?,
         }))?;
     }
-    let tables = || quorate_custody::TABLES.iter();
-    let number = |name: &str| tables().find(|(_, n)| *n == name).map(|(byte, _)| *byte);
-    let keys = [number("share"), number("tombstone")];
-    for id in ids(view, |first| keys.contains(&Some(first)))? {
+    let mut keys =
+        BTreeSet::from_iter(quorate_custody::tables::SHARE.all().keys(view, usize::MAX)?);
+    keys.extend(quorate_custody::tables::TOMBSTONE.all().keys(view, usize::MAX)?);
+    for id in keys {
         match quorate_custody::share(view, &id)? {
             Held::Share(row) => {
                 let generations =

@@ -360,12 +360,10 @@ fn newest_snapshot(
 
 /// Planted fault: acts as if a custodian's snapshot had omitted the tombstones.
 fn forget_tombstones(store: &dyn Store, state: &AppliedState) -> Result<(), StateError> {
-    let mut tables = quorate_custody::TABLES.iter();
-    let tombstone = tables.find(|(_, name)| *name == "tombstone");
     let mut changes = Changes { meta: Some(state.encode()), ..Changes::default() };
     walk::<KvError>(&*store.view()?, |key, _| {
-        // A home's keys with this prefix are longer.
-        if key.len() == 17 && key.first() == tombstone.map(|(first, _)| first) {
+        // A home's keys with this number are longer, so they do not decode.
+        if quorate_custody::tables::TOMBSTONE.decode_key(key).is_ok() {
             changes.rows.insert(key.to_vec(), None);
         }
         Ok(())

@@ -2,9 +2,10 @@
 
 use crate::audits::audit::{auditor, value};
 use crate::world::{World, eventually, node, topology};
-use quorate_core::types::{KeyId, codec, kv::KvRead};
+use quorate_core::types::table::{Key, RowFormat, Table};
+use quorate_core::types::{KeyId, kv::KvRead};
 use quorate_custodian_node::GROUP;
-use quorate_custody::{Held, ShareRow, TABLES};
+use quorate_custody::{Held, ShareRow, tables};
 use quorate_net::config::Config;
 use quorate_raft::storage::group_dir;
 use quorate_raft::store::{self, Changes, Store, StoreKind, View};
@@ -18,19 +19,19 @@ const CACHE_BYTES: usize = 8 << 20;
 const ROUND_MAX: Duration = Duration::from_secs(90);
 
 /// Writes rows of one table of a stopped custodian node. A value of `None` removes the row.
-pub(crate) fn edit_store(
+pub(crate) fn edit_store<K: Key, R: RowFormat<Borrowed = R>>(
     config: &Path,
-    table: &str,
-    rows: impl FnOnce(&dyn KvRead) -> Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    table: Table<K, R>,
+    rows: impl FnOnce(&dyn KvRead) -> Vec<(K, Option<R>)>,
 ) {
     let config = Config::load(config).unwrap();
     let dir = group_dir(&config.data_dir, GROUP);
     let store: Arc<dyn Store> = store::open(StoreKind::Redb, &dir, CACHE_BYTES).unwrap();
     let view: Arc<dyn View> = store.view().unwrap();
-    let (table, _) = TABLES.iter().find(|(_, name)| *name == table).unwrap();
+
     let mut changes = Changes::default();
     for (key, row) in rows(&*view) {
-        changes.rows.insert([&[*table], &key[..]].concat(), row);
+        changes.rows.insert(table.key(&key), row.map(|row| table.encode_row(&row).into_owned()));
     }
     assert!(!changes.rows.is_empty(), "there was nothing to change");
     store.commit(changes, true).unwrap();
@@ -39,11 +40,11 @@ pub(crate) fn edit_store(
 
 /// Edits a stopped node's shares. `to` returns `None` to keep, `Some(None)` to remove.
 fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<ShareRow>>) {
-    edit_store(config, "share", |view| {
+    edit_store(config, tables::SHARE, |view| {
         let (held, _) = quorate_custody::stored_after(view, None, 10_000).unwrap();
         let altered = held.into_iter().filter_map(|(key, held)| {
             let Held::Share(row) = held else { return None };
-            Some((key.0.to_vec(), to(&key, *row)?.map(|row| codec::encode(1, &row))))
+            Some((key, to(&key, *row)?))
         });
         altered.collect()
     });

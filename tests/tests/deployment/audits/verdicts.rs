@@ -8,7 +8,6 @@ use crate::custody::rotation::copy;
 use crate::failures::old_disks::{head, image, not_ready, put_back};
 use crate::world::{CUSTODIANS, Ran, World, eventually, node, topology};
 use quorate_authz::officers::{Action, Officer};
-use quorate_core::types::codec;
 use quorate_log::{Entry, EntryKind};
 use quorate_review::{Bundle, DAY_MS, Files, ManifestEntry, Packer};
 use serde_json::{Value, json};
@@ -212,11 +211,11 @@ fn a_rollback_and_an_officer_written_into_the_database_are_reported() {
 
     let public = Officers::new(&world).key("mallory").parse().unwrap();
     world.d.stop(&ch).unwrap();
-    edit_store(&world.d.node(&ch).config, "roster", |view| {
+    edit_store(&world.d.node(&ch).config, quorate_custody::tables::ROSTER, |view| {
         let officer = Officer { name: "mallory".into(), public };
         let roster = quorate_custody::roster(view).unwrap().unwrap();
         let roster = roster.after(&Action::AddOfficer { officer }).unwrap().unwrap();
-        vec![(Vec::new(), Some(codec::encode(1, &roster)))]
+        vec![((), Some(roster))]
     });
     world.d.start_node(&ch).unwrap();
     world.wait_ready();

@@ -3,14 +3,14 @@
 use crate::apply::{Draft, Run};
 use crate::command::Erase;
 use crate::command::reply::Effect;
-use crate::state::budget::ERASE_REFUSAL_BUDGET;
-use crate::state::chains;
+use crate::state::budget::{ERASE_REFUSAL_BUDGET, Spender};
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::pending::{AcceptedErasure, accepted};
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
 use crate::state::moves;
-use crate::state::rows::{self, PendingRow, ShareRow, TombstoneCause};
+use crate::state::rows::{PendingRow, ShareRow, TombstoneCause};
+use crate::state::{chains, tables};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{KeyId, StatementHash, WallMs};
@@ -106,9 +106,9 @@ impl Run<'_> {
                 self.erase_share(draft, id, row)?;
                 if let Some((next, row)) = successor {
                     // Otherwise the home could abandon the successor, and leave the epoch no key.
-                    rows::put(
+                    tables::SHARE.put(
                         self.kv,
-                        &rows::share_key(&next),
+                        next,
                         &ShareRow { released: true, epoch_ms: first_ms.min(row.epoch_ms), ..row },
                     )?;
                     draft.last_key().successor = Some(next);
@@ -165,9 +165,13 @@ impl Run<'_> {
         id: &KeyId,
         row: &ShareRow,
     ) -> Result<(), KvError> {
-        let (row_key, asked_ms) = (rows::accepted_erasure_key(id), draft.time_ms());
+        let asked_ms = draft.time_ms();
         if let Some(known) = accepted(self.kv, id, asked_ms)? {
-            return rows::put(self.kv, &row_key, &AcceptedErasure { asked_ms, ..known });
+            return tables::ACCEPTED_ERASURE.put(
+                self.kv,
+                id,
+                &AcceptedErasure { asked_ms, ..known },
+            );
         }
         self.keep_until_expiry(id, row)?;
         let accepted = AcceptedErasure {
@@ -179,13 +183,13 @@ impl Run<'_> {
             asked_ms,
             statement: draft.entry.authority.map(|hash| StatementHash(hash.0)),
         };
-        rows::put(self.kv, &row_key, &accepted)
+        tables::ACCEPTED_ERASURE.put(self.kv, id, &accepted)
     }
 
     /// Drops a scheduled erasure, and leaves the share's own expiry in force.
     pub(super) fn keep_until_expiry(&mut self, id: &KeyId, row: &ShareRow) -> Result<(), KvError> {
         self.unschedule(id, row)?;
-        row.expires_ms.map_or(Ok(()), |at_ms| self.kv.put(&rows::expiry_key(at_ms, id), &[]))
+        row.expires_ms.map_or(Ok(()), |at_ms| tables::EXPIRY.insert(self.kv, (at_ms, id)))
     }
 
     /// Moves the share's one row in the expiry index.
@@ -196,8 +200,8 @@ impl Run<'_> {
         to: PendingRow,
     ) -> Result<(), KvError> {
         self.unschedule(id, row)?;
-        self.kv.put(&rows::expiry_key(to.sweep_ms, id), &[])?;
-        rows::put(self.kv, &rows::pending_key(id), &to)
+        tables::EXPIRY.insert(self.kv, (to.sweep_ms, id))?;
+        tables::PENDING.put(self.kv, id, &to)
     }
 
     pub(in crate::apply) fn unschedule(
@@ -205,12 +209,12 @@ impl Run<'_> {
         id: &KeyId,
         row: &ShareRow,
     ) -> Result<(), KvError> {
-        let scheduled: Option<PendingRow> = rows::get(self.kv, &rows::pending_key(id))?;
+        let scheduled = tables::PENDING.get(self.kv, id)?;
         let Some(at_ms) = scheduled.map(|p| p.sweep_ms).or(row.expires_ms) else {
             return Ok(());
         };
-        self.kv.delete(&rows::pending_key(id))?;
-        self.kv.delete(&rows::expiry_key(at_ms, id))
+        tables::PENDING.delete(self.kv, id)?;
+        tables::EXPIRY.delete(self.kv, (at_ms, id))
     }
 
     /// Logs every request that changed something, and others within a budget for each home.
@@ -219,8 +223,8 @@ impl Run<'_> {
         draft: &Draft<'_>,
         c: &Erase,
     ) -> Result<bool, KvError> {
-        let home = c.home.as_str().as_bytes();
+        let home = Spender::Home(c.home.clone());
         Ok(changes_state(draft)
-            || ERASE_REFUSAL_BUDGET.spend_for(self.kv, home, draft.time_ms(), 1)?.is_ok())
+            || ERASE_REFUSAL_BUDGET.spend_for(self.kv, &home, draft.time_ms(), 1)?.is_ok())
     }
 }

@@ -4,16 +4,14 @@
 //! They release and destroy nothing, and therefore get no log entries.
 
 use crate::apply::Run;
-use crate::apply::release::{index_by_time, prune};
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
-use crate::state::budget::KEPT_DELETION_BUDGET;
-use crate::state::erasure::kept_deletions::{kept_deletion_key, kept_deletions_are_due};
-use crate::state::erasure::pending_deletions::{PendingPeriod, cancel, obstacle, period_key};
+use crate::state::budget::{KEPT_DELETION_BUDGET, Spender};
+use crate::state::erasure::kept_deletions::{KeptDeletionKey, kept_deletions_are_due};
+use crate::state::erasure::pending_deletions::{PendingPeriod, PeriodKey, cancel, obstacle};
 use crate::state::erasure::verify_deletion;
-use crate::state::rows::{
-    self, KEPT_DELETION, KEPT_DELETION_AGE, PENDING_PERIOD, PENDING_PERIOD_AGE,
-};
+use crate::state::retention::prune;
+use crate::state::tables;
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::{Kv, KvError};
@@ -30,12 +28,13 @@ fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<()
     if obstacle(&*kv, mandate, now_ms)? != Some(KeptReason::Pending { until_ms: None }) {
         return Ok(());
     }
-    let (d, key) = (mandate.deletion(), period_key(&mandate.deletion().chat, &mandate.id()));
-    prune(kv, PENDING_PERIOD, PENDING_PERIOD_AGE, now_ms)?;
-    index_by_time(kv, PENDING_PERIOD_AGE, now_ms + PERIOD_KEPT_MS, &key)?;
-    rows::put(
+    let d = mandate.deletion();
+    let key = PeriodKey { chat: d.chat, statement: mandate.id() };
+    prune(kv, tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE, now_ms)?;
+    tables::PENDING_PERIOD_AGE.insert(kv, (now_ms + PERIOD_KEPT_MS, key))?;
+    tables::PENDING_PERIOD.put(
         kv,
-        &key,
+        key,
         &PendingPeriod { signed_ms: d.at_ms, since_ms: now_ms, is_cancelled: false },
     )
 }
@@ -47,8 +46,8 @@ impl Run<'_> {
         c: &KeepDeletions,
         now_ms: WallMs,
     ) -> Result<Effect, KvError> {
-        let (home, count) = (c.home.as_str().as_bytes(), c.statements.len() as u64);
-        if let Err(retry_ms) = KEPT_DELETION_BUDGET.spend_for(self.kv, home, now_ms, count)? {
+        let (home, count) = (Spender::Home(c.home.clone()), c.statements.len() as u64);
+        if let Err(retry_ms) = KEPT_DELETION_BUDGET.spend_for(self.kv, &home, now_ms, count)? {
             return Ok(Effect::OverBudget { retry_ms });
         }
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
@@ -66,9 +65,9 @@ impl Run<'_> {
             let place = place.filter(|(_, at)| is_valid && now_ms < at.at_ms + ERASURE_LIFE_MS);
             kept.push(place.is_some());
             if let Some((chat, at)) = place {
-                let key = kept_deletion_key(&c.home, &chat, at);
-                index_by_time(self.kv, KEPT_DELETION_AGE, at.at_ms + ERASURE_LIFE_MS, &key)?;
-                rows::put(self.kv, &key, statement)?;
+                let key = KeptDeletionKey::new(&c.home, &chat, at);
+                tables::KEPT_DELETION_AGE.insert(self.kv, (at.at_ms + ERASURE_LIFE_MS, &key))?;
+                tables::KEPT_DELETION.put(self.kv, key, statement)?;
             }
         }
         Ok(Effect::DeletionsKept(kept))
@@ -79,7 +78,7 @@ impl Run<'_> {
             if !kept_deletions_are_due(self.kv, now_ms)? {
                 break;
             }
-            prune(self.kv, KEPT_DELETION, KEPT_DELETION_AGE, now_ms)?;
+            prune(self.kv, tables::KEPT_DELETION, tables::KEPT_DELETION_AGE, now_ms)?;
         }
         Ok(Effect::Done)
     }

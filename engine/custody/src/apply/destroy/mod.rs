@@ -10,9 +10,9 @@ use crate::command::{Abandon, ExpireShares};
 use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::{blocked, hold, is_frozen};
-use crate::state::rows::{self, EXPIRY, PendingRow, ShareRow, TombstoneCause};
+use crate::state::rows::{PendingRow, ShareRow, TombstoneCause};
+use crate::state::tables;
 use crate::state::view::{self, Held};
-use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
 use quorate_log::KeyOutcome;
 use quorate_protocol::peer::{AbandonOutcome, KeyRef};
@@ -30,7 +30,7 @@ impl Run<'_> {
     /// Counts the distinct keys that have no tombstone yet. Only these use up the budget.
     fn destruction_cost(&self, keys: &[KeyRef]) -> Result<u64, KvError> {
         let ids: BTreeSet<_> = keys.iter().map(|key| key.key_id).collect();
-        ids.iter().map(|id| Ok(u64::from(self.kv.get(&rows::tombstone_key(id))?.is_none()))).sum()
+        ids.iter().map(|id| Ok(u64::from(!tables::TOMBSTONE.contains(self.kv, id)?))).sum()
     }
 
     pub(super) fn abandon(
@@ -123,13 +123,11 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: ExpireShares,
     ) -> Result<Effect, KvError> {
-        let up_to = c.up_to_ms.min(draft.time_ms()).saturating_add(1);
-        let end = rows::expiry_key(up_to, &KeyId([0; 16]));
-        let mut due = self.kv.scan(&[EXPIRY], &end, EXPIRED_PER_SWEEP_MAX + 1, false)?;
+        let up_to = tables::EXPIRY.all().through(c.up_to_ms.min(draft.time_ms()));
+        let mut due = up_to.keys(self.kv, EXPIRED_PER_SWEEP_MAX + 1)?;
         let more = due.len() > EXPIRED_PER_SWEEP_MAX;
         due.truncate(EXPIRED_PER_SWEEP_MAX);
-        for (row_key, _) in &due {
-            let id = KeyId(rows::suffix(row_key, 9)?);
+        for (_, id) in due {
             let Held::Share(row) = view::share(self.kv, &id)? else {
                 return Err(KvError(format!("an expiry row names key {id}, which is not held")));
             };

@@ -6,7 +6,8 @@ use crate::apply::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::state::accounts::{account_history, check_account_statement};
-use crate::state::rows::{self, AccountRow};
+use crate::state::rows::AccountRow;
+use crate::state::tables;
 use quorate_authz::chain::{ChainId, SequenceError};
 use quorate_authz::identity::{
     AccountHistory, AccountPayload, AccountState, IdentityRefusal, account_id, device_id,
@@ -68,22 +69,22 @@ impl Run<'_> {
     ) -> Result<u64, KvError> {
         let (account, last) = (&history.account, history.hashes().len() as u64 - 1);
         let closes_ms = history.closes_ms();
-        if let Some(before) = rows::get::<AccountRow>(self.kv, &rows::account_key(account))? {
-            self.kv.delete(&rows::closes_key(before.closes_ms, account))?;
+        if let Some(before) = tables::ACCOUNT.get(self.kv, account)? {
+            tables::CLOSES.delete(self.kv, (before.closes_ms, account))?;
             self.announce(&ChainId::Account(*account))?;
         }
-        self.kv.put(&rows::closes_key(closes_ms, account), &[])?;
+        tables::CLOSES.put(self.kv, (closes_ms, account), &None)?;
         let row = AccountRow {
             state: AccountState::clone(history),
             last,
             digest: history.digest(),
             closes_ms,
         };
-        rows::put(self.kv, &rows::account_key(account), &row)?;
-        rows::put(self.kv, &rows::history_key(account), history)?;
+        tables::ACCOUNT.put(self.kv, account, &row)?;
+        tables::HISTORY.put(self.kv, account, history)?;
         match history.disputed().next() {
-            Some(_) => self.kv.put(&rows::disputed_key(account), &[])?,
-            None => self.kv.delete(&rows::disputed_key(account))?,
+            Some(_) => tables::DISPUTED.insert(self.kv, account)?,
+            None => tables::DISPUTED.delete(self.kv, account)?,
         }
         Ok(last)
     }

@@ -4,9 +4,8 @@ use crate::apply::{Draft, Run};
 use crate::command::CloseAccount;
 use crate::command::reply::Effect;
 use crate::state::accounts::{ANNOUNCED_ENTRIES, account_history, closure_count};
-use crate::state::rows::{self, ANNOUNCED, CLOSURES, MEMBERSHIP};
+use crate::state::tables;
 use quorate_authz::chain::ChainId;
-use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
 use quorate_log::DisclosedKind;
 
@@ -26,24 +25,22 @@ impl Run<'_> {
         let Some(history) = history.filter(|h| h.closes_ms() <= draft.time_ms()) else {
             return Ok(draft.refuse("the account's owner has not closed it and is not absent"));
         };
-        if !CLOSURES.is_closed(self.kv, account)? {
+        if !tables::CLOSURES.is_closed(self.kv, account)? {
             self.store_account(&history.closed_at(draft.time_ms()))?;
-            CLOSURES.close(self.kv, account)?;
+            tables::CLOSURES.close(self.kv, account)?;
             let number = closure_count(self.kv)?;
-            rows::put(self.kv, &rows::closure_key(number), account)?;
+            tables::CLOSURE.put(self.kv, number, account)?;
         }
-        let due = rows::closes_key(0, account);
-        let Some(cursor) = self.kv.get(&due)? else { return Ok(Effect::Unchanged) };
-        let key = |rest: &[u8]| rows::keyed(MEMBERSHIP, &[&account.0, rest]);
-        let end = key(&[0xff; ChatId::LEN + 1]);
-        let found = self.kv.scan(&key(&cursor), &end, CHATS_PER_COMMAND + 1, false)?;
-        self.kv.delete(&due)?;
-        for (n, (key, _)) in found.iter().enumerate() {
-            let chat = ChatId(rows::suffix(key, 33)?);
+        let due = (0, *account);
+        let Some(cursor) = tables::CLOSES.get(self.kv, due)? else { return Ok(Effect::Unchanged) };
+        let chats = tables::MEMBERSHIP.under(account).from((account, cursor.unwrap_or_default()));
+        let found = chats.keys(self.kv, CHATS_PER_COMMAND + 1)?;
+        tables::CLOSES.delete(self.kv, due)?;
+        for (n, (_, chat)) in found.into_iter().enumerate() {
             if n == CHATS_PER_COMMAND {
-                self.kv.put(&due, &chat.0)?;
+                tables::CLOSES.put(self.kv, due, &Some(chat))?;
             } else {
-                CLOSURES.update(self.kv, &chat, account)?;
+                tables::CLOSURES.update(self.kv, &chat, account)?;
             }
         }
         Ok(Effect::Done)
@@ -52,11 +49,11 @@ impl Run<'_> {
     /// Names a chain in the feed, so that homes look up its devices or members again.
     pub(in crate::apply) fn announce(&mut self, chain: &ChainId) -> Result<(), KvError> {
         let entry = self.log.size();
-        let oldest = entry.saturating_sub(ANNOUNCED_ENTRIES).to_be_bytes();
+        let oldest = entry.saturating_sub(ANNOUNCED_ENTRIES);
         // Two for each new row, so that the table shrinks again.
-        for (key, _) in self.kv.scan(&[ANNOUNCED], &rows::keyed(ANNOUNCED, &[&oldest]), 2, false)? {
-            self.kv.delete(&key)?;
+        for key in tables::ANNOUNCED.all().before(oldest).keys(self.kv, 2)? {
+            tables::ANNOUNCED.delete(self.kv, key)?;
         }
-        rows::put(self.kv, &rows::announced_key(entry, chain), &(*chain, entry))
+        tables::ANNOUNCED.insert(self.kv, (entry, chain))
     }
 }

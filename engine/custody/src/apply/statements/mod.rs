@@ -12,8 +12,8 @@ use super::trust::shares_a_key;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
-use crate::state::rows::{self, AccountRow, ChatRow, ForkRow, LinkRow};
-use crate::state::{chains, memberships};
+use crate::state::rows::{self, ChatRow, ForkRow, LinkRow};
+use crate::state::{chains, memberships, tables};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityKeys;
@@ -35,21 +35,20 @@ struct Reads<'a> {
 
 impl MembershipReads for Reads<'_> {
     fn succession(&self) -> Result<Option<Succession>, KvError> {
-        rows::CLOSURES.succession(self.kv, &self.chat)
+        tables::CLOSURES.succession(self.kv, &self.chat)
     }
     fn is_closed(&self, account: &AccountId) -> Result<bool, KvError> {
-        rows::CLOSURES.is_closed(self.kv, account)
+        tables::CLOSURES.is_closed(self.kv, account)
     }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
-        rows::get(self.kv, &rows::member_key(&self.chat, account))
+        tables::MEMBER.get(self.kv, (self.chat, account))
     }
     fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError> {
-        rows::get(self.kv, &rows::invite_key(&self.chat, key))
+        tables::INVITE.get(self.kv, (self.chat, key))
     }
     fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError> {
-        let found = rows::scan_pairs(self.kv, rows::INVITE, &self.chat.0, INVITES_MAX as usize)?;
-        let key = |row: &[u8]| rows::suffix(row, 1 + ChatId::LEN).map(PublicKey);
-        found.iter().map(|(k, v)| Ok((key(k)?, rows::decode(v)?))).collect()
+        let found = tables::INVITE.under(self.chat).rows(self.kv, INVITES_MAX as usize)?;
+        Ok(found.into_iter().map(|((_, key), invite)| (key, invite)).collect())
     }
     fn device(
         &self,
@@ -58,7 +57,7 @@ impl MembershipReads for Reads<'_> {
         at_ms: WallMs,
         then: bool,
     ) -> Result<DeviceStanding, KvError> {
-        let row: Option<AccountRow> = rows::get(self.kv, &rows::account_key(account))?;
+        let row = tables::ACCOUNT.get(self.kv, account)?;
         Ok(row.map_or(DeviceStanding::Unknown, |r| {
             if then { r.state.device_then(device, at_ms) } else { r.state.device(device, at_ms) }
         }))
@@ -97,7 +96,7 @@ impl Run<'_> {
         if let Some(other) = others.find(|o| shares_a_key(o, &next)) {
             return Ok(draft.refuse(format!("authority {} has this key", other.id)));
         }
-        rows::put(self.kv, &rows::authority_key(&next.id), &next)?;
+        tables::AUTHORITY.put(self.kv, &next.id, &next)?;
         Ok(Effect::Done)
     }
 
@@ -137,10 +136,10 @@ impl Run<'_> {
             draft.refuse("fork: the officers kept another statement with this number");
             return Ok(Effect::Forked { marked: false });
         }
-        if kept.is_none() && self.is_forked(&chain)? {
+        if kept.is_none() && tables::FORK.contains(self.kv, chat)? {
             return Ok(forked(draft));
         }
-        let row: Option<ChatRow> = rows::get(self.kv, &rows::chat_key(&chat))?;
+        let row = tables::CHAT_HEAD.get(self.kv, chat)?;
         let reads = Reads { kv: &*self.kv, chat };
         let ctx = MembershipContext {
             deployment: &deployment,
@@ -167,7 +166,7 @@ impl Run<'_> {
         let delta = match next {
             Ok(delta) => delta,
             Err(ref e @ MembershipRefusal::SequenceError(ref how)) => {
-                return self.misplaced(draft, &chain, c, how, format!("{}: {e}", e.code()));
+                return self.misplaced(draft, chat, c, how, format!("{}: {e}", e.code()));
             }
             Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
         };
@@ -194,25 +193,21 @@ impl Run<'_> {
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
             match member {
-                Some(m) => rows::put(self.kv, &rows::member_key(&chat, who), m)?,
-                None => self.kv.delete(&rows::member_key(&chat, who))?,
+                Some(m) => tables::MEMBER.put(self.kv, (chat, who), m)?,
+                None => tables::MEMBER.delete(self.kv, (chat, who))?,
             }
-            rows::CLOSURES.update(self.kv, &chat, who)?;
+            tables::CLOSURES.update(self.kv, &chat, who)?;
             let times = (delta.head.head.at_ms, draft.time_ms());
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }
         for (key, invite) in &delta.invites {
             match invite {
-                Some(i) => rows::put(self.kv, &rows::invite_key(&chat, key), i)?,
-                None => self.kv.delete(&rows::invite_key(&chat, key))?,
+                Some(i) => tables::INVITE.put(self.kv, (chat, key), i)?,
+                None => tables::INVITE.delete(self.kv, (chat, key))?,
             }
         }
         let row = ChatRow { head: delta.head, entry: draft.entry.index };
-        rows::put(self.kv, &rows::chat_key(&chat), &row)
-    }
-
-    fn is_forked(&self, chain: &ChainId) -> Result<bool, KvError> {
-        Ok(self.kv.get(&rows::fork_key(chain))?.is_some())
+        tables::CHAT_HEAD.put(self.kv, chat, &row)
     }
 
     /// Stores the statement for peers and moves its chain to the end of the change list.
@@ -227,16 +222,16 @@ impl Run<'_> {
     ) -> Result<(), KvError> {
         let entry = draft.entry.index;
         if restricts {
-            rows::put(self.kv, &rows::restricted_key(chain), &entry)?;
+            tables::RESTRICTED.put(self.kv, chain, &entry)?;
         }
         if let Some(previous) = position.checked_sub(1)
-            && let Some(before) = rows::get::<LinkRow>(self.kv, &rows::link_key(chain, previous))?
+            && let Some(before) = tables::CHAIN.get(self.kv, (chain, previous))?
         {
-            self.kv.delete(&rows::changed_key(before.entry))?;
+            tables::CHANGED.delete(self.kv, before.entry)?;
         }
         let row = LinkRow { entry, time_ms: draft.time_ms(), envelope: envelope.clone() };
-        rows::put(self.kv, &rows::link_key(chain, position), &row)?;
-        rows::put(self.kv, &rows::changed_key(entry), chain)
+        tables::CHAIN.put(self.kv, (chain, position), &row)?;
+        tables::CHANGED.put(self.kv, entry, chain)
     }
 
     /// Handles a chat statement that does not follow the tip.
@@ -246,7 +241,7 @@ impl Run<'_> {
     fn misplaced(
         &mut self,
         draft: &mut Draft<'_>,
-        chain: &ChainId,
+        chat: ChatId,
         c: &Chained,
         how: &SequenceError,
         reason: String,
@@ -262,8 +257,8 @@ impl Run<'_> {
                     time_ms: draft.time_ms(),
                     theirs: c.envelope.clone(),
                 };
-                rows::put(self.kv, &rows::fork_key(chain), &row)?;
-                self.announce(chain)?;
+                tables::FORK.put(self.kv, chat, &row)?;
+                self.announce(&ChainId::Chat(chat))?;
                 draft.refuse(format!("{reason}; marked"));
                 Ok(Effect::Forked { marked: true })
             }

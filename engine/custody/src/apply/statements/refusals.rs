@@ -3,10 +3,10 @@
 use crate::apply::{Draft, Run};
 use crate::command::Command;
 use crate::command::reply::Effect;
-use crate::state::budget::{Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET};
-use crate::state::chains;
-use crate::state::rows::{self, ForkRow};
-use quorate_authz::chain::ChainId;
+use crate::state::budget::{
+    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender,
+};
+use crate::state::{chains, tables};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_core::types::AccountId;
@@ -29,16 +29,17 @@ impl Run<'_> {
         if let Command::Move(c) = command
             && !draft.entry.done
         {
-            let subject = format!("moves of {}", c.batch.home);
-            return self.admit_refusal(draft, REFUSAL_BUDGET, subject.as_bytes());
+            let moves = Spender::Moves(c.batch.home.clone());
+            return self.admit_refusal(draft, REFUSAL_BUDGET, &moves);
         }
         if let Effect::Released(release) = effect
             && release.results.iter().all(Result::is_err)
             && let Some(home) = &draft.entry.home
         {
             let is_drill = draft.entry.reason.as_deref() == Some(RESTORE_DRILL);
-            let subject = format!("{} {home}", if is_drill { "drills of" } else { "home" });
-            let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, subject.as_bytes())?;
+            let home = home.clone();
+            let sender = if is_drill { Spender::Drills(home) } else { Spender::Home(home) };
+            let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, &sender)?;
             if !logged {
                 self.unbind_request(&release.request, draft.time_ms())?;
             }
@@ -51,37 +52,36 @@ impl Run<'_> {
             return Ok(true);
         }
         let signer = self.signing_account(draft, &c.envelope)?;
-        let subject = signer.as_ref().map_or(&[][..], |account| &account.0[..]);
+        let sender = &signer.map_or(Spender::Anybody, Spender::Account);
         if draft.entry.refused.is_none() {
-            return Ok(REPETITION_BUDGET.spend_for(self.kv, subject, draft.time_ms(), 1)?.is_ok());
+            return Ok(REPETITION_BUDGET.spend_for(self.kv, sender, draft.time_ms(), 1)?.is_ok());
         }
-        self.admit_refusal(draft, REFUSAL_BUDGET, subject)
+        self.admit_refusal(draft, REFUSAL_BUDGET, sender)
     }
 
     fn admit_refusal(
         &mut self,
         draft: &mut Draft<'_>,
         budget: Budget,
-        subject: &[u8],
+        sender: &Spender,
     ) -> Result<bool, KvError> {
-        let key = rows::unlogged_key(subject);
-        let unlogged: u64 = rows::get(self.kv, &key)?.unwrap_or(0);
-        if budget.spend_for(self.kv, subject, draft.time_ms(), 1)?.is_err() {
-            rows::put(self.kv, &key, &unlogged.saturating_add(1))?;
+        let unlogged = tables::UNLOGGED.get(self.kv, sender)?.unwrap_or(0);
+        if budget.spend_for(self.kv, sender, draft.time_ms(), 1)?.is_err() {
+            tables::UNLOGGED.put(self.kv, sender, &unlogged.saturating_add(1))?;
             return Ok(false);
         }
         if unlogged > 0 {
             let reason =
                 draft.entry.refused.take().unwrap_or_else(|| "every key is refused".into());
             draft.refuse(format!("{reason} ({unlogged} earlier refusals were not logged)"));
-            self.kv.delete(&key)?;
+            tables::UNLOGGED.delete(self.kv, sender)?;
         }
         Ok(true)
     }
 
     fn marks_fork(&self, draft: &Draft<'_>) -> Result<bool, KvError> {
         let Some(chat) = draft.chats.keys().next() else { return Ok(false) };
-        let row: Option<ForkRow> = rows::get(self.kv, &rows::fork_key(&ChainId::Chat(*chat)))?;
+        let row = tables::FORK.get(self.kv, chat)?;
         Ok(row.is_some_and(|row| row.entry == draft.entry.index))
     }
 

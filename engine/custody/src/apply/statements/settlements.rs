@@ -5,8 +5,8 @@
 
 use crate::apply::decisions::{ActionResult, impossible};
 use crate::apply::{Draft, Run};
-use crate::state::rows::{self, ForkRow, LinkRow};
-use crate::state::{chains, memberships};
+use crate::state::rows::{ForkRow, LinkRow};
+use crate::state::{chains, memberships, tables};
 use quorate_authz::chain::ChainId;
 use quorate_authz::membership::MembershipDelta;
 use quorate_authz::officers::{ChatBranch, KEPT_STATEMENTS_MAX};
@@ -47,12 +47,12 @@ impl Run<'_> {
     ) -> ActionResult<()> {
         let (chat, mut tip) = (&branch.chat, self.check_branch(draft, branch)?);
         // This decision replaces earlier ones about the same and later numbers.
-        let (from, end) = (rows::kept_key(chat, branch.from), rows::kept_key(chat, u64::MAX));
-        for (key, _) in self.kv.scan(&from, &end, 2 * DISCARDED_MAX as usize, false)? {
-            self.kv.delete(&key)?;
+        let replaced = tables::KEPT.under(chat).from((chat, branch.from));
+        for key in replaced.keys(self.kv, 2 * DISCARDED_MAX as usize)? {
+            tables::KEPT.delete(self.kv, key)?;
         }
         for (number, hash) in (branch.from..).zip(&branch.keep) {
-            rows::put(self.kv, &rows::kept_key(chat, number), hash)?;
+            tables::KEPT.put(self.kv, (chat, number), hash)?;
             if number <= tip && self.chat_link(chat, number)?.envelope.hash() != hash.0 {
                 (number..=tip).rev().try_for_each(|n| self.discard_tip(draft, chat, n))?;
                 tip = number - 1;
@@ -64,10 +64,10 @@ impl Run<'_> {
     /// Ends a settlement, unless a kept statement after `tip` has yet to arrive.
     pub(super) fn reopen_if_complete(&mut self, chat: &ChatId, tip: u64) -> Result<(), KvError> {
         if chains::kept_statement(self.kv, chat, tip + 1)?.is_some() {
-            return self.kv.put(&rows::settling_key(chat), &[]);
+            return tables::SETTLING.insert(self.kv, chat);
         }
-        self.kv.delete(&rows::settling_key(chat))?;
-        self.kv.delete(&rows::fork_key(&ChainId::Chat(*chat)))
+        tables::SETTLING.delete(self.kv, chat)?;
+        tables::FORK.delete(self.kv, chat)
     }
 
     /// Stores the present values of the rows that `delta` is about to change.
@@ -76,12 +76,12 @@ impl Run<'_> {
         let Some(head) = chains::chat(self.kv, chat)? else { return Ok(()) };
         let mut undo = MembershipDelta { head, ..delta.clone() };
         for (account, member) in &mut undo.members {
-            *member = rows::get(self.kv, &rows::member_key(chat, account))?;
+            *member = tables::MEMBER.get(self.kv, (chat, *account))?;
         }
         for (key, invite) in &mut undo.invites {
-            *invite = rows::get(self.kv, &rows::invite_key(chat, key))?;
+            *invite = tables::INVITE.get(self.kv, (chat, *key))?;
         }
-        rows::put(self.kv, &rows::undo_key(chat, delta.head.head.number), &undo)
+        tables::CHAT_UNDO.put(self.kv, (chat, delta.head.head.number), &undo)
     }
 
     fn discard_tip(
@@ -90,32 +90,32 @@ impl Run<'_> {
         chat: &ChatId,
         number: u64,
     ) -> Result<(), KvError> {
-        let (chain, undo_key) = (ChainId::Chat(*chat), rows::undo_key(chat, number));
+        let chain = ChainId::Chat(*chat);
         let (link, previous) = (self.chat_link(chat, number)?, self.chat_link(chat, number - 1)?);
-        let undo: MembershipDelta =
-            rows::get(self.kv, &undo_key)?.ok_or_else(|| missing(number))?;
+        let undo =
+            tables::CHAT_UNDO.get(self.kv, (chat, number))?.ok_or_else(|| missing(number))?;
         self.write_membership(draft, &undo)?;
         // A role from a discarded statement was never valid, so it authorises no deletion.
         for (account, member) in &undo.members {
             memberships::discard_former_writer(self.kv, (account, chat), number)?;
             let restored = member.as_ref().map(|member| member.role);
-            memberships::retain_former_roles(self.kv, (account, chat), |role, _| {
+            memberships::retain_former_roles(self.kv, (account, chat), |role| {
                 Some(role) <= restored
             })?;
         }
-        for key in [undo_key, rows::link_key(&chain, number), rows::changed_key(link.entry)] {
-            self.kv.delete(&key)?;
-        }
-        rows::put(self.kv, &rows::changed_key(previous.entry), &chain)?;
+        tables::CHAT_UNDO.delete(self.kv, (chat, number))?;
+        tables::CHAIN.delete(self.kv, (chain, number))?;
+        tables::CHANGED.delete(self.kv, link.entry)?;
+        tables::CHANGED.put(self.kv, previous.entry, &chain)?;
         self.announce(&chain)?;
         // The chat may now have members that both branches removed, so nobody is served.
         let (ours, entry) = (StatementHash(link.envelope.hash()), draft.entry.index);
         let mark = ForkRow { number, ours, entry, time_ms: draft.time_ms(), theirs: link.envelope };
-        rows::put(self.kv, &rows::fork_key(&chain), &mark)
+        tables::FORK.put(self.kv, chat, &mark)
     }
 
     fn chat_link(&self, chat: &ChatId, number: u64) -> Result<LinkRow, KvError> {
-        let link = rows::get(self.kv, &rows::link_key(&ChainId::Chat(*chat), number))?;
+        let link = tables::CHAIN.get(self.kv, (ChainId::Chat(*chat), number))?;
         link.ok_or_else(|| missing(number))
     }
 }

@@ -9,7 +9,7 @@
 
 use crate::apply::Run;
 use crate::command::Chained;
-use crate::state::{chains, rows};
+use crate::state::{chains, tables};
 use quorate_authz::chain::{Source, Tip, check_date};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::ChatStatement;
@@ -45,7 +45,7 @@ impl Run<'_> {
         }
         refused.insert(0, hash);
         refused.truncate(REMEMBERED_MAX);
-        rows::put(self.kv, &rows::refused_key(&s.chat), &refused)
+        tables::REFUSED.put(self.kv, s.chat, &refused)
     }
 
     /// Returns the refusal of a statement that only one peer has and that the home may have undone.
@@ -73,6 +73,6 @@ impl Run<'_> {
 
     /// Returns the hashes of the chat's remembered statements, newest first.
     fn refused_hashes(&self, chat: &ChatId) -> Result<Vec<StatementHash>, KvError> {
-        Ok(rows::get(self.kv, &rows::refused_key(chat))?.unwrap_or_default())
+        Ok(tables::REFUSED.get(self.kv, chat)?.unwrap_or_default())
     }
 }

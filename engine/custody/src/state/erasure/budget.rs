@@ -5,12 +5,14 @@
 //! allow twice the limit in a day, so this counts by the hour instead.
 //! See `docs/decisions/0019-brakes-for-erasure.md`.
 
-use crate::state::rows::{self, BUDGET, CHARGED_EPOCH, HOME_ERASURES, ShareRow, get};
+use crate::state::retention::{Age, Expires};
+use crate::state::rows::ShareRow;
+use crate::state::tables;
 use crate::state::view::approved_policy;
 use quorate_authz::officers::ErasureBudget;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, HomeId, WallMs};
+use quorate_core::types::{AccountId, ChatId, EpochNo, HomeId, WallMs};
 use quorate_protocol::api::erasures::ErasureBudgetView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,8 +21,7 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// The percentage refers to the fewest keys in this many days, so that storing junk does not raise it.
 const LOWEST_DAYS: u64 = 30;
-/// The second byte of an account's key in the table of budgets.
-const ACCOUNT_TAG: u8 = 0x61;
+
 /// Old rows of charged epochs that each new one removes.
 const PRUNED_PER_CHARGE: usize = 4;
 const HOMES_READ_MAX: usize = 256;
@@ -38,10 +39,10 @@ pub(crate) enum Payer {
 }
 
 impl Payer {
-    /// Returns the key of the payer's row, and the place of its charges in that row.
-    fn place(self, home: &HomeId) -> (Vec<u8>, (HomeId, bool)) {
+    /// Returns the payer's account, and the place of its charges in the account's row.
+    fn place(self, home: &HomeId) -> (AccountId, (HomeId, bool)) {
         let (Self::Signer(account) | Self::Creator(account)) = self;
-        (account_key(&account), (home.clone(), matches!(self, Self::Creator(_))))
+        (account, (home.clone(), matches!(self, Self::Creator(_))))
     }
 }
 
@@ -71,7 +72,7 @@ fn part_of_payer(limit: u64, left: u64) -> u128 {
 
 /// Charges by the hour in which their keys are due. A scheduled key's hour is in the future.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Charges(BTreeMap<u64, u64>);
+pub(crate) struct Charges(BTreeMap<u64, u64>);
 
 impl Charges {
     fn first_counted_hour(now_ms: WallMs) -> u64 {
@@ -88,22 +89,14 @@ impl Charges {
     }
 }
 
-type AccountErasures = BTreeMap<(HomeId, bool), Charges>;
+pub(crate) type AccountErasures = BTreeMap<(HomeId, bool), Charges>;
 
-fn account_key(account: &AccountId) -> Vec<u8> {
-    rows::keyed(BUDGET, &[&[ACCOUNT_TAG], &account.0])
-}
-
-/// Removes an account's charges if all of them are older than `before_ms`.
-pub(crate) fn forget_erasures(
-    kv: &mut dyn Kv,
-    account: &AccountId,
-    before_ms: WallMs,
-) -> Result<(), KvError> {
-    let (key, end) = (account_key(account), before_ms / HOUR_MS);
-    let is_old =
-        |all: AccountErasures| all.values().flat_map(|c| c.0.keys()).all(|hour| *hour < end);
-    if get(&*kv, &key)?.is_some_and(is_old) { kv.delete(&key) } else { Ok(()) }
+impl Expires for AccountErasures {
+    fn remainder(self, age: Age) -> Option<Self> {
+        let first_hour = age.limit_ms() / HOUR_MS;
+        let is_recent = self.values().flat_map(|c| c.0.keys()).any(|hour| *hour >= first_hour);
+        is_recent.then_some(self)
+    }
 }
 
 /// A home's budget, and what it is computed from.
@@ -119,12 +112,8 @@ pub(crate) struct HomeErasures {
 }
 
 impl HomeErasures {
-    fn row_key(home: &HomeId) -> Vec<u8> {
-        rows::keyed(HOME_ERASURES, &[home.as_str().as_bytes()])
-    }
-
     fn load(kv: &dyn KvRead, home: &HomeId) -> Result<Self, KvError> {
-        Ok(get(kv, &Self::row_key(home))?.unwrap_or_default())
+        Ok(tables::HOME_ERASURES.get(kv, home)?.unwrap_or_default())
     }
 
     pub(crate) fn update(
@@ -134,7 +123,7 @@ impl HomeErasures {
     ) -> Result<(), KvError> {
         let mut row = Self::load(&*kv, home)?;
         change(&mut row);
-        rows::put(kv, &Self::row_key(home), &row)
+        tables::HOME_ERASURES.put(kv, home, &row)
     }
 
     /// Also ends the alert, until an erasure has to wait again.
@@ -171,7 +160,8 @@ pub(crate) struct Charge {
     home: HomeId,
     payer: Payer,
     hour: u64,
-    epoch_key: Vec<u8>,
+    chat: ChatId,
+    epoch: EpochNo,
     /// What the epoch has cost in that hour so far.
     paid: u64,
     units: u64,
@@ -192,13 +182,10 @@ impl Charge {
         payer: Payer,
         (due_ms, now_ms): (WallMs, WallMs),
     ) -> Result<Affordable, KvError> {
-        let (home, hour, epoch) = (&share.home, due_ms / HOUR_MS, share.epoch.ignoring_purpose());
-        let epoch_key = rows::keyed(
-            CHARGED_EPOCH,
-            &[&hour.to_be_bytes(), &share.chat.0, &epoch.to_be_bytes(), home.as_str().as_bytes()],
-        );
+        let (home, chat, hour) = (&share.home, share.chat, due_ms / HOUR_MS);
+        let epoch = share.epoch.ignoring_purpose();
         // Otherwise a home could pay for the epoch with a junk key under a cheaper policy.
-        let paid: u64 = get(kv, &epoch_key)?.unwrap_or(0);
+        let paid = tables::CHARGED_EPOCH.get(kv, (hour, chat, epoch, home))?.unwrap_or(0);
         let units = cost(kv, share)?.saturating_sub(paid);
         if units == 0 {
             return Ok(Affordable::Yes(None));
@@ -207,46 +194,50 @@ impl Charge {
         let limit = of_home.limit(now_ms).saturating_mul(UNITS_PER_KEY);
         let used = of_home.charges.used(now_ms);
         let left = limit.saturating_sub(used);
-        let (key, place) = payer.place(home);
-        let of_account: AccountErasures = get(kv, &key)?.unwrap_or_default();
+        let (account, place) = payer.place(home);
+        let of_account = tables::ACCOUNT_ERASURES.get(kv, account)?.unwrap_or_default();
         let of_payer = of_account.get(&place).map_or(0, |charges| charges.used(now_ms));
         // Even a budget that is smaller than one erasure must only delay it.
         let fits = units <= left || used == 0;
         Ok(if fits && u128::from(of_payer) <= part_of_payer(limit, left) {
-            Affordable::Yes(Some(Self { home: home.clone(), payer, hour, epoch_key, paid, units }))
+            Affordable::Yes(Some(Self {
+                home: home.clone(),
+                payer,
+                hour,
+                chat,
+                epoch,
+                paid,
+                units,
+            }))
         } else {
             Affordable::No { is_marked: of_home.is_exceeded_within(HOUR_MS, now_ms) }
         })
     }
 
     pub(crate) fn pay(self, kv: &mut dyn Kv, now_ms: WallMs) -> Result<(), KvError> {
-        let Self { hour, units, .. } = self;
+        let Self { hour, chat, epoch, units, .. } = self;
         HomeErasures::update(kv, &self.home, |row| row.charges.add(hour, units, now_ms))?;
-        let (key, place) = self.payer.place(&self.home);
-        let mut of_account: AccountErasures = get(&*kv, &key)?.unwrap_or_default();
+        let (account, place) = self.payer.place(&self.home);
+        let mut of_account = tables::ACCOUNT_ERASURES.get(kv, account)?.unwrap_or_default();
         of_account.retain(|_, charges| charges.used(now_ms) > 0);
         of_account.entry(place).or_default().add(hour, units, now_ms);
-        rows::put(kv, &key, &of_account)?;
-        let end = rows::keyed(CHARGED_EPOCH, &[&(now_ms / HOUR_MS).to_be_bytes()]);
-        for (old, _) in kv.scan(&[CHARGED_EPOCH], &end, PRUNED_PER_CHARGE, false)? {
-            kv.delete(&old)?;
+        tables::ACCOUNT_ERASURES.put(kv, account, &of_account)?;
+        let ended = tables::CHARGED_EPOCH.all().before(now_ms / HOUR_MS);
+        for old in ended.keys(kv, PRUNED_PER_CHARGE)? {
+            tables::CHARGED_EPOCH.delete(kv, old)?;
         }
-        rows::put(kv, &self.epoch_key, &(self.paid + units))
+        tables::CHARGED_EPOCH.put(kv, (hour, chat, epoch, &self.home), &(self.paid + units))
     }
 }
 
 /// Returns the budget of each home that has stored shares.
 pub fn erasure_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ErasureBudgetView>, KvError> {
-    let view = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let home = std::str::from_utf8(&key[1..]).ok().and_then(|name| HomeId::new(name).ok());
-        let row: HomeErasures = rows::decode(value)?;
-        Ok(ErasureBudgetView {
-            home: home.ok_or_else(|| rows::malformed(key))?,
-            setting: row.setting.unwrap_or_default(),
-            limit: row.limit(now_ms),
-            used: row.charges.used(now_ms).div_ceil(UNITS_PER_KEY),
-            is_exceeded: row.is_exceeded_within(DAY_MS, now_ms),
-        })
+    let view = |(home, row): (HomeId, HomeErasures)| ErasureBudgetView {
+        home,
+        setting: row.setting.unwrap_or_default(),
+        limit: row.limit(now_ms),
+        used: row.charges.used(now_ms).div_ceil(UNITS_PER_KEY),
+        is_exceeded: row.is_exceeded_within(DAY_MS, now_ms),
     };
-    rows::scan(kv, HOME_ERASURES, HOMES_READ_MAX)?.iter().map(view).collect()
+    Ok(tables::HOME_ERASURES.all().rows(kv, HOMES_READ_MAX)?.into_iter().map(view).collect())
 }

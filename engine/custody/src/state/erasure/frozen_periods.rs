@@ -2,7 +2,7 @@
 //!
 //! A freeze also keeps the home from replacing the key, so its request may come only after the thaw.
 
-use crate::state::rows::{self, FROZEN_PERIODS};
+use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, WallMs};
 use quorate_protocol::peer::FreezeScope;
@@ -12,15 +12,8 @@ const PERIOD_MS_MIN: u64 = 24 * 60 * 60 * 1000;
 /// For each scope.
 const PERIODS_MAX: usize = 64;
 
-fn row_key(scope: &FreezeScope) -> Vec<u8> {
-    match scope {
-        FreezeScope::All => vec![FROZEN_PERIODS],
-        FreezeScope::Chat(chat) => rows::keyed(FROZEN_PERIODS, &[&chat.0]),
-    }
-}
-
 fn periods(kv: &dyn KvRead, scope: &FreezeScope) -> Result<Vec<(WallMs, WallMs)>, KvError> {
-    Ok(rows::get(kv, &row_key(scope))?.unwrap_or_default())
+    Ok(tables::FROZEN_PERIODS.get(kv, scope)?.unwrap_or_default())
 }
 
 /// Records a freeze that has just ended.
@@ -35,7 +28,7 @@ pub(crate) fn record(
     let mut all = periods(&*kv, scope)?;
     all.insert(0, (from_ms, until_ms));
     all.truncate(PERIODS_MAX);
-    rows::put(kv, &row_key(scope), &all)
+    tables::FROZEN_PERIODS.put(kv, scope, &all)
 }
 
 /// Returns how much of the time between `from_ms` and `until_ms` the chat was not frozen.

@@ -1,14 +1,13 @@
 //! Deletion statements that a custodian keeps for a home's restore, until they expire.
 
-use crate::state::epochs;
 use crate::state::erasure::ValidDeletion;
 use crate::state::erasure::pending::accepted;
-use crate::state::rows::{self, KEPT_DELETION, KEPT_DELETION_AGE};
 use crate::state::view::{self, Held};
+use crate::state::{epochs, tables};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, HomeId, KeyEpoch, WallMs};
+use quorate_core::types::{ChatId, HomeId, KeyEpoch, StatementHash, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
 
 /// Beyond this many destroyed keys, an earlier one is assumed to exist.
@@ -39,9 +38,20 @@ impl ValidDeletion {
     }
 }
 
-pub(crate) fn kept_deletion_key(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Vec<u8> {
-    let home = home.as_str().as_bytes();
-    rows::keyed(KEPT_DELETION, &[home, &[0], &chat.0, &at.at_ms.to_be_bytes(), &at.hash.0])
+/// Sorts the kept statements by home and chat, and then like a [`DeletionCursor`].
+pub(crate) struct KeptDeletionKey {
+    home: HomeId,
+    chat: ChatId,
+    at_ms: WallMs,
+    hash: StatementHash,
+}
+
+quorate_core::key_part! { struct KeptDeletionKey { home, chat, at_ms, hash } }
+
+impl KeptDeletionKey {
+    pub(crate) fn new(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Self {
+        Self { home: home.clone(), chat: *chat, at_ms: at.at_ms, hash: at.hash }
+    }
 }
 
 /// Returns the next page of a chat's statements.
@@ -52,13 +62,11 @@ pub fn kept_deletions(
     after: DeletionCursor,
 ) -> Result<Vec<Envelope>, KvError> {
     let end = DeletionCursor { at_ms: WallMs::MAX, ..after };
-    let [from, to] = [after, end].map(|at| [kept_deletion_key(home, chat, at), vec![0]].concat());
-    let found = kv.scan(&from, &to, DELETIONS_PER_PAGE, false)?;
-    found.iter().map(|(_, value)| rows::decode(value)).collect()
+    let [after, end] = [after, end].map(|at| KeptDeletionKey::new(home, chat, at));
+    tables::KEPT_DELETION.all().after(after).through(end).values(kv, DELETIONS_PER_PAGE)
 }
 
 /// Returns whether a kept statement has expired.
 pub fn kept_deletions_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
-    let end = rows::keyed(KEPT_DELETION_AGE, &[&now_ms.to_be_bytes()]);
-    Ok(!kv.scan(&[KEPT_DELETION_AGE], &end, 1, false)?.is_empty())
+    tables::KEPT_DELETION_AGE.all().before(now_ms).any(kv)
 }

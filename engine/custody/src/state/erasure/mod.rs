@@ -12,10 +12,11 @@ pub(crate) mod remaining;
 use crate::command::{Erase, KeyKind};
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
 use crate::state::erasure::pending::{AcceptedErasure, accepted, pending};
-use crate::state::rows::{self, HOLD, ShareRow, Tombstone, TombstoneCause, VersionState, get};
+use crate::state::retention::{Age, Expires};
+use crate::state::rows::{ShareRow, Tombstone, TombstoneCause, VersionState};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships, moves, takeovers};
+use crate::state::{accounts, chains, epochs, memberships, moves, tables, takeovers};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
@@ -30,6 +31,7 @@ use quorate_protocol::erasure::{
     Attestation, ERASE_DELAY_MS, EraseCause, EraseKey, EraseOutcome, KeptReason,
 };
 use quorate_protocol::peer::FreezeScope;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Limit for the holds that `status` reads.
@@ -345,13 +347,25 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     Ok(is_in_use || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
 }
 
+/// A legal hold.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HoldRow {
+    pub(crate) until_ms: WallMs,
+}
+
+impl Expires for HoldRow {
+    fn remainder(self, age: Age) -> Option<Self> {
+        (age.now_ms < self.until_ms).then_some(self)
+    }
+}
+
 /// Returns when the legal hold on `chat` ends, if one is in force.
 pub(crate) fn hold(
     kv: &dyn KvRead,
     chat: &ChatId,
     now_ms: WallMs,
 ) -> Result<Option<WallMs>, KvError> {
-    Ok(get(kv, &rows::hold_key(chat))?.filter(|until_ms| now_ms < *until_ms))
+    Ok(tables::HOLD.get(kv, chat)?.map(|row| row.until_ms).filter(|until_ms| now_ms < *until_ms))
 }
 
 pub(crate) fn is_frozen(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
@@ -372,12 +386,8 @@ pub(crate) fn blocked(
 
 /// Returns the legal holds in force, with their ends.
 pub fn holds(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<(ChatId, WallMs)>, KvError> {
-    let mut out = Vec::new();
-    for (key, value) in rows::scan(kv, HOLD, LISTED_MAX)? {
-        out.push((ChatId(rows::suffix(&key, 1)?), rows::decode(&value)?));
-    }
-    out.retain(|(_, until_ms)| now_ms < *until_ms);
-    Ok(out)
+    let all = tables::HOLD.all().rows(kv, LISTED_MAX)?.into_iter();
+    Ok(all.map(|(chat, row)| (chat, row.until_ms)).filter(|(_, end_ms)| now_ms < *end_ms).collect())
 }
 
 /// Returns the log index before which destroyed shares are purged.

@@ -4,7 +4,8 @@
 
 use crate::state::erasure::budget::erasure_budgets;
 use crate::state::erasure::{frozen_periods, hold};
-use crate::state::rows::{self, ACCEPTED_ERASURE, CANCELLATION, PendingRow, TombstoneCause, get};
+use crate::state::rows::{PendingRow, TombstoneCause};
+use crate::state::tables;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -39,16 +40,9 @@ pub(crate) struct Cancellation {
     pub(crate) time_ms: WallMs,
 }
 
-pub(crate) fn cancellation_key(scope: &ErasureScope) -> Vec<u8> {
-    match scope {
-        ErasureScope::Home(home) => rows::keyed(CANCELLATION, &[&[0], home.as_str().as_bytes()]),
-        ErasureScope::Chat(chat) => rows::keyed(CANCELLATION, &[&[1], &chat.0]),
-    }
-}
-
 impl AcceptedErasure {
     pub(crate) fn load(kv: &dyn KvRead, id: &KeyId) -> Result<Option<Self>, KvError> {
-        get(kv, &rows::accepted_erasure_key(id))
+        tables::ACCEPTED_ERASURE.get(kv, id)
     }
 
     /// Whether the home has not asked for as long as a statement is valid.
@@ -67,7 +61,7 @@ impl AcceptedErasure {
     pub(crate) fn cancelled_ms(&self, kv: &dyn KvRead) -> Result<Option<WallMs>, KvError> {
         let mut latest_ms = None;
         for scope in [ErasureScope::Home(self.home.clone()), ErasureScope::Chat(self.chat)] {
-            let found: Option<Cancellation> = get(kv, &cancellation_key(&scope))?;
+            let found = tables::CANCELLATION.get(kv, scope)?;
             latest_ms = latest_ms.max(found.filter(|c| self.entry < c.entry).map(|c| c.time_ms));
         }
         Ok(latest_ms)
@@ -92,7 +86,7 @@ fn is_cancelled(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
 
 /// Returns the destruction that this custodian will carry out by itself. An expiry is never cancelled.
 pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>, KvError> {
-    match get::<PendingRow>(kv, &rows::pending_key(id))? {
+    match tables::PENDING.get(kv, id)? {
         Some(row) if row.cause == TombstoneCause::Erased && is_cancelled(kv, id)? => Ok(None),
         row => Ok(row),
     }
@@ -100,11 +94,11 @@ pub(crate) fn pending(kv: &dyn KvRead, id: &KeyId) -> Result<Option<PendingRow>,
 
 /// Counts the shares that wait for a successor, up to 4,096.
 pub fn delayed_erasures(kv: &dyn KvRead, now_ms: WallMs) -> Result<usize, KvError> {
-    let waits = |key: &[u8]| {
-        let row = pending(kv, &KeyId(rows::suffix(key, 1)?))?;
+    let waits = |key: &KeyId| {
+        let row = pending(kv, key)?;
         Ok(usize::from(row.is_some_and(|row| now_ms < row.due_ms)))
     };
-    rows::scan(kv, rows::PENDING, PAGE_MAX)?.iter().map(|(key, _)| waits(key)).sum()
+    tables::PENDING.all().keys(kv, PAGE_MAX)?.iter().map(waits).sum()
 }
 
 /// Returns the page after `after` of the pending and the cancelled erasures.
@@ -113,14 +107,9 @@ pub fn pending_erasures(
     after: Option<KeyId>,
     now_ms: WallMs,
 ) -> Result<ErasuresView, KvError> {
-    // Appending a zero gives the next possible key.
-    let from =
-        after.map_or(vec![ACCEPTED_ERASURE], |id| rows::keyed(ACCEPTED_ERASURE, &[&id.0, &[0]]));
-    let mut erasures = Vec::new();
-    let found = kv.scan(&from, &[ACCEPTED_ERASURE + 1], PAGE_MAX, false)?;
-    for (row_key, value) in &found {
-        let key = KeyId(rows::suffix(row_key, 1)?);
-        let accepted: AcceptedErasure = rows::decode(value)?;
+    let found = tables::ACCEPTED_ERASURE.all().resume(after).rows(kv, PAGE_MAX)?;
+    let (mut erasures, next) = (Vec::new(), found.get(PAGE_MAX - 1).map(|(last, _)| *last));
+    for (key, accepted) in found {
         let due_ms = pending(kv, &key)?.map(|row| row.due_ms);
         let state = if accepted.cancelled_ms(kv)?.is_some() {
             ErasureState::Cancelled
@@ -138,8 +127,7 @@ pub fn pending_erasures(
             PendingErasure { key, home, chat, epoch, entry, since_ms, statement, state, due_ms };
         erasures.push(erasure);
     }
-    let next =
-        found.get(PAGE_MAX - 1).map(|(last, _)| rows::suffix(last, 1).map(KeyId)).transpose()?;
+
     let budgets = erasure_budgets(kv, now_ms)?;
     Ok(ErasuresView { position: Log::load(kv)?.size(), budgets, erasures, next })
 }

@@ -3,9 +3,8 @@
 //! The count begins when this custodian stores the statement. Neither the statement's date nor the
 //! home can shorten it.
 
-use crate::state::rows::{self, DEPARTED, PENDING_PERIOD, get};
 use crate::state::standings::Standings;
-use crate::state::{chains, memberships};
+use crate::state::{chains, memberships, tables};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, is_shared, may_cancel};
 use quorate_authz::deletion::{Mandate, MandateContext};
 use quorate_authz::envelope::Envelope;
@@ -24,16 +23,21 @@ pub(crate) struct PendingPeriod {
     pub(crate) is_cancelled: bool,
 }
 
-pub(crate) fn period_key(chat: &ChatId, statement: &StatementHash) -> Vec<u8> {
-    rows::keyed(PENDING_PERIOD, &[&chat.0, &statement.0])
+/// Identifies a pending deletion.
+#[derive(Clone, Copy)]
+pub(crate) struct PeriodKey {
+    pub(crate) chat: ChatId,
+    pub(crate) statement: StatementHash,
 }
+
+quorate_core::key_part! { struct PeriodKey { chat, statement } }
 
 pub(crate) fn record_departure(
     kv: &mut dyn Kv,
     chat: &ChatId,
     now_ms: WallMs,
 ) -> Result<(), KvError> {
-    rows::put(kv, &rows::keyed(DEPARTED, &[&chat.0]), &now_ms)
+    tables::DEPARTED.put(kv, chat, &now_ms)
 }
 
 /// Returns why a statement may not destroy anything, now or ever.
@@ -48,9 +52,10 @@ pub(crate) fn obstacle(
     if !d.pending && !d.what.ends_epochs() {
         return Ok(None);
     }
-    let Some(period) = get::<PendingPeriod>(kv, &period_key(&d.chat, &mandate.id()))? else {
+    let key = PeriodKey { chat: d.chat, statement: mandate.id() };
+    let Some(period) = tables::PENDING_PERIOD.get(kv, key)? else {
         let members = chains::chat(kv, &d.chat)?.map_or(0, |head| head.members);
-        let departed_ms = get(kv, &rows::keyed(DEPARTED, &[&d.chat.0]))?;
+        let departed_ms = tables::DEPARTED.get(kv, d.chat)?;
         let must_wait = d.pending || is_shared(members, departed_ms, now_ms);
         return Ok(must_wait.then_some(KeptReason::Pending { until_ms: None }));
     };
@@ -74,8 +79,8 @@ pub(crate) fn cancel(
     let (Ok(c), Some(deployment)) = (Cancellation::read(statement), deployment) else {
         return Ok(false);
     };
-    let key = period_key(&c.chat, &c.cancels);
-    let Some(period) = get::<PendingPeriod>(&*kv, &key)? else { return Ok(false) };
+    let key = PeriodKey { chat: c.chat, statement: c.cancels };
+    let Some(period) = tables::PENDING_PERIOD.get(kv, key)? else { return Ok(false) };
     let mut device = standings.device(&*kv, &c.account, &c.device, c.at_ms)?;
     if device.live().is_none()
         && let Some(account) = chains::account(&*kv, &c.account)?
@@ -91,5 +96,7 @@ pub(crate) fn cancel(
     if c.verify(statement, &shown).is_err() || !may_cancel(role, demoted_ms, period.signed_ms) {
         return Ok(false);
     }
-    rows::put(kv, &key, &PendingPeriod { is_cancelled: true, ..period }).map(|()| true)
+    tables::PENDING_PERIOD
+        .put(kv, key, &PendingPeriod { is_cancelled: true, ..period })
+        .map(|()| true)
 }

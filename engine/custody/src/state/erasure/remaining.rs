@@ -1,6 +1,6 @@
 //! Lists the keys that remain after an erasure, and keeps older ones from arriving later.
 
-use crate::state::{epochs, rows};
+use crate::state::{epochs, tables};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId, WallMs};
 use quorate_protocol::erasure::{EraseOutcome, REMAINING_KEYS_MAX, RemainingKeys};
@@ -13,7 +13,7 @@ const EPOCH_KEYS_MAX: usize = 16_384;
 const CHAT_KEYS_MAX: [usize; 2] = [16, 1_024];
 
 fn is_held(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
-    Ok(kv.get(&rows::share_key(id))?.is_some())
+    tables::SHARE.contains(kv, id)
 }
 
 /// Completes the attestations among the answers about one chat.
@@ -93,9 +93,8 @@ pub(crate) fn record_erasure(
     known_ms: WallMs,
 ) -> Result<(), KvError> {
     let Some(epoch) = replaced_in(epoch) else { return Ok(()) };
-    let key = rows::erased_epoch_key(chat, epoch, home);
-    let before: WallMs = rows::get(&*kv, &key)?.unwrap_or(0);
-    rows::put(kv, &key, &before.max(id.made_ms().min(known_ms)))
+    let before = tables::ERASED_EPOCH.get(kv, (chat, epoch, home))?.unwrap_or(0);
+    tables::ERASED_EPOCH.put(kv, (chat, epoch, home), &before.max(id.made_ms().min(known_ms)))
 }
 
 /// Whether a key is older than one of its epoch that was erased here.
@@ -105,6 +104,6 @@ pub(crate) fn precedes_erasure(
     id: &KeyId,
 ) -> Result<bool, KvError> {
     let Some(epoch) = replaced_in(epoch) else { return Ok(false) };
-    let erased_ms: Option<WallMs> = rows::get(kv, &rows::erased_epoch_key(chat, epoch, home))?;
+    let erased_ms = tables::ERASED_EPOCH.get(kv, (chat, epoch, home))?;
     Ok(erased_ms.is_some_and(|made_ms| id.made_ms() < made_ms))
 }

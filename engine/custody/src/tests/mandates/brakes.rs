@@ -32,8 +32,12 @@ fn no_request_to_a_frozen_custodian_has_an_effect_after_the_thaw() {
         b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
         b.effect(freeze(scope));
         let shares = |b: &Bench| {
-            let tables = [rows::SHARE, rows::TOMBSTONE, rows::EXPIRY, rows::PENDING];
-            tables.map(|table| rows::scan(&b.kv, table, 99).unwrap())
+            [
+                tables::SHARE.all().raw(&b.kv, 99).unwrap(),
+                tables::TOMBSTONE.all().raw(&b.kv, 99).unwrap(),
+                tables::EXPIRY.all().raw(&b.kv, 99).unwrap(),
+                tables::PENDING.all().raw(&b.kv, 99).unwrap(),
+            ]
         };
         let before = shares(&b);
         for request in

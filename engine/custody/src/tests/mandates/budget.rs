@@ -202,8 +202,8 @@ fn a_closed_account_with_many_epochs_delays_only_the_chats_that_it_created() {
             ..item(1, 1, 1)
         };
         w.b.effect(store(1, epochs.clone().map(item).collect()));
-        CLOSURES.close(&mut w.b.kv, &creator).unwrap();
-        CLOSURES.update(&mut w.b.kv, &chat, &creator).unwrap();
+        tables::CLOSURES.close(&mut w.b.kv, &creator).unwrap();
+        tables::CLOSURES.update(&mut w.b.kv, &chat, &creator).unwrap();
         let key = |epoch| EraseKey {
             epoch: KeyEpoch::Content(epoch),
             key_id: key_of(epoch, 0),

@@ -13,6 +13,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::HOLD_MS;
 use quorate_authz::orders::OrderScope;
 use quorate_core::types::KeyEpoch::{Admin, Content};
+use quorate_core::types::table::TableId;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
 use quorate_protocol::takeover::Takeover;
 
@@ -148,25 +149,27 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
 
     let has_fields = |b: &Bench, index| !quorate_log::openings(&b.kv, index).unwrap().is_empty();
     let names_account = |key: &&Vec<u8>| key.windows(32).any(|part| part == account.0);
-    let rows_of_account = |b: &Bench, table: u8| {
-        b.kv.0.keys().filter(names_account).filter(|key| key[0] == table).count()
+    let rows_of_account = |b: &Bench, tables: &[TableId]| {
+        let is_listed = |key: &&Vec<u8>| tables.iter().any(|table| key[0] == table.number);
+        b.kv.0.keys().filter(names_account).filter(is_listed).count()
     };
+    let budgets = [tables::BUDGET.id, tables::ACCOUNT_BUCKET.id, tables::ACCOUNT_ERASURES.id];
     for (age_ms, expired) in [(364 * DAY - 1, false), (365 * DAY - HOUR, true)] {
         b.clock = T0 + age_ms;
         assert_eq!(fields_are_due(&b.kv, b.clock).unwrap(), expired);
         b.effect(Command::Audits(Audits::ExpireFields));
         assert!(!fields_are_due(&b.kv, b.clock).unwrap() && has_fields(b, first_day));
         assert_eq!((0..first_day).any(|index| has_fields(b, index)), !expired);
-        for table in [rows::MEMBERSHIP, rows::FORMER_ROLE] {
-            assert_eq!(rows_of_account(b, table) > 0, !expired);
+        for table in [tables::MEMBERSHIP.id, tables::FORMER_ROLE.id] {
+            assert_eq!(rows_of_account(b, &[table]) > 0, !expired);
         }
         // The charge for the erasure is 60 days younger than that for the release.
-        assert_eq!(rows_of_account(b, rows::BUDGET), if expired { 1 } else { 2 });
-        assert_eq!(rows::scan(&b.kv, rows::MANDATE, 1).unwrap().is_empty(), expired);
+        assert_eq!(rows_of_account(b, &budgets), if expired { 1 } else { 2 });
+        assert_eq!(row_count(&b.kv, tables::MANDATE) == 0, expired);
     }
     b.clock += ERASURE_LIFE_MS;
     b.effect(Command::Audits(Audits::ExpireFields));
-    assert_eq!(rows_of_account(b, rows::BUDGET), 0);
+    assert_eq!(rows_of_account(b, &budgets), 0);
 }
 
 #[test]
@@ -267,7 +270,7 @@ fn a_custodian_that_a_move_replaces_waits_for_no_successor() {
         let (mut b, receivers) = (stored(), names.map(custodian).into());
         let approval =
             rows::MoveApproval { entry: 0, end_ms: T0 + 1, receivers, used_by: [].into() };
-        rows::put(&mut b.kv, &rows::move_key(&from, &PolicyId([2; 32])), &approval).unwrap();
+        tables::MOVE.put(&mut b.kv, (from, PolicyId([2; 32])), &approval).unwrap();
         b
     };
     let (own, others) = (policy().id(), ["br", "is", "nz"]);

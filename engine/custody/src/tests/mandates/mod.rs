@@ -73,8 +73,8 @@ fn refused(b: &mut Bench, c: MandateRelease, why: MandateRefusal, what: &str) {
     assert_eq!(outcome, format!("mandate_{}", why.code()), "{what}");
     let Held::Share(row) = share(&b.kv, &asked).unwrap() else { panic!("held") };
     assert!(!row.released, "{what}");
-    let rows = b.kv.0.range(vec![rows::MANDATE]..vec![rows::MANDATE_AGE + 1]);
-    assert_eq!(rows.count(), 0, "{what}: nothing is counted");
+    let rows = row_count(&b.kv, tables::MANDATE) + row_count(&b.kv, tables::MANDATE_AGE);
+    assert_eq!(rows, 0, "{what}: nothing is counted");
 }
 
 #[test]
@@ -227,10 +227,8 @@ fn a_mandate_ends_with_the_horizon_with_its_device_and_with_the_membership() {
     b.clock += 1;
     assert_eq!(ask(&mut b, one(5)), [no(MandateRefusal::HorizonOver)]);
     // Later mandates sweep the expired row; the time check then refuses the mandate.
-    let rows = |b: &Bench| {
-        let rows = b.kv.0.range(vec![rows::MANDATE]..vec![rows::MANDATE_AGE + 1]);
-        rows.count()
-    };
+    let rows =
+        |b: &Bench| row_count(&b.kv, tables::MANDATE) + row_count(&b.kv, tables::MANDATE_AGE);
     assert_eq!(rows(&b), 2);
     b.clock += 1;
     let later = sign(&Deletion { at_ms: b.clock, ..good() });
@@ -247,7 +245,7 @@ fn its_row_is_as_documented() {
         ask(&mut b, under(&statement, lease, lease, vec![key_ref(1, 1)]));
     }
     let id = StatementHash(statement.hash());
-    let row = b.kv.get(&rows::mandate_key(&id)).unwrap().unwrap();
+    let row = b.kv.get(&tables::MANDATE.key(id)).unwrap().unwrap();
     let page = include_str!("../../../../../docs/format.md");
     let row = hex::encode(row);
     assert!(page.contains(&row), "docs/format.md lacks {row}");

@@ -139,7 +139,7 @@ fn only_an_account_that_could_ever_write_destroys_keys() {
     s.join(Role::Member, EPOCH + 1);
     s.w.b.clock += DAY;
     // Custodians forget former roles after a year.
-    s.w.b.kv.delete(&rows::former_role_key(&account, &s.chat)).unwrap();
+    tables::FORMER_ROLE.delete(&mut s.w.b.kv, (account, s.chat)).unwrap();
     assert_eq!([s.delete(Own), s.delete(Anyone)], [Ok(()), Err(MandateRefusal::RoleMissing)]);
 }
 

@@ -27,7 +27,7 @@ fn trust(bench: &mut Bench, own: char, names: &str) {
         |name: char| ApprovedCustodian { entity: name.into(), identity: KeyHash([name as u8; 32]) };
     let peer = |name| (id(name), entity(name));
     let others = names.chars().filter(|name| *name != own).map(peer).collect();
-    rows::put(&mut bench.kv, &[rows::CUSTODIANS], &CustodiansRow { others, entry: 0 }).unwrap();
+    tables::CUSTODIANS.put(&mut bench.kv, (), &CustodiansRow { others, entry: 0 }).unwrap();
 }
 
 impl Scene {

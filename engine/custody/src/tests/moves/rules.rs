@@ -260,7 +260,7 @@ fn old_shares_go_after_their_hold_although_the_home_never_asks_again() {
         let command = due(member).unwrap();
         member.bench.effect(Command::Move(Box::new(command)));
         assert_eq!((member.generations(2), due(member)), (left, None));
-        assert!(rows::scan(&member.bench.kv, rows::HELD_RETIREMENT, 1).unwrap().is_empty());
+        assert_eq!(row_count(&member.bench.kv, tables::HELD_RETIREMENT), 0);
     }
     assert!(s.opens(NEW, "abx", 1));
 }

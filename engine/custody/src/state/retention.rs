@@ -1,0 +1,246 @@
+//! What each table declares about its rows: whom they are about, and how long they stay.
+//!
+//! The one-year limit on metadata follows from these declarations. `apply/destroy/metadata.rs` names
+//! no table: it calls the [`Expiry`] of each one that is kept for [`Retention::Year`].
+
+use crate::state::audits::FIELDS_KEEP_MS;
+use quorate_core::types::kv::{Kv, KvError, Row};
+use quorate_core::types::table::{Key, KeyPart, Nothing, RowFormat, StartsWith, Table, TableId};
+use quorate_core::types::{AccountId, ChatId, WallMs};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
+
+/// A row's time can be this much later than the entry that wrote it, as a mandate's end is.
+const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
+/// Expired rows removed for each new row. More than one, so that the table shrinks again.
+const PRUNED_PER_INSERT: usize = 2;
+/// Limit for the rows that one table with [`Retention::Year`] has about one subject.
+const ROWS_PER_SUBJECT_MAX: usize = 256;
+
+/// The most personal thing that a table's rows describe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum About {
+    /// This custodian, its officers, or the parties that they approved.
+    Custodian,
+    /// A home as a whole.
+    Home,
+    /// A data key, without its chat.
+    Key,
+    /// A chat, without its members.
+    Chat,
+    /// An account or its devices, alone or in a chat.
+    Account,
+}
+
+/// How long a table's rows stay.
+#[derive(Clone, Copy, Debug)]
+pub enum Retention {
+    /// The text says why the rows must stay.
+    ForEver(&'static str),
+    /// The text names the event after which a command removes a row.
+    Until(&'static str),
+    /// The rows are metadata, and go within 365 days after they were last needed.
+    Year(Expiry),
+}
+
+/// The declaration of a custodian's table, without its types.
+#[derive(Clone, Copy, Debug)]
+pub struct TableRules {
+    pub about: About,
+    pub kept: Retention,
+}
+
+/// The declaration of a `Table<K, R>`. The compiler refuses a retention that does not fit it.
+pub(super) struct Rules<K, R> {
+    pub(super) about: About,
+    pub(super) kept: Kept<K, R>,
+}
+
+impl<K, R> Rules<K, R> {
+    pub(super) const fn of(self, _: Table<K, R>) -> TableRules {
+        TableRules { about: self.about, kept: self.kept.0 }
+    }
+}
+
+/// A [`Retention`] that is possible for a `Table<K, R>`.
+pub(super) struct Kept<K, R>(Retention, PhantomData<fn() -> (K, R)>);
+
+pub(super) const fn for_ever<K, R>(reason: &'static str) -> Kept<K, R> {
+    Kept(Retention::ForEver(reason), PhantomData)
+}
+
+pub(super) const fn until<K, R>(event: &'static str) -> Kept<K, R> {
+    Kept(Retention::Until(event), PhantomData)
+}
+
+/// Expires the rows about a subject `S` together with the log entries that name it.
+///
+/// Every command that ends or uses such a row must therefore disclose `S` in its entry.
+pub(super) const fn a_year_by<S, K, R>() -> Kept<K, R>
+where
+    S: Subject,
+    K: Key + StartsWith<S>,
+    R: Expires,
+{
+    let expiry =
+        Expiry { listed: None, named: expire_named::<S, K, R>, swept: expire_swept::<K, R> };
+    Kept(Retention::Year(expiry), PhantomData)
+}
+
+/// Declares a [`TimeIndex`] of `rows`, whose old entries expire with the rows that they list.
+///
+/// New rows remove expired ones much earlier. The limit matters only if no new rows come.
+pub(super) const fn a_year_with<K: KeyPart, R>(rows: Table<K, R>) -> Kept<(WallMs, K), Nothing> {
+    let expiry = Expiry {
+        listed: Some(rows.id),
+        named: |kv, ids, _, age| prune_listed::<K>(kv, ids, age),
+        swept: |kv, ids, _, age| prune_listed::<K>(kv, ids, age),
+    };
+    Kept(Retention::Year(expiry), PhantomData)
+}
+
+/// The moment at which rows are checked for their age.
+#[derive(Clone, Copy)]
+pub(crate) struct Age {
+    pub(crate) now_ms: WallMs,
+}
+
+impl Age {
+    /// Returns the time before which a row counts as a year old.
+    pub(crate) fn limit_ms(self) -> WallMs {
+        self.now_ms - FIELDS_KEEP_MS + ROW_LEAD_MS
+    }
+}
+
+/// A row of metadata.
+pub(crate) trait Expires: Serialize + DeserializeOwned {
+    /// Returns the part of the row that decisions still need, if there is one.
+    fn remainder(self, age: Age) -> Option<Self>;
+}
+
+/// The subjects in the disclosed fields of one log entry.
+pub(crate) struct Named {
+    pub(crate) accounts: Vec<AccountId>,
+    /// Entries about members and holds name one chat.
+    pub(crate) chat: Option<ChatId>,
+}
+
+/// The start of a key that a log entry can name.
+pub(super) trait Subject: Key {
+    fn all(named: &Named) -> Vec<Self>;
+}
+
+impl Subject for AccountId {
+    fn all(named: &Named) -> Vec<Self> {
+        named.accounts.clone()
+    }
+}
+
+impl Subject for ChatId {
+    fn all(named: &Named) -> Vec<Self> {
+        Vec::from_iter(named.chat)
+    }
+}
+
+impl Subject for (AccountId, ChatId) {
+    fn all(named: &Named) -> Vec<Self> {
+        named.accounts.iter().filter_map(|account| Some((*account, named.chat?))).collect()
+    }
+}
+
+/// A table, and the one that it lists if it is a [`TimeIndex`].
+type TableIds = (TableId, Option<TableId>);
+
+/// The functions that remove one table's old rows. They know the table's types.
+#[derive(Clone, Copy, Debug)]
+pub struct Expiry {
+    listed: Option<TableId>,
+    named: fn(&mut dyn Kv, TableIds, &Named, Age) -> Result<(), KvError>,
+    swept: fn(&mut dyn Kv, TableIds, Row, Age) -> Result<(), KvError>,
+}
+
+impl Expiry {
+    /// Removes the old rows of `table` about the subjects of an expiring log entry.
+    pub(crate) fn forget_named(
+        &self,
+        kv: &mut dyn Kv,
+        table: TableId,
+        named: &Named,
+        age: Age,
+    ) -> Result<(), KvError> {
+        (self.named)(kv, (table, self.listed), named, age)
+    }
+
+    /// Removes a row that a sweep has found in `table`, if it is old.
+    pub(crate) fn forget_row(
+        &self,
+        kv: &mut dyn Kv,
+        table: TableId,
+        row: Row,
+        age: Age,
+    ) -> Result<(), KvError> {
+        (self.swept)(kv, (table, self.listed), row, age)
+    }
+}
+
+fn typed<K: Key, R: RowFormat>(id: TableId) -> Table<K, R> {
+    let mut table = Table::new(id.number, id.name);
+    table.id = id;
+    table
+}
+
+fn expire_named<S: Subject, K: Key + StartsWith<S>, R: Expires>(
+    kv: &mut dyn Kv,
+    ids: TableIds,
+    named: &Named,
+    age: Age,
+) -> Result<(), KvError> {
+    for subject in S::all(named) {
+        for row in typed::<K, R>(ids.0).under::<S>(&subject).raw(kv, ROWS_PER_SUBJECT_MAX)? {
+            expire_swept::<K, R>(kv, ids, row, age)?;
+        }
+    }
+    Ok(())
+}
+
+fn expire_swept<K: Key, R: Expires>(
+    kv: &mut dyn Kv,
+    (id, _): TableIds,
+    (key, stored): Row,
+    age: Age,
+) -> Result<(), KvError> {
+    let table = typed::<K, R>(id);
+    let key = table.decode_key(&key)?;
+    match table.decode_row(&stored[..])?.remainder(age) {
+        None => table.delete(kv, &key),
+        Some(rest) if *table.encode_row(&rest) == *stored => Ok(()),
+        Some(rest) => table.put(kv, &key, &rest),
+    }
+}
+
+fn prune_listed<K: KeyPart>(
+    kv: &mut dyn Kv,
+    (index, listed): TableIds,
+    age: Age,
+) -> Result<(), KvError> {
+    let rows = typed::<K, Nothing>(listed.expect("`a_year_with` names the listed table"));
+    prune(kv, rows, typed(index), age.limit_ms())
+}
+
+/// Lists the keys of another table by a time, so that [`prune`] finds the old ones.
+pub(crate) type TimeIndex<K> = Table<(WallMs, K), Nothing>;
+
+/// Removes a few `rows` that `index` lists before `end_ms`.
+pub(crate) fn prune<K: KeyPart, R: RowFormat>(
+    kv: &mut dyn Kv,
+    rows: Table<K, R>,
+    index: TimeIndex<K>,
+    end_ms: WallMs,
+) -> Result<(), KvError> {
+    for listed in index.all().before::<WallMs>(end_ms).keys(kv, PRUNED_PER_INSERT)? {
+        rows.delete(kv, &listed.1)?;
+        index.delete(kv, &listed)?;
+    }
+    Ok(())
+}

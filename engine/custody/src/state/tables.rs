@@ -1,0 +1,387 @@
+//! All tables of a custodian. `docs/format.md` describes their rows.
+//!
+//! Each table says whom its rows are about, and how long they are kept: `until` an event,
+//! `for_ever` with a reason, or for a year. Rows that are kept for a year expire without further
+//! code; `retention.rs` says how. A custodian has no backups.
+
+use super::accounts::ClosingKey;
+use super::audits::{AuditedRow, PrunedRow, SweepRow};
+use super::budget::{BucketRow, Spender};
+use super::epochs::EpochKey;
+use super::erasure::HoldRow;
+use super::erasure::budget::{AccountErasures, HomeErasures};
+use super::erasure::kept_deletions::KeptDeletionKey;
+use super::erasure::pending::{AcceptedErasure, Cancellation};
+use super::erasure::pending_deletions::{PendingPeriod, PeriodKey};
+use super::inherited_freezes::FreezeReport;
+use super::memberships::{FormerRoles, FormerWriter, MembershipPeriod};
+use super::moves::LossDeclaration;
+use super::retention::{
+    About, Rules, TableRules, TimeIndex, a_year_by, a_year_with, for_ever, until,
+};
+use super::rows::{
+    AccountRow, ChatRow, CustodiansRow, Exemptions, ForkRow, FreezeKind, FreezeRow, GrantKey,
+    GrantRow, HomeRow, LinkRow, MandateRow, MoveApproval, PendingRow, PolicyRow, RequestRow,
+    ShareRow, Tombstone, VersionRow,
+};
+use super::waiting::WaitingRow;
+use super::witness::{CosignedRow, LostRow, WitnessedRow};
+use crate::command::{KeyKind, Move};
+use quorate_authz::auditor::Auditor;
+use quorate_authz::chain::ChainId;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountHistory, AuthorityRecord};
+use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
+use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};
+use quorate_authz::orders::OrderState;
+use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
+use quorate_core::types::{
+    AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
+    OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
+};
+use quorate_log::{DisclosedField, Log};
+use quorate_protocol::peer::{DisclosureSeen, FreezeScope};
+use quorate_protocol::program::StartedRow;
+use quorate_protocol::takeover::Takeovers;
+use std::collections::BTreeSet;
+
+/// The tables that say who acts as admin after accounts were closed.
+pub const CLOSURES: ClosureTables =
+    ClosureTables { members: MEMBER, closed: CLOSED, successions: SUCCESSION };
+
+quorate_core::tables! {
+    /// Every table of a custodian.
+    pub const TABLES: [TableRules] from Rules;
+
+    // The log
+
+    /// The tip of the log.
+    LOG_TIP: Table<(), Log> = quorate_log::TIP,
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// Entries by index. They name accounts and chats only by salted hashes.
+    LOG_ENTRY: Table<u64, Raw> = quorate_log::ENTRIES,
+        { about: About::Key, kept: until("it is audited and pruned") };
+    /// Hashes of subtrees, by level and index.
+    LOG_NODE: Table<(u8, u64), RawArray<32>> = quorate_log::NODES,
+        { about: About::Custodian, kept: for_ever("proofs about old checkpoints need the hashes") };
+    /// The disclosed fields of each entry. Their expiry starts that of other metadata.
+    LOG_FIELDS: Table<u64, Vec<DisclosedField>> = quorate_log::DISCLOSED_FIELDS,
+        { about: About::Account, kept: until("it is 364 days old, or its entry is pruned") };
+    /// The first entry whose disclosed fields have not expired.
+    pub(crate) FIELDS_KEPT: Table<(), u64> = Table::new(0x63, "first-disclosed-field"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The progress of the search for old rows.
+    pub(crate) SWEEP: Table<(), SweepRow> = Table::new(0x64, "metadata-sweep"),
+        { about: About::Account, kept: until("the rows of all pruned entries have expired") };
+    /// The latest signed audit.
+    pub(crate) AUDITED: Table<(), AuditedRow> = Table::new(0x58, "signed-audit"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The latest pruning.
+    pub(crate) PRUNED: Table<(), PrunedRow> = Table::new(0x59, "pruned-entries"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The newest recorded checkpoint of each peer.
+    pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> = Table::new(0x41, "witnessed-head"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// This log's newest cosigned checkpoint.
+    pub(crate) COSIGNED: Table<(), CosignedRow> = Table::new(0x42, "cosigned-checkpoint"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The checkpoints that this log lost in rollbacks.
+    pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-heads"),
+        { about: About::Custodian,
+          kept: for_ever("it outdates permissions that were signed before a rollback") };
+
+    // Shares
+
+    /// This custodian's share of each key.
+    pub SHARE: Table<KeyId, ShareRow> = Table::new(0x10, "share"),
+        { about: About::Chat, kept: until("the share is destroyed") };
+    /// The keys that were destroyed or moved away.
+    pub TOMBSTONE: Table<KeyId, Tombstone> = Table::new(0x11, "tombstone"),
+        { about: About::Chat, kept: for_ever("a destroyed key must never be stored again") };
+    /// When each share with an expiry or a pending erasure is due.
+    pub(crate) EXPIRY: TimeIndex<KeyId> = Table::new(0x12, "expiry"),
+        { about: About::Key, kept: until("the share is destroyed") };
+    /// When each key of a chat was stored.
+    pub(crate) CHAT_EPOCH: Table<EpochKey, WallMs> = Table::new(0x36, "chat-epoch"),
+        { about: About::Chat,
+          kept: for_ever("a destroyed key still marks the end of the epoch before it") };
+    /// The number of rows that were ever inserted into `CHAT_EPOCH`.
+    pub(crate) INDEXED: Table<(), u64> = Table::new(0x1f, "chat-epoch-count"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The number of shares under each wrapping version.
+    pub(crate) LIVE: Table<u32, u64> = Table::new(0x18, "live-shares"),
+        { about: About::Custodian, kept: for_ever("there is one small row for each version") };
+    /// The epochs that were exempted from a chat's timer.
+    pub(crate) EXEMPTIONS: Table<(ChatId, HomeId), Exemptions> =
+        Table::new(0xc9, "timer-exemptions"),
+        { about: About::Chat, kept: for_ever("a home could use an old statement again") };
+
+    // Releases
+
+    /// The freezes in force.
+    pub(crate) FREEZE: Table<(FreezeKind, FreezeScope), FreezeRow> = Table::new(0x13, "freeze"),
+        { about: About::Chat, kept: until("the scope is thawed") };
+    /// The start and end of long freezes that have ended.
+    pub(crate) FROZEN_PERIODS: Table<FreezeScope, Vec<(WallMs, WallMs)>> =
+        Table::new(0xa2, "frozen-periods"),
+        { about: About::Chat, kept: for_ever("a deletion statement does not age during a freeze") };
+    /// What each request id is bound to.
+    pub(crate) REQUEST: Table<RequestId, RequestRow> = Table::new(0x14, "request"),
+        { about: About::Home, kept: until("a new request finds it older than 7 days") };
+    /// Requests by their time.
+    pub(crate) REQUEST_AGE: TimeIndex<RequestId> = Table::new(0x15, "request-age"),
+        { about: About::Home, kept: until("its request is removed") };
+    /// The keys that were charged to each grant.
+    pub(crate) GRANT: Table<GrantKey, GrantRow> = Table::new(0x31, "grant"),
+        { about: About::Account, kept: until("its row in `GRANT_AGE` is removed") };
+    /// Grants by their expiry.
+    pub(crate) GRANT_AGE: TimeIndex<GrantKey> = Table::new(0x32, "grant-age"),
+        { about: About::Account, kept: a_year_with(GRANT) };
+    /// The releases under each deletion statement.
+    pub(crate) MANDATE: Table<StatementHash, MandateRow> = Table::new(0x38, "mandate"),
+        { about: About::Chat, kept: until("its row in `MANDATE_AGE` is removed") };
+    /// Deletion statements by the end of their releases.
+    pub(crate) MANDATE_AGE: TimeIndex<StatementHash> = Table::new(0x39, "mandate-age"),
+        { about: About::Chat, kept: a_year_with(MANDATE) };
+    /// Token buckets by the budget's number, except those of accounts.
+    pub(crate) BUDGET: Table<(u8, Spender), BucketRow> = Table::new(0x1a, "budget"),
+        { about: About::Home, kept: for_ever("there are only a few for each home and node") };
+    /// An account's token buckets, by the budget's number.
+    pub(crate) ACCOUNT_BUCKET: Table<(AccountId, u8), BucketRow> =
+        Table::new(0x1c, "account-budget"),
+        { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
+    /// The number of refusals that got no log entry.
+    pub(crate) UNLOGGED: Table<Spender, u64> = Table::new(0x2e, "unlogged-refusals"),
+        { about: About::Account,
+          kept: until("the sender's next logged refusal states the number") };
+
+    // Erasures
+
+    /// Destructions that wait.
+    pub(crate) PENDING: Table<KeyId, PendingRow> = Table::new(0x60, "pending-erasure"),
+        { about: About::Key, kept: until("the share is destroyed, or the erasure is cancelled") };
+    /// The request for which each share is to be destroyed.
+    pub(crate) ACCEPTED_ERASURE: Table<KeyId, AcceptedErasure> =
+        Table::new(0xa0, "accepted-erasure"),
+        { about: About::Chat, kept: until("the share is destroyed") };
+    /// The officers' latest cancellation of erasures in each scope.
+    pub(crate) CANCELLATION: Table<ErasureScope, Cancellation> =
+        Table::new(0xa1, "cancelled-erasures"),
+        { about: About::Chat, kept: for_ever("a home could repeat a cancelled request") };
+    /// When the newest erased key of each epoch was made.
+    pub(crate) ERASED_EPOCH: Table<(ChatId, EpochNo, HomeId), WallMs> =
+        Table::new(0xc8, "erased-epoch"),
+        { about: About::Chat, kept: for_ever("an older key of the epoch must never arrive") };
+    /// Legal holds.
+    pub(crate) HOLD: Table<ChatId, HoldRow> = Table::new(0x61, "legal-hold"),
+        { about: About::Chat, kept: a_year_by::<ChatId, _, _>() };
+    /// Each home's budget for erasures.
+    pub(crate) HOME_ERASURES: Table<HomeId, HomeErasures> = Table::new(0xa4, "erasure-budget"),
+        { about: About::Home, kept: until("the next one replaces it") };
+    /// What each account has used of the homes' budgets for erasures.
+    pub(crate) ACCOUNT_ERASURES: Table<AccountId, AccountErasures> =
+        Table::new(0xa6, "account-erasures"),
+        { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
+    /// The units that were paid for an epoch's erasures, by hour.
+    pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), u64> =
+        Table::new(0xa5, "charged-epoch"),
+        { about: About::Chat, kept: until("a new charge finds that its hour is over") };
+    /// Deletion statements and cancellations that a restore repeats.
+    pub(crate) KEPT_DELETION: Table<KeptDeletionKey, Envelope> = Table::new(0x65, "kept-deletion"),
+        { about: About::Account, kept: until("the statement expires, after 60 days") };
+    /// Kept statements by their expiry.
+    pub(crate) KEPT_DELETION_AGE: TimeIndex<KeptDeletionKey> =
+        Table::new(0x66, "kept-deletion-age"),
+        { about: About::Chat, kept: until("its statement is removed") };
+    /// The 24 hours of each pending deletion.
+    pub(crate) PENDING_PERIOD: Table<PeriodKey, PendingPeriod> =
+        Table::new(0x94, "pending-deletion"),
+        { about: About::Chat, kept: until("a new pending deletion finds it older than 365 days") };
+    /// Pending deletions by the time of their removal.
+    pub(crate) PENDING_PERIOD_AGE: TimeIndex<PeriodKey> = Table::new(0x95, "pending-deletion-age"),
+        { about: About::Chat, kept: until("its pending deletion is removed") };
+    /// When this custodian last learned that a member left a chat.
+    pub(crate) DEPARTED: Table<ChatId, WallMs> = Table::new(0x96, "last-departure"),
+        { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
+
+    // Moves
+
+    /// The approved policies.
+    pub(crate) POLICY: Table<PolicyId, PolicyRow> = Table::new(0x16, "policy"),
+        { about: About::Custodian, kept: for_ever("shares and tombstones name their policy") };
+    /// The approved moves, by old and new policy.
+    pub(crate) MOVE: Table<(PolicyId, PolicyId), MoveApproval> = Table::new(0x80, "approved-move"),
+        { about: About::Custodian,
+          kept: for_ever("old shares can be retired long after the approval has ended") };
+    /// The custodians of each policy that the officers declared lost.
+    pub(crate) DECLARED_LOST: Table<PolicyId, LossDeclaration> = Table::new(0xd0, "declared-lost"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The latest report of each old custodian of a move.
+    pub(crate) PEER_FREEZES: Table<CustodianId, FreezeReport> = Table::new(0x81, "peer-freezes"),
+        { about: About::Chat, kept: until("the next one replaces it") };
+    /// By the hash of a batch: its latest entry, and the command that retires it.
+    pub(crate) HELD_RETIREMENT: Table<[u8; 32], (u64, Move)> = Table::new(0xd8, "held-retirement"),
+        { about: About::Chat, kept: until("no hold delays the retirement any more") };
+    /// The batches in which a legal hold kept old shares of a chat.
+    pub(crate) HELD_BATCH: Table<(ChatId, [u8; 32]), Nothing> = Table::new(0xd9, "held-batch"),
+        { about: About::Chat, kept: until("no hold delays the retirement any more") };
+
+    // Accounts and chats
+
+    /// The state of each account.
+    pub(crate) ACCOUNT: Table<AccountId, AccountRow> = Table::new(0x20, "account"),
+        { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
+    /// The statements of each account on all branches, without signatures.
+    pub(crate) HISTORY: Table<AccountId, AccountHistory> = Table::new(0x29, "account-history"),
+        { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
+    /// The accounts with a disputed statement.
+    pub(crate) DISPUTED: Table<AccountId, Nothing> = Table::new(0x2d, "disputed-account"),
+        { about: About::Account, kept: until("the dispute ends") };
+    /// When each account is due to close, and the chat at which its closing continues.
+    pub(crate) CLOSES: Table<ClosingKey, Option<ChatId>> = Table::new(0x7b, "closing-time"),
+        { about: About::Account, kept: until("the closing is complete") };
+    /// The closed accounts.
+    pub(crate) CLOSED: Table<AccountId, Nothing> = Table::new(0x78, "closed-account"),
+        { about: About::Account,
+          kept: for_ever("a closed account must never act as an admin again") };
+    /// The closed accounts in order of closing.
+    pub(crate) CLOSURE: Table<u64, AccountId> = Table::new(0x7a, "closing-order"),
+        { about: About::Account, kept: for_ever("homes read the list by position") };
+    /// The tip of each chat's chain.
+    pub(crate) CHAT_HEAD: Table<ChatId, ChatRow> = Table::new(0x22, "chat-head"),
+        { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
+    /// The members of each chat.
+    pub(crate) MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x23, "member"),
+        { about: About::Account, kept: until("the member leaves") };
+    /// The invites of each chat.
+    pub(crate) INVITE: Table<(ChatId, PublicKey), IssuedInvite> = Table::new(0x24, "invite"),
+        { about: About::Account, kept: until("a statement of the chat ends the invite") };
+    /// The acting admin of each chat with a closed member.
+    pub(crate) SUCCESSION: Table<ChatId, Succession> = Table::new(0x79, "succession"),
+        { about: About::Account, kept: for_ever("a closed account stays a member") };
+    /// The chats that each account is or was in.
+    pub(crate) MEMBERSHIP: Table<(AccountId, ChatId), MembershipPeriod> =
+        Table::new(0x3a, "membership"),
+        { about: About::Account, kept: a_year_by::<(AccountId, ChatId), _, _>() };
+    /// The roles that each account has lost.
+    pub(crate) FORMER_ROLE: Table<(AccountId, ChatId), FormerRoles> =
+        Table::new(0x62, "former-role"),
+        { about: About::Account, kept: a_year_by::<(AccountId, ChatId), _, _>() };
+    /// The rights to write that have ended.
+    pub(crate) FORMER_WRITER: Table<(ChatId, AccountId), FormerWriter> =
+        Table::new(0xa3, "former-writer"),
+        { about: About::Account,
+          kept: for_ever("an author can delete its messages after leaving") };
+    /// The signed statements of each chain, in order of arrival.
+    pub(crate) CHAIN: Table<(ChainId, u64), LinkRow> = Table::new(0x25, "statement"),
+        { about: About::Account, kept: for_ever("peers and clients verify whole chains") };
+    /// Each chain, under the entry that recorded its newest statement.
+    pub(crate) CHANGED: Table<u64, ChainId> = Table::new(0x28, "changed-chain"),
+        { about: About::Account, kept: until("the chain gets another statement") };
+    /// The changes that the feed names, by entry.
+    pub(crate) ANNOUNCED: Table<(u64, ChainId), Nothing> = Table::new(0x7c, "announced-change"),
+        { about: About::Account, kept: until("a new row finds it more than 2^20 entries old") };
+    /// The entry of each chain's newest statement that took a right away.
+    pub(crate) RESTRICTED: Table<ChainId, u64> = Table::new(0x4a, "chain-restriction"),
+        { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
+    /// The forked chats.
+    pub(crate) FORK: Table<ChatId, ForkRow> = Table::new(0x27, "fork"),
+        { about: About::Account, kept: until("the branch that officers chose is complete") };
+    /// The rows as they were before each statement of a chat.
+    pub(crate) CHAT_UNDO: Table<(ChatId, u64), MembershipDelta> = Table::new(0x6c, "chat-undo"),
+        { about: About::Account,
+          kept: for_ever("officers can discard old statements, and old epochs need their timer") };
+    /// The statement that officers chose for a number.
+    pub(crate) KEPT: Table<(ChatId, u64), StatementHash> = Table::new(0x6d, "kept-statement"),
+        { about: About::Chat, kept: for_ever("a peer could bring a discarded statement back") };
+    /// The chats that lack a statement which officers chose.
+    pub(crate) SETTLING: Table<ChatId, Nothing> = Table::new(0x6e, "settling-chat"),
+        { about: About::Chat, kept: until("the branch that officers chose is complete") };
+    /// The newest refused statements of each chat.
+    pub(crate) REFUSED: Table<ChatId, Vec<StatementHash>> = Table::new(0x6f, "refused-statements"),
+        { about: About::Chat, kept: for_ever("a peer could bring a refused statement back") };
+
+    // Officers
+
+    /// The officers and their settings.
+    pub ROSTER: Table<(), Roster> = Table::new(0x33, "roster"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The proposals. Some name a chat or an account.
+    pub(crate) PROPOSAL: Table<ProposalId, ProposalState> = Table::new(0x34, "proposal"),
+        { about: About::Account, kept: for_ever("a proposal must not be submitted twice") };
+    /// The undecided proposals by their expiry.
+    pub(crate) PROPOSAL_OPEN: TimeIndex<ProposalId> = Table::new(0x37, "open-proposal"),
+        { about: About::Custodian, kept: until("the proposal is decided or withdrawn") };
+    /// The decided proposals by the time of the decision.
+    pub(crate) DECIDED: TimeIndex<ProposalId> = Table::new(0x82, "decided-proposal"),
+        { about: About::Custodian,
+          kept: for_ever("a decision outdates the proposals that were signed before it") };
+    /// The permissions that wait for cosignatures, by entry.
+    pub(crate) WAITING: Table<u64, WaitingRow> = Table::new(0x48, "waiting-permission"),
+        { about: About::Account, kept: until("its entry is cosigned, or it is cancelled") };
+    /// The disclosure orders.
+    pub(crate) ORDER: Table<OrderId, OrderState> = Table::new(0x35, "order"),
+        { about: About::Account, kept: for_ever("an order must not be submitted twice") };
+    /// The chats that an order's accounts were in.
+    pub(crate) ORDER_CHAT: Table<(OrderId, ChatId), Nothing> = Table::new(0x3b, "order-chat"),
+        { about: About::Chat, kept: for_ever("it is part of its order") };
+    /// The entry of each approval of an order.
+    pub(crate) APPROVED_AT: Table<(OrderId, OfficerId), u64> = Table::new(0x49, "order-approval"),
+        { about: About::Custodian, kept: for_ever("it is part of its order") };
+    /// The hash of a peer's new officers, whom this custodian endorsed.
+    pub(crate) ENDORSED: Table<CustodianId, [u8; 32]> = Table::new(0x4b, "endorsed-officers"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+
+    // Approved parties
+
+    /// The approved homes.
+    pub(crate) HOME: Table<HomeId, HomeRow> = Table::new(0x3e, "home"),
+        { about: About::Home, kept: until("officers withdraw the home") };
+    /// The legal entity that runs each approved home.
+    pub(crate) HOME_ENTITY: Table<HomeId, String> = Table::new(0x26, "home-entity"),
+        { about: About::Home, kept: until("officers withdraw the home") };
+    /// The tip of each home's register of metadata disclosures.
+    pub(crate) REGISTER: Table<HomeId, DisclosureSeen> = Table::new(0x5a, "metadata-register"),
+        { about: About::Home, kept: until("the next one replaces it") };
+    /// The newest takeovers of each home.
+    pub(crate) TAKEOVER: Table<HomeId, Takeovers> = Table::new(0x98, "takeover"),
+        { about: About::Home, kept: for_ever("a replaced cluster must never be served again") };
+    /// When the latest takeover of each home arrived.
+    pub(crate) TAKEOVER_TIME: Table<HomeId, WallMs> = Table::new(0x99, "takeover-time"),
+        { about: About::Home, kept: until("the next one replaces it") };
+    /// The approved identity authorities.
+    pub(crate) AUTHORITY: Table<AuthorityId, AuthorityRecord> = Table::new(0x21, "authority"),
+        { about: About::Custodian, kept: until("officers withdraw the authority") };
+    /// The admitted auditors.
+    pub(crate) AUDITOR: Table<AuditorId, Auditor> = Table::new(0x3d, "auditor"),
+        { about: About::Custodian, kept: until("officers dismiss the auditor") };
+    /// The approved peers.
+    pub(crate) CUSTODIANS: Table<(), CustodiansRow> = Table::new(0x3f, "custodians"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+
+    // Nodes and their keys
+
+    /// The nodes that vote.
+    pub(crate) VOTERS: Table<(), BTreeSet<NodeId>> = Table::new(0x1b, "voters"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The latest start of each node.
+    pub(crate) STARTED: Table<NodeId, StartedRow> = Table::new(0x44, "node-start"),
+        { about: About::Custodian, kept: until("the node no longer votes") };
+    /// The versions of the sealing and wrapping keys.
+    pub(crate) VERSION: Table<(KeyKind, u32), VersionRow> = Table::new(0x17, "key-version"),
+        { about: About::Custodian,
+          kept: for_ever("the number of a dropped version must not be used again") };
+    /// The version that new shares use.
+    pub(crate) CURRENT: Table<KeyKind, u32> = Table::new(0x19, "current-version"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// When keys were last handed to each node.
+    pub(crate) HANDOVER: Table<NodeId, WallMs> = Table::new(0x30, "key-handover"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The fingerprint of a new node's transfer key, and the end of the approval.
+    pub(crate) APPROVED_NODE: Table<NodeId, (KeyHash, WallMs)> = Table::new(0xd1, "approved-node"),
+        { about: About::Custodian, kept: until("the node attests a key") };
+    /// The approved fingerprints for each name of a key slot.
+    pub(crate) APPROVED_SLOT: Table<CustodianId, BTreeSet<KeyHash>> =
+        Table::new(0xd2, "approved-slot"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+}
