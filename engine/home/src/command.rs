@@ -12,6 +12,7 @@ use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::{Origin, origin};
 use quorate_core::types::codec::{self, CodecError};
+use quorate_core::types::table::StartsWith;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId,
     MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
@@ -286,6 +287,10 @@ impl RetiredKeyId {
         Self { chat, epoch: KeyEpoch::Content(epoch), covers, key_id }
     }
 }
+
+quorate_core::key_part!(struct RetiredKeyId { chat, epoch, covers, key_id });
+impl StartsWith<(ChatId, KeyEpoch)> for RetiredKeyId {}
+impl StartsWith<(ChatId, KeyEpoch, u64)> for RetiredKeyId {}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndoStatement {

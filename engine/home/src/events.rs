@@ -6,7 +6,7 @@
 
 use crate::deletion::read::record_for;
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, Revision, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
@@ -108,16 +108,8 @@ impl ChatEvent {
     }
 }
 
-fn count_key(chat: &ChatId) -> Vec<u8> {
-    rows::key(table::EDIT, &[&chat.0])
-}
-
-fn edit_key(chat: &ChatId, number: u64) -> Vec<u8> {
-    rows::key(table::EDIT, &[&chat.0, &number.to_be_bytes()])
-}
-
 fn edits(kv: &dyn KvRead, chat: &ChatId) -> KvResult<u64> {
-    Ok(rows::get(kv, &count_key(chat))?.unwrap_or(0))
+    Ok(table::EDIT_COUNT.get(kv, chat)?.unwrap_or(0))
 }
 
 pub(crate) fn record_edit(kv: &mut dyn Kv, chat: &ChatId, edit: EditRow) -> KvResult<()> {
@@ -130,10 +122,10 @@ pub(crate) fn record_removal(kv: &mut dyn Kv, chat: &ChatId, removal: Removal) -
 
 pub(crate) fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvResult<()> {
     let number = edits(kv, chat)? + 1;
-    rows::put(kv, &count_key(chat), &number)?;
-    rows::put(kv, &edit_key(chat, number), event)?;
+    table::EDIT_COUNT.put(kv, chat, &number)?;
+    table::EDIT.put(kv, (chat, number), event)?;
     match number.checked_sub(EDITS_KEPT) {
-        Some(old) if old > 0 => kv.delete(&edit_key(chat, old)),
+        Some(old) if old > 0 => table::EDIT.delete(kv, (chat, old)),
         _ => Ok(()),
     }
 }
@@ -186,16 +178,14 @@ impl Watcher {
         }
         let left = limit - out.len();
         if at.edits < end.edits && left > 0 {
-            let (from, to) = (edit_key(chat, at.edits + 1), edit_key(chat, end.edits));
-            let to = rows::prefix_end(&to);
-            for (key, value) in kv.scan(&from, &to, left, false)? {
-                let number = u64::from_be_bytes(rows::field(&key, 1 + ChatId::LEN)?);
+            let unread = table::EDIT.under(chat).after((chat, at.edits)).through((chat, end.edits));
+            for ((_, number), event) in unread.rows(kv, left)? {
                 if number > at.edits + 1 {
                     at.edits = number - 1;
                     out.push((ChatEvent::Missed, *at));
                 }
                 at.edits = number;
-                out.push((rows::decode(&key, &value)?, *at));
+                out.push((event, *at));
             }
         }
         let longer = end.chain.number > at.chain.number;
@@ -267,7 +257,7 @@ mod tests {
                 last: None,
                 intent: None,
             };
-            rows::put(&mut self.kv, &rows::chat_key(&CHAT), &row).unwrap();
+            table::CHAT.put(&mut self.kv, CHAT, &row).unwrap();
         }
     }
 
@@ -329,8 +319,8 @@ mod tests {
         let news = reader.next_events(&node.kv, &CHAT, usize::MAX).unwrap();
         assert_eq!(news[0].0, ChatEvent::Missed);
         assert_eq!(news.len() as u64, EDITS_KEPT + 1);
-        let kept = node.kv.0.keys().filter(|k| k[0] == table::EDIT).count() as u64;
-        assert_eq!(kept, EDITS_KEPT + 1, "and their number");
+        let kept = table::EDIT.all().keys(&node.kv, usize::MAX).unwrap();
+        assert_eq!(kept.len() as u64, EDITS_KEPT);
     }
 
     #[test]

@@ -3,8 +3,9 @@
 //! A proof is a cosigned checkpoint plus the hashes from the entries to its root, so it can be
 //! verified offline. A receipt stays in [`table::UNPROVEN`] until it has one.
 
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::table::Key;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_log::publish::PathHashes;
 use quorate_protocol::peer::Receipt;
@@ -14,6 +15,16 @@ use serde::{Deserialize, Serialize};
 const PROOFS_READ_MAX: usize = 1024;
 /// Receipts searched for those of one custodian, in steps of the same size as a page.
 const SEARCH_STEPS_MAX: usize = 64;
+
+/// When a receipt was journalled, its custodian, and its entry in that custodian's log.
+pub type ReceiptKey = (WallMs, CustodianId, u64);
+
+/// Encodes a receipt's key for a command or a cursor.
+pub(crate) fn place(key: &ReceiptKey) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key.encode(&mut bytes);
+    bytes
+}
 
 /// Receipts with their inclusion proof.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +49,8 @@ pub struct UnprovenReceipt {
 
 /// Receipts without a proof, the oldest first.
 pub fn unproven(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<UnprovenReceipt>> {
-    let found = rows::scan(kv, &[table::UNPROVEN], None, limit, |key, _| load(kv, key))?;
-    Ok(found.into_iter().flatten().collect())
+    let keys = table::UNPROVEN.all().keys(kv, limit)?;
+    keys.iter().filter_map(|key| load(kv, key).transpose()).collect()
 }
 
 /// Returns one custodian's next receipts without a proof, and advances `after`.
@@ -51,13 +62,13 @@ pub fn unproven_of(
     after: &mut Option<Vec<u8>>,
     limit: usize,
 ) -> KvResult<(Vec<UnprovenReceipt>, bool)> {
-    let (name, mut found) = ([custodian.as_str().as_bytes(), &[0]].concat(), Vec::new());
+    let mut rest = table::UNPROVEN.all().resume(after.as_deref().and_then(ReceiptKey::decode));
+    let mut found = Vec::new();
     for _ in 0..SEARCH_STEPS_MAX {
-        let keys =
-            rows::scan(kv, &[table::UNPROVEN], after.as_deref(), limit, |key, _| Ok(key.to_vec()))?;
-        for key in &keys {
-            *after = Some(key[1..].to_vec());
-            if key.get(9..).is_some_and(|rest| rest.starts_with(&name)) {
+        let keys = rest.next_page(kv, limit)?;
+        for (key, _) in &keys {
+            *after = Some(place(key));
+            if key.1 == *custodian {
                 found.extend(load(kv, key)?);
             }
             if found.len() == limit {
@@ -71,17 +82,14 @@ pub fn unproven_of(
     Ok((found, true))
 }
 
-fn load(kv: &dyn KvRead, key: &[u8]) -> KvResult<Option<UnprovenReceipt>> {
-    let (place, since_ms) = (key[1..].to_vec(), u64::from_be_bytes(rows::field(key, 1)?));
-    let receipt = rows::get(kv, &rows::key(table::RECEIPT, &[&place]))?;
-    Ok(receipt.map(|receipt| UnprovenReceipt { place, since_ms, receipt }))
+fn load(kv: &dyn KvRead, key: &ReceiptKey) -> KvResult<Option<UnprovenReceipt>> {
+    let receipt = table::RECEIPT.get(kv, key)?;
+    Ok(receipt.map(|receipt| UnprovenReceipt { place: place(key), since_ms: key.0, receipt }))
 }
 
 /// Returns the stored proof with a custodian's largest checkpoint.
 pub fn newest(kv: &dyn KvRead, custodian: &CustodianId) -> KvResult<Option<ProofRow>> {
-    let all = rows::key(table::PROOF, &[custodian.as_str().as_bytes(), &[0]]);
-    let last = kv.scan(&all, &rows::prefix_end(&all), 1, true)?;
-    last.first().map(|(key, value)| rows::decode(key, value)).transpose()
+    Ok(table::PROOF.under(custodian).reverse().values(kv, 1)?.pop())
 }
 
 /// Returns the receipt and proof for `entry` of a custodian's log.
@@ -90,12 +98,10 @@ pub fn proof(
     custodian: &CustodianId,
     entry: u64,
 ) -> KvResult<Option<(Receipt, ProofRow)>> {
-    let name = custodian.as_str().as_bytes();
-    let all = rows::key(table::PROOF, &[name, &[0]]);
     // Only larger trees contain the entry. Proofs follow within a minute, so it is among the first.
-    let from = rows::key(table::PROOF, &[name, &[0], &entry.saturating_add(1).to_be_bytes()]);
-    for (key, value) in kv.scan(&from, &rows::prefix_end(&all), PROOFS_READ_MAX, false)? {
-        let row: ProofRow = rows::decode(&key, &value)?;
+    let larger = table::PROOF.under(custodian).from((custodian, entry.saturating_add(1)));
+    for (_, value) in larger.raw(kv, PROOFS_READ_MAX)? {
+        let row = table::PROOF.decode_row(value)?;
         let receipt = row.receipts.iter().find(|r| r.entry == entry).cloned();
         if let Some(receipt) = receipt {
             return Ok(Some((receipt, row)));

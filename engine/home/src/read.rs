@@ -10,18 +10,20 @@ use crate::deletion::pending::{first_shown, shown_object};
 use crate::deletion::read::shown_page;
 use crate::limits::{PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
+use crate::proofs::place;
 use crate::rows::{
     self, ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
-    OutboxRow, PolicyRow, RecordHead, RecordRow, ServiceRow, missing, table, tail,
+    OutboxRow, PolicyRow, RecordHead, RecordRow, ServiceRow, missing, table,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{INVITES_MAX, IssuedInvite, Member};
 use quorate_core::planted::forgotten;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::table::{Key, KeyPart, RowFormat, StartsWith, Table};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
-    PublicKey, ServiceId, SessionId,
+    PublicKey, ServiceId, SessionId, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem};
 use std::collections::BTreeMap;
@@ -57,7 +59,7 @@ pub struct OutboxItem {
 }
 
 pub fn meta(kv: &dyn KvRead) -> KvResult<Meta> {
-    Ok(rows::get(kv, &[table::META])?.unwrap_or_default())
+    Ok(table::META.get(kv, ())?.unwrap_or_default())
 }
 
 /// Returns the policy for new epochs.
@@ -66,7 +68,7 @@ pub fn current_policy(kv: &dyn KvRead) -> KvResult<Option<(Policy, Margins)>> {
 }
 
 pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> KvResult<Option<(Policy, Margins)>> {
-    let Some(row) = rows::get::<PolicyRow>(kv, &rows::key(table::POLICY, &[&id.0]))? else {
+    let Some(row) = table::POLICY.get(kv, id)? else {
         return Ok(None);
     };
     let policy = Policy::from_canonical(&row.canonical)
@@ -75,7 +77,7 @@ pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> KvResult<Option<(Policy, Margin
 }
 
 pub fn chat(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<ChatRow>> {
-    rows::get(kv, &rows::chat_key(chat))
+    table::CHAT.get(kv, chat)
 }
 
 /// Members of a chat in order of account, after `after`.
@@ -85,15 +87,13 @@ pub fn members(
     after: Option<&AccountId>,
     limit: usize,
 ) -> KvResult<Vec<(AccountId, Member)>> {
-    let prefix = rows::key(table::MEMBER, &[&chat.0]);
-    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, value| {
-        Ok((AccountId(tail(key, prefix.len())?), rows::decode(key, value)?))
-    })
+    let found = table::MEMBER.under(chat).resume(after.map(|id| (chat, id))).rows(kv, limit)?;
+    Ok(found.into_iter().map(|((_, account), member)| (account, member)).collect())
 }
 
 /// Returns a member with the role that it acts in. A closed account is a member of nothing.
 pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<Option<Member>> {
-    let member = rows::get(kv, &rows::member_key(chat, account))?;
+    let member = table::MEMBER.get(kv, (chat, account))?;
     Ok(match rows::CLOSURES.succession(kv, chat)? {
         None => member,
         Some(_) if rows::CLOSURES.is_closed(kv, account)? => None,
@@ -103,31 +103,28 @@ pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<O
 
 /// Whether an account is closed and all its chats are updated.
 pub fn closing_is_complete(kv: &dyn KvRead, account: &AccountId) -> KvResult<bool> {
-    let chats = rows::scan(kv, &rows::key(table::ACCOUNT, &[&account.0]), None, 1, |_, _| Ok(()))?;
-    Ok(chats.is_empty() && rows::CLOSURES.is_closed(kv, account)?)
+    Ok(!table::ACCOUNT.under(account).any(kv)? && rows::CLOSURES.is_closed(kv, account)?)
 }
 
 /// Returns an invite that is neither revoked nor used up. It may have expired.
 pub fn invite(kv: &dyn KvRead, chat: &ChatId, key: &PublicKey) -> KvResult<Option<IssuedInvite>> {
-    rows::get(kv, &rows::invite_key(chat, key))
+    table::INVITE.get(kv, (chat, key))
 }
 
 /// All invites of a chat in order of key, including expired ones.
 pub fn invites(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Vec<(PublicKey, IssuedInvite)>> {
-    let prefix = rows::key(table::INVITE, &[&chat.0]);
-    rows::scan(kv, &prefix, None, INVITES_MAX as usize, |key, value| {
-        Ok((PublicKey(tail(key, prefix.len())?), rows::decode(key, value)?))
-    })
+    let found = table::INVITE.under(chat).rows(kv, INVITES_MAX as usize)?;
+    Ok(found.into_iter().map(|((_, key), invite)| (key, invite)).collect())
 }
 
 /// Returns a service credential, which may be revoked.
 pub fn service(kv: &dyn KvRead, id: &ServiceId) -> KvResult<Option<ServiceRow>> {
-    rows::get(kv, &rows::service_key(id))
+    table::SERVICE.get(kv, id)
 }
 
 /// All service credentials in order of id, including revoked ones.
 pub fn services(kv: &dyn KvRead) -> KvResult<Vec<ServiceRow>> {
-    rows::scan(kv, &[table::SERVICE], None, SERVICES_MAX, rows::decode)
+    table::SERVICE.all().values(kv, SERVICES_MAX)
 }
 
 /// Chats that an account is a member of, in order of id, after `after`.
@@ -137,24 +134,19 @@ pub fn chats_of(
     after: Option<&ChatId>,
     limit: usize,
 ) -> KvResult<Vec<(ChatId, ChatRow)>> {
-    let prefix = rows::key(table::ACCOUNT, &[&account.0]);
-    rows::scan_some(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
-        let id = ChatId(tail(key, prefix.len())?);
-        Ok(chat(kv, &id)?.map(|row| (id, row)))
-    })
+    let ids = table::ACCOUNT.under(account).resume(after.map(|id| (account, id)));
+    ids.filter_map(kv, limit, |(_, id), _| Ok(chat(kv, &id)?.map(|row| (id, row))))
 }
 
 /// Statements of a chat's chain from number `from` on, in order, up to [`STATEMENTS_BYTES_MAX`].
 pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Vec<Envelope>> {
-    let prefix = rows::key(table::STATEMENT, &[&chat.0]);
-    let start = rows::statement_key(chat, from);
     let (mut out, mut bytes) = (Vec::new(), 0);
-    for (key, value) in kv.scan(&start, &rows::prefix_end(&prefix), STATEMENTS_MAX, false)? {
+    for (_, value) in table::STATEMENT.under(chat).from((chat, from)).raw(kv, STATEMENTS_MAX)? {
         bytes += value.len();
         if bytes > STATEMENTS_BYTES_MAX && !out.is_empty() {
             break;
         }
-        out.push(rows::decode(&key, &value)?);
+        out.push(table::STATEMENT.decode_row(value)?);
     }
     Ok(out)
 }
@@ -165,13 +157,11 @@ pub fn chats(
     after: Option<&ChatId>,
     limit: usize,
 ) -> KvResult<Vec<(ChatId, ChatRow)>> {
-    rows::scan(kv, &[table::CHAT], after.map(|id| &id.0[..]), limit, |key, value| {
-        Ok((ChatId(tail(key, 1)?), rows::decode(key, value)?))
-    })
+    table::CHAT.all().resume(after).rows(kv, limit)
 }
 
 pub fn cleared(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<ClearedRow>> {
-    rows::get(kv, &rows::key(table::CLEARED, &[&chat.0]))
+    table::CLEARED.get(kv, chat)
 }
 
 /// Whether an epoch's messages and objects were all deleted. Their rows may still exist.
@@ -183,7 +173,7 @@ pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Op
     if message > 0 && cleared(kv, chat)?.is_some_and(|row| message < row.next) {
         return Ok(None);
     }
-    rows::get(kv, &rows::record_key(chat, message))
+    table::RECORD.get(kv, (chat, message))
 }
 
 /// Like [`record`], but loads no large ciphertext.
@@ -222,7 +212,7 @@ pub fn page_end(
     let mut bytes = 0;
     let [profile, messages] = uncleared(kv, chat, from..MessageId::MAX)?;
     for ids in [profile, messages.start.max(first_shown(kv, chat)?)..messages.end] {
-        let large = scan_ids::<RecordHead>(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
+        let large = scan_ids(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
         for (seen, (id, head)) in large.into_iter().enumerate() {
             bytes += head.bytes;
             // A reader may have hidden these, so that its page would reach unmeasured ones.
@@ -261,8 +251,7 @@ pub fn heads(
             let large = scan_ids(kv, table::LARGE_RECORD, chat, ids.clone(), 1)?.pop();
             let before = ids.start..large.map_or(ids.end, |(id, _)| id);
             ids.start = before.end.saturating_add(1);
-            let small =
-                scan_ids::<RecordRow>(kv, table::RECORD, chat, before, limit - found.len())?;
+            let small = scan_ids(kv, table::RECORD, chat, before, limit - found.len())?;
             found.extend(small.iter().map(|(id, row)| (*id, RecordHead::from(row))));
             found.extend(large.filter(|_| found.len() < limit));
         }
@@ -281,9 +270,9 @@ fn uncleared(
 }
 
 /// Reads a table whose keys are a chat and a message id.
-fn scan_ids<T: serde::de::DeserializeOwned>(
+fn scan_ids<T: RowFormat<Owned = T>>(
     kv: &dyn KvRead,
-    table: u8,
+    table: Table<(ChatId, MessageId), T>,
     chat: &ChatId,
     ids: Range<MessageId>,
     limit: usize,
@@ -291,9 +280,8 @@ fn scan_ids<T: serde::de::DeserializeOwned>(
     if ids.is_empty() || limit == 0 {
         return Ok(Vec::new());
     }
-    let [from, to] = [ids.start, ids.end].map(|id| rows::key(table, &[&chat.0, &id.to_be_bytes()]));
-    let found = kv.scan(&from, &to, limit, false)?;
-    found.iter().map(|(k, v)| Ok((u64::from_be_bytes(tail(k, 33)?), rows::decode(k, v)?))).collect()
+    let found = table.between((chat, ids.start), (chat, ids.end)).raw(kv, limit)?;
+    found.into_iter().map(|row| table.decode(row).map(|((_, id), row)| (id, row))).collect()
 }
 
 /// Returns the key that opens an epoch's records, unless the epoch has ended.
@@ -302,11 +290,11 @@ pub fn current_key(kv: &dyn KvRead, chat: &ChatId, number: EpochNo) -> KvResult<
 }
 
 pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<EpochRow>> {
-    rows::get(kv, &rows::epoch_key(chat, epoch))
+    table::EPOCH.get(kv, (chat, epoch))
 }
 
 pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<KeySplitRow>> {
-    rows::get(kv, &rows::key(table::KEY_SPLIT, &[&key_id.0]))
+    table::KEY_SPLIT.get(kv, key_id)
 }
 
 /// Returns the epoch that uses a key. Abandoned and retired keys have none.
@@ -327,12 +315,12 @@ pub fn first_result(
     device: &DeviceId,
     idempotency: &str,
 ) -> KvResult<Option<IdempotencyRow>> {
-    let row = rows::get::<IdempotencyRow>(kv, &rows::idempotency_key(chat, device, idempotency))?;
+    let row = table::IDEMPOTENCY.get(kv, (chat, device, idempotency))?;
     Ok(row.filter(|row| !forgotten(row.at_ms)))
 }
 
 pub fn session(kv: &dyn KvRead, id: &SessionId) -> KvResult<Option<SealSession>> {
-    rows::get(kv, &rows::key(table::SESSION, &[&id.0]))
+    table::SESSION.get(kv, id)
 }
 
 /// Intents that are neither open nor abandoned, after `after`, in order of chat.
@@ -341,10 +329,8 @@ pub fn pending_intents(
     after: Option<&ChatId>,
     limit: usize,
 ) -> KvResult<Vec<PendingIntent>> {
-    let found = rows::scan(kv, &[table::INTENT], after.map(|id| &id.0[..]), limit, |key, _| {
-        pending_intent(kv, &ChatId(tail(key, 1)?))
-    })?;
-    Ok(found.into_iter().flatten().collect())
+    let chats = table::INTENT.all().resume(after).keys(kv, limit)?;
+    chats.iter().filter_map(|chat| pending_intent(kv, chat).transpose()).collect()
 }
 
 pub fn pending_intent(kv: &dyn KvRead, id: &ChatId) -> KvResult<Option<PendingIntent>> {
@@ -368,8 +354,8 @@ pub fn undelivered(
         let Some(session) = leaf.session else {
             continue;
         };
-        let key = rows::outbox_key(&leaf.custodian, &session, &key_id);
-        if let Some(row) = rows::get::<OutboxRow>(kv, &key)? {
+        let key = (&leaf.custodian, session, key_id);
+        if let Some(row) = table::OUTBOX.get(kv, key)? {
             undelivered.insert(leaf.custodian.clone(), (session, item(row, key_id)));
         }
     }
@@ -383,39 +369,38 @@ pub fn outbox(
     after: Option<(SessionId, KeyId)>,
     limit: usize,
 ) -> KvResult<Vec<OutboxItem>> {
-    let prefix = rows::key(table::OUTBOX, &[custodian.as_str().as_bytes(), &[0]]);
-    let after = after.map(|(session, key_id)| [session.0, key_id.0].concat());
-    rows::scan(kv, &prefix, after.as_deref(), limit, |key, value| {
-        let session = SessionId(rows::field(key, prefix.len())?);
-        let key_id = KeyId(tail(key, prefix.len() + SessionId::LEN)?);
-        let item = item(rows::decode(key, value)?, key_id);
-        Ok(OutboxItem { custodian: custodian.clone(), session, item })
-    })
+    let after = after.map(|(session, key_id)| (custodian, session, key_id));
+    let found = table::OUTBOX.under(custodian).resume(after).rows(kv, limit)?;
+    let to_item = |((custodian, session, key_id), row)| OutboxItem {
+        custodian,
+        session,
+        item: item(row, key_id),
+    };
+    Ok(found.into_iter().map(to_item).collect())
 }
 
 /// Abandonments one custodian has not confirmed.
 pub fn abandoned(kv: &dyn KvRead, custodian: &CustodianId, limit: usize) -> KvResult<Vec<KeyRef>> {
-    let prefix = rows::key(table::ABANDONED, &[custodian.as_str().as_bytes(), &[0]]);
-    rows::scan(kv, &prefix, None, limit, |key, value| {
-        Ok(KeyRef { chat: ChatId(tail(value, 0)?), key_id: KeyId(tail(key, prefix.len())?) })
-    })
+    let found = table::ABANDONED.under(custodian).rows(kv, limit)?;
+    Ok(found.into_iter().map(|((_, key_id), chat)| KeyRef { chat: ChatId(chat), key_id }).collect())
 }
 
 /// Returns the earliest time in a table whose keys begin with one, such as [`table::TIMER`].
-pub fn earliest_ms(kv: &dyn KvRead, table: u8) -> KvResult<Option<u64>> {
-    let time = |key: &[u8], _: &[u8]| rows::field(key, 1).map(u64::from_be_bytes);
-    Ok(rows::scan(kv, &[table], None, 1, time)?.pop())
+pub fn earliest_ms<K: Key + StartsWith<WallMs>, R: RowFormat>(
+    kv: &dyn KvRead,
+    table: Table<K, R>,
+) -> KvResult<Option<WallMs>> {
+    let first = table.all().raw(kv, 1)?.pop();
+    Ok(first.and_then(|(key, _)| WallMs::read(&mut key.get(1..)?)))
 }
 
 pub fn under_replicated_epochs(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(ChatId, EpochNo)>> {
-    rows::scan(kv, &[table::UNDER_REPLICATED], None, limit, |key, _| {
-        Ok((ChatId(rows::field(key, 1)?), EpochNo::from_be_bytes(tail(key, 33)?)))
-    })
+    table::UNDER_REPLICATED.all().keys(kv, limit)
 }
 
 /// Journalled receipts, oldest first.
 pub fn receipts(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<Receipt>> {
-    rows::scan(kv, &[table::RECEIPT], None, limit, rows::decode)
+    table::RECEIPT.all().values(kv, limit)
 }
 
 /// Returns a page of receipts and the cursor for the next one. The first cursor is empty.
@@ -424,19 +409,15 @@ pub fn receipts_after(
     after: &[u8],
     limit: usize,
 ) -> KvResult<(Vec<Receipt>, Option<Vec<u8>>)> {
-    let mut last = None;
-    let receipts = rows::scan(kv, &[table::RECEIPT], Some(after), limit, |key, value| {
-        last = Some(key[1..].to_vec());
-        rows::decode(key, value)
-    })?;
-    Ok((receipts, last))
+    let after = [&[table::RECEIPT.id.number], after].concat();
+    let (keys, receipts): (Vec<_>, _) =
+        table::RECEIPT.all().after_stored(&after).rows(kv, limit)?.into_iter().unzip();
+    Ok((receipts, keys.last().map(place)))
 }
 
 /// Every policy that was ever set, in order of id.
 pub fn policies(kv: &dyn KvRead) -> KvResult<Vec<(PolicyId, PolicyRow)>> {
-    rows::scan(kv, &[table::POLICY], None, POLICIES_READ_MAX, |key, value| {
-        Ok((PolicyId(tail(key, 1)?), rows::decode(key, value)?))
-    })
+    table::POLICY.all().rows(kv, POLICIES_READ_MAX)
 }
 
 fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
@@ -446,18 +427,18 @@ fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
 
 /// Returns an upload, which may have expired.
 pub fn upload(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
-    rows::get(kv, &rows::object_key(table::UPLOAD, of))
+    table::UPLOAD.get(kv, of)
 }
 
 pub fn object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
     let cleared = cleared(kv, &of.chat)?.map(|row| row.last_epoch);
-    let row: Option<ObjectRow> = rows::get(kv, &rows::object_key(table::OBJECT, of))?;
+    let row: Option<ObjectRow> = table::OBJECT.get(kv, of)?;
     Ok(row.filter(|row| Some(row.head.epoch) > cleared))
 }
 
 /// Returns an object's encrypted manifest.
 pub fn manifest(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<Vec<u8>>> {
-    kv.get(&rows::object_key(table::MANIFEST, of))
+    table::MANIFEST.get(kv, of)
 }
 
 /// Finds an upload or object by its idempotency key.
@@ -467,7 +448,7 @@ pub fn upload_id(
     device: &DeviceId,
     idempotency: &str,
 ) -> KvResult<Option<BlobId>> {
-    rows::get(kv, &rows::upload_key(chat, device, idempotency))
+    table::UPLOAD_KEY.get(kv, (chat, device, idempotency))
 }
 
 /// Whether an idempotency key belongs to an object that was deleted.
@@ -489,11 +470,11 @@ pub fn objects(
     after: Option<&BlobId>,
     limit: usize,
 ) -> KvResult<Vec<(BlobId, ObjectRow)>> {
-    let prefix = rows::key(table::OBJECT, &[&chat.0]);
-    rows::scan_some(kv, &prefix, after.map(|id| &id.0[..]), limit, |key, _| {
-        let of = object_ref(key, 1)?;
-        Ok(shown_object(kv, &of)?.map(|row| (of.blob, row)))
-    })
+    let after = after.map(|&blob| ObjectRef { chat: *chat, blob });
+    table::OBJECT
+        .under::<ChatId>(chat)
+        .resume(after)
+        .filter_map(kv, limit, |of, _| Ok(shown_object(kv, &of)?.map(|row| (of.blob, row))))
 }
 
 /// Index and tag of an upload's or object's chunks from `from` on.
@@ -503,14 +484,13 @@ pub fn chunks(
     from: u32,
     limit: usize,
 ) -> KvResult<Vec<(u32, [u8; 16])>> {
-    let end = rows::prefix_end(&rows::object_key(table::CHUNK, of));
-    let found = kv.scan(&rows::chunk_key(of, from), &end, limit, false)?;
-    found.iter().map(|(k, v)| chunk_ref(k, v).map(|chunk| (chunk.index, chunk.tag))).collect()
+    let found = table::CHUNK.under(of).from((of, from)).rows(kv, limit)?;
+    Ok(found.into_iter().map(|((_, index), tag)| (index, tag)).collect())
 }
 
 /// Returns the tag of a chunk's current version.
 pub fn tag(kv: &dyn KvRead, of: &ObjectRef, index: u32) -> KvResult<Option<[u8; 16]>> {
-    kv.get(&rows::chunk_key(of, index))?.map(|value| tail(&value, 0)).transpose()
+    table::CHUNK.get(kv, (of, index))
 }
 
 /// All chunks that a node of this shard should have, in order, after `after`.
@@ -519,21 +499,12 @@ pub fn chunks_after(
     after: Option<&ChunkRef>,
     limit: usize,
 ) -> KvResult<Vec<ChunkRef>> {
-    let after = after.map(|chunk| rows::chunk_key(&chunk.of, chunk.index));
-    rows::scan(kv, &[table::CHUNK], after.as_ref().map(|key| &key[1..]), limit, chunk_ref)
-}
-
-pub(crate) fn chunk_ref(key: &[u8], value: &[u8]) -> KvResult<ChunkRef> {
-    let index = u32::from_be_bytes(tail(key, 49)?);
-    Ok(ChunkRef { of: object_ref(key, 1)?, index, tag: tail(value, 0)? })
-}
-
-/// Reads the chat and object id at offset `at` of a key.
-pub(super) fn object_ref(key: &[u8], at: usize) -> KvResult<ObjectRef> {
-    Ok(ObjectRef { chat: ChatId(rows::field(key, at)?), blob: BlobId(rows::field(key, at + 32)?) })
+    let after = after.map(|chunk| (chunk.of, chunk.index));
+    let found = table::CHUNK.all().resume(after).rows(kv, limit)?;
+    Ok(found.into_iter().map(|((of, index), tag)| ChunkRef { of, index, tag }).collect())
 }
 
 /// Returns the newest statement of an account that got its number here, with that number.
 pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Envelope)>> {
-    rows::get(kv, &rows::key(table::ACCOUNT_STATEMENT, &[&id.0]))
+    table::ACCOUNT_STATEMENT.get(kv, id)
 }

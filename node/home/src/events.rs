@@ -10,6 +10,7 @@ use crate::error::{OperationError, Result, invalid, not_found, unavailable};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
+use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
 use quorate_home::events::{ChatEvent, Cursor, EditRow, Removal, Watcher, latest};
 use quorate_home::rows::table;
@@ -30,7 +31,7 @@ pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 /// A stream is closed if its events stay unread for this long.
 pub const UNREAD_MS_MAX: u64 = 30_000;
 /// The tables that [`latest`] reads. Their keys begin with a chat's id.
-const CHAT_TABLES: [u8; 2] = [table::CHAT, table::EDIT];
+const CHAT_TABLES: [TableId; 2] = [table::CHAT.id, table::EDIT_COUNT.id];
 /// Pause between two checks whether this node is cut off, while it has streams.
 const CUT_OFF_MS: u64 = 250;
 /// How often a stream's device is looked up again. Equals the feeds' grace period.
@@ -236,7 +237,9 @@ impl StreamWaker {
             loop {
                 match changes.try_recv() {
                     Ok(ChangedRows::Some(rows)) => {
-                        let of_chats = rows.iter().filter(|row| CHAT_TABLES.contains(&row.0));
+                        let of_chats = rows
+                            .iter()
+                            .filter(|row| CHAT_TABLES.iter().any(|table| table.number == row.0));
                         chats.extend(of_chats.map(|(_, id)| ChatId(*id)));
                     }
                     Ok(ChangedRows::All) | Err(TryRecvError::Lagged(_)) => all = true,

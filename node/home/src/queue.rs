@@ -11,6 +11,7 @@
 use crate::context::{Context, CustodianStanding};
 use crate::error::{OperationError, Result};
 use crate::shard::Shard;
+use quorate_core::types::table::TableId;
 use quorate_core::types::{CustodianId, Mono};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::sync::Arc;
@@ -99,7 +100,7 @@ impl Recipient {
         &self,
         workers: &Workers,
         name: &'static str,
-        (tables, delay_ms): (&[u8], u64),
+        (tables, delay_ms): (&[TableId], u64),
         queue: Q,
     ) {
         let worker =

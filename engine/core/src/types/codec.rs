@@ -29,11 +29,16 @@ fn config() -> impl bincode::config::Config {
 /// When `value`'s own `Serialize` fails, which the types of this crate never do.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(ENCODE_BYTES_TYPICAL);
+    encode_into(&mut out, version, value);
+    out
+}
+
+/// Like [`encode`], but appends to `out`.
+pub fn encode_into<T: Serialize>(out: &mut Vec<u8>, version: u8, value: &T) {
     out.push(version);
     // Encoding has no limit to hit: only decoding sees hostile lengths.
-    bincode::serde::encode_into_std_write(value, &mut out, bincode::config::standard())
+    bincode::serde::encode_into_std_write(value, out, bincode::config::standard())
         .expect("serializing this crate's types into memory cannot fail");
-    out
 }
 
 /// Reverses [`encode`] and refuses trailing bytes. `what` names the value in errors.

@@ -7,7 +7,7 @@ use crate::apply::context::Context;
 use crate::apply::deletions;
 use crate::command::{NumberedStatement, Reply};
 use crate::read;
-use crate::rows::{self, CLOSURES, KvResult, table};
+use crate::rows::{CLOSURES, KvResult, table};
 use quorate_authz::identity::AccountPayload;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 
@@ -29,22 +29,19 @@ pub(super) fn assign_number(cx: &mut Context<'_>, c: &NumberedStatement) -> KvRe
             return Ok(Reply::refused("fork", why, Some(taken)));
         }
     }
-    let key = rows::key(table::ACCOUNT_STATEMENT, &[&s.account.0]);
-    rows::put(cx.kv, &key, &(number, &c.statement))?;
+    table::ACCOUNT_STATEMENT.put(cx.kv, s.account, &(number, c.statement.clone()))?;
     Ok(Reply::Chained { number, hash, repeated: false })
 }
 
 /// Records that the custodians closed an account, and updates some of its chats.
 pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply> {
     CLOSURES.close(cx.kv, account)?;
-    let prefix = rows::key(table::ACCOUNT, &[&account.0]);
-    let chat_of = |key: &[u8], _: &[u8]| rows::tail(key, prefix.len()).map(ChatId);
-    for chat in rows::scan(cx.kv, &prefix, None, CHATS_PER_COMMAND, chat_of)? {
-        cx.kv.delete(&rows::account_key(account, &chat))?;
+    for (_, chat) in table::ACCOUNT.under(account).keys(cx.kv, CHATS_PER_COMMAND)? {
+        table::ACCOUNT.delete(cx.kv, (account, chat))?;
         CLOSURES.update(cx.kv, &chat, account)?;
         end_if_orphaned(cx, &chat)?;
     }
-    cx.kv.delete(&rows::key(table::ACCOUNT_STATEMENT, &[&account.0]))?;
+    deletions::remove::drop_account_rows(cx, account)?;
     Ok(Reply::Done)
 }
 

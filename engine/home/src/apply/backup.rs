@@ -11,25 +11,22 @@ use crate::deletion::list::candidates;
 use crate::deletion::pending::is_shared;
 use crate::deletion::plan::{self, Plan, Selection};
 use crate::deletion::read::deletion;
-use crate::deletion::rows::{ALL_REMOVED, DeletionRow, deletion_key, epoch_prefix};
-use crate::limits::METADATA_MS_MAX;
+use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
-use crate::rows::{self, BackupState, KvResult, Meta, table};
+use crate::rows::rules::Backup;
+use crate::rows::rules::LogIndex;
+use crate::rows::{BackupState, KvResult, Meta, table};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::kv::Row;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChatLoss, ChunkName, PartRows, REMOVED_ROW,
 };
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
-
-/// How long the report of a restore is kept.
-const REPORT_MS: u64 = 30 * 24 * 3600 * 1000;
 
 pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
     let state = &mut cx.meta.backup;
@@ -50,9 +47,9 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
             }
             // Another cluster came in between, so the chats that were compared may have changed.
             if state.restoring && change.won > before.won.saturating_add(1) {
-                cx.kv.delete(&[table::RESTORE_CURSOR])?;
+                table::COMPARED_UNTIL.delete(cx.kv, ())?;
             }
-            rows::put(cx.kv, &[table::INCARNATION], &before.merge(change))?;
+            table::INCARNATION.put(cx.kv, (), &before.merge(change))?;
         }
         BackupStep::Disable => (state.begun_ms, state.newest) = (None, None),
         BackupStep::EndWaits => erasure::end_backup_waits(cx)?,
@@ -71,7 +68,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Begin => {
             // Without a sweep time, nodes keep the chunks whose rows have not arrived yet.
             (cx.meta.backup.restoring, cx.meta.sweep_ms) = (true, 0);
-            rows::put(cx.kv, &[table::RESTORE], &RestoreRow { backup_ms, parts })?;
+            table::RESTORE.put(cx.kv, (), &RestoreRow { backup_ms, parts })?;
         }
         RestoreStep::Part { number, .. } if number < parts => {}
         RestoreStep::Part { number, .. } if number > parts => {
@@ -86,27 +83,21 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
                 Err(lost) => {
                     for (chat, count) in lost {
                         cx.meta.records = cx.meta.records.saturating_sub(count);
-                        let key = rows::key(table::RESTORE, &[&chat.0]);
-                        let skipped: u64 = rows::get(cx.kv, &key)?.unwrap_or(0);
-                        rows::put(cx.kv, &key, &skipped.saturating_add(count))?;
+                        let skipped: u64 = table::SKIPPED_RECORDS.get(cx.kv, chat)?.unwrap_or(0);
+                        table::SKIPPED_RECORDS.put(cx.kv, chat, &skipped.saturating_add(count))?;
                         report(cx, &chat, &|loss| {
                             loss.damaged_records = loss.damaged_records.saturating_add(count)
                         })?;
                     }
                 }
             }
-            rows::put(cx.kv, &[table::RESTORE], &RestoreRow { backup_ms, parts: parts + 1 })?;
+            table::RESTORE.put(cx.kv, (), &RestoreRow { backup_ms, parts: parts + 1 })?;
         }
-        RestoreStep::Damaged(name @ ChunkName { chat, blob, index, tag }) => {
-            let key = rows::key(table::RESTORE, &[&chat.0, &blob.0, &index.to_be_bytes(), &tag]);
-            rows::put(cx.kv, &key, &name)?;
+        RestoreStep::Damaged(ChunkName { chat, blob, index, tag }) => {
+            table::SKIPPED_CHUNK.insert(cx.kv, (chat, blob, index, tag))?;
         }
-        RestoreStep::Repeated(chat, cursor) => {
-            let key = rows::key(table::RESTORE_CURSOR, &[&chat.0]);
-            rows::put(cx.kv, &key, &cursor)?;
-            cx.forget_at(cx.now.saturating_add(REPORT_MS), &key)?;
-        }
-        RestoreStep::Compared(chat) => rows::put(cx.kv, &[table::RESTORE_CURSOR], &chat)?,
+        RestoreStep::Repeated(chat, cursor) => table::REPEATED_UNTIL.put(cx.kv, chat, &cursor)?,
+        RestoreStep::Compared(chat) => table::COMPARED_UNTIL.put(cx.kv, (), &chat)?,
         RestoreStep::Orphans(chat, keys) => erasure::note_orphans(cx, chat, &keys)?,
         RestoreStep::Deletions(statements) => {
             for statement in &statements {
@@ -162,8 +153,8 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
     let Ok(mut part) = codec::decode::<PartRows>("part", BACKUP_VERSION, file) else {
         return Ok(false);
     };
-    if let Some((key, value)) = part.extract_if(.., |(key, _)| key.0 == [table::META]).last() {
-        let Ok(saved) = rows::decode::<Meta>(&key.0, &value.0) else { return Ok(false) };
+    if let Some((_, value)) = part.extract_if(.., |(key, _)| table::META.holds(&key.0)).last() {
+        let Ok(saved) = table::META.decode_row(value.0) else { return Ok(false) };
         let BackupState { first_ms, restored_ms, .. } = saved.backup;
         cx.meta = Meta {
             time_ms: cx.now.max(saved.time_ms),
@@ -176,28 +167,28 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
         let is_removed = key.first() == Some(&REMOVED_ROW);
         key.drain(..usize::from(is_removed));
         // Indexes of the old raft log precede all of this one.
-        if let Some([table::UNREPLICATED | table::AWAITS_BACKUP, index @ ..]) =
-            key.first_chunk_mut::<9>()
+        if table::properties(&key).is_some_and(|table| table.backup == Backup::WithoutLogIndex)
+            && let Some(index) = key.get_mut(1..=size_of::<LogIndex>())
         {
             index.fill(0);
         }
+        // The backup has the timers of its rows.
+        let kv = cx.kv.without_expiry();
         match is_removed {
-            true => cx.kv.delete(&key)?,
-            false => cx.kv.put(&key, &value)?,
+            true => kv.delete(&key)?,
+            false => kv.put(&key, &value)?,
         }
     }
     Ok(true)
 }
 
 fn report(cx: &mut Context<'_>, chat: &ChatId, change: &dyn Fn(&mut ChatLoss)) -> KvResult<()> {
-    let key = rows::key(table::LOSS, &[&chat.0]);
-    let mut loss: ChatLoss = rows::get(cx.kv, &key)?.unwrap_or_default();
+    let mut loss: ChatLoss = table::LOSS.get(cx.kv, chat)?.unwrap_or_default();
     change(&mut loss);
     if loss == ChatLoss::default() {
-        return cx.kv.delete(&key);
+        return table::LOSS.delete(cx.kv, chat);
     }
-    rows::put(cx.kv, &key, &loss)?;
-    cx.forget_at(cx.now.saturating_add(REPORT_MS), &key)
+    table::LOSS.put(cx.kv, chat, &loss)
 }
 
 /// Removes an object or an upload. Returns the number of removed objects.
@@ -280,8 +271,8 @@ pub(super) fn add_lost_epochs(
     if epochs.is_empty() {
         return Ok(());
     }
-    let key = deletion_key(&mandate.deletion().chat, &id_of(mandate));
-    let mut row = rows::get(cx.kv, &key)?.unwrap_or_else(|| DeletionRow {
+    let key = id_of(mandate).key(&mandate.deletion().chat);
+    let mut row = table::DELETION.get(cx.kv, key)?.unwrap_or_else(|| DeletionRow {
         statement: mandate.envelope().clone(),
         at_ms: cx.now,
         epochs: Vec::new(),
@@ -290,8 +281,7 @@ pub(super) fn add_lost_epochs(
     });
     row.epochs.retain(|(epoch, _)| !epochs.contains(epoch));
     row.epochs.extend(epochs.iter().map(|epoch| (*epoch, ALL_REMOVED)));
-    rows::put(cx.kv, &key, &row)?;
-    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)
+    table::DELETION.put(cx.kv, key, &row)
 }
 
 /// Removes those targets of a repeated deletion that the backup has.
@@ -352,15 +342,11 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     carry_out(cx, Checked { mandate, plan }, false).map(drop)
 }
 
-/// Deletes the first row with this prefix, and returns it.
-fn take_first(cx: &mut Context<'_>, prefix: &[u8]) -> KvResult<Option<Row>> {
-    let first = cx.kv.scan(prefix, &rows::prefix_end(prefix), 1, false)?.pop();
-    first.map(|row| cx.kv.delete(&row.0).map(|()| row)).transpose()
-}
-
 fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    while let Some((key, value)) = take_first(cx, &rows::key(table::RESTORE, &[&chat.0]))? {
-        let ChunkName { blob, index, tag, .. } = rows::decode(&key, &value)?;
+    while let Some((key @ (_, blob, index, tag), _)) =
+        table::SKIPPED_CHUNK.under(chat).first(cx.kv)?
+    {
+        table::SKIPPED_CHUNK.delete(cx.kv, key)?;
         let of = ObjectRef { chat: *chat, blob };
         // Later changes in the backup may have replaced the chunk.
         if read::tag(cx.kv, &of, index)? == Some(tag) {
@@ -373,21 +359,18 @@ fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
 
 /// Counts the records of skipped parts as deleted, so that clients learn of the gap.
 fn settle_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    let key = rows::key(table::RESTORE, &[&chat.0]);
-    let Some(skipped) = rows::get::<u64>(cx.kv, &key)? else { return Ok(()) };
-    cx.kv.delete(&key)?;
+    let Some(skipped) = table::SKIPPED_RECORDS.get(cx.kv, chat)? else { return Ok(()) };
+    table::SKIPPED_RECORDS.delete(cx.kv, chat)?;
     if let Some(mut row) = cx.chat(chat)? {
         row.deleted = row.deleted.saturating_add(skipped).min(row.next.saturating_sub(1));
         cx.put_chat(chat, &row)?;
     }
     // Pages would count the heads of large records that are gone.
-    let mut from = rows::key(table::LARGE_RECORD, &[&chat.0]);
-    let end = rows::prefix_end(&from);
-    while let Some((key, _)) = cx.kv.scan(&from, &end, 1, false)?.pop() {
-        if cx.kv.get(&rows::key(table::RECORD, &[&key[1..]]))?.is_none() {
-            cx.kv.delete(&key)?;
+    let mut heads = table::LARGE_RECORD.under(chat);
+    while let Some((key, _)) = heads.next_page(cx.kv, 1)?.pop() {
+        if !table::RECORD.contains(cx.kv, key)? {
+            table::LARGE_RECORD.delete(cx.kv, key)?;
         }
-        from = [key, vec![0]].concat();
     }
     Ok(())
 }
@@ -406,9 +389,11 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
             }
         }
     }
-    let unsealed = epoch_prefix(table::UNSEALED, &chat, epoch);
-    while let Some((key, _)) = take_first(cx, &unsealed)? {
-        cx.kv.delete(&rows::key(table::REMOVED_TEXT, &[&chat.0, &key[unsealed.len()..]]))?;
+    while let Some((key @ (.., id, revision), _)) =
+        table::UNSEALED.under((chat, epoch)).first(cx.kv)?
+    {
+        table::UNSEALED.delete(cx.kv, key)?;
+        table::REMOVED_TEXT.delete(cx.kv, (chat, id, revision))?;
     }
     rekey::end_epoch(cx, &chat, epoch, None)?;
     report(cx, &chat, &|loss| loss.destroyed += count)

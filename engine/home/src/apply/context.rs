@@ -1,20 +1,23 @@
 //! State and helpers that all commands share.
 
+use super::expiry::ExpiringKv;
 use crate::command::{Conflict, ConflictReason, Reply};
 use crate::deletion::plan::former_epochs;
 use crate::deletion::read::rekey;
-use crate::deletion::rows::{RekeyRow, block_bit, epoch_prefix, former_key};
+use crate::deletion::rows::{RekeyRow, block_bit};
 use crate::deletion::timers::Timer;
 use crate::limits::EXTRA_EPOCHS_MAX;
 use crate::moves::state::KeyClass;
 use crate::read;
-use crate::rows::{self, ChatRow, EpochRow, KvResult, Meta};
-use quorate_core::types::kv::{Kv, Position, Row};
-use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs, codec};
+use crate::rows::table;
+use crate::rows::{ChatRow, EpochRow, KvResult, Meta};
+use quorate_core::types::kv::Position;
+use quorate_core::types::table::{AsKey, Key, RowFormat, Table};
+use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
 use quorate_protocol::peer::KeyRef;
 
 pub(super) struct Context<'a> {
-    pub kv: &'a mut dyn Kv,
+    pub kv: &'a mut ExpiringKv<'a>,
     pub at: Position,
     pub now: WallMs,
     pub meta: Meta,
@@ -22,21 +25,22 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     pub fn chat(&self, chat: &ChatId) -> KvResult<Option<ChatRow>> {
-        rows::get(&*self.kv, &rows::chat_key(chat))
+        table::CHAT.get(&*self.kv, chat)
     }
-    /// Scans a table whose keys begin with a timestamp.
-    pub fn older_than(&self, table: u8, time: WallMs, limit: usize) -> KvResult<Vec<Row>> {
-        self.kv.scan(&[table], &rows::key(table, &[&time.to_be_bytes()]), limit, false)
-    }
-    /// Deletes a row at `at_ms`.
-    pub fn forget_at(&mut self, at_ms: WallMs, key: &[u8]) -> KvResult<()> {
-        Timer::Row(key.to_vec()).start(self.kv, at_ms)
+    /// Deletes a row at `at_ms`, for tables whose rows have no fixed lifetime.
+    pub fn forget_at<K: Key, R: RowFormat>(
+        &mut self,
+        at_ms: WallMs,
+        table: Table<K, R>,
+        key: impl AsKey<K>,
+    ) -> KvResult<()> {
+        Timer::Row(table.key(key)).start(self.kv, at_ms)
     }
     pub fn rekey(&self, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
         rekey(self.kv, chat, epoch)
     }
     pub fn put_rekey(&mut self, chat: &ChatId, epoch: EpochNo, row: &RekeyRow) -> KvResult<()> {
-        rows::put(self.kv, &epoch_prefix(rows::table::REKEY, chat, epoch), row)
+        table::REKEY.put(self.kv, (chat, epoch), row)
     }
     /// Notes that the epoch's key opens something that is no longer stored.
     ///
@@ -54,7 +58,7 @@ impl Context<'_> {
     }
     /// Adds the epoch to the next deletion or edit of a member who may read it.
     pub fn await_statement(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
-        self.kv.put(&epoch_prefix(rows::table::UNNAMED_EPOCH, chat, epoch), &[])
+        table::UNNAMED_EPOCH.insert(self.kv, (chat, epoch))
     }
     /// Notes that old raft entries hold a version of message `id` under a key of `epoch`.
     pub fn note_copy(&mut self, chat: &ChatId, id: MessageId, epoch: EpochNo) -> KvResult<()> {
@@ -62,7 +66,7 @@ impl Context<'_> {
         if epochs.insert(epoch) && epochs.len() > EXTRA_EPOCHS_MAX {
             epochs.pop_first();
         }
-        rows::put(self.kv, &former_key(chat, id), &epochs)?;
+        table::FORMER_EPOCHS.put(self.kv, (chat, id), &epochs)?;
         self.count_removal(chat, epoch, Some(id))
     }
     /// Notes that old raft entries hold records under `key` that were never stored.
@@ -84,14 +88,13 @@ impl Context<'_> {
     pub fn count_key(&mut self, row: &EpochRow, change: i64) -> KvResult<()> {
         let (mark, unproven) = (row.history.mark, row.history.fallback.is_some());
         let class = KeyClass { policy: row.policy, mark, unproven };
-        let key = rows::key(rows::table::KEY_COUNT, &[&codec::encode(rows::ROW_VERSION, &class)]);
-        match rows::get::<u64>(self.kv, &key)?.unwrap_or(0).saturating_add_signed(change) {
-            0 => self.kv.delete(&key),
-            count => rows::put(self.kv, &key, &count),
+        match table::KEY_COUNT.get(self.kv, class)?.unwrap_or(0).saturating_add_signed(change) {
+            0 => table::KEY_COUNT.delete(self.kv, class),
+            count => table::KEY_COUNT.put(self.kv, class, &count),
         }
     }
     pub fn put_chat(&mut self, chat: &ChatId, row: &ChatRow) -> KvResult<()> {
-        rows::put(self.kv, &rows::chat_key(chat), row)
+        table::CHAT.put(self.kv, chat, row)
     }
 }
 

@@ -8,11 +8,10 @@ use crate::apply::context::{Context, conflict};
 use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
 use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
-use crate::moves::repair::missing_key;
 use crate::moves::state;
 use crate::read;
 use crate::rows::{
-    self, EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
+    EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
     SplitHistory, missing, table,
 };
 use quorate_core::crypto::labels;
@@ -25,13 +24,16 @@ use quorate_protocol::reshare::MovedKey;
 use std::collections::BTreeSet;
 
 const SEALED_SHARE_BYTES_MAX: usize = 256;
+/// The version byte in what [`EpochRow::intent`] is the hash of.
+const INTENT_HASH_VERSION: u8 = 1;
 
 pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Reply> {
     let key = KeyRef { chat: intent.chat, key_id: intent.key_id };
     let Some(mut chat) = cx.chat(&intent.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let hash = blake3::derive_key(labels::EPOCH_INTENT, &codec::encode(rows::ROW_VERSION, &intent));
+    let hash =
+        blake3::derive_key(labels::EPOCH_INTENT, &codec::encode(INTENT_HASH_VERSION, &intent));
     if read::key_split(cx.kv, &intent.key_id)?.is_some() {
         let same = read::epoch_of(cx.kv, &key)?.is_some_and(|(_, row)| row.intent == hash);
         return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictReason::Intent) });
@@ -50,8 +52,8 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         return Ok(Reply::invalid(reason));
     }
     let row = store_split(cx, next, intent, hash)?;
-    rows::put(cx.kv, &rows::epoch_key(&key.chat, next), &row)?;
-    cx.kv.put(&rows::key(table::INTENT, &[&key.chat.0]), &[])?;
+    table::EPOCH.put(cx.kv, (key.chat, next), &row)?;
+    table::INTENT.insert(cx.kv, key.chat)?;
     chat.intent = Some((next, key.key_id));
     cx.put_chat(&key.chat, &chat)?;
     Ok(Reply::Intent(key))
@@ -65,7 +67,7 @@ pub(super) fn store_split(
     hash: [u8; 32],
 ) -> KvResult<EpochRow> {
     let key_split = KeySplitRow { chat: intent.chat, epoch, abandoned_ms: None };
-    rows::put(cx.kv, &rows::key(table::KEY_SPLIT, &[&intent.key_id.0]), &key_split)?;
+    table::KEY_SPLIT.put(cx.kv, intent.key_id, &key_split)?;
     new_split(cx, intent, hash)
 }
 
@@ -92,8 +94,8 @@ pub(super) fn new_split(
                 expires_ms: intent.expires_ms,
                 exemption: intent.exemption.clone(),
             };
-            let key = rows::outbox_key(&leaf.custodian, &sealed.session, &intent.key_id);
-            rows::put(cx.kv, &key, &row)?;
+            let key = (&leaf.custodian, sealed.session, intent.key_id);
+            table::OUTBOX.put(cx.kv, key, &row)?;
             cx.meta.outbox += 1;
         } else {
             let EpochIntent { chat, epoch, key_id, expires_ms, .. } = intent;
@@ -135,14 +137,14 @@ fn counts_as_lost(epoch: KeyEpoch) -> bool {
 
 fn add_missing(cx: &mut Context<'_>, custodian: &CustodianId, key: &MovedKey) -> KvResult<()> {
     cx.meta.lost += u64::from(counts_as_lost(key.epoch));
-    rows::put(cx.kv, &missing_key(custodian, &key.key_id), key)
+    table::MISSING_SHARE.put(cx.kv, (custodian, key.key_id), key)
 }
 
 fn remove_missing(cx: &mut Context<'_>, custodian: &CustodianId, key_id: &KeyId) -> KvResult<()> {
-    let row_key = missing_key(custodian, key_id);
-    let Some(key) = rows::get::<MovedKey>(cx.kv, &row_key)? else { return Ok(()) };
+    let row_key = (custodian, key_id);
+    let Some(key) = table::MISSING_SHARE.get(cx.kv, row_key)? else { return Ok(()) };
     cx.meta.lost = cx.meta.lost.saturating_sub(u64::from(counts_as_lost(key.epoch)));
-    cx.kv.delete(&row_key)
+    table::MISSING_SHARE.delete(cx.kv, row_key)
 }
 
 /// Returns why an intent is invalid regardless of the chat's state.
@@ -200,7 +202,7 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
         mark_replicated(cx, &ack.key, epoch)?;
     }
     if row != before {
-        rows::put(cx.kv, &rows::epoch_key(&chat_id, epoch), &row)?;
+        table::EPOCH.put(cx.kv, (chat_id, epoch), &row)?;
     }
     Ok(match (row.opened_ms, row.closed_ms) {
         (None, _) => KeySplitState::Intent,
@@ -224,7 +226,7 @@ fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState
     }
     if let Some((key, mut row)) = admin_key_of(cx, ack)? {
         settle_all(cx, &mut row, ack)?;
-        return rows::put(cx.kv, &state::split_key(&key), &row).map(|()| KeySplitState::Closed);
+        return state::put_split(cx.kv, &key, &row).map(|()| KeySplitState::Closed);
     }
     Ok(if is_known(cx, &ack.key)? { KeySplitState::Abandoned } else { KeySplitState::Unknown })
 }
@@ -233,7 +235,7 @@ fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState
 fn admin_key_of(cx: &Context<'_>, ack: &EpochAck) -> KvResult<Option<(MovedKey, EpochRow)>> {
     let first = ack.acked.first().or(ack.lost.first().map(|(custodian, _)| custodian));
     let Some(custodian) = first else { return Ok(None) };
-    let key = rows::get::<MovedKey>(cx.kv, &missing_key(custodian, &ack.key.key_id))?;
+    let key = table::MISSING_SHARE.get(cx.kv, (custodian, ack.key.key_id))?;
     let Some(key) = key.filter(|key| key.epoch.purpose() == KeyPurpose::Admin) else {
         return Ok(None);
     };
@@ -281,7 +283,7 @@ fn open(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo, row: &EpochRow) -> K
         under_replicated,
     });
     cx.put_chat(&key.chat, &chat)?;
-    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
+    table::INTENT.delete(cx.kv, key.chat)?;
     Ok(chat.next)
 }
 
@@ -301,9 +303,9 @@ fn settle(
     match (leaf.state, leaf.session) {
         (LeafState::Acked, _) => return Ok(()),
         (LeafState::Pending, Some(session)) => {
-            let outbox_key = rows::outbox_key(custodian, &session, key_id);
+            let outbox_key = (custodian, session, key_id);
             if to != LeafState::Acked
-                && let Some(sent) = rows::get::<OutboxRow>(cx.kv, &outbox_key)?
+                && let Some(sent) = table::OUTBOX.get(cx.kv, outbox_key)?
             {
                 let OutboxRow { chat, epoch, origin, expires_ms, .. } = sent;
                 let key =
@@ -311,7 +313,7 @@ fn settle(
                 add_missing(cx, custodian, &key)?;
             }
             if !planted("outbox-kept") {
-                cx.kv.delete(&outbox_key)?;
+                table::OUTBOX.delete(cx.kv, outbox_key)?;
                 cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
             }
         }
@@ -336,7 +338,7 @@ pub(super) fn expire_leaf(
         .map(drop);
     };
     settle(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
-    rows::put(cx.kv, &rows::epoch_key(&key.chat, epoch), &row)
+    table::EPOCH.put(cx.kv, (key.chat, epoch), &row)
 }
 
 /// Drops the undelivered shares of a split that is no longer used.
@@ -352,7 +354,7 @@ pub(super) fn stop_delivery(
     for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
         leaf.state = LeafState::Expired;
         if let Some(session) = leaf.session {
-            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &key.key_id))?;
+            table::OUTBOX.delete(cx.kv, (&leaf.custodian, session, key.key_id))?;
             cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
         }
     }
@@ -380,19 +382,18 @@ pub(super) fn abandon(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
             continue;
         };
         if leaf.state == LeafState::Pending {
-            cx.kv.delete(&rows::outbox_key(&leaf.custodian, &session, &key.key_id))?;
+            table::OUTBOX.delete(cx.kv, (&leaf.custodian, session, key.key_id))?;
             cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
         }
         // Notify custodians that have not acknowledged too: their share may be in flight.
-        cx.kv.put(&rows::abandoned_key(&leaf.custodian, &key.key_id), &key.chat.0)?;
+        table::ABANDONED.put(cx.kv, (&leaf.custodian, key.key_id), &key.chat.0)?;
     }
     cx.count_key(&row, -1)?;
-    cx.kv.delete(&rows::epoch_key(&key.chat, epoch))?;
-    cx.kv.delete(&rows::key(table::INTENT, &[&key.chat.0]))?;
+    table::EPOCH.delete(cx.kv, (key.chat, epoch))?;
+    table::INTENT.delete(cx.kv, key.chat)?;
     let tombstone = KeySplitRow { chat: key.chat, epoch, abandoned_ms: Some(cx.now) };
-    let split_key = rows::key(table::KEY_SPLIT, &[&key.key_id.0]);
-    rows::put(cx.kv, &split_key, &tombstone)?;
-    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &split_key)?;
+    table::KEY_SPLIT.put(cx.kv, key.key_id, &tombstone)?;
+    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), table::KEY_SPLIT, key.key_id)?;
     chat.intent = None;
     cx.put_chat(&key.chat, &chat)?;
     Ok(Reply::Done)
@@ -403,7 +404,7 @@ pub(super) fn abandon_acks(cx: &mut Context<'_>, acks: &[(CustodianId, KeyId)]) 
         return Ok(Reply::invalid("too many key splits in one command"));
     }
     for (custodian, key_id) in acks {
-        cx.kv.delete(&rows::abandoned_key(custodian, key_id))?;
+        table::ABANDONED.delete(cx.kv, (custodian, key_id))?;
     }
     Ok(Reply::Done)
 }
@@ -427,24 +428,20 @@ pub(super) fn close(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
 }
 
 fn close_row(cx: &mut Context<'_>, key: &KeyRef, open: &OpenEpoch) -> KvResult<()> {
-    let epoch_key = rows::epoch_key(&key.chat, open.epoch);
+    let epoch_key = (key.chat, open.epoch);
     let mut row: EpochRow =
-        rows::get(cx.kv, &epoch_key)?.ok_or_else(|| missing("open epoch", &key.chat))?;
+        table::EPOCH.get(cx.kv, epoch_key)?.ok_or_else(|| missing("open epoch", &key.chat))?;
     row.closed_ms = Some(cx.now);
     if row.term != cx.at.term {
         // A former leader's disk may hold writes that never committed.
         cx.note_refused(&KeyRef { key_id: open.key_id, ..*key }, None)?;
     }
-    rows::put(cx.kv, &epoch_key, &row)
+    table::EPOCH.put(cx.kv, epoch_key, &row)
 }
 
 /// Whether this chat ever used the key id, even for an abandoned intent.
 fn is_known(cx: &Context<'_>, key: &KeyRef) -> KvResult<bool> {
     Ok(read::key_split(cx.kv, &key.key_id)?.is_some_and(|split| split.chat == key.chat))
-}
-
-fn under_replicated_key(key: &KeyRef, epoch: u32) -> Vec<u8> {
-    rows::key(table::UNDER_REPLICATED, &[&key.chat.0, &epoch.to_be_bytes()])
 }
 
 pub(super) fn mark_under_replicated(
@@ -453,12 +450,12 @@ pub(super) fn mark_under_replicated(
     epoch: EpochNo,
 ) -> KvResult<()> {
     cx.meta.under_replicated += 1;
-    cx.kv.put(&under_replicated_key(key, epoch), &[])
+    table::UNDER_REPLICATED.insert(cx.kv, (key.chat, epoch))
 }
 
 fn mark_replicated(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo) -> KvResult<()> {
     cx.meta.under_replicated = cx.meta.under_replicated.saturating_sub(1);
-    cx.kv.delete(&under_replicated_key(key, epoch))?;
+    table::UNDER_REPLICATED.delete(cx.kv, (key.chat, epoch))?;
     let Some(mut chat) = cx.chat(&key.chat)? else { return Ok(()) };
     if let Some(open) = chat.open.as_mut().filter(|o| o.key_id == key.key_id) {
         open.under_replicated = false;

@@ -44,10 +44,10 @@ impl MembershipReads for MemberReader<'_> {
         rows::CLOSURES.is_closed(self.kv, account)
     }
     fn member(&self, account: &AccountId) -> KvResult<Option<Member>> {
-        rows::get(self.kv, &rows::member_key(&self.chat, account))
+        table::MEMBER.get(self.kv, (self.chat, account))
     }
     fn invite(&self, key: &PublicKey) -> KvResult<Option<IssuedInvite>> {
-        rows::get(self.kv, &rows::invite_key(&self.chat, key))
+        table::INVITE.get(self.kv, (self.chat, key))
     }
     fn invites(&self) -> KvResult<Vec<(PublicKey, IssuedInvite)>> {
         read::invites(self.kv, &self.chat)
@@ -64,7 +64,7 @@ impl MembershipReads for MemberReader<'_> {
         Ok(if confirmed { DeviceStanding::Live { public } } else { DeviceStanding::Unknown })
     }
     fn standing(&self, number: u64) -> KvResult<Option<StatementHash>> {
-        let row: Option<Envelope> = rows::get(self.kv, &rows::statement_key(&self.chat, number))?;
+        let row: Option<Envelope> = table::STATEMENT.get(self.kv, (self.chat, number))?;
         Ok(row.map(|e| StatementHash(e.hash())))
     }
 }
@@ -152,12 +152,12 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     note_removal(cx, &statement)?;
     let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
     for (account, member) in &mut undo.members {
-        *member = rows::get(cx.kv, &rows::member_key(&chat, account))?;
+        *member = table::MEMBER.get(cx.kv, (chat, *account))?;
     }
     for (key, invite) in &mut undo.invites {
         *invite = read::invite(cx.kv, &chat, key)?;
     }
-    rows::put(cx.kv, &rows::undo_key(&chat), &undo)?;
+    table::UNDO.put(cx.kv, chat, &undo)?;
     store_statement(cx, &chat, &c.statement, &delta)?;
     row.head = delta.head;
     cx.put_chat(&chat, &row)?;
@@ -195,18 +195,14 @@ pub(super) fn adopt(
             ));
         }
     };
-    cx.kv.delete(&rows::undo_key(chat))?;
+    table::UNDO.delete(cx.kv, chat)?;
     store_statement(cx, chat, &c.statement, &delta)?;
     cx.put_chat(chat, &ChatRow { head: delta.head, ..row }).map(|()| true)
 }
 
-fn precedence_key(chat: &ChatId) -> Vec<u8> {
-    rows::key(table::PRECEDENCE, &[&chat.0])
-}
-
 /// Returns the role that the chat's next number is reserved for, if any.
 fn precedence(cx: &Context<'_>, chat: &ChatId) -> KvResult<Option<Role>> {
-    let row: Option<PrecedenceRow> = rows::get(cx.kv, &precedence_key(chat))?;
+    let row: Option<PrecedenceRow> = table::PRECEDENCE.get(cx.kv, chat)?;
     Ok(row.filter(|row| cx.now.abs_diff(row.at_ms) < PRECEDENCE_MS).map(|row| row.role))
 }
 
@@ -218,7 +214,7 @@ fn claim_precedence(cx: &mut Context<'_>, lost: &membership::ChatStatement) -> K
         && let Some(Member { role, .. }) = read::member(cx.kv, &lost.chat, &lost.account)?
         && role >= precedence(cx, &lost.chat)?.unwrap_or(Role::Admin)
     {
-        rows::put(cx.kv, &precedence_key(&lost.chat), &PrecedenceRow { role, at_ms: cx.now })?;
+        table::PRECEDENCE.put(cx.kv, lost.chat, &PrecedenceRow { role, at_ms: cx.now })?;
     }
     Ok(())
 }
@@ -230,7 +226,7 @@ fn take_turn(cx: &mut Context<'_>, s: &membership::ChatStatement) -> KvResult<bo
         // An admin must not be able to keep members from leaving.
         return Ok(s.change == ChatChange::Leave);
     }
-    cx.kv.delete(&precedence_key(&s.chat))?;
+    table::PRECEDENCE.delete(cx.kv, s.chat)?;
     Ok(true)
 }
 
@@ -239,16 +235,15 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
     let Some(mut row) = cx.chat(&c.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let undo_key = rows::undo_key(&c.chat);
-    let undo: Option<MembershipDelta> = rows::get(cx.kv, &undo_key)?;
+    let undo: Option<MembershipDelta> = table::UNDO.get(cx.kv, c.chat)?;
     let newest = row.head.head.number == c.number && row.head.head.hash == c.hash;
     let Some(undo) = undo.filter(|_| newest) else {
         let why = format!("statement {} of chat {} can no longer be undone", c.number, c.chat);
         return Ok(Reply::invalid(why));
     };
     write(cx, &c.chat, &undo)?;
-    cx.kv.delete(&rows::statement_key(&c.chat, c.number))?;
-    cx.kv.delete(&undo_key)?;
+    table::STATEMENT.delete(cx.kv, (c.chat, c.number))?;
+    table::UNDO.delete(cx.kv, c.chat)?;
     row.head = undo.head;
     cx.put_chat(&c.chat, &row)?;
     Ok(Reply::Done)
@@ -262,24 +257,24 @@ fn store_statement(
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
     write(cx, chat, delta)?;
-    let key = rows::statement_key(chat, delta.head.head.number);
-    rows::put(cx.kv, &key, statement)
+    let key = (chat, delta.head.head.number);
+    table::STATEMENT.put(cx.kv, key, statement)
 }
 
 fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResult<()> {
     for (who, member) in &delta.members {
         if let Some(member) = member {
-            rows::put(cx.kv, &rows::member_key(chat, who), member)?;
-            cx.kv.put(&rows::account_key(who, chat), &[])?;
+            table::MEMBER.put(cx.kv, (chat, who), member)?;
+            table::ACCOUNT.insert(cx.kv, (who, chat))?;
         } else {
-            cx.kv.delete(&rows::member_key(chat, who))?;
-            cx.kv.delete(&rows::account_key(who, chat))?;
+            table::MEMBER.delete(cx.kv, (chat, who))?;
+            table::ACCOUNT.delete(cx.kv, (who, chat))?;
         }
         rows::CLOSURES.update(cx.kv, chat, who)?;
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
-        Some(invite) => rows::put(cx.kv, &rows::invite_key(chat, key), invite),
-        None => cx.kv.delete(&rows::invite_key(chat, key)),
+        Some(invite) => table::INVITE.put(cx.kv, (chat, key), invite),
+        None => table::INVITE.delete(cx.kv, (chat, key)),
     })
 }
 

@@ -10,8 +10,7 @@ use crate::command::{
     WriteResult,
 };
 use crate::deletion::pending::shown_record;
-use crate::deletion::rows::item_key;
-use crate::deletion::timers::{Deadline, Timer, Writing, deadline_key, expiry_fits};
+use crate::deletion::timers::{Deadline, Timer, Writing, expiry_fits};
 use crate::events::{self, EditRow};
 use crate::limits::{
     EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
@@ -33,7 +32,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let key_of = |r: &NewRecord| rows::idempotency_key(&c.key.chat, &r.device, &r.idempotency);
+    let key_of = |r: &NewRecord| table::IDEMPOTENCY.key((c.key.chat, r.device, &r.idempotency));
     let keys: Vec<_> = c.records.iter().map(key_of).collect();
     let mut found = Vec::new();
     for (key, record) in keys.iter().zip(&c.records) {
@@ -81,7 +80,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         };
         rows::put_record(cx.kv, (&c.key.chat, id), &row, true)?;
         if let Some(deadline) = deadline {
-            rows::put(cx.kv, &deadline_key(&c.key.chat, id), &deadline)?;
+            table::DEADLINE.put(cx.kv, (c.key.chat, id), &deadline)?;
             Timer::Message(c.key.chat, id).start(cx.kv, deadline.at_ms)?;
         }
     }
@@ -106,7 +105,7 @@ pub(super) fn edit_after(
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let key = rows::idempotency_key(&c.key.chat, &c.record.device, &c.record.idempotency);
+    let key = table::IDEMPOTENCY.key((c.key.chat, c.record.device, &c.record.idempotency));
     if let Some(result) = repeat(cx, &key, &c.record, &c.key.key_id)? {
         note_duplicate(cx, &c.key, &result)?;
         return Ok(Reply::Written(vec![result]));
@@ -144,8 +143,8 @@ pub(super) fn edit_after(
         return cx.note_refused(&c.key, Some(c.message)).map(|()| refusal);
     }
     let item = ListItem::Record(c.message, 0);
-    cx.kv.delete(&item_key(&c.key.chat, old.epoch, item))?;
-    cx.kv.put(&item_key(&c.key.chat, epoch, item), &[])?;
+    table::EPOCH_ITEM.delete(cx.kv, (c.key.chat, old.epoch, item))?;
+    table::EPOCH_ITEM.insert(cx.kv, (c.key.chat, epoch, item))?;
     let result = remember(cx, &key, c.record.digest, c.key.key_id, c.message, revision)?;
     remember_time(cx, vec![key])?;
     let row = RecordRow {
@@ -170,9 +169,8 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
     if c.sealed.len() > SEALED_BYTES_MAX {
         return Ok(Reply::invalid("the profile is too long"));
     }
-    let record_key = rows::record_key(&id, 0);
-    let Some((mut chat, old)) = cx.chat(&id)?.zip(rows::get::<RecordRow>(cx.kv, &record_key)?)
-    else {
+
+    let Some((mut chat, old)) = cx.chat(&id)?.zip(table::RECORD.get(cx.kv, (id, 0))?) else {
         return Ok(Reply::NotFound);
     };
     if let Some(why) = rights::refusal(cx.kv, &id, &c.admin, ChatAction::Administer)? {
@@ -258,7 +256,7 @@ fn repeat(
     record: &NewRecord,
     key_id: &KeyId,
 ) -> KvResult<Option<WriteResult>> {
-    let Some(row) = rows::get::<IdempotencyRow>(cx.kv, key)? else {
+    let Some(row) = table::IDEMPOTENCY.get_stored(cx.kv, key)? else {
         return Ok(None);
     };
     if cx.now.saturating_sub(row.at_ms) >= IDEMPOTENCY_MS_MAX || forgotten(row.at_ms) {
@@ -290,14 +288,14 @@ fn remember(
     id: u64,
     revision: u32,
 ) -> KvResult<WriteResult> {
-    rows::put(cx.kv, key, &IdempotencyRow { digest, key_id, id, revision, at_ms: cx.now })?;
+    let row = IdempotencyRow { digest, key_id, id, revision, at_ms: cx.now };
+    table::IDEMPOTENCY.put_stored(cx.kv, key, &row)?;
     Ok(WriteResult { id, revision, at_ms: cx.now, repeat: Repeat::First })
 }
 
 /// Indexes a command's idempotency keys by entry time, in one row, for expiry.
 fn remember_time(cx: &mut Context<'_>, keys: Vec<Vec<u8>>) -> KvResult<()> {
-    let at =
-        rows::key(table::IDEMPOTENCY_TIME, &[&cx.now.to_be_bytes(), &cx.at.index.to_be_bytes()]);
+    let at = (cx.now, cx.at.index);
     let list = KeyList(keys.into_iter().map(serde_bytes::ByteBuf::from).collect());
-    rows::put(cx.kv, &at, &list)
+    table::IDEMPOTENCY_TIME.put(cx.kv, at, &list)
 }

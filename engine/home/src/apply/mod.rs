@@ -12,6 +12,7 @@ mod backup;
 mod context;
 mod deletions;
 mod epochs;
+pub(crate) mod expiry;
 mod members;
 mod messages;
 mod moves;
@@ -28,8 +29,9 @@ use crate::command::{BackupStep, Command, DeletionStep, Proposal, Reply, TimerSt
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::UploadStep;
 use crate::read;
-use crate::rows::{self, KvResult, Meta, table};
+use crate::rows::{KvResult, Meta, table};
 use context::Context;
+use expiry::ExpiringKv;
 use quorate_core::types::kv::{Kv, Machine, Position};
 use quorate_protocol::peer::{KeyRef, SealSession};
 
@@ -71,6 +73,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         return Ok(Reply::invalid("the home is being restored"));
     }
     let now = before.time_ms.max(proposal.now_ms);
+    let kv = &mut ExpiringKv::new(kv, now);
     let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
     let sealed_under = sealed_under(&proposal.command);
     let reply = match proposal.command {
@@ -116,7 +119,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;
     }
     if cx.meta != before {
-        rows::put(cx.kv, &[table::META], &cx.meta)?;
+        table::META.put(cx.kv, (), &cx.meta)?;
     }
     Ok(reply)
 }
@@ -144,18 +147,15 @@ fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<R
         if session.expires_ms <= cx.now {
             return Ok(Reply::invalid(format!("{}'s sealing key has expired", session.custodian)));
         }
-        let key = rows::key(table::SESSION, &[&session.id.0]);
-        match rows::get::<SealSession>(cx.kv, &key)? {
+        match table::SESSION.get(cx.kv, session.id)? {
             Some(there) if there == session => {}
             Some(_) => return Ok(Reply::invalid("the session id is used for another session")),
-            None => fresh.push((key, session)),
+            None => fresh.push(session),
         }
     }
-    for (key, session) in fresh {
-        rows::put(cx.kv, &key, &session)?;
-        let time =
-            rows::key(table::SESSION_TIME, &[&session.expires_ms.to_be_bytes(), &session.id.0]);
-        cx.kv.put(&time, &[])?;
+    for session in fresh {
+        table::SESSION.put(cx.kv, session.id, &session)?;
+        table::SESSION_TIME.insert(cx.kv, (session.expires_ms, session.id))?;
     }
     Ok(Reply::Done)
 }

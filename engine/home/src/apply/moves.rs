@@ -4,10 +4,8 @@ use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
 use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
-use crate::moves::state::{self, MoveRow, OldShares, OldSharesRow, batch_key, queue_key};
-use crate::rows::{
-    self, EpochRow, KvResult, LeafRow, LeafState, MoveMark, PolicyRow, SplitRow, table,
-};
+use crate::moves::state::{self, MoveRow, OldShares, OldSharesRow};
+use crate::rows::{EpochRow, KvResult, LeafRow, LeafState, MoveMark, PolicyRow, SplitRow, table};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, PolicyId};
 use quorate_protocol::peer::KeyRef;
@@ -29,7 +27,7 @@ fn parse(canonical: &[u8]) -> Result<Policy, Reply> {
 fn use_policy(cx: &mut Context<'_>, id: PolicyId, c: SetPolicy) -> KvResult<Reply> {
     cx.meta.policy = Some(id);
     let row = PolicyRow { canonical: c.canonical, margins: c.margins };
-    rows::put(cx.kv, &rows::key(table::POLICY, &[&id.0]), &row).map(|()| Reply::Done)
+    table::POLICY.put(cx.kv, id, &row).map(|()| Reply::Done)
 }
 
 /// Sets the policy from a leader's file. A policy that a move has replaced does not come back.
@@ -103,7 +101,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
         }
         _ => return Ok(Reply::invalid("the move was paused or replaced")),
     }
-    rows::put(cx.kv, &[table::MOVE], &job).map(|()| Reply::Done)
+    table::MOVE.put(cx.kv, (), &job).map(|()| Reply::Done)
 }
 
 fn start(cx: &mut Context<'_>, mut start: StartMove, latest: Option<MoveRow>) -> KvResult<Reply> {
@@ -133,14 +131,13 @@ fn start(cx: &mut Context<'_>, mut start: StartMove, latest: Option<MoveRow>) ->
     };
     // A lost custodian proves no receipt any more. Its receipts stay in the journal.
     for custodian in &job.start.lost {
-        let name = [custodian.as_str().as_bytes(), &[0]].concat();
-        for (key, _) in cx.older_than(table::UNPROVEN, u64::MAX, UNPROVEN_MAX)? {
-            if key.get(9..).is_some_and(|rest| rest.starts_with(&name)) {
-                cx.kv.delete(&key)?;
+        for key in table::UNPROVEN.all().keys(cx.kv, UNPROVEN_MAX)? {
+            if key.1 == *custodian {
+                table::UNPROVEN.delete(cx.kv, &key)?;
             }
         }
     }
-    rows::put(cx.kv, &[table::MOVE], &job)?;
+    table::MOVE.put(cx.kv, (), &job)?;
     use_policy(cx, to, job.start.policy)
 }
 
@@ -158,7 +155,7 @@ fn update_all(
         release(cx, &row)?;
         change(&mut row);
         cx.count_key(&row, 1)?;
-        rows::put(cx.kv, &state::split_key(key), &row)?;
+        state::put_split(cx.kv, key, &row)?;
     }
     Ok(())
 }
@@ -174,7 +171,9 @@ pub(super) fn release(cx: &mut Context<'_>, row: &EpochRow) -> KvResult<()> {
 
 fn enqueue(cx: &mut Context<'_>, batch: Generation, old: &OldSharesRow) -> KvResult<()> {
     let mut asked = old.holders.iter().filter(|(_, held)| **held != OldShares::Lost);
-    asked.try_for_each(|(custodian, _)| rows::put(cx.kv, &queue_key(custodian, batch), custodian))
+    asked.try_for_each(|(custodian, _)| {
+        table::RETIRE_QUEUE.put(cx.kv, (custodian, batch), custodian)
+    })
 }
 
 /// Makes readers use a batch's new shares. Returns false, without a change, if it is malformed.
@@ -199,10 +198,10 @@ fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<b
         let is_source = (row.history.generation..generation).contains(&key.generation);
         if is_source && row.is_unmoved(move_number) {
             let leaf = |(custodian, of_one): (&&CustodianId, &serde_bytes::ByteBuf)| {
-                let (custodian, commitment) = ((*custodian).clone(), rows::field(of_one, 32 * n)?);
-                Ok(LeafRow { custodian, commitment, session: None, state: LeafState::Acked })
+                let (custodian, commitment) = ((*custodian).clone(), of_one.as_chunks().0[n]);
+                LeafRow { custodian, commitment, session: None, state: LeafState::Acked }
             };
-            let leaves = receivers.iter().zip(&commitments).map(leaf).collect::<KvResult<_>>()?;
+            let leaves = receivers.iter().zip(&commitments).map(leaf).collect();
             let former =
                 replace_split(cx, key, &mut row, SplitRow { policy: job.to, generation, leaves })?;
             policies.insert(former.policy);
@@ -211,7 +210,7 @@ fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<b
                 row.history.fallback.get_or_insert(former);
             }
             cx.count_key(&row, 1)?;
-            rows::put(cx.kv, &state::split_key(key), &row)?;
+            state::put_split(cx.kv, key, &row)?;
             job.moved += 1;
         }
         keep.extend(row.history.needs_shares_before(generation).then_some(key.key_id));
@@ -226,8 +225,8 @@ fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<b
     }
     job.cursor = cursor;
     let request = RetireRequest { batch, confirmations, keep, opened: !is_redundant };
-    rows::put(cx.kv, &batch_key(table::RETIRE_REQUEST, generation), &request)?;
-    rows::put(cx.kv, &batch_key(table::OLD_SHARES, generation), &old).map(|()| true)
+    table::RETIRE_REQUEST.put(cx.kv, generation, &request)?;
+    table::OLD_SHARES.put(cx.kv, generation, &old).map(|()| true)
 }
 
 /// Puts `new` into the row, and returns what it replaces.
@@ -240,7 +239,7 @@ fn replace_split(
     release(cx, row)?;
     epochs::stop_delivery(cx, &KeyRef { chat: key.chat, key_id: key.key_id }, key.epoch, row)?;
     for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
-        row.history.batches.extend(cx.kv.get(&batch_key(table::OLD_SHARES, batch))?.map(|_| batch));
+        row.history.batches.extend(table::OLD_SHARES.contains(cx.kv, batch)?.then_some(batch));
     }
     row.history.mark = MoveMark::settled(cx.meta.move_number);
     Ok(SplitRow {
@@ -267,14 +266,17 @@ fn retired(
         _ => true,
     };
     if is_answered {
-        cx.kv.delete(&queue_key(&custodian, batch))?;
+        table::RETIRE_QUEUE.delete(cx.kv, (&custodian, batch))?;
     }
     if left != OldShares::Only(BTreeSet::new()) {
         old.holders.insert(custodian, left);
     }
     if old.holders.values().all(|held| *held == OldShares::Lost) {
-        cx.kv.delete(&batch_key(table::RETIRE_REQUEST, batch))?;
+        table::RETIRE_REQUEST.delete(cx.kv, batch)?;
     }
-    let key = batch_key(table::OLD_SHARES, batch);
-    if old.holders.is_empty() { cx.kv.delete(&key) } else { rows::put(cx.kv, &key, &old) }
+    if old.holders.is_empty() {
+        table::OLD_SHARES.delete(cx.kv, batch)
+    } else {
+        table::OLD_SHARES.put(cx.kv, batch, &old)
+    }
 }

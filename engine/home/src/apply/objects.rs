@@ -3,7 +3,6 @@
 use crate::apply::context::{Context, conflict};
 use crate::apply::messages;
 use crate::command::Reply;
-use crate::deletion::rows::item_key;
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::placement::Placement;
@@ -13,10 +12,10 @@ use crate::objects::{
     UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
 };
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::{BlobId, ChatId, EpochNo, WallMs};
+use quorate_core::types::{ChatId, EpochNo};
 
 pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
     match step {
@@ -40,8 +39,8 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let name = rows::upload_key(&c.key.chat, &c.device, &c.idempotency);
-    if let Some(blob) = rows::get::<BlobId>(cx.kv, &name)? {
+    let name = (c.key.chat, c.device, &c.idempotency);
+    if let Some(blob) = table::UPLOAD_KEY.get(cx.kv, name)? {
         let first = ObjectRef { chat: c.key.chat, blob };
         match read::upload(cx.kv, &first)?.filter(|row| row.expires_ms <= cx.now) {
             Some(over) => end(cx, &first, &over)?,
@@ -79,10 +78,10 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     if let Some(deadline) = deadline {
         Timer::Object(of).start(cx.kv, deadline.at_ms)?;
     }
-    rows::put(cx.kv, &name, &blob)?;
-    cx.kv.put(&item_key(&chat_id, epoch, ListItem::Object(blob)), &[])?;
-    rows::put(cx.kv, &rows::object_key(table::UPLOAD, &of), &row)?;
-    cx.kv.put(&time_key(row.expires_ms, &of), &[])?;
+    table::UPLOAD_KEY.put(cx.kv, (chat_id, c.device, &row.idempotency), &blob)?;
+    table::EPOCH_ITEM.insert(cx.kv, (chat_id, epoch, ListItem::Object(blob)))?;
+    table::UPLOAD.put(cx.kv, of, &row)?;
+    table::UPLOAD_TIME.insert(cx.kv, (row.expires_ms, of))?;
     messages::count_records(&mut chat, 1);
     cx.put_chat(&chat_id, &chat)?;
     Ok(Reply::Upload(UploadReply::Begun { blob, repeated: false }))
@@ -107,9 +106,7 @@ fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
 }
 
 fn has_room(cx: &Context<'_>, chat: &ChatId, c: &BeginUpload) -> KvResult<bool> {
-    let prefix = rows::key(table::UPLOAD, &[&chat.0]);
-    let found: Vec<UploadRow> =
-        rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, rows::decode)?;
+    let found = table::UPLOAD.under::<ChatId>(chat).values(cx.kv, UPLOADS_OF_CHAT_MAX)?;
     let own = found.iter().filter(|row| row.head.device == c.device).count();
     let of_account = found.iter().filter(|row| row.head.account == c.account).count();
     Ok(found.len() < UPLOADS_OF_CHAT_MAX
@@ -139,16 +136,15 @@ fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {
         return Ok(Reply::Upload(UploadReply::Late));
     }
     for (index, tag) in &c.chunks {
-        let key = rows::chunk_key(&c.upload, *index);
-        match cx.kv.get(&key)? {
-            Some(there) if there == tag => continue,
+        match table::CHUNK.get(cx.kv, (c.upload, index))? {
+            Some(there) if there == *tag => continue,
             Some(_) => {}
             None => row.stored += 1,
         }
-        cx.kv.put(&key, tag)?;
+        table::CHUNK.put(cx.kv, (c.upload, index), tag)?;
         row.changes += 1;
     }
-    rows::put(cx.kv, &rows::object_key(table::UPLOAD, &c.upload), &row)?;
+    table::UPLOAD.put(cx.kv, c.upload, &row)?;
     Ok(Reply::Done)
 }
 
@@ -168,11 +164,11 @@ fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
     if c.manifest.len() != row.head.layout.manifest_len() {
         return Ok(Reply::invalid("the manifest has the wrong length"));
     }
-    cx.kv.delete(&time_key(row.expires_ms, &c.upload))?;
-    cx.kv.delete(&rows::object_key(table::UPLOAD, &c.upload))?;
+    table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, c.upload))?;
+    table::UPLOAD.delete(cx.kv, c.upload)?;
     let object = ObjectRow { head: row.head, idempotency: row.idempotency, at_ms: cx.now };
-    rows::put(cx.kv, &rows::object_key(table::OBJECT, &c.upload), &object)?;
-    cx.kv.put(&rows::object_key(table::MANIFEST, &c.upload), &c.manifest)?;
+    table::OBJECT.put(cx.kv, c.upload, &object)?;
+    table::MANIFEST.put(cx.kv, c.upload, &c.manifest)?;
     Ok(Reply::Upload(UploadReply::Complete))
 }
 
@@ -187,42 +183,34 @@ fn abandon(cx: &mut Context<'_>, upload: &ObjectRef) -> KvResult<Reply> {
 }
 
 pub(super) fn end_uploads(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    let prefix = rows::key(table::UPLOAD, &[&chat.0]);
-    let all =
-        rows::scan(cx.kv, &prefix, None, UPLOADS_OF_CHAT_MAX, |key, _| read::object_ref(key, 1))?;
+    let all = table::UPLOAD.under::<ChatId>(chat).keys(cx.kv, UPLOADS_OF_CHAT_MAX)?;
     all.iter().try_for_each(|upload| abandon(cx, upload).map(drop))
 }
 
 fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
-    let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
-    cx.kv.delete(&name)?;
-    cx.kv.delete(&rows::object_key(table::UPLOAD, of))?;
-    cx.kv.delete(&time_key(row.expires_ms, of))?;
+    let name = (of.chat, row.head.device, &row.idempotency);
+    table::UPLOAD_KEY.delete(cx.kv, name)?;
+    table::UPLOAD.delete(cx.kv, of)?;
+    table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, of))?;
     discard(cx, of, row.head.epoch)
 }
 
 /// Takes an upload or object out of its epoch. Later sweeps delete its chunk rows.
 pub(super) fn discard(cx: &mut Context<'_>, of: &ObjectRef, epoch: EpochNo) -> KvResult<()> {
-    cx.kv.delete(&item_key(&of.chat, epoch, ListItem::Object(of.blob)))?;
-    cx.kv.put(&time_key(0, of), &[])
-}
-
-fn time_key(expires_ms: WallMs, of: &ObjectRef) -> Vec<u8> {
-    let time = expires_ms.to_be_bytes();
-    rows::key(table::UPLOAD_TIME, &[&time, &of.chat.0, &of.blob.0])
+    table::EPOCH_ITEM.delete(cx.kv, (of.chat, epoch, ListItem::Object(of.blob)))?;
+    table::UPLOAD_TIME.insert(cx.kv, (0, of))
 }
 
 /// Ends expired uploads, and deletes up to `limit` chunk rows of ended ones.
 pub(crate) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let mut left = limit;
-    for (key, _) in cx.older_than(table::UPLOAD_TIME, cx.meta.sweep_ms.saturating_add(1), limit)? {
-        let of = read::object_ref(&key, 9)?;
+    for key @ (_, of) in table::UPLOAD_TIME.all().through(cx.meta.sweep_ms).keys(cx.kv, limit)? {
         let upload = read::upload(cx.kv, &of)?;
         if let Some(over) = upload.as_ref().filter(|row| row.expires_ms <= cx.meta.sweep_ms) {
             end(cx, &of, over)?;
         } else if upload.is_some() || read::object(cx.kv, &of)?.is_some() {
             // The id was reused, so the chunks belong to the newer upload.
-            cx.kv.delete(&key)?;
+            table::UPLOAD_TIME.delete(cx.kv, key)?;
             continue;
         }
         for (index, _) in read::chunks(cx.kv, &of, 0, left + 1)? {
@@ -230,10 +218,10 @@ pub(crate) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
                 return Ok(());
             }
             left -= 1;
-            cx.kv.delete(&rows::chunk_key(&of, index))?;
+            table::CHUNK.delete(cx.kv, (of, index))?;
         }
-        cx.kv.delete(&key)?;
-        cx.kv.delete(&time_key(0, &of))?;
+        table::UPLOAD_TIME.delete(cx.kv, key)?;
+        table::UPLOAD_TIME.delete(cx.kv, (0, of))?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 
 use super::context::Context;
 use super::deletions::check_former;
+use super::expiry::ExpiringKv;
 use crate::command::{Command, Proposal, RecordDeletion, Reply};
 use crate::read;
 use crate::rows::{KvResult, table};
@@ -25,7 +26,7 @@ impl KvRead for ReadOnlyKv<'_> {
 impl Kv for ReadOnlyKv<'_> {
     fn put(&mut self, key: &[u8], _: &[u8]) -> KvResult<()> {
         // Even a refused command advances the entry time.
-        if key == [table::META] { Ok(()) } else { self.delete(key) }
+        if table::META.holds(key) { Ok(()) } else { self.delete(key) }
     }
     fn delete(&mut self, _: &[u8]) -> KvResult<()> {
         Err(KvError("the command would write".into()))
@@ -51,6 +52,7 @@ pub fn edit_refusal(
         return Ok(Some(Reply::RevisionMismatch { current: old.revision }));
     }
     let (meta, at) = (read::meta(kv)?, Position { term: 0, index: 1 });
-    let cx = Context { kv: &mut ReadOnlyKv(kv), at, now: now_ms.max(meta.time_ms), meta };
+    let (now, mut store) = (now_ms.max(meta.time_ms), ReadOnlyKv(kv));
+    let cx = Context { kv: &mut ExpiringKv::new(&mut store, now), at, now, meta };
     Ok(check_former(&cx, (chat, former.account, message), former)?.err())
 }

@@ -3,8 +3,9 @@
 use crate::apply::context::Context;
 use crate::command::{Prove, Reply};
 use crate::limits::{BATCH_ITEMS_MAX, RECEIPT_MS_MAX};
-use crate::proofs::ProofRow;
-use crate::rows::{self, KvResult, table};
+use crate::proofs::{ProofRow, ReceiptKey};
+use crate::rows::{KvResult, table};
+use quorate_core::types::table::Key;
 use quorate_log::publish::NOTE_BYTES_MAX;
 use quorate_protocol::peer::Receipt;
 
@@ -16,12 +17,10 @@ pub(super) fn journal(cx: &mut Context<'_>, receipts: &[Receipt]) -> KvResult<Re
         return Ok(Reply::invalid("too many receipts in one command"));
     }
     for receipt in receipts {
-        let name = receipt.custodian.as_str().as_bytes();
         // Keyed by entry time, because retention must not depend on a custodian's clock.
-        let (time, entry) = (cx.now.to_be_bytes(), receipt.entry.to_be_bytes());
-        let key = rows::key(table::RECEIPT, &[&time, name, &[0], &entry]);
-        rows::put(cx.kv, &key, receipt)?;
-        cx.kv.put(&rows::key(table::UNPROVEN, &[&key[1..]]), &[])?;
+        let key = (cx.now, &receipt.custodian, receipt.entry);
+        table::RECEIPT.put(cx.kv, key, receipt)?;
+        table::UNPROVEN.insert(cx.kv, key)?;
     }
     Ok(Reply::Done)
 }
@@ -35,41 +34,33 @@ pub(super) fn prove(cx: &mut Context<'_>, c: Prove) -> KvResult<Reply> {
         return Ok(Reply::invalid("a checkpoint is too long"));
     }
     let mut proved = Vec::with_capacity(receipts);
-    for place in &c.receipts {
-        let open = rows::key(table::UNPROVEN, &[place]);
-        if cx.kv.get(&open)?.is_none() {
+    for key in c.receipts.iter().filter_map(|place| ReceiptKey::decode(place)) {
+        if !table::UNPROVEN.contains(cx.kv, &key)? {
             continue; // Already proved, or expired.
         }
-        let receipt: Option<Receipt> = rows::get(cx.kv, &rows::key(table::RECEIPT, &[place]))?;
+        let receipt = table::RECEIPT.get(cx.kv, &key)?;
         if let Some(receipt) = receipt.filter(|r| r.custodian == c.custodian) {
-            cx.kv.delete(&open)?;
+            table::UNPROVEN.delete(cx.kv, &key)?;
             proved.push(receipt);
         }
     }
     let Some(first) = proved.iter().map(|r| r.entry).min() else {
         return Ok(Reply::Done);
     };
-    let name = c.custodian.as_str().as_bytes();
-    let key = rows::key(table::PROOF, &[name, &[0], &c.size.to_be_bytes(), &first.to_be_bytes()]);
+
     let row = ProofRow { note: c.note, size: c.size, hashes: c.hashes, receipts: proved };
-    rows::put(cx.kv, &key, &row)?;
-    let time = rows::key(table::PROOF_TIME, &[&cx.now.to_be_bytes(), &key[1..]]);
-    cx.kv.put(&time, &[])?;
+    table::PROOF.put(cx.kv, (&c.custodian, c.size, first), &row)?;
+    table::PROOF_TIME.insert(cx.kv, (cx.now, &c.custodian, c.size, first))?;
     Ok(Reply::Done)
 }
 
-/// Deletes expired receipts and proofs.
+/// Deletes expired proofs.
 pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
     let Some(before) = cx.meta.sweep_ms.checked_sub(RECEIPT_MS_MAX) else { return Ok(()) };
-    for table in [table::UNPROVEN, table::RECEIPT] {
-        for (key, _) in cx.older_than(table, before, limit)? {
-            cx.kv.delete(&key)?;
-        }
-    }
-    for (key, _) in cx.older_than(table::PROOF_TIME, before, limit)? {
-        let place = key.get(9..).unwrap_or_default();
-        cx.kv.delete(&rows::key(table::PROOF, &[place]))?;
-        cx.kv.delete(&key)?;
+    for key in table::PROOF_TIME.all().before(before).keys(cx.kv, limit)? {
+        let (_, custodian, size, first) = &key;
+        table::PROOF.delete(cx.kv, (custodian, size, first))?;
+        table::PROOF_TIME.delete(cx.kv, &key)?;
     }
     Ok(())
 }

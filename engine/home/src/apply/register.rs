@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::command::{RegisterStep, Reply};
 use crate::register::register_tip;
-use crate::rows::{self, KvResult};
+use crate::rows::{KvResult, table};
 use quorate_protocol::api::register::SignedDisclosure;
 use quorate_protocol::peer::DisclosureSeen;
 
@@ -11,10 +11,9 @@ pub(super) fn step(cx: &mut Context<'_>, step: RegisterStep) -> KvResult<Reply> 
     match step {
         RegisterStep::Enter(signed) => enter(cx, &signed),
         RegisterStep::Witnessed(custodian, seen) => {
-            let key = rows::register_seen_key(&custodian);
-            let known: Option<DisclosureSeen> = rows::get(cx.kv, &key)?;
+            let known: Option<DisclosureSeen> = table::REGISTER_SEEN.get(cx.kv, &custodian)?;
             if known.is_none_or(|k| k.number < seen.number) {
-                rows::put(cx.kv, &key, &seen)?;
+                table::REGISTER_SEEN.put(cx.kv, &custodian, &seen)?;
             }
             Ok(Reply::Done)
         }
@@ -27,8 +26,7 @@ fn enter(cx: &mut Context<'_>, signed: &SignedDisclosure) -> KvResult<Reply> {
         Err(why) => return Ok(Reply::invalid(format!("invalid disclosure: {why}"))),
     };
     let (number, hash) = (entry.number, signed.hash());
-    let key = rows::disclosure_key(number);
-    let there: Option<SignedDisclosure> = rows::get(cx.kv, &key)?;
+    let there: Option<SignedDisclosure> = table::DISCLOSURE.get(cx.kv, number)?;
     if there.is_some_and(|t| t.payload == signed.payload) {
         return Ok(Reply::Chained { number, hash, repeated: true });
     }
@@ -37,6 +35,6 @@ fn enter(cx: &mut Context<'_>, signed: &SignedDisclosure) -> KvResult<Reply> {
         let why = format!("the register has {have} entries, and this is not the next one");
         return Ok(Reply::refused("behind", why, Some(have)));
     }
-    rows::put(cx.kv, &key, signed)?;
+    table::DISCLOSURE.put(cx.kv, number, signed)?;
     Ok(Reply::Chained { number, hash, repeated: false })
 }

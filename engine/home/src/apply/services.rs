@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::command::{Reply, ServiceChange};
 use crate::limits::{OPERATOR_NAME_BYTES_MAX, SERVICES_MAX};
-use crate::rows::{self, KvResult, ServiceRow, table};
+use crate::rows::{KvResult, ServiceRow, table};
 use quorate_authz::service::{ServiceKey, service_id};
 use quorate_protocol::api::services::ServiceView;
 
@@ -11,12 +11,12 @@ pub(super) fn change(cx: &mut Context<'_>, change: ServiceChange) -> KvResult<Re
     match change {
         ServiceChange::Enrol { key, by } => enrol(cx, key, by),
         ServiceChange::End { service } => {
-            let at = rows::service_key(&service);
-            let Some(row) = rows::get::<ServiceRow>(cx.kv, &at)? else {
+            let Some(row) = table::SERVICE.get(cx.kv, service)? else {
                 return Ok(Reply::NotFound);
             };
             if row.ended_ms.is_none() {
-                rows::put(cx.kv, &at, &ServiceRow { ended_ms: Some(cx.now), ..row })?;
+                let ended = ServiceRow { ended_ms: Some(cx.now), ..row };
+                table::SERVICE.put(cx.kv, service, &ended)?;
             }
             Ok(Reply::Done)
         }
@@ -24,8 +24,8 @@ pub(super) fn change(cx: &mut Context<'_>, change: ServiceChange) -> KvResult<Re
 }
 
 fn enrol(cx: &mut Context<'_>, key: ServiceKey, by: String) -> KvResult<Reply> {
-    let at = rows::service_key(&service_id(&key.public));
-    if let Some(row) = rows::get::<ServiceRow>(cx.kv, &at)? {
+    let at = service_id(&key.public);
+    if let Some(row) = table::SERVICE.get(cx.kv, at)? {
         return Ok(match row.key == key && row.ended_ms.is_none() {
             true => Reply::Done,
             false => Reply::invalid("this key is revoked or has other settings; create a new one"),
@@ -37,12 +37,11 @@ fn enrol(cx: &mut Context<'_>, key: ServiceKey, by: String) -> KvResult<Reply> {
     if by.len() > OPERATOR_NAME_BYTES_MAX {
         return Ok(Reply::invalid("the operator's name is too long"));
     }
-    let (from, to) = ([table::SERVICE], [table::SERVICE + 1]);
-    if cx.kv.scan(&from, &to, SERVICES_MAX, false)?.len() >= SERVICES_MAX {
+    if table::SERVICE.all().raw(cx.kv, SERVICES_MAX)?.len() >= SERVICES_MAX {
         return Ok(Reply::invalid(format!("a home can enrol at most {SERVICES_MAX} service keys")));
     }
     let row = ServiceRow { key, enrolled_ms: cx.now, by, ended_ms: None };
-    rows::put(cx.kv, &at, &row)?;
+    table::SERVICE.put(cx.kv, at, &row)?;
     Ok(Reply::Done)
 }
 

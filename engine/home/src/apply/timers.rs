@@ -7,19 +7,16 @@ use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey
 use crate::apply::{SWEEP_PER_SWEEP, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
-use crate::deletion::timers::{Timer, deadline_key, due};
+use crate::deletion::timers::{Timer, due};
 use crate::events::{self, Removal};
 use crate::limits::COMMAND_BYTES_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
-use quorate_authz::envelope::Envelope;
+use quorate_core::types::kv::Kv;
 use quorate_core::types::{ChatId, WallMs};
 use std::collections::BTreeMap;
-
-/// When a seen object is deleted, and its recipient's statement.
-type SeenRow = (WallMs, Envelope);
 
 pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
     match step {
@@ -45,19 +42,17 @@ fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply>
     if plan.foreign == 0 {
         return Ok(Reply::refused("sender", "only the recipient starts an object's timer", None));
     }
-    let key = rows::object_key(table::SEEN, &of);
-    if let Some((at_ms, _)) = rows::get::<SeenRow>(cx.kv, &key)? {
+    if let Some((at_ms, _)) = table::SEEN.get(cx.kv, of)? {
         return Ok(Reply::DeletionRecorded { at_ms, repeated: true });
     }
     let at_ms = cx.now.saturating_add(u64::from(ttl_s) * 1000);
-    rows::put(cx.kv, &key, &(at_ms, &c.statement))?;
+    table::SEEN.put(cx.kv, of, &(at_ms, c.statement.clone()))?;
     Timer::Seen(of).start(cx.kv, at_ms)?;
     Ok(Reply::DeletionRecorded { at_ms, repeated: false })
 }
 
 fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
-    let key = rows::object_key(table::SEEN, of);
-    if let Some((_, statement)) = rows::get::<SeenRow>(cx.kv, &key)?
+    if let Some((_, statement)) = table::SEEN.get(cx.kv, of)?
         && let Ok(mandate) = Mandate::read(&statement)
         && read::object(cx.kv, of)?.is_some()
     {
@@ -68,7 +63,7 @@ fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
             true,
         )?;
     }
-    cx.kv.delete(&key)
+    table::SEEN.delete(cx.kv, of)
 }
 
 pub(super) fn end_due(
@@ -82,10 +77,10 @@ pub(super) fn end_due(
         if bytes >= COMMAND_BYTES_MAX {
             break;
         }
-        timer.keys(at_ms).try_for_each(|key| cx.kv.delete(&key))?;
+        timer.stop(cx.kv, at_ms)?;
         match timer {
             Timer::Message(chat, id) => {
-                cx.kv.delete(&deadline_key(&chat, id))?;
+                table::DEADLINE.delete(cx.kv, (chat, id))?;
                 if let Some(head) = read::head(cx.kv, &chat, id)? {
                     bytes += head.bytes;
                     remove::remove_message(cx, &chat, id)?;

@@ -6,7 +6,7 @@ use crate::command::RestoreStep;
 use crate::deletion::pending::names_epoch;
 use crate::deletion::read::{record_for, rekey};
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, RecordRow, table};
+use crate::rows::{EpochRow, KvResult, RecordRow, table};
 use quorate_authz::deletion::MANDATE_LIFE_MS;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
@@ -147,11 +147,10 @@ impl Comparison {
         backup_ms: WallMs,
         drops_changed: bool,
     ) -> KvResult<Self> {
-        let prefix = rows::key(table::EPOCH, &[&chat.0]);
-        let epochs = rows::scan_some(kv, &prefix, None, INVENTORY_KEYS_MAX, |key, value| {
-            let (epoch, row): (_, EpochRow) = (rows::tail(key, 33)?, rows::decode(key, value)?);
-            Ok((row.opened_ms.is_some() && !row.ended).then(|| (u32::from_be_bytes(epoch), row)))
-        })?;
+        let epochs =
+            table::EPOCH.under(chat).filter_map(kv, INVENTORY_KEYS_MAX, |(_, epoch), row| {
+                Ok((row.opened_ms.is_some() && !row.ended).then_some((epoch, row)))
+            })?;
         let tip = read::chat(kv, &chat)?.map(|row| row.head.head);
         let request = InventoryRequest {
             chat,
@@ -248,8 +247,8 @@ pub fn sample(
     (key, value): (&[u8], &[u8]),
     reader: Option<AccountId>,
 ) -> KvResult<Option<SampledRecord>> {
-    let (chat, id) = (ChatId(rows::field(key, 1)?), u64::from_be_bytes(rows::tail(key, 33)?));
-    let saved: RecordRow = rows::decode(key, value)?;
+    let (chat, id) = table::RECORD.decode_key(key)?;
+    let saved = table::RECORD.decode_row(value)?;
     let is_unedited = |row: &RecordRow| (row.revision, row.epoch) <= (saved.revision, saved.epoch);
     let Some(row) = read::record(kv, &chat, id)?.filter(is_unedited) else { return Ok(None) };
     let mut is_readable = false;

@@ -1,6 +1,6 @@
 //! What tells this cluster from the other clusters of its home. No backup contains it.
 
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_core::types::kv::KvRead;
 use quorate_protocol::takeover::{ClusterId, ClusterToken, Takeover};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ pub struct Incarnation {
 
 impl Incarnation {
     pub fn read(kv: &dyn KvRead) -> KvResult<Self> {
-        Ok(rows::get(kv, &[table::INCARNATION])?.unwrap_or_default())
+        Ok(table::INCARNATION.get(kv, ())?.unwrap_or_default())
     }
 
     pub fn id(&self) -> Option<ClusterId> {

@@ -14,9 +14,9 @@ pub mod compare;
 pub mod incarnation;
 pub mod parts;
 
-use crate::deletion::rows::DeletionRow;
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::rules::LogIndex;
+use crate::rows::{KvResult, table};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, WallMs};
@@ -32,36 +32,32 @@ pub struct RestoreRow {
 }
 
 pub fn restore_row(kv: &dyn KvRead) -> KvResult<Option<RestoreRow>> {
-    rows::get(kv, &[table::RESTORE])
+    table::RESTORE.get(kv, ())
 }
 
 /// Returns the chat up to which the restore has compared all with the custodians.
 pub fn compared_until(kv: &dyn KvRead) -> KvResult<Option<ChatId>> {
-    rows::get(kv, &[table::RESTORE_CURSOR])
+    table::COMPARED_UNTIL.get(kv, ())
 }
 
 /// Returns the deletion up to which the restore has repeated those of a chat.
 pub fn repeated_until(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<DeletionCursor>> {
-    rows::get(kv, &rows::key(table::RESTORE_CURSOR, &[&chat.0]))
+    table::REPEATED_UNTIL.get(kv, chat)
 }
 
 /// Returns a page of the restore's report.
 pub fn losses(kv: &dyn KvRead, after: Option<&ChatId>) -> KvResult<Vec<(ChatId, ChatLoss)>> {
-    rows::scan(kv, &[table::LOSS], after.map(|id| &id.0[..]), CHATS_PER_PAGE, |key, value| {
-        Ok((ChatId(rows::tail(key, 1)?), rows::decode(key, value)?))
-    })
+    table::LOSS.all().resume(after).rows(kv, CHATS_PER_PAGE)
 }
 
 /// Returns the next deletion statements that the newest backup lacks, and advances `cursor`.
 pub fn recent_deletions(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<Envelope>> {
     let first = read::meta(kv)?.backup.newest.map_or(0, |(_, index)| index + 1);
-    let from =
-        rows::key(table::RECENT_DELETION, &[&first.to_be_bytes()]).max([cursor, &[0][..]].concat());
+    let recent = table::RECENT_DELETION.all().from(LogIndex(first)).after_stored(cursor);
     let mut statements = Vec::new();
-    for (key, _) in kv.scan(&from, &[table::RECENT_DELETION + 1], DELETIONS_PER_PAGE, false)? {
-        let row = rows::get::<DeletionRow>(kv, key.get(9..).unwrap_or_default())?;
-        statements.extend(row.map(|row| row.statement));
-        *cursor = key;
+    for key @ (_, chat, account, hash) in recent.keys(kv, DELETIONS_PER_PAGE)? {
+        statements.extend(table::DELETION.get(kv, (chat, account, hash))?.map(|row| row.statement));
+        *cursor = table::RECENT_DELETION.key(key);
     }
     Ok(statements)
 }

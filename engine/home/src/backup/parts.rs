@@ -3,23 +3,13 @@
 //! A row's own key and size decide whether a part ends after it. So a change affects only the part
 //! around it, and the next backup reuses all others. Index pages end in the same way.
 
-use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::rules::Backup;
+use crate::rows::{KvResult, table};
 use quorate_core::types::kv::{KvRead, Row};
 use quorate_core::types::{ChatId, codec};
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
 };
-
-/// Tables that describe one cluster and not its data. A backup omits them.
-pub const LOCAL_TABLES: &[u8] = &[
-    table::RESTORE,
-    table::LOSS,
-    table::PLACEMENT,
-    table::RECENT_DELETION,
-    table::INCARNATION,
-    table::RESTORE_CURSOR,
-];
 
 const PART_BYTES_MEAN: usize = 256 << 10;
 /// A part ends with the row that reaches this size.
@@ -31,19 +21,25 @@ const PAGE_ITEMS_MAX: usize = 16_384;
 /// Rows read at once. Each can have a mebibyte.
 const STEP: usize = 32;
 
+/// Whether a backup has the row with this stored key.
+pub fn is_backed_up(key: &[u8]) -> bool {
+    table::properties(key).is_none_or(|table| table.backup != Backup::Omitted)
+}
+
 fn rows_after(kv: &dyn KvRead, after: &[u8]) -> KvResult<PartRows> {
     let (mut part, mut bytes, mut from) = (PartRows::new(), 0, [after, &[0]].concat());
-    let is_record = |key: &[u8]| key[0] == table::RECORD;
+    let is_record = |key: &[u8]| table::RECORD.holds(key);
     loop {
         let found = kv.scan(&from, &[u8::MAX], STEP, false)?;
         let Some((last, _)) = found.last() else { return Ok(part) };
         from = [last, &[0][..]].concat();
-        for (key, value) in found.into_iter().filter(|(key, _)| !LOCAL_TABLES.contains(&key[0])) {
+        for (key, value) in found.into_iter().filter(|(key, _)| is_backed_up(key)) {
             if part.first().is_some_and(|(first, _)| is_record(&first.0) != is_record(&key)) {
                 return Ok(part);
             }
             let size = key.len() + value.len();
-            let draw = u32::from_le_bytes(rows::field(blake3::hash(&key).as_bytes(), 0)?) as usize;
+            let [a, b, c, d, ..] = *blake3::hash(&key).as_bytes();
+            let draw = u32::from_le_bytes([a, b, c, d]) as usize;
             part.push((Binary(key), Binary(value)));
             bytes += size;
             if draw % PART_BYTES_MEAN < size || bytes >= PART_BYTES_MAX {
@@ -66,16 +62,16 @@ pub fn index(kv: &dyn KvRead, after: &[u8]) -> KvResult<IndexPage> {
         let Some((last_key, _)) = part.last() else { break };
         let (mut records, mut chunks) = (Vec::<(ChatId, u64)>::new(), Vec::new());
         for (Binary(key), Binary(value)) in &part {
-            match (key[0], records.last_mut()) {
-                (table::RECORD, Some((chat, count))) if key[1..].starts_with(&chat.0) => {
-                    *count += 1
+            if table::RECORD.holds(key) {
+                let (chat, _) = table::RECORD.decode_key(key)?;
+                match records.last_mut() {
+                    Some((last, count)) if *last == chat => *count += 1,
+                    _ => records.push((chat, 1)),
                 }
-                (table::RECORD, _) => records.push((ChatId(rows::field(key, 1)?), 1)),
-                (table::CHUNK, _) => {
-                    let crate::objects::ChunkRef { of, index, tag } = read::chunk_ref(key, value)?;
-                    chunks.push(ChunkName { chat: of.chat, blob: of.blob, index, tag });
-                }
-                _ => {}
+            } else if table::CHUNK.holds(key) {
+                let (of, index) = table::CHUNK.decode_key(key)?;
+                let tag = table::CHUNK.decode_row(value)?;
+                chunks.push(ChunkName { chat: of.chat, blob: of.blob, index, tag });
             }
         }
         items += records.len() + chunks.len();
@@ -106,7 +102,7 @@ impl RowChanges<'_> {
 
     fn keys_from(&self, from: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
         let keys = &self.keys[self.keys.partition_point(|key| key.as_slice() < from)..];
-        keys.iter().filter(|key| key.first().is_some_and(|table| !LOCAL_TABLES.contains(table)))
+        keys.iter().filter(|key| !key.is_empty() && is_backed_up(key))
     }
 }
 
@@ -120,7 +116,7 @@ impl KvRead for RowChanges<'_> {
         let stored = self.keys_from(from).map(|key| Ok(self.get(key)?.map(|v| (key.clone(), v))));
         let removed = self.keys_from(from.strip_prefix(&[REMOVED_ROW]).unwrap_or_default());
         let removed = removed.map(|key| {
-            Ok(self.get(key)?.is_none().then(|| (rows::key(REMOVED_ROW, &[key]), Vec::new())))
+            Ok(self.get(key)?.is_none().then(|| ([&[REMOVED_ROW], &key[..]].concat(), Vec::new())))
         });
         stored.chain(removed).filter_map(KvResult::transpose).take(limit).collect()
     }

@@ -4,15 +4,15 @@
 //! *admin key*. Custodians release it only to admins, and destroy it when the last text expires.
 
 use super::list::{Ciphertext, Opener};
-use super::read::retired_id;
-use super::rows::{DeletionRow, epoch_prefix, retired_prefix, retired_suffix};
+use super::rows::DeletionRow;
 use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, field, table};
+use crate::rows::{EpochRow, KvResult, RecordRow, table};
 use quorate_authz::deletion::Deletion;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::table::{RowFormat, Table};
 use quorate_core::types::{
     ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId, Revision, WallMs,
 };
@@ -39,41 +39,24 @@ pub struct RemovedRow {
     pub sealed: Vec<u8>,
 }
 
-pub(crate) fn text_key(table: u8, chat: &ChatId, (id, revision): TextId) -> Vec<u8> {
-    rows::key(table, &[&chat.0, &id.to_be_bytes(), &revision.to_be_bytes()])
-}
-
-pub(crate) fn unsealed_key(chat: &ChatId, epoch: EpochNo, text: TextId) -> Vec<u8> {
-    [&epoch_prefix(table::UNSEALED, chat, epoch), &text_key(0, chat, text)[33..]].concat()
-}
-
-fn text_id(key: &[u8], at: usize) -> KvResult<TextId> {
-    Ok((u64::from_be_bytes(field(key, at)?), u32::from_be_bytes(field(key, at + 8)?)))
-}
-
 pub fn admin_key_id(chat: ChatId, epoch: EpochNo, key_id: KeyId) -> RetiredKeyId {
     RetiredKeyId { chat, epoch: KeyEpoch::Admin(epoch), covers: 0, key_id }
 }
 
-pub(crate) fn admin_row_key(id: &RetiredKeyId) -> Vec<u8> {
-    rows::key(table::ADMIN_KEY, &[&retired_suffix(id)])
-}
-
 /// Returns the key split of an admin key that is not retired.
 pub fn admin_key(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<EpochRow>> {
-    rows::get(kv, &admin_row_key(id))
+    table::ADMIN_KEY.get(kv, id)
 }
 
 /// Lists an epoch's admin keys in the table of live or of retired keys.
-pub(crate) fn admin_keys(
+pub(crate) fn admin_keys<R: RowFormat>(
     kv: &dyn KvRead,
-    table: u8,
+    table: Table<RetiredKeyId, R>,
     chat: &ChatId,
     epoch: EpochNo,
     limit: usize,
 ) -> KvResult<Vec<RetiredKeyId>> {
-    let prefix = retired_prefix(table, chat, KeyEpoch::Admin(epoch));
-    rows::scan(kv, &prefix, None, limit, |key, _| retired_id(key, 1))
+    table.under((chat, KeyEpoch::Admin(epoch))).keys(kv, limit)
 }
 
 /// A text on the list.
@@ -88,15 +71,10 @@ pub struct ListedText {
 pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Option<ListedText>> {
     let cleared = read::cleared(kv, chat)?.map_or(0, |row| row.next - 1);
     let cleared = cleared.max(super::pending::first_shown(kv, chat)? - 1);
-    let after = text_key(table::REMOVED_TEXT, chat, after.max((cleared, Revision::MAX)));
-    let next = rows::scan(kv, &after[..33], Some(&after[33..]), 1, |key, _| text_id(key, 33))?;
-    next.first().map_or(Ok(None), |id| text(kv, chat, *id))
-}
-
-fn text(kv: &dyn KvRead, chat: &ChatId, id: TextId) -> KvResult<Option<ListedText>> {
-    let record = rows::get(kv, &text_key(table::REMOVED_TEXT, chat, id))?;
-    let removed = rows::get(kv, &text_key(table::REMOVED, chat, id))?;
-    Ok(record.zip(removed).map(|(record, removed)| ListedText { id: id.0, record, removed }))
+    let (id, revision) = after.max((cleared, Revision::MAX));
+    let next = table::REMOVED_TEXT.under(chat).after((chat, id, revision)).first(kv)?;
+    let Some((key @ (_, id, _), record)) = next else { return Ok(None) };
+    Ok(table::REMOVED.get(kv, key)?.map(|removed| ListedText { id, record, removed }))
 }
 
 /// Each record key is a list of its own, so that a text can be opened without the others.
@@ -130,16 +108,13 @@ impl UnsealedKeys {
         if read::is_cleared(kv, &chat, epoch)? {
             return Ok(all);
         }
-        let prefix = epoch_prefix(table::UNSEALED, &chat, epoch);
-        let parse = |key: &[u8], value: &[u8]| -> KvResult<(TextId, RecordHead)> {
-            Ok((text_id(key, prefix.len())?, rows::decode(key, value)?))
-        };
-        for (id, head) in rows::scan(kv, &prefix, None, TEXTS_MAX, parse)? {
-            if let Some(removed) =
-                rows::get::<RemovedRow>(kv, &text_key(table::REMOVED, &chat, id))?
-                && let Some(key) = opener.record_key(kv, Ciphertext::head(id.0, &head))?
+        for ((.., id, revision), head) in
+            table::UNSEALED.under((chat, epoch)).rows(kv, TEXTS_MAX)?
+        {
+            if let Some(removed) = table::REMOVED.get(kv, (chat, id, revision))?
+                && let Some(key) = opener.record_key(kv, Ciphertext::head(id, &head))?
             {
-                all.keys.push((id, key));
+                all.keys.push(((id, revision), key));
                 all.until_ms = all.until_ms.max(removed.until_ms);
             }
         }
@@ -183,9 +158,7 @@ pub fn admin_access(kv: &dyn KvRead, d: &Deletion, row: &DeletionRow) -> KvResul
         }
     }
     for id in &d.messages {
-        let prefix = rows::key(table::REMOVED, &[&d.chat.0, &id.to_be_bytes()]);
-        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), TEXTS_MAX, true)? {
-            let text: RemovedRow = rows::decode(&key, &value)?;
+        for text in table::REMOVED.under((d.chat, id)).reverse().values(kv, TEXTS_MAX)? {
             if !row.epochs.iter().any(|&(epoch, n)| epoch == text.epoch && n >= text.removals) {
                 continue;
             }

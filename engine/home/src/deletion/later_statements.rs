@@ -3,10 +3,8 @@
 //! A later deletion in the same epoch waits for that key too, so no signer may be able to block it.
 
 use super::read::deletion;
-use super::rows::{RetiredRow, retired_prefix};
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_authz::deletion::Mandate;
-use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, KeyEpoch};
 use std::cmp::Reverse;
@@ -26,13 +24,11 @@ pub fn later_statements(
     epochs: &BTreeSet<KeyEpoch>,
     keys_max: usize,
 ) -> KvResult<Vec<Mandate>> {
-    let retried = rows::key(table::RETRIED_DELETION, &[&chat.0]);
-    let mut found: Vec<Envelope> = rows::scan(kv, &retried, None, RETRIES_READ_MAX, rows::decode)?;
+    let mut found = table::RETRIED_DELETION.under(chat).values(kv, RETRIES_READ_MAX)?;
     let mut causes = BTreeSet::new();
     for epoch in epochs {
-        let prefix = retired_prefix(table::RETIRED, chat, *epoch);
-        for (key, value) in kv.scan(&prefix, &rows::prefix_end(&prefix), keys_max, true)? {
-            causes.extend(rows::decode::<RetiredRow>(&key, &value)?.causes);
+        for row in table::RETIRED.under((chat, epoch)).reverse().values(kv, keys_max)? {
+            causes.extend(row.causes);
         }
     }
     for id in causes.iter().take(RETRIES_READ_MAX) {

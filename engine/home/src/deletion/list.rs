@@ -1,9 +1,9 @@
 //! Finds the key of a record, and builds an epoch's list of record keys.
 
-use super::rows::{BLOCK_IDS, ListPartRow, RekeyRow, block_bit, epoch_prefix, list_key};
+use super::rows::{BLOCK_IDS, ListPartRow, RekeyRow, block_bit};
 use crate::command::{EpochIntent, ListPart, RekeyIntent};
 use crate::limits::{EPOCH_RECORDS_MAX, LIST_PARTS_MAX};
-use crate::objects::{ObjectHead, ObjectRef, ObjectRow};
+use crate::objects::{ObjectHead, ObjectRef};
 use crate::read;
 use crate::rows::{self, KvResult, RecordRow, missing, table};
 use quorate_core::crypto::message::record_keys::{
@@ -97,12 +97,10 @@ impl Opener {
     /// Returns how many parts the whole list has, or 0 if none was found.
     fn load(&mut self, kv: &dyn KvRead, from: ListItem, count: usize) -> KvResult<u32> {
         let (deployment, KeyRef { chat, key_id }) = (self.deployment, self.key);
-        let end = rows::prefix_end(&rows::key(table::KEY_LIST, &[&key_id.0]));
-        let found = kv.scan(&list_key(&key_id, from), &end, count, false)?;
+        let found = table::KEY_LIST.under(key_id).from((key_id, from)).values(kv, count)?;
         self.part = Vec::with_capacity(found.len() * PART_KEYS_MAX);
         let mut total = 0;
-        for (key, value) in found {
-            let ListPartRow { epoch, part, parts, removals, sealed } = rows::decode(&key, &value)?;
+        for ListPartRow { epoch, part, parts, removals, sealed } in found {
             let epoch = KeyEpoch::Content(epoch);
             let at = ListBinding { deployment, chat, epoch, key_id, part, parts, removals };
             let damaged =
@@ -160,7 +158,7 @@ impl Survivors {
                 ListItem::Record(id, _) => ranges.push(id..id + 1),
                 ListItem::Object(blob) => {
                     let of = ObjectRef { chat, blob };
-                    let object = rows::get::<ObjectRow>(kv, &rows::object_key(table::OBJECT, &of))?;
+                    let object = table::OBJECT.get(kv, of)?;
                     let upload = read::upload(kv, &of)?.map(|row| row.head);
                     if let Some(head) = object.map(|row| row.head).or(upload) {
                         add(Ciphertext::object(blob, &head))?;
@@ -219,11 +217,8 @@ pub(crate) fn candidates(
         Some(next) if next.opened_ms.is_some() => next.first,
         _ => read::chat(kv, chat)?.map_or(first, |chat| chat.next),
     };
-    let prefix = epoch_prefix(table::EPOCH_ITEM, chat, epoch);
-    others.extend(rows::scan(kv, &prefix, None, EPOCH_RECORDS_MAX as usize, |row, _| {
-        let item = ListItem::parse(&row[prefix.len()..]);
-        Ok(item.ok_or_else(|| missing("item of an epoch", chat))?.0)
-    })?);
+    let items = table::EPOCH_ITEM.under((chat, epoch)).keys(kv, EPOCH_RECORDS_MAX as usize)?;
+    others.extend(items.into_iter().map(|(.., item)| item));
     // The next epoch's row is gone a year after it expired.
     Ok((first.max(1)..end.min(first + u64::from(EPOCH_RECORDS_MAX)), others))
 }

@@ -1,15 +1,15 @@
 //! Pending deletions: their content stays stored for a day, but no reader gets it.
 //!
-//! A pending deletion only adds rows to [`table::WITHHELD`]. Other deletions, timers and new keys
-//! ignore these rows, so a cancellation, which removes them, brings back nothing that is gone.
-//! Whatever shows content must read through this module.
+//! A pending deletion only adds rows to [`table::WITHHELD_MESSAGE`] and the tables beside it. Other
+//! deletions, timers and new keys ignore these rows, so a cancellation, which removes them, brings
+//! back nothing that is gone. Whatever shows content must read through this module.
 
 use super::plan::{Plan, Selection};
 use super::read::deletion;
 use super::rows::DeletionId;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
-use crate::rows::{self, ChatRow, ClearedRow, KvResult, Meta, RecordHead, RecordRow, table};
+use crate::rows::{ChatRow, ClearedRow, KvResult, Meta, RecordHead, RecordRow, table};
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
@@ -58,48 +58,13 @@ fn postponed(due_ms: WallMs, meta: &Meta) -> WallMs {
     }
 }
 
-/// The kinds of rows in [`table::WITHHELD`], each with its item and value.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum WithheldKind {
-    /// First later message (8), last epoch (4) → the number of later messages that are deleted.
-    Whole = 0,
-    /// Message id (8) → the last id up to which the same deletion hides all.
-    Message = 1,
-    /// Object id → 0.
-    Object = 2,
-    /// When the deletion is due (8) → 0.
-    Due = 3,
-}
-
-/// The offset of the item in a key of [`table::WITHHELD`].
-const ITEM_AT: usize = 34;
-
-impl WithheldKind {
-    pub(crate) fn key(self, chat: &ChatId, rest: &[u8]) -> Vec<u8> {
-        rows::key(table::WITHHELD, &[&chat.0, &[self as u8], rest])
-    }
-
-    /// Returns the first row from the item `from` on: the number that begins its item, and its value.
-    fn first(self, kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Option<(u64, u64)>> {
-        let (from, to) = (self.key(chat, &from.to_be_bytes()), self.key(chat, &[]));
-        let Some((key, value)) = kv.scan(&from, &rows::prefix_end(&to), 1, false)?.pop() else {
-            return Ok(None);
-        };
-        Ok(Some((u64::from_be_bytes(rows::field(&key, ITEM_AT)?), rows::decode(&key, &value)?)))
-    }
-}
-
-pub(crate) fn pending_key(chat: &ChatId, hash: &StatementHash) -> Vec<u8> {
-    rows::key(table::PENDING_DELETION, &[&chat.0, &hash.0])
-}
-
 /// Returns a pending or cancelled deletion with its statement.
 pub fn pending_deletion(
     kv: &dyn KvRead,
     chat: &ChatId,
     hash: StatementHash,
 ) -> KvResult<Option<(Mandate, PendingRow)>> {
-    let Some(row) = rows::get::<PendingRow>(kv, &pending_key(chat, &hash))? else {
+    let Some(row) = table::PENDING_DELETION.get(kv, (chat, hash))? else {
         return Ok(None);
     };
     let recorded = deletion(kv, chat, &DeletionId { account: row.account, hash })?;
@@ -113,34 +78,31 @@ pub fn pending_deletions(
     after: Option<&StatementHash>,
     limit: usize,
 ) -> KvResult<Vec<(Mandate, PendingRow)>> {
-    let prefix = rows::key(table::PENDING_DELETION, &[&chat.0]);
-    rows::scan_some(kv, &prefix, after.map(|hash| &hash.0[..]), limit, |key, _| {
-        pending_deletion(kv, chat, StatementHash(rows::tail(key, prefix.len())?))
-    })
+    let all = table::PENDING_DELETION.under(chat).resume(after.map(|hash| (chat, hash)));
+    all.filter_map(kv, limit, |(_, hash), _| pending_deletion(kv, chat, hash))
 }
 
 /// Whether a pending deletion names `epoch`.
 pub(crate) fn names_epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
-    let (prefix, mut is_named) = (WithheldKind::Due.key(chat, &[]), false);
     // Only a restore asks, and only about an epoch whose key the lost home replaced.
-    rows::scan_some(kv, &prefix, None, 1, |key, _| {
-        let found = pending_deletion(kv, chat, StatementHash(rows::tail(key, ITEM_AT + 8)?))?;
-        is_named = found.is_some_and(|(mandate, _)| mandate.deletion().covers(epoch));
-        Ok(is_named.then_some(()))
+    let naming = table::PENDING_DUE.under(chat).filter_map(kv, 1, |(.., hash), _| {
+        Ok(pending_deletion(kv, chat, hash)?
+            .filter(|(mandate, _)| mandate.deletion().covers(epoch)))
     })?;
-    Ok(is_named)
+    Ok(!naming.is_empty())
 }
 
 /// Returns when the chat's next pending deletion begins to destroy content.
 pub fn next_due_ms(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<WallMs>> {
-    let Some((due_ms, _)) = WithheldKind::Due.first(kv, chat, 0)? else { return Ok(None) };
+    let Some(((_, due_ms, _), _)) = table::PENDING_DUE.under(chat).first(kv)? else {
+        return Ok(None);
+    };
     Ok(Some(postponed(due_ms, &read::meta(kv)?)))
 }
 
 /// Returns the date of the statement of the chat's oldest pending deletion.
 pub fn oldest_signed_ms(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<WallMs>> {
-    let hash = |key: &[u8], _: &[u8]| rows::tail(key, ITEM_AT + 8).map(StatementHash);
-    let Some(hash) = rows::scan(kv, &WithheldKind::Due.key(chat, &[]), None, 1, hash)?.pop() else {
+    let Some(((.., hash), _)) = table::PENDING_DUE.under(chat).first(kv)? else {
         return Ok(None);
     };
     Ok(pending_deletion(kv, chat, hash)?.map(|(mandate, _)| mandate.deletion().at_ms))
@@ -148,13 +110,8 @@ pub fn oldest_signed_ms(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<WallM
 
 /// Returns the largest part of a chat that a pending `clear` or `chat` hides, and its row's value.
 fn whole(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<(ClearedRow, u64)>> {
-    let prefix = WithheldKind::Whole.key(chat, &[]);
-    let Some((key, value)) = kv.scan(&prefix, &rows::prefix_end(&prefix), 1, true)?.pop() else {
-        return Ok(None);
-    };
-    let next = u64::from_be_bytes(rows::field(&key, ITEM_AT)?);
-    let last_epoch = u32::from_be_bytes(rows::field(&key, ITEM_AT + 8)?);
-    Ok(Some((ClearedRow { next, last_epoch }, rows::decode(&key, &value)?)))
+    let largest = table::WITHHELD_CHAT.under(chat).reverse().first(kv)?;
+    Ok(largest.map(|((_, hidden, _), deleted_later)| (hidden, deleted_later)))
 }
 
 /// Returns the first message that no pending `clear` or `chat` hides.
@@ -183,7 +140,8 @@ pub(crate) fn withheld_range(
     if from.max(1) < next {
         return Ok(Some((u64::from(next != EVERYTHING.next), next - 1)));
     }
-    WithheldKind::Message.first(kv, chat, from)
+    let found = table::WITHHELD_MESSAGE.under(chat).from((chat, from)).first(kv)?;
+    Ok(found.map(|((_, first, _), last)| (first, last)))
 }
 
 fn is_withheld(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<bool> {
@@ -203,16 +161,16 @@ pub fn shown_head(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Opt
 /// Like [`read::object`], unless a pending deletion hides the object.
 pub fn shown_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
     let Some(row) = read::object(kv, of)? else { return Ok(None) };
-    let prefix = WithheldKind::Object.key(&of.chat, &of.blob.0);
+
     let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.head.epoch <= all.last_epoch)
-        || !kv.scan(&prefix, &rows::prefix_end(&prefix), 1, false)?.is_empty();
+        || table::WITHHELD_OBJECT.under(of).any(kv)?;
     Ok((!is_hidden).then_some(row))
 }
 
 /// Whether a chat has other members, or had them during the last day.
 pub(crate) fn is_shared(kv: &dyn KvRead, chat: &ChatId, now_ms: WallMs) -> KvResult<bool> {
     let members = read::chat(kv, chat)?.map_or(0, |row| row.head.members);
-    Ok(pending::is_shared(members, rows::get(kv, &departed_key(chat))?, now_ms))
+    Ok(pending::is_shared(members, table::DEPARTED.get(kv, chat)?, now_ms))
 }
 
 /// Whether a deletion has to be pending.
@@ -220,26 +178,13 @@ pub(crate) fn is_shared(kv: &dyn KvRead, chat: &ChatId, now_ms: WallMs) -> KvRes
 /// All admins share the daily number, or a thief would appoint further ones.
 pub fn must_wait(kv: &dyn KvRead, s: &Selection, plan: &Plan, now_ms: WallMs) -> KvResult<bool> {
     if s.what == DeletionScope::Anyone && plan.foreign > 0 {
-        let prefix = rows::key(table::FOREIGN_DELETED, &[&s.chat.0]);
-        let since = now_ms.saturating_sub(PENDING_MS).to_be_bytes();
-        let counts = rows::scan(kv, &prefix, Some(&since), FOREIGN_PER_DAY_MAX, rows::decode)?;
+        let since = (s.chat, now_ms.saturating_sub(PENDING_MS));
+        let counts =
+            table::FOREIGN_DELETED.under(s.chat).from(since).values(kv, FOREIGN_PER_DAY_MAX)?;
         let count = counts.into_iter().fold(plan.foreign, usize::saturating_add);
         return Ok(count > FOREIGN_PER_DAY_MAX && is_shared(kv, &s.chat, now_ms)?);
     }
     Ok(s.what.ends_epochs() && is_shared(kv, &s.chat, now_ms)?)
-}
-
-pub(crate) fn departed_key(chat: &ChatId) -> Vec<u8> {
-    rows::key(table::DEPARTED, &[&chat.0])
-}
-
-/// The key of the time at which an open account was last removed from a chat.
-pub(crate) fn removed_key(chat: &ChatId) -> Vec<u8> {
-    rows::key(table::DEPARTED, &[&chat.0, &[0]])
-}
-
-pub(crate) fn demoted_key(chat: &ChatId, account: &AccountId) -> Vec<u8> {
-    rows::key(table::DEMOTED, &[&chat.0, &account.0])
 }
 
 /// Whether `account` may cancel a deletion in `chat` that is dated `signed_ms`.
@@ -250,14 +195,14 @@ pub fn may_cancel(
     signed_ms: WallMs,
 ) -> KvResult<bool> {
     let role = read::member(kv, chat, account)?.map(|member| member.role);
-    Ok(pending::may_cancel(role, rows::get(kv, &demoted_key(chat, account))?, signed_ms))
+    Ok(pending::may_cancel(role, table::DEMOTED.get(kv, (chat, account))?, signed_ms))
 }
 
 /// Returns the next pending deletions and cancellations for custodians, and advances `cursor`.
 pub fn announced(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<Envelope>> {
-    let after = cursor.clone();
-    rows::scan(kv, &[table::ANNOUNCED], after.get(1..), DELETIONS_PER_PAGE, |key, value| {
-        *cursor = key.to_vec();
-        rows::decode(key, value)
-    })
+    let found = table::ANNOUNCED.all().after_stored(cursor).rows(kv, DELETIONS_PER_PAGE)?;
+    if let Some((last, _)) = found.last() {
+        *cursor = table::ANNOUNCED.key(last);
+    }
+    Ok(found.into_iter().map(|(_, statement)| statement).collect())
 }

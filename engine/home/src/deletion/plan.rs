@@ -1,15 +1,14 @@
 //! Determines what a deletion removes, and which epochs its statement must name.
 
 use super::read::{hidden_range, hides, rekey};
-use super::rows::{RekeyRow, epoch_prefix, former_key};
 use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, CLOSURES, ChatRow, ClearedRow, KvResult, RecordHead, table};
+use crate::rows::{CLOSURES, ChatRow, ClearedRow, KvResult, RecordHead, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId};
+use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, KeyEpoch, MessageId};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -229,11 +228,8 @@ impl Plan {
         self.epochs.extend(stained.into_iter().rev().take(most));
         if !self.epochs.is_empty() {
             let room = DELETION_EPOCHS_MAX.saturating_sub(self.epochs.len()).min(EXTRA_EPOCHS_MAX);
-            let [from, to] =
-                [joined, EpochNo::MAX].map(|at| epoch_prefix(table::UNNAMED_EPOCH, &s.chat, at));
-            for (key, _) in kv.scan(&from, &to, room, false)? {
-                self.epochs.insert(EpochNo::from_be_bytes(rows::tail(&key, 33)?));
-            }
+            let unnamed = table::UNNAMED_EPOCH.between((s.chat, joined), (s.chat, EpochNo::MAX));
+            self.epochs.extend(unnamed.keys(kv, room)?.into_iter().map(|(_, epoch)| epoch));
         }
         Ok(())
     }
@@ -243,8 +239,9 @@ impl Plan {
 ///
 /// The shard forgets a purged key after a year. A proof needs a key for each named epoch.
 fn has_old_key(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
-    let (row, retired) = (rekey(kv, chat, epoch)?, epoch_prefix(table::RETIRED, chat, epoch));
-    Ok(row.covers < row.removals || !rows::scan(kv, &retired, None, 1, |_, _| Ok(()))?.is_empty())
+    let row = rekey(kv, chat, epoch)?;
+    Ok(row.covers < row.removals
+        || table::RETIRED.under((chat, KeyEpoch::Content(epoch))).any(kv)?)
 }
 
 /// Returns the epochs that hold former or refused revisions of a message.
@@ -253,7 +250,7 @@ pub(crate) fn former_epochs(
     chat: &ChatId,
     id: MessageId,
 ) -> KvResult<BTreeSet<EpochNo>> {
-    Ok(rows::get(kv, &former_key(chat, id))?.unwrap_or_default())
+    Ok(table::FORMER_EPOCHS.get(kv, (chat, id))?.unwrap_or_default())
 }
 
 /// Returns the stained epochs from `from` on whose refused writes may have been retried in `epoch`.
@@ -264,13 +261,12 @@ fn stained_before(
     epoch: EpochNo,
 ) -> KvResult<Vec<EpochNo>> {
     let began_ms = read::epoch(kv, chat, epoch)?.and_then(|row| row.opened_ms).unwrap_or(0);
-    let [from, to] = [from.min(epoch), epoch].map(|at| epoch_prefix(table::REKEY, chat, at));
+    let newest_first = table::REKEY.between((chat, from), (chat, epoch)).reverse();
     let mut stained = Vec::new();
-    for (key, value) in kv.scan(&from, &to, STAIN_SEARCH_MAX, true)? {
-        if !rows::decode::<RekeyRow>(&key, &value)?.stained {
+    for ((_, earlier), row) in newest_first.rows(kv, STAIN_SEARCH_MAX)? {
+        if !row.stained {
             continue;
         }
-        let earlier = EpochNo::from_be_bytes(rows::tail(&key, 33)?);
         let closed_ms = read::epoch(kv, chat, earlier)?.and_then(|row| row.closed_ms);
         if closed_ms.is_some_and(|at| began_ms.saturating_sub(at) > IDEMPOTENCY_MS_MAX) {
             break;

@@ -1,16 +1,15 @@
 //! Queries about deletions, members' views, and the work that a leader has left.
 
 use super::pending::{shown_record, withheld_range};
-use super::rows::{
-    DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow, answer_key,
-    deletion_key, due_key, epoch_prefix, hidden_key, retired_key, retired_suffix,
-};
+use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read;
-use crate::rows::{self, KvResult, field, table, tail};
+use crate::rows::rules::LogIndex;
+use crate::rows::{self, KvResult, table};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, StatementHash, WallMs,
 };
@@ -19,7 +18,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub fn deletion(kv: &dyn KvRead, chat: &ChatId, id: &DeletionId) -> KvResult<Option<DeletionRow>> {
-    rows::get(kv, &deletion_key(chat, id))
+    table::DELETION.get(kv, id.key(chat))
 }
 
 /// An account's deletions in a chat, in order of hash, after `after`.
@@ -30,12 +29,12 @@ pub fn deletions(
     after: Option<&StatementHash>,
     limit: usize,
 ) -> KvResult<Vec<DeletionRow>> {
-    let prefix = rows::key(table::DELETION, &[&chat.0, &account.0]);
-    rows::scan(kv, &prefix, after.map(|id| &id.0[..]), limit, rows::decode)
+    let after = after.map(|hash| (chat, account, hash));
+    table::DELETION.under((chat, account)).resume(after).values(kv, limit)
 }
 
 pub fn rekey(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
-    Ok(rows::get(kv, &epoch_prefix(table::REKEY, chat, epoch))?.unwrap_or_default())
+    Ok(table::REKEY.get(kv, (chat, epoch))?.unwrap_or_default())
 }
 
 /// Returns the first range of messages that `account` hid and that ends at or after `from`.
@@ -45,9 +44,8 @@ pub fn hidden_range(
     account: &AccountId,
     from: MessageId,
 ) -> KvResult<Option<(MessageId, MessageId)>> {
-    let (from, to) = (hidden_key(chat, account, from), hidden_key(chat, account, MessageId::MAX));
-    let Some((key, value)) = kv.scan(&from, &to, 1, false)?.pop() else { return Ok(None) };
-    Ok(Some((rows::decode(&key, &value)?, u64::from_be_bytes(tail(&key, 65)?))))
+    let ranges = table::HIDDEN.between((chat, account, from), (chat, account, MessageId::MAX));
+    Ok(ranges.first(kv)?.map(|((.., last), first)| (first, last)))
 }
 
 /// Whether `account` has hidden all messages from `first` to `last`.
@@ -116,21 +114,16 @@ pub fn due(
     limit: usize,
 ) -> KvResult<Vec<DueEpoch>> {
     let next_ms = now_ms.max(read::meta(kv)?.time_ms).saturating_add(1);
-    let start = after.map(|(ms, chat, epoch)| [due_key(ms, &chat, epoch), vec![0]].concat());
+
     let mut found = Vec::new();
     // The second range has the windows that began while the entry time was ahead.
-    for range in [[0, next_ms], [next_ms.saturating_add(COLLECTION_MS_MAX), WallMs::MAX]] {
-        let [from, to] = range.map(|ms| rows::key(table::REKEY_DUE, &[&ms.to_be_bytes()]));
-        let from = from.max(start.clone().unwrap_or_default());
-        if from < to && found.len() < limit {
-            found.extend(kv.scan(&from, &to, limit - found.len(), false)?);
+    for (from, to) in [(0, next_ms), (next_ms.saturating_add(COLLECTION_MS_MAX), WallMs::MAX)] {
+        if found.len() < limit {
+            let windows = table::REKEY_DUE.between(from, to).resume(after);
+            found.extend(windows.keys(kv, limit - found.len())?);
         }
     }
-    let parse = |key: &[u8]| {
-        let (due_ms, epoch) = (field(key, 1)?, tail(key, 41)?);
-        Ok((u64::from_be_bytes(due_ms), ChatId(field(key, 9)?), u32::from_be_bytes(epoch)))
-    };
-    found.iter().map(|(key, _)| parse(key)).collect()
+    Ok(found)
 }
 
 /// Whether a step that began at `since_ms` has waited for a day, by an undisputed clock.
@@ -174,19 +167,22 @@ pub fn backed_up(kv: &dyn KvRead, limit: usize) -> KvResult<Vec<(u64, WallMs, Re
     Ok(found)
 }
 
-fn waiting(kv: &dyn KvRead, queue: u8, limit: usize) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
-    rows::scan(kv, &[queue], None, limit, |key, value| {
-        Ok((u64::from_be_bytes(field(key, 1)?), rows::decode(key, value)?, retired_id(key, 9)?))
-    })
+fn waiting(
+    kv: &dyn KvRead,
+    queue: Table<(LogIndex, RetiredKeyId), WallMs>,
+    limit: usize,
+) -> KvResult<Vec<(u64, WallMs, RetiredKeyId)>> {
+    let found = queue.all().rows(kv, limit)?;
+    Ok(found.into_iter().map(|((index, id), since_ms)| (index.0, since_ms, id)).collect())
 }
 
 pub fn retired(kv: &dyn KvRead, id: &RetiredKeyId) -> KvResult<Option<RetiredRow>> {
-    rows::get(kv, &retired_key(id))
+    table::RETIRED.get(kv, id)
 }
 
 /// Returns a custodian's latest answer about a retired key.
 pub fn answer(kv: &dyn KvRead, key_id: &KeyId, by: &CustodianId) -> KvResult<Option<EraseOutcome>> {
-    rows::get(kv, &answer_key(key_id, by))
+    table::ERASE_ANSWER.get(kv, (key_id, by))
 }
 
 /// The keys in one of a custodian's queues, or all retired keys, after `after`.
@@ -196,20 +192,11 @@ pub fn retired_ids(
     after: Option<&RetiredKeyId>,
     limit: usize,
 ) -> KvResult<Vec<RetiredKeyId>> {
-    let prefix = queue.map_or(vec![table::RETIRED], |(queue, of)| queue.prefix(of));
-    let after = after.map(retired_suffix);
-    rows::scan(kv, &prefix, after.as_deref(), limit, |key, _| retired_id(key, prefix.len()))
-}
-
-pub(crate) fn retired_id(key: &[u8], at: usize) -> KvResult<RetiredKeyId> {
-    let chat = ChatId(field(key, at)?);
-    let epoch = KeyEpoch::from_bytes(field(key, at + 32)?);
-    Ok(RetiredKeyId {
-        chat,
-        epoch: epoch.ok_or_else(|| rows::missing("known key purpose", &chat))?,
-        covers: u64::from_be_bytes(field(key, at + 37)?),
-        key_id: KeyId(tail(key, at + 45)?),
-    })
+    let Some((queue, of)) = queue else {
+        return table::RETIRED.all().resume(after).keys(kv, limit);
+    };
+    let queued = table::ERASE_QUEUE.under((of, queue)).resume(after.map(|id| (of, queue, id)));
+    Ok(queued.keys(kv, limit)?.into_iter().map(|(.., id)| id).collect())
 }
 
 /// Returns the key that now opens what is left of a retired key's records.
@@ -241,18 +228,16 @@ pub fn erasure(
 
 /// Whether epochs or rows of cleared or deleted chats are left.
 pub fn has_garbage(kv: &dyn KvRead) -> KvResult<bool> {
-    let count = |table| rows::scan(kv, &[table], None, 1, |_, _| Ok(())).map(|found| found.len());
-    Ok(count(table::GARBAGE)? + count(table::ENDING)? > 0)
+    Ok(table::GARBAGE.all().any(kv)? || table::ENDING.all().any(kv)?)
 }
 
 /// Whether an epoch before `end` may still have a key.
 pub fn has_key_before(kv: &dyn KvRead, chat: &ChatId, end: EpochNo) -> KvResult<bool> {
     /// Beyond this many ended epochs, an earlier one is assumed to have a key.
     const EPOCHS_READ_MAX: usize = 1024;
-    let [from, to] = [0, end].map(|epoch| rows::epoch_key(chat, epoch));
-    let found = kv.scan(&from, &to, EPOCHS_READ_MAX, true)?;
-    for (key, value) in &found {
-        if !rows::decode::<rows::EpochRow>(key, value)?.ended {
+    let found = table::EPOCH.between(chat, (chat, end)).reverse().raw(kv, EPOCHS_READ_MAX)?;
+    for (_, value) in &found {
+        if !table::EPOCH.decode_row(value)?.ended {
             return Ok(true);
         }
     }

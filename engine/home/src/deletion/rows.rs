@@ -1,14 +1,9 @@
 //! The rows of deletions and of the keys that they replace.
 
-use crate::command::RetiredKeyId;
 use crate::moves::state::Holders;
-use crate::rows::{EpochRow, OpenEpoch, key, table};
+use crate::rows::{EpochRow, OpenEpoch};
 use quorate_authz::envelope::Envelope;
-use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, PolicyId, StatementHash,
-    WallMs,
-};
+use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, PolicyId, StatementHash, WallMs};
 use quorate_protocol::erasure::EraseOutcome;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +12,13 @@ use serde::{Deserialize, Serialize};
 pub struct DeletionId {
     pub account: AccountId,
     pub hash: StatementHash,
+}
+
+impl DeletionId {
+    /// Returns the deletion's key in [`DELETION`](crate::rows::table::DELETION).
+    pub(crate) fn key(&self, chat: &ChatId) -> (ChatId, AccountId, StatementHash) {
+        (*chat, self.account, self.hash)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,10 +152,18 @@ pub struct ListPartRow {
 /// Why a custodian must be asked about a retired key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EraseQueue {
-    Unanswered = 0,
-    Kept = 1,
-    Unpurged = 2,
+    Unanswered,
+    Kept,
+    Unpurged,
 }
+
+quorate_core::key_part!(
+    enum EraseQueue {
+        Unanswered = 0,
+        Kept = 1,
+        Unpurged = 2,
+    }
+);
 
 impl EraseQueue {
     /// Returns the queue of a key with this latest answer. A purged key is in none.
@@ -164,46 +174,4 @@ impl EraseQueue {
             Some(EraseOutcome::Destroyed(attested)) => (!attested.purged).then_some(Self::Unpurged),
         }
     }
-
-    pub(crate) fn prefix(self, custodian: &CustodianId) -> Vec<u8> {
-        key(table::ERASE_QUEUE, &[custodian.as_str().as_bytes(), &[0, self as u8]])
-    }
-
-    pub(crate) fn key(self, custodian: &CustodianId, id: &RetiredKeyId) -> Vec<u8> {
-        [self.prefix(custodian), retired_suffix(id)].concat()
-    }
-}
-
-pub(crate) fn deletion_key(chat: &ChatId, id: &DeletionId) -> Vec<u8> {
-    key(table::DELETION, &[&chat.0, &id.account.0, &id.hash.0])
-}
-pub(crate) fn epoch_prefix(table: u8, chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
-    key(table, &[&chat.0, &epoch.to_be_bytes()])
-}
-pub(crate) fn due_key(due_ms: WallMs, chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
-    key(table::REKEY_DUE, &[&due_ms.to_be_bytes(), &chat.0, &epoch.to_be_bytes()])
-}
-pub(crate) fn item_key(chat: &ChatId, epoch: EpochNo, item: ListItem) -> Vec<u8> {
-    [epoch_prefix(table::EPOCH_ITEM, chat, epoch), item.to_bytes()].concat()
-}
-pub(crate) fn list_key(key_id: &KeyId, last: ListItem) -> Vec<u8> {
-    key(table::KEY_LIST, &[&key_id.0, &last.to_bytes()])
-}
-pub(crate) fn former_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
-    key(table::FORMER_EPOCHS, &[&chat.0, &id.to_be_bytes()])
-}
-pub(crate) fn hidden_key(chat: &ChatId, account: &AccountId, last: MessageId) -> Vec<u8> {
-    key(table::HIDDEN, &[&chat.0, &account.0, &last.to_be_bytes()])
-}
-pub(crate) fn retired_prefix(table: u8, chat: &ChatId, epoch: KeyEpoch) -> Vec<u8> {
-    key(table, &[&chat.0, &epoch.to_bytes()])
-}
-pub(crate) fn retired_suffix(id: &RetiredKeyId) -> Vec<u8> {
-    [&id.chat.0[..], &id.epoch.to_bytes(), &id.covers.to_be_bytes(), &id.key_id.0].concat()
-}
-pub(crate) fn retired_key(id: &RetiredKeyId) -> Vec<u8> {
-    key(table::RETIRED, &[&retired_suffix(id)])
-}
-pub(crate) fn answer_key(key_id: &KeyId, custodian: &CustodianId) -> Vec<u8> {
-    key(table::ERASE_ANSWER, &[&key_id.0, custodian.as_str().as_bytes()])
 }

@@ -1,12 +1,12 @@
 //! Reports the keys that can still open a deletion's content.
 
 use super::admin_list::admin_key;
-use super::read::{answer, rekey, retired_id};
-use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow, retired_prefix};
+use super::read::{answer, rekey};
+use super::rows::{ALL_REMOVED, DeletionRow, RetiredRow};
 use crate::command::RetiredKeyId;
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
-use crate::rows::{self, KvResult, missing, table};
+use crate::rows::{KvResult, missing, table};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, KeyEpoch, WallMs};
@@ -64,12 +64,10 @@ pub fn old_keys(
             };
             keys.push((old_key(current.key_id, policy_of(current.policy)?, stage), Vec::new()));
         }
-        let from = retired_prefix(table::RETIRED, chat, epoch);
-        let to = [&from[..], &removals.to_be_bytes()].concat();
-        for (place, value) in kv.scan(&from, &to, RETIRED_MAX, true)? {
-            let row: RetiredRow = rows::decode(&place, &value)?;
+        let retired = table::RETIRED.between((chat, epoch), (chat, epoch, removals));
+        for (id, row) in retired.reverse().rows(kv, RETIRED_MAX)? {
             let stage = stage_of(&row);
-            let key = old_key(retired_id(&place, 1)?.key_id, policy_of(row.policy)?, stage);
+            let key = old_key(id.key_id, policy_of(row.policy)?, stage);
             keys.push(with_answers(kv, &row, key)?);
         }
         if keys.len() > KEYS_MAX {

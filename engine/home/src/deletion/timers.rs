@@ -6,10 +6,10 @@
 
 use crate::command::RetiredKeyId;
 use crate::objects::ObjectRef;
-use crate::rows::{self, ChatRow, KvResult, ROW_VERSION, table};
+use crate::rows::{self, ChatRow, KvResult, table};
 use quorate_authz::membership::key_slack_ms;
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash, WallMs, codec};
+use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// When a message or object is hidden, and how much longer its key may exist.
@@ -47,7 +47,7 @@ impl Writing {
         now_ms: WallMs,
     ) -> KvResult<Option<Deadline>> {
         if let Self::Again(id) = self {
-            return rows::get(kv, &deadline_key(&chat.head.chat, id));
+            return table::DEADLINE.get(kv, (chat.head.chat, id));
         }
         Ok(chat.head.ttl_s().map(|ttl_s| {
             let ttl_ms = u64::from(ttl_s) * 1000;
@@ -67,7 +67,7 @@ pub fn expiry_fits(expires_ms: Option<WallMs>, deadline: Option<Deadline>) -> bo
 
 /// Something that the first `Sweep` after its time ends. Of equal times, content goes before keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Timer {
+pub enum Timer {
     Message(ChatId, MessageId),
     Object(ObjectRef),
     Seen(ObjectRef),
@@ -81,26 +81,35 @@ pub(crate) enum Timer {
     Pending(ChatId, StatementHash),
 }
 
+rows::encoded_key_part!(Timer);
+
 impl Timer {
-    pub fn start(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {
-        self.keys(at_ms).try_for_each(|key| kv.put(&key, &[]))
+    pub(crate) fn start(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {
+        if let Some(chat) = self.hides_content_of() {
+            table::CHAT_TIMER.insert(kv, (chat, at_ms, self))?;
+        }
+        table::TIMER.insert(kv, (at_ms, self))
     }
 
-    /// Returns the timer's rows. One that hides content has a second row under its chat.
-    pub fn keys(&self, at_ms: WallMs) -> impl Iterator<Item = Vec<u8>> + use<> {
-        let (time, timer) = (at_ms.to_be_bytes(), codec::encode(ROW_VERSION, self));
-        let chat = match self {
+    /// Removes the timer that was started for `at_ms`.
+    pub(crate) fn stop(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {
+        if let Some(chat) = self.hides_content_of() {
+            table::CHAT_TIMER.delete(kv, (chat, at_ms, self))?;
+        }
+        table::TIMER.delete(kv, (at_ms, self))
+    }
+
+    fn hides_content_of(&self) -> Option<&ChatId> {
+        match self {
             Self::Message(chat, _) => Some(chat),
             Self::Object(of) | Self::Seen(of) => Some(&of.chat),
-            _ => None,
-        };
-        let by_chat = chat.map(|chat| rows::key(table::CHAT_TIMER, &[&chat.0, &time, &timer]));
-        by_chat.into_iter().chain([rows::key(table::TIMER, &[&time, &timer])])
+            Self::Epoch(..)
+            | Self::AdminKey(_)
+            | Self::Retired(_)
+            | Self::Row(_)
+            | Self::Pending(..) => None,
+        }
     }
-}
-
-pub(crate) fn deadline_key(chat: &ChatId, id: MessageId) -> Vec<u8> {
-    rows::key(table::DEADLINE, &[&chat.0, &id.to_be_bytes()])
 }
 
 /// Returns up to `limit` timers that end at or before `time_ms`, each with its time.
@@ -112,13 +121,10 @@ pub(crate) fn due(
     time_ms: WallMs,
     limit: usize,
 ) -> KvResult<Vec<(WallMs, Timer)>> {
-    let prefix = chat.map_or(vec![table::TIMER], |chat| rows::key(table::CHAT_TIMER, &[&chat.0]));
-    let end = [&prefix[..], &time_ms.saturating_add(1).to_be_bytes()].concat();
-    let parse = |key: &[u8]| {
-        let at_ms = u64::from_be_bytes(rows::field(key, prefix.len())?);
-        Ok((at_ms, rows::decode(key, &key[prefix.len() + 8..])?))
-    };
-    kv.scan(&prefix, &end, limit, false)?.iter().map(|(key, _)| parse(key)).collect()
+    let end_ms = time_ms.saturating_add(1);
+    let Some(chat) = chat else { return table::TIMER.all().before(end_ms).keys(kv, limit) };
+    let keys = table::CHAT_TIMER.between(chat, (chat, end_ms)).keys(kv, limit)?;
+    Ok(keys.into_iter().map(|(_, at_ms, timer)| (at_ms, timer)).collect())
 }
 
 /// Whether a timer of the shard, or of the content of `chat`, ends at or before `time_ms`.

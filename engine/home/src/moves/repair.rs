@@ -1,18 +1,10 @@
 //! The shares that never reached their custodian, and that the other custodians must repair.
 
-use crate::rows::{self, EpochRow, KvResult, LeafState, table};
+use crate::rows::{EpochRow, KvResult, LeafState, table};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{CustodianId, KeyId};
 use quorate_protocol::peer::StoreOutcome;
 use quorate_protocol::reshare::{Holding, MovedKey};
-
-fn prefix(custodian: &CustodianId) -> Vec<u8> {
-    rows::key(table::MISSING_SHARE, &[custodian.as_str().as_bytes(), &[0]])
-}
-
-pub(crate) fn missing_key(custodian: &CustodianId, key_id: &KeyId) -> Vec<u8> {
-    [&prefix(custodian)[..], &key_id.0].concat()
-}
 
 /// Lists the keys of which a custodian's share is neither confirmed nor in the outbox.
 pub fn missing_shares(
@@ -21,7 +13,8 @@ pub fn missing_shares(
     after: Option<KeyId>,
     limit: usize,
 ) -> KvResult<Vec<MovedKey>> {
-    rows::scan(kv, &prefix(custodian), after.as_ref().map(|id| &id.0[..]), limit, rows::decode)
+    let after = after.map(|key_id| (custodian, key_id));
+    table::MISSING_SHARE.under(custodian).resume(after).values(kv, limit)
 }
 
 /// Whether the custodian has neither confirmed its share of generation 0, nor refused it for good.

@@ -1,11 +1,10 @@
 //! The rows of a move, and queries on them.
 
-use crate::command::{RetiredKeyId, StartMove};
-use crate::deletion::admin_list::{admin_key_id, admin_row_key};
-use crate::deletion::read::retired_id;
+use crate::command::StartMove;
+use crate::deletion::admin_list::admin_key_id;
 use crate::read;
-use crate::rows::{self, EpochRow, KeySplitRow, KvResult, MoveMark, table, tail};
-use quorate_core::types::kv::KvRead;
+use crate::rows::{self, EpochRow, KvResult, MoveMark, table};
+use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
@@ -57,30 +56,18 @@ pub struct KeyClass {
     pub unproven: bool,
 }
 
+rows::encoded_key_part!(KeyClass);
+
 /// For each policy, the custodians that may hold a share of one key under it.
 pub type Holders = BTreeMap<PolicyId, BTreeSet<CustodianId>>;
 
-pub(crate) fn batch_key(table: u8, batch: Generation) -> Vec<u8> {
-    rows::key(table, &[&batch.to_be_bytes()])
-}
-
-fn queue_prefix(custodian: &CustodianId) -> Vec<u8> {
-    rows::key(table::RETIRE_QUEUE, &[custodian.as_str().as_bytes(), &[0]])
-}
-
-pub(crate) fn queue_key(custodian: &CustodianId, batch: Generation) -> Vec<u8> {
-    [&queue_prefix(custodian)[..], &batch.to_be_bytes()].concat()
-}
-
-/// Locates the row of an epoch's key or of an admin key.
-pub(crate) fn split_key(key: &MovedKey) -> Vec<u8> {
-    row_key(&key.chat, key.epoch, &key.key_id)
-}
-
-fn row_key(chat: &ChatId, epoch: KeyEpoch, key_id: &KeyId) -> Vec<u8> {
-    match epoch {
-        KeyEpoch::Content(epoch) => rows::epoch_key(chat, epoch),
-        KeyEpoch::Admin(epoch) => admin_row_key(&admin_key_id(*chat, epoch, *key_id)),
+/// Writes the row of an epoch's key or of an admin key.
+pub(crate) fn put_split(kv: &mut dyn Kv, key: &MovedKey, row: &EpochRow) -> KvResult<()> {
+    match key.epoch {
+        KeyEpoch::Content(epoch) => table::EPOCH.put(kv, (key.chat, epoch), row),
+        KeyEpoch::Admin(epoch) => {
+            table::ADMIN_KEY.put(kv, admin_key_id(key.chat, epoch, key.key_id), row)
+        }
     }
 }
 
@@ -100,18 +87,19 @@ fn live_row(
     epoch: KeyEpoch,
     key_id: &KeyId,
 ) -> KvResult<Option<EpochRow>> {
-    let row = rows::get::<EpochRow>(kv, &row_key(chat, epoch, key_id))?;
+    let row = match epoch {
+        KeyEpoch::Content(epoch) => table::EPOCH.get(kv, (chat, epoch))?,
+        KeyEpoch::Admin(epoch) => table::ADMIN_KEY.get(kv, admin_key_id(*chat, epoch, *key_id))?,
+    };
     Ok(row.filter(|row| row.key_id == *key_id && !row.ended))
 }
 
 pub fn latest(kv: &dyn KvRead) -> KvResult<Option<MoveRow>> {
-    rows::get(kv, &[table::MOVE])
+    table::MOVE.get(kv, ())
 }
 
 pub fn key_counts(kv: &dyn KvRead) -> KvResult<Vec<(KeyClass, u64)>> {
-    rows::scan(kv, &[table::KEY_COUNT], None, CLASSES_MAX, |key, value| {
-        Ok((rows::decode(key, &key[1..])?, rows::decode(key, value)?))
-    })
+    table::KEY_COUNT.all().rows(kv, CLASSES_MAX)
 }
 
 /// Returns the live ones of the next `limit` keys. `cursor` is empty at the start and the end.
@@ -123,24 +111,21 @@ pub fn next_splits(
     cursor: &mut Vec<u8>,
     limit: usize,
 ) -> KvResult<Vec<(MovedKey, EpochRow)>> {
-    let mut found = Vec::new();
-    for table in [table::KEY_SPLIT, table::ADMIN_KEY] {
-        let from = vec![table].max([&cursor[..], &[0]].concat());
-        if from[0] == table && found.len() < limit {
-            found.extend(kv.scan(&from, &[table + 1], limit - found.len(), false)?);
+    let (mut found, mut last) = (Vec::new(), None);
+    for (key_id, row) in table::KEY_SPLIT.all().after_stored(cursor).rows(kv, limit)? {
+        found.push((row.chat, KeyEpoch::Content(row.epoch), key_id));
+        last = (found.len() == limit).then(|| table::KEY_SPLIT.key(key_id));
+    }
+    if found.len() < limit {
+        const { assert!(table::KEY_SPLIT.id.number < table::ADMIN_KEY.id.number) };
+        for id in table::ADMIN_KEY.all().after_stored(cursor).keys(kv, limit - found.len())? {
+            found.push((id.chat, id.epoch, id.key_id));
+            last = (found.len() == limit).then(|| table::ADMIN_KEY.key(id));
         }
     }
-    let last = found.last().filter(|_| found.len() == limit);
-    *cursor = last.map(|(key, _)| key.clone()).unwrap_or_default();
+    *cursor = last.unwrap_or_default();
     let mut live = Vec::new();
-    for (key, value) in &found {
-        let (chat, epoch, key_id) = if key[0] == table::KEY_SPLIT {
-            let KeySplitRow { chat, epoch, .. } = rows::decode(key, value)?;
-            (chat, KeyEpoch::Content(epoch), KeyId(tail(key, 1)?))
-        } else {
-            let RetiredKeyId { chat, epoch, key_id, .. } = retired_id(key, 1)?;
-            (chat, epoch, key_id)
-        };
+    for (chat, epoch, key_id) in found {
         let row = live_row(kv, &chat, epoch, &key_id)?;
         live.extend(row.map(|row| (describe(chat, epoch, &row), row)));
     }
@@ -154,18 +139,15 @@ pub fn retire_queue(
     after: Generation,
     limit: usize,
 ) -> KvResult<Vec<Generation>> {
-    let prefix = queue_prefix(custodian);
-    rows::scan(kv, &prefix, Some(&after.to_be_bytes()), limit, |key, _| {
-        Ok(u64::from_be_bytes(tail(key, prefix.len())?))
-    })
+    let keys = table::RETIRE_QUEUE.under(custodian).after((custodian, after)).keys(kv, limit)?;
+    Ok(keys.into_iter().map(|(_, batch)| batch).collect())
 }
 
 /// Lists the custodians whose queue is not empty.
 pub fn retiring(kv: &dyn KvRead) -> KvResult<Vec<CustodianId>> {
-    let (mut from, mut found) = (vec![table::RETIRE_QUEUE], Vec::new());
-    while let Some((key, value)) = kv.scan(&from, &[table::RETIRE_QUEUE + 1], 1, false)?.pop() {
-        let custodian = rows::decode(&key, &value)?;
-        from = rows::prefix_end(&queue_prefix(&custodian));
+    let (mut rest, mut found) = (table::RETIRE_QUEUE.all(), Vec::new());
+    while let Some((_, custodian)) = rest.first(kv)? {
+        rest = rest.after((&custodian, Generation::MAX));
         found.push(custodian);
     }
     Ok(found)
@@ -173,7 +155,7 @@ pub fn retiring(kv: &dyn KvRead) -> KvResult<Vec<CustodianId>> {
 
 /// Returns the request to destroy those old shares of a batch that are no longer needed.
 pub fn retire_request(kv: &dyn KvRead, batch: Generation) -> KvResult<Option<RetireRequest>> {
-    let stored = rows::get::<RetireRequest>(kv, &batch_key(table::RETIRE_REQUEST, batch))?;
+    let stored = table::RETIRE_REQUEST.get(kv, batch)?;
     let Some(mut request) = stored else { return Ok(None) };
     for key in &request.batch.keys {
         let is_needed = |row: EpochRow| row.history.needs_shares_before(batch);
@@ -185,7 +167,7 @@ pub fn retire_request(kv: &dyn KvRead, batch: Generation) -> KvResult<Option<Ret
 }
 
 pub(crate) fn old_shares(kv: &dyn KvRead, batch: Generation) -> KvResult<Option<OldSharesRow>> {
-    rows::get(kv, &batch_key(table::OLD_SHARES, batch))
+    table::OLD_SHARES.get(kv, batch)
 }
 
 pub(crate) fn custodians(kv: &dyn KvRead, policy: &PolicyId) -> KvResult<BTreeSet<CustodianId>> {
@@ -225,9 +207,7 @@ pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
 pub fn policies_with_old_shares(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
     let unmovable = key_counts(kv)?.into_iter().filter(|(class, _)| class.mark.unmovable);
     let mut all = BTreeSet::from_iter(unmovable.map(|(class, _)| class.policy));
-    let oldest = rows::scan(kv, &[table::RETIRE_REQUEST], None, 1, |key, _| {
-        Ok(u64::from_be_bytes(tail(key, 1)?))
-    })?;
+    let oldest = table::RETIRE_REQUEST.all().keys(kv, 1)?;
     if let Some(&batch) = oldest.first() {
         all.extend(old_shares(kv, batch)?.unwrap_or_default().policies);
         all.extend(latest(kv)?.into_iter().flat_map(|job| job.replaced));

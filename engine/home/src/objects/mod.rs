@@ -17,6 +17,7 @@
 pub mod placement;
 
 use quorate_core::crypto::blob::Layout;
+use quorate_core::types::table::StartsWith;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId, EpochNo, KeyId, WallMs};
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ pub struct ObjectRef {
     pub chat: ChatId,
     pub blob: BlobId,
 }
+
+quorate_core::key_part!(struct ObjectRef { chat, blob });
+impl StartsWith<ChatId> for ObjectRef {}
 
 /// One version of a chunk. Encrypting the chunk again changes its authentication tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

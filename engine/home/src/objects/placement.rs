@@ -13,7 +13,7 @@
 
 use super::ChunkRef;
 use crate::command::Reply;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_core::types::kv::{Kv, KvRead};
 pub use quorate_protocol::api::operator::PlacementPhase as Phase;
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,7 @@ pub enum ChunkPlace {
 
 impl Placement {
     pub fn read(kv: &dyn KvRead) -> KvResult<Self> {
-        Ok(rows::get(kv, &[table::PLACEMENT])?.unwrap_or_default())
+        Ok(table::PLACEMENT.get(kv, ())?.unwrap_or_default())
     }
 
     /// Returns the URL of the bucket that takes new chunks.
@@ -123,7 +123,7 @@ impl ChangePlacement {
         if Placement::read(kv)? != self.from {
             return Ok(Reply::invalid("another command changed the move meanwhile"));
         }
-        rows::put(kv, &[table::PLACEMENT], &self.to)?;
+        table::PLACEMENT.put(kv, (), &self.to)?;
         Ok(Reply::Done)
     }
 }

@@ -1,11 +1,11 @@
-//! The layout of a shard's ordered key space. A key's first byte names its table.
+//! A shard's tables, and the rows that most commands use.
 //!
-//! Numbers in keys are big-endian so that they sort; names are followed by a
-//! zero byte, which no name contains. Values are encoded with [`codec`]. Timestamps are in entry
-//! time (see [`crate::apply`]).
+//! [`table`] declares every table. Timestamps are in entry time (see [`crate::apply`]).
+
+pub mod rules;
+pub mod table;
 
 use crate::limits::SMALL_RECORD_BYTES_MAX;
-use crate::objects::ObjectRef;
 use quorate_authz::membership::{ChatHead, ClosureTables};
 use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
@@ -13,194 +13,37 @@ use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId, MessageId,
-    PolicyId, PublicKey, Revision, ServiceId, SessionId, WallMs, codec,
+    PolicyId, Revision, SessionId, WallMs,
 };
 use quorate_protocol::peer::StoreOutcome;
 use quorate_protocol::reshare::Generation;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub type KvResult<T> = Result<T, KvError>;
 
-/// Format version of every row.
-pub const ROW_VERSION: u8 = 1;
+/// Makes a serde type the last part of a key. Such keys do not sort like their values.
+macro_rules! encoded_key_part {
+    ($type:ty) => {
+        impl quorate_core::types::table::KeyPart for $type {
+            const TAKES_REST: bool = true;
 
-/// First bytes of keys.
-pub mod table {
-    /// One row: [`Meta`](super::Meta).
-    pub const META: u8 = 0x01;
-    /// policy id → [`PolicyRow`](super::PolicyRow).
-    pub const POLICY: u8 = 0x02;
-    /// chat → [`ChatRow`](super::ChatRow).
-    pub const CHAT: u8 = 0x03;
-    /// chat, message id (8) → [`RecordRow`](super::RecordRow).
-    pub const RECORD: u8 = 0x04;
-    /// chat, message id (8) of a large record → [`RecordHead`](super::RecordHead).
-    pub const LARGE_RECORD: u8 = 0x2d;
-    /// chat, epoch (4) → [`EpochRow`](super::EpochRow).
-    pub const EPOCH: u8 = 0x05;
-    /// chat of a pending intent → nothing.
-    pub const INTENT: u8 = 0x06;
-    /// session id → `SealSession`.
-    pub const SESSION: u8 = 0x07;
-    /// custodian, 0, session id, key id → [`OutboxRow`](super::OutboxRow).
-    pub const OUTBOX: u8 = 0x08;
-    /// chat, device, key → [`IdempotencyRow`](super::IdempotencyRow).
-    pub const IDEMPOTENCY: u8 = 0x09;
-    /// entry time (8), log index (8) → list of idempotency keys written then.
-    pub const IDEMPOTENCY_TIME: u8 = 0x0a;
-    /// receipt time (8), custodian, 0, entry (8) → `Receipt`.
-    pub const RECEIPT: u8 = 0x0b;
-    /// chat, epoch (4) of an under-replicated epoch → nothing.
-    pub const UNDER_REPLICATED: u8 = 0x0c;
-    /// key id → [`KeySplitRow`](super::KeySplitRow), kept for a year after its last use.
-    pub const KEY_SPLIT: u8 = 0x0d;
-    /// custodian, 0, key id → chat: abandonments it has not confirmed.
-    pub const ABANDONED: u8 = 0x0e;
-    /// expiry (8), session id → nothing.
-    pub const SESSION_TIME: u8 = 0x0f;
-    /// chat, account → `Member`.
-    pub const MEMBER: u8 = 0x10;
-    /// account, chat it is a member of → nothing.
-    pub const ACCOUNT: u8 = 0x11;
-    /// chat, key of an invite → `IssuedInvite`.
-    pub const INVITE: u8 = 0x12;
-    /// chat, number (8) → `Envelope`: the chat's chain; the genesis is 0.
-    pub const STATEMENT: u8 = 0x13;
-    /// chat → the `MembershipDelta` that reverts its newest statement.
-    pub const UNDO: u8 = 0x14;
-    /// chat → [`PrecedenceRow`](super::PrecedenceRow).
-    pub const PRECEDENCE: u8 = 0x4c;
-    /// chat, account, hash of its deletion statement → `DeletionRow`.
-    pub const DELETION: u8 = 0x15;
-    /// chat, epoch (4) → `RekeyRow`.
-    pub const REKEY: u8 = 0x60;
-    /// end of the collection window (8), chat, epoch (4) → nothing.
-    pub const REKEY_DUE: u8 = 0x61;
-    /// chat, epoch (4), `ListItem` → nothing: an object, or a record that was edited in the epoch.
-    pub const EPOCH_ITEM: u8 = 0x62;
-    /// key id, the part's last `ListItem` → `ListPartRow`.
-    pub const KEY_LIST: u8 = 0x63;
-    /// chat, message id (8) → the epochs that hold its former or refused revisions.
-    pub const FORMER_EPOCHS: u8 = 0x64;
-    /// chat, account, last message id (8) → first id of a range that the account has hidden.
-    pub const HIDDEN: u8 = 0x65;
-    /// chat → [`ClearedRow`](super::ClearedRow).
-    pub const CLEARED: u8 = 0x66;
-    /// first key of a range of rows to drop → the raw end of the range.
-    pub const GARBAGE: u8 = 0x67;
-    /// `RetiredKeyId` → `RetiredRow`.
-    pub const RETIRED: u8 = 0x68;
-    /// log index (8), `RetiredKeyId` → time of a retirement that a voter may lack.
-    pub const UNREPLICATED: u8 = 0x69;
-    /// custodian, 0, `EraseQueue` (1), `RetiredKeyId` → nothing.
-    pub const ERASE_QUEUE: u8 = 0x6a;
-    /// key id, custodian → its latest `EraseOutcome`.
-    pub const ERASE_ANSWER: u8 = 0x6b;
-    /// chat, epoch (4) that needs a new key, and that no statement could name yet → nothing.
-    pub const UNNAMED_EPOCH: u8 = 0x6c;
-    /// entry time (8), chat, log index (8), and for admin keys their epoch (4) → `EndingKeys`.
-    pub const ENDING: u8 = 0x6d;
-    /// chat, account, date (8), hash → a statement that repeats one of the account's deletions.
-    pub const RETRIED_DELETION: u8 = 0x6f;
-    /// service → [`ServiceRow`](super::ServiceRow).
-    pub const SERVICE: u8 = 0x17;
-    /// chat, blob → [`UploadRow`](crate::objects::UploadRow).
-    pub const UPLOAD: u8 = 0x18;
-    /// chat, device, idempotency key → blob of an upload, an object, or a recently deleted one.
-    pub const UPLOAD_KEY: u8 = 0x19;
-    /// expiry (8), chat, blob → nothing. Expiry 0 marks an ended upload whose chunk rows remain.
-    pub const UPLOAD_TIME: u8 = 0x1a;
-    /// chat, blob, index (4) → the chunk's raw tag (16).
-    pub const CHUNK: u8 = 0x1b;
-    /// One row: [`Placement`](crate::objects::placement::Placement). Not part of backups.
-    pub const PLACEMENT: u8 = 0x1e;
-    /// chat, blob → [`ObjectRow`](crate::objects::ObjectRow).
-    pub const OBJECT: u8 = 0x1c;
-    /// chat, blob → the object's encrypted manifest, raw.
-    pub const MANIFEST: u8 = 0x1d;
-    /// chat → number of edits and deletions; chat, number (8) → `ChatEvent`.
-    pub const EDIT: u8 = 0x40;
-    /// receipt time (8), custodian, 0, entry (8) → nothing: a receipt without a proof.
-    pub const UNPROVEN: u8 = 0x48;
-    /// custodian, 0, size (8), entry (8) → [`ProofRow`](crate::proofs::ProofRow).
-    pub const PROOF: u8 = 0x49;
-    /// entry time (8), custodian, 0, size (8), entry (8) of a proof → nothing.
-    pub const PROOF_TIME: u8 = 0x4a;
-    /// number (8) → `SignedDisclosure`; shard 0 only.
-    pub const DISCLOSURE: u8 = 0x43;
-    /// custodian → `DisclosureSeen`, the newest register entry in its log; shard 0 only.
-    pub const REGISTER_SEEN: u8 = 0x44;
-    /// account → number and `Envelope` of the newest statement that got its number here.
-    pub const ACCOUNT_STATEMENT: u8 = 0x50;
-    /// closed account → nothing.
-    pub const CLOSED_ACCOUNT: u8 = 0x78;
-    /// chat with a closed member → `Succession`.
-    pub const SUCCESSION: u8 = 0x79;
-    /// time (8), `Timer` → nothing.
-    pub const TIMER: u8 = 0x80;
-    /// chat, message id (8) → `Deadline`.
-    pub const DEADLINE: u8 = 0x81;
-    /// chat, blob of a seen object → when it is deleted, and the statement.
-    pub const SEEN: u8 = 0x82;
-    /// chat, message id (8), revision (4) → `RemovedRow`.
-    pub const REMOVED: u8 = 0x83;
-    /// chat, message id (8), revision (4) → [`RecordRow`](super::RecordRow) on the admin list.
-    pub const REMOVED_TEXT: u8 = 0x84;
-    /// chat, epoch (4), message id (8), revision (4) of a text without an admin key → its `RecordHead`.
-    pub const UNSEALED: u8 = 0x85;
-    /// `RetiredKeyId` of a live admin key → [`EpochRow`](super::EpochRow).
-    pub const ADMIN_KEY: u8 = 0x86;
-    /// chat, time (8), `Timer` of a message or object → nothing.
-    pub const CHAT_TIMER: u8 = 0x8d;
-    /// One row: `MoveRow`.
-    pub const MOVE: u8 = 0x90;
-    /// `KeyClass` → number of live keys.
-    pub const KEY_COUNT: u8 = 0x91;
-    /// generation (8) of a batch → `OldSharesRow`.
-    pub const OLD_SHARES: u8 = 0x92;
-    /// generation (8) of a batch → `RetireRequest`.
-    pub const RETIRE_REQUEST: u8 = 0x93;
-    /// custodian, 0, generation (8) of a batch → the custodian.
-    pub const RETIRE_QUEUE: u8 = 0x94;
-    /// custodian, 0, key id → `MovedKey`: a share that is neither confirmed nor in the outbox.
-    pub const MISSING_SHARE: u8 = 0xd8;
-    /// chat, hash of a pending or cancelled deletion → `PendingRow`.
-    pub const PENDING_DELETION: u8 = 0xa8;
-    /// chat, `WithheldKind` (1), item, hash of the pending deletion that hides it → by kind.
-    pub const WITHHELD: u8 = 0xa9;
-    /// chat, entry time (8), statement hash → other people's messages and objects that it deleted.
-    pub const FOREIGN_DELETED: u8 = 0xaa;
-    /// number (8) → a pending deletion or a cancellation, which every custodian must get.
-    pub const ANNOUNCED: u8 = 0xab;
-    /// chat, account → when it last stopped being an admin.
-    pub const DEMOTED: u8 = 0xac;
-    /// chat → when a member last left it or was removed; chat, 0 → when one was removed.
-    pub const DEPARTED: u8 = 0xad;
-    /// Like [`UNREPLICATED`], for a retirement that the newest backup lacks.
-    pub const AWAITS_BACKUP: u8 = 0xb0;
-    /// Nothing → `RestoreRow`; chat → the number of its skipped records;
-    /// chat, blob, index (4), tag of a skipped chunk → its `ChunkName`.
-    pub const RESTORE: u8 = 0xb1;
-    /// chat → `ChatLoss`.
-    pub const LOSS: u8 = 0xb2;
-    /// chat, epoch (4), id of a key that was split after the restored backup → nothing.
-    pub const ORPHAN: u8 = 0xb3;
-    /// log index (8), key of a row of [`DELETION`] that a backup may lack → nothing.
-    pub const RECENT_DELETION: u8 = 0xb4;
-    /// One row: `Incarnation`.
-    pub const INCARNATION: u8 = 0xbc;
-    /// Nothing → the last chat that a restore compared; chat → its last repeated deletion.
-    pub const RESTORE_CURSOR: u8 = 0xbd;
+            fn write(&self, out: &mut Vec<u8>) {
+                quorate_core::types::codec::encode_into(out, 1, self);
+            }
+            fn read(bytes: &mut &[u8]) -> Option<Self> {
+                quorate_core::types::codec::decode("key", 1, std::mem::take(bytes)).ok()
+            }
+        }
+    };
 }
+pub(crate) use encoded_key_part;
 
 pub const CLOSURES: ClosureTables = ClosureTables {
-    members: Table::new(table::MEMBER, "member"),
-    closed: Table::new(table::CLOSED_ACCOUNT, "closed-account"),
-    successions: Table::new(table::SUCCESSION, "succession"),
+    members: table::MEMBER,
+    closed: table::CLOSED_ACCOUNT,
+    successions: table::SUCCESSION,
 };
 
 /// The shard's clock, policy and counters.
@@ -311,6 +154,8 @@ pub struct ClearedRow {
     pub last_epoch: EpochNo,
 }
 
+quorate_core::key_part!(struct ClearedRow { next, last_epoch });
+
 /// A service credential. Every shard has a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceRow {
@@ -389,11 +234,11 @@ pub(crate) fn put_record(
     is_new: bool,
 ) -> KvResult<()> {
     if row.sealed.len() > SMALL_RECORD_BYTES_MAX {
-        put(kv, &large_record_key(chat, id), &RecordHead::from(row))?;
+        table::LARGE_RECORD.put(kv, (chat, id), &RecordHead::from(row))?;
     } else if !is_new {
-        kv.delete(&large_record_key(chat, id))?;
+        table::LARGE_RECORD.delete(kv, (chat, id))?;
     }
-    put(kv, &record_key(chat, id), row)
+    table::RECORD.put(kv, (chat, id), row)
 }
 
 /// Reads a record's head, even if its chat was cleared.
@@ -402,8 +247,8 @@ pub(crate) fn record_head(
     chat: &ChatId,
     id: MessageId,
 ) -> KvResult<Option<RecordHead>> {
-    match get(kv, &large_record_key(chat, id))? {
-        None => Ok(get::<RecordRow>(kv, &record_key(chat, id))?.as_ref().map(RecordHead::from)),
+    match table::LARGE_RECORD.get(kv, (chat, id))? {
+        None => Ok(table::RECORD.get(kv, (chat, id))?.as_ref().map(RecordHead::from)),
         large => Ok(large),
     }
 }
@@ -560,153 +405,11 @@ pub struct IdempotencyRow {
     pub at_ms: WallMs,
 }
 
-/// A list of keys, as `IDEMPOTENCY_TIME` holds them.
+/// Stored keys of [`table::IDEMPOTENCY`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyList(pub Vec<serde_bytes::ByteBuf>);
-
-/// Builds a key from a table byte and its parts.
-pub fn key(table: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(1 + parts.iter().map(|p| p.len()).sum::<usize>());
-    out.push(table);
-    for part in parts {
-        out.extend_from_slice(part);
-    }
-    out
-}
-
-pub fn record_key(chat: &ChatId, message: MessageId) -> Vec<u8> {
-    key(table::RECORD, &[&chat.0, &message.to_be_bytes()])
-}
-pub(crate) fn large_record_key(chat: &ChatId, message: MessageId) -> Vec<u8> {
-    key(table::LARGE_RECORD, &[&chat.0, &message.to_be_bytes()])
-}
-pub fn epoch_key(chat: &ChatId, epoch: EpochNo) -> Vec<u8> {
-    key(table::EPOCH, &[&chat.0, &epoch.to_be_bytes()])
-}
-pub fn chat_key(chat: &ChatId) -> Vec<u8> {
-    key(table::CHAT, &[&chat.0])
-}
-pub fn member_key(chat: &ChatId, account: &AccountId) -> Vec<u8> {
-    key(table::MEMBER, &[&chat.0, &account.0])
-}
-pub fn account_key(account: &AccountId, chat: &ChatId) -> Vec<u8> {
-    key(table::ACCOUNT, &[&account.0, &chat.0])
-}
-pub fn invite_key(chat: &ChatId, invite: &PublicKey) -> Vec<u8> {
-    key(table::INVITE, &[&chat.0, &invite.0])
-}
-pub fn statement_key(chat: &ChatId, number: u64) -> Vec<u8> {
-    key(table::STATEMENT, &[&chat.0, &number.to_be_bytes()])
-}
-pub fn undo_key(chat: &ChatId) -> Vec<u8> {
-    key(table::UNDO, &[&chat.0])
-}
-pub fn service_key(service: &ServiceId) -> Vec<u8> {
-    key(table::SERVICE, &[&service.0])
-}
-pub fn disclosure_key(number: u64) -> Vec<u8> {
-    key(table::DISCLOSURE, &[&number.to_be_bytes()])
-}
-pub fn register_seen_key(custodian: &CustodianId) -> Vec<u8> {
-    key(table::REGISTER_SEEN, &[custodian.as_str().as_bytes()])
-}
-/// Key of an upload, object or manifest. For [`table::CHUNK`], the prefix of its chunks' keys.
-pub fn object_key(table: u8, of: &ObjectRef) -> Vec<u8> {
-    key(table, &[&of.chat.0, &of.blob.0])
-}
-pub fn chunk_key(of: &ObjectRef, index: u32) -> Vec<u8> {
-    key(table::CHUNK, &[&of.chat.0, &of.blob.0, &index.to_be_bytes()])
-}
-pub fn upload_key(chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
-    by_device(table::UPLOAD_KEY, chat, device, idempotency)
-}
-pub fn outbox_key(custodian: &CustodianId, session: &SessionId, key_id: &KeyId) -> Vec<u8> {
-    let name = custodian.as_str().as_bytes();
-    key(table::OUTBOX, &[name, &[0], &session.0, &key_id.0])
-}
-pub fn abandoned_key(custodian: &CustodianId, key_id: &KeyId) -> Vec<u8> {
-    key(table::ABANDONED, &[custodian.as_str().as_bytes(), &[0], &key_id.0])
-}
-pub fn idempotency_key(chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
-    by_device(table::IDEMPOTENCY, chat, device, idempotency)
-}
-fn by_device(table: u8, chat: &ChatId, device: &DeviceId, idempotency: &str) -> Vec<u8> {
-    key(table, &[&chat.0, &device.0, idempotency.as_bytes()])
-}
-/// The end of the range of keys that start with `prefix`.
-pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end;
-        }
-    }
-    vec![u8::MAX; prefix.len() + 1]
-}
-
-/// Maps up to `limit` rows whose keys start with `prefix` and sort after `prefix + after`.
-pub(crate) fn scan<T>(
-    kv: &dyn KvRead,
-    prefix: &[u8],
-    after: Option<&[u8]>,
-    limit: usize,
-    mut map: impl FnMut(&[u8], &[u8]) -> KvResult<T>,
-) -> KvResult<Vec<T>> {
-    let from = after.map_or_else(|| prefix.to_vec(), |after| [prefix, after, &[0]].concat());
-    kv.scan(&from, &prefix_end(prefix), limit, false)?.iter().map(|(k, v)| map(k, v)).collect()
-}
-
-/// Like [`scan`], but rows that `map` leaves out do not count towards `limit`.
-pub(crate) fn scan_some<T>(
-    kv: &dyn KvRead,
-    prefix: &[u8],
-    after: Option<&[u8]>,
-    limit: usize,
-    mut map: impl FnMut(&[u8], &[u8]) -> KvResult<Option<T>>,
-) -> KvResult<Vec<T>> {
-    let (mut found, mut after) = (Vec::new(), after.map(<[u8]>::to_vec));
-    while found.len() < limit {
-        let step = scan(kv, prefix, after.take().as_deref(), limit - found.len(), |key, value| {
-            after = Some(key[prefix.len()..].to_vec());
-            map(key, value)
-        })?;
-        if step.is_empty() {
-            break;
-        }
-        found.extend(step.into_iter().flatten());
-    }
-    Ok(found)
-}
-
-/// Reads `N` bytes at offset `at`.
-pub(crate) fn field<const N: usize>(key: &[u8], at: usize) -> KvResult<[u8; N]> {
-    tail(key.get(..at + N).unwrap_or(key), at)
-}
-
-/// Reads the rest from offset `at`, which must be exactly `N` bytes.
-pub(crate) fn tail<const N: usize>(bytes: &[u8], at: usize) -> KvResult<[u8; N]> {
-    bytes.get(at..).and_then(|b| b.try_into().ok()).ok_or_else(|| {
-        let table = bytes.first().copied().unwrap_or(0);
-        KvError(format!("a key or value of table {table:#04x} has the wrong length"))
-    })
-}
 
 /// Reports a row that another row refers to, but that does not exist.
 pub(crate) fn missing(what: &str, chat: &ChatId) -> KvError {
     KvError(format!("the {what} of chat {chat} is missing"))
-}
-
-pub fn get<T: DeserializeOwned>(kv: &(impl KvRead + ?Sized), key: &[u8]) -> KvResult<Option<T>> {
-    kv.get(key)?.map(|bytes| decode(key, &bytes)).transpose()
-}
-
-/// Decodes a row's value. A failure means that the store is damaged.
-pub fn decode<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> KvResult<T> {
-    codec::decode("row", ROW_VERSION, bytes)
-        .map_err(|e| KvError(format!("table {:#04x}: {e}", key.first().copied().unwrap_or(0))))
-}
-
-pub(super) fn put<T: Serialize>(kv: &mut dyn Kv, key: &[u8], row: &T) -> KvResult<()> {
-    kv.put(key, &codec::encode(ROW_VERSION, row))
 }

@@ -263,7 +263,7 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     let later = 30 + IDEMPOTENCY_MS_MAX;
     shard.apply(later, Command::Sweep);
     assert_eq!(read::first_result(&shard.kv, &key.chat, &DeviceId([1; 32]), "x").unwrap(), None);
-    assert!(shard.kv.0.keys().all(|k| k[0] != crate::rows::table::IDEMPOTENCY_TIME));
+    assert!(shard.kv.0.keys().all(|k| !crate::rows::table::IDEMPOTENCY_TIME.holds(k)));
 }
 
 #[test]

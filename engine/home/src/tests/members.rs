@@ -4,7 +4,8 @@ use super::fixtures::*;
 use crate::command::{
     ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply, ResealProfile, UndoStatement,
 };
-use crate::{PRECEDENCE_MS, read, rows};
+use crate::rows::table;
+use crate::{PRECEDENCE_MS, read};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatRefusal, ChatStatement as Statement,
@@ -188,10 +189,10 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
         id[..4].copy_from_slice(&n.to_be_bytes());
         let who = AccountId(id);
         let member = Member::new(Role::Member, 0);
-        rows::put(&mut shard.kv, &rows::member_key(&chat, &who), &member).unwrap();
+        table::MEMBER.put(&mut shard.kv, (chat, who), &member).unwrap();
     }
     row.head.members += 10_000;
-    rows::put(&mut shard.kv, &rows::chat_key(&chat), &row).unwrap();
+    table::CHAT.put(&mut shard.kv, chat, &row).unwrap();
 
     let before = shard.kv.clone();
     let join = ChatChange::Join { invite: None, from_epoch: 7 };
@@ -250,9 +251,9 @@ fn the_newest_statement_alone_is_taken_back() {
     assert_eq!(listed(&shard, 2), [chat]);
     let rows_of = |kv: &quorate_core::types::kv::MemKv| {
         let mut rows = kv.0.clone();
-        rows.remove(&rows::undo_key(&chat));
+        rows.remove(&table::UNDO.key(chat));
         // The time of the removal stays. It can only make a deletion wait.
-        rows.retain(|key, _| key[0] != rows::table::DEPARTED);
+        rows.retain(|key, _| !table::DEPARTED.holds(key) && !table::LAST_REMOVAL.holds(key));
         rows
     };
     assert_eq!(rows_of(&shard.kv), rows_of(&before), "as if never said");

@@ -77,7 +77,10 @@ fn begun(n: u8, repeated: bool) -> Reply {
 /// Rows of uploads and objects, by table.
 fn rows(kv: &MemKv) -> BTreeMap<u8, usize> {
     let mut out = BTreeMap::new();
-    for key in kv.0.keys().filter(|k| (table::UPLOAD..=table::MANIFEST).contains(&k[0])) {
+    for key in
+        kv.0.keys()
+            .filter(|k| (table::UPLOAD.id.number..=table::MANIFEST.id.number).contains(&k[0]))
+    {
         *out.entry(key[0]).or_default() += 1;
     }
     out
@@ -118,8 +121,12 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
     let later = 40 + 2 * UPLOAD_MS_MAX;
     shard.apply(later, Command::Sweep);
     assert_eq!(begin(&mut shard, later, new(key, 2, "k", 1)), begun(1, true));
-    let tables =
-        [(table::UPLOAD_KEY, 1), (table::CHUNK, 2), (table::OBJECT, 1), (table::MANIFEST, 1)];
+    let tables = [
+        (table::UPLOAD_KEY.id.number, 1),
+        (table::CHUNK.id.number, 2),
+        (table::OBJECT.id.number, 1),
+        (table::MANIFEST.id.number, 1),
+    ];
     assert_eq!(rows(&shard.kv), BTreeMap::from(tables));
 }
 
@@ -154,7 +161,11 @@ fn an_abandoned_upload_leaves_nothing_however_many_chunks_it_had() {
     for _ in 0..3 {
         shard.apply(33, Command::Sweep);
     }
-    let of_second = [(table::UPLOAD, 1), (table::UPLOAD_KEY, 1), (table::UPLOAD_TIME, 1)];
+    let of_second = [
+        (table::UPLOAD.id.number, 1),
+        (table::UPLOAD_KEY.id.number, 1),
+        (table::UPLOAD_TIME.id.number, 1),
+    ];
     assert_eq!(rows(&shard.kv), BTreeMap::from(of_second));
 }
 
@@ -341,8 +352,8 @@ proptest! {
         shard.apply(now + 2 * UPLOAD_MS_MAX, Command::Sweep);
         let objects = model.values().filter(|k| k.ends.is_none()).count();
         let left = rows(&shard.kv);
-        prop_assert_eq!(left.get(&table::CHUNK).copied().unwrap_or(0), objects * CHUNKS as usize);
-        prop_assert!(!left.contains_key(&table::UPLOAD) && !left.contains_key(&table::UPLOAD_TIME));
+        prop_assert_eq!(left.get(&table::CHUNK.id.number).copied().unwrap_or(0), objects * CHUNKS as usize);
+        prop_assert!(!left.contains_key(&table::UPLOAD.id.number) && !left.contains_key(&table::UPLOAD_TIME.id.number));
     }
 }
 

@@ -97,7 +97,7 @@ fn a_receipt_waits_for_its_proof_and_keeps_it_as_long_as_itself() {
     shard.apply(late, Command::Sweep);
     assert_eq!(proofs::proof(&shard.kv, &id("ch"), 17).unwrap(), None);
     assert_eq!(proofs::unproven(&shard.kv, 9).unwrap(), []);
-    let left = [crate::rows::table::PROOF, crate::rows::table::PROOF_TIME];
+    let left = [crate::rows::table::PROOF.id.number, crate::rows::table::PROOF_TIME.id.number];
     for table in left {
         use quorate_core::types::kv::KvRead;
         assert_eq!(shard.kv.scan(&[table], &[table + 1], 9, false).unwrap(), []);

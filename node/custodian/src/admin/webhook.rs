@@ -121,7 +121,7 @@ pub(crate) fn start(custodian: &Custodian, workers: &Workers, webhook: Webhook) 
     let signals = custodian.0.consensus.signals();
     let worker = workers.add("notify-officers").woken_by([signals.leadership.wakeup(DELAY_MS)]);
     let notifier = Notifier { custodian: custodian.clone(), webhook, deliveries: BTreeMap::new() };
-    worker.woken_by(signals.tables(&[quorate_log::TIP.id.number], DELAY_MS)).spawn(notifier);
+    worker.woken_by(signals.tables(&[quorate_log::TIP.id], DELAY_MS)).spawn(notifier);
 }
 
 impl Worker for Notifier {

@@ -94,7 +94,7 @@ struct Collector {
 pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
     let signals = custodian.0.consensus.signals();
     let urgent = [signals.leadership.wakeup(0), custodian.0.cosigning.asked.asked.wakeup(0)];
-    let grown = signals.tables(&[quorate_log::TIP.id.number], DELAY_MS.0);
+    let grown = signals.tables(&[quorate_log::TIP.id], DELAY_MS.0);
     let collector = Collector { custodian: custodian.clone(), round: None };
     let worker = workers.add("collect-cosignatures").woken_by(urgent).woken_by(grown);
     // A new leader releases nothing until a round has succeeded.

@@ -81,7 +81,7 @@ struct RetiredKeys {
 
 pub fn start(to: &Recipient, workers: &Workers) {
     let keys = |stage| RetiredKeys { stage, rolled_back_ms: (0, 0) };
-    let (erasable, kept) = (&[table::ERASE_QUEUE, table::RETIRED], &[table::ERASE_QUEUE]);
+    let (erasable, kept) = (&[table::ERASE_QUEUE.id, table::RETIRED.id], &[table::ERASE_QUEUE.id]);
     to.deliver(workers, "erase-keys", (erasable, 0), keys(Some(EraseQueue::Unanswered)));
     to.deliver(workers, "erase-kept-keys", (kept, KEPT_MS), keys(Some(EraseQueue::Kept)));
     to.deliver(workers, "confirm-purges", (&[], 0), keys(Some(EraseQueue::Unpurged)));

@@ -39,7 +39,7 @@ struct Statements {
 }
 
 pub fn start(to: &Recipient, workers: &Workers) {
-    let changes = (&[table::RECENT_DELETION][..], DELAY_MS);
+    let changes = (&[table::RECENT_DELETION.id][..], DELAY_MS);
     let queue = |source: ReadStatements| Statements {
         source,
         rolled_back_ms: 0,
@@ -47,7 +47,7 @@ pub fn start(to: &Recipient, workers: &Workers) {
         unstored: BTreeMap::new(),
     };
     to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions));
-    let changes = (&[table::ANNOUNCED][..], 0);
+    let changes = (&[table::ANNOUNCED.id][..], 0);
     to.deliver(workers, "hand-over-pending", changes, queue(announced));
 }
 

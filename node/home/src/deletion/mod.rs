@@ -32,12 +32,12 @@ pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &
         cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
     });
     let signals = shard.group.signals();
-    let timers = signals.tables(&[table::TIMER], TIMERS_MS);
+    let timers = signals.tables(&[table::TIMER.id], TIMERS_MS);
     workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);
-    let garbage = signals.tables(&[table::GARBAGE, table::ENDING], 0);
+    let garbage = signals.tables(&[table::GARBAGE.id, table::ENDING.id], 0);
     workers.add("drop-garbage").woken_by(garbage).spawn_fn(led, drop_garbage);
-    let retired = signals.tables(&[table::UNREPLICATED, table::AWAITS_BACKUP], 0);
-    let backups = signals.tables(&[table::META], VOTERS_MS.1);
+    let retired = signals.tables(&[table::UNREPLICATED.id, table::AWAITS_BACKUP.id], 0);
+    let backups = signals.tables(&[table::META.id], VOTERS_MS.1);
     let worker = workers.add("release-retired-keys").woken_by(retired).woken_by(backups);
     worker.spawn_fn(led, mark_replicated);
     rekey::start(data_keys, shard, workers);

@@ -66,7 +66,7 @@ pub fn start(data_keys: &Arc<DataKeys>, shard: &Shard, workers: &Workers) {
     let labels = [("shard", shard.number.to_string())];
     let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
     // The delay lets a request pass on its caller's grant, which saves a release under the mandate.
-    let due = shard.group.signals().tables(&[table::REKEY_DUE], ROUND_MS);
+    let due = shard.group.signals().tables(&[table::REKEY_DUE.id], ROUND_MS);
     let urgent = || data_keys.deleters.urgent.wakeup(0);
     let rekeyer = Rekeyer {
         led: (data_keys.clone(), shard.clone()),

@@ -42,7 +42,10 @@ pub fn start(objects: &Arc<Objects>, shard: &Shard, workers: &Workers) {
         shard: shard.clone(),
         checked_ms: objects.cx.clock.wall(),
         listed_ms: None,
-        changes: shard.group.signals().tables(&[table::CHUNK, table::UPLOAD, table::PLACEMENT], 0),
+        changes: shard
+            .group
+            .signals()
+            .tables(&[table::CHUNK.id, table::UPLOAD.id, table::PLACEMENT.id], 0),
     };
     workers.add("check-bucket").start_after(Duration::from_millis(ROUND_MS.0)).spawn(check);
 }

@@ -315,7 +315,7 @@ async fn a_damaged_record_is_named_and_never_returned() {
     {
         let mut held = w.groups[shard].kv.lock().unwrap();
         let (one, two) = (1u64, 2u64);
-        let key = |n: u64| quorate_home::rows::record_key(&chat, n);
+        let key = |n: u64| quorate_home::rows::table::RECORD.key((chat, n));
         // Record 2's row where record 1 stood.
         let moved = held.0.0[&key(two)].clone();
         held.0.0.insert(key(one), moved);

@@ -2,7 +2,7 @@
 //!
 //! Never prints a share, a key or content, not even in encrypted form.
 
-use crate::store::{View, walk};
+use crate::store::View;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, KeyId, PolicyId};
@@ -88,33 +88,10 @@ fn describe_batch(view: &dyn View, entry: &Entry) -> Result<Value, KvError> {
     }
 }
 
-/// Collects the key ids in the tables selected by `which`.
-fn ids(view: &dyn View, which: impl Fn(u8) -> bool) -> Result<BTreeSet<KeyId>, KvError> {
-    let mut out = BTreeSet::new();
-    walk::<KvError>(view, |key, _| {
-        if let Some((first, id)) = key.split_first().filter(|(first, _)| which(**first)) {
-            let id = <[u8; 16]>::try_from(id)
-                .map_err(|_| KvError(format!("table {first:#04x}: malformed row key")))?;
-            out.insert(KeyId(id));
-        }
-        Ok(())
-    })?;
-    Ok(out)
-}
-
 pub(super) fn home(view: &dyn View, print: Printer<'_>) -> Result<(), KvError> {
-    let mut unconfirmed: BTreeSet<KeyId> = BTreeSet::new();
-    walk::<KvError>(view, |key, _| {
-        if key.first() == Some(&table::ABANDONED) {
-            let id = key.last_chunk::<16>();
-            unconfirmed.extend(id.map(|id| KeyId(*id)));
-        }
-        Ok(())
-    })?;
-    for id in ids(view, |first| first == table::KEY_SPLIT)? {
-        let Some(key_split) = read::key_split(view, &id)? else {
-            continue;
-        };
+    let abandoned = table::ABANDONED.all().keys(view, usize::MAX)?;
+    let unconfirmed = BTreeSet::from_iter(abandoned.into_iter().map(|(_, id)| id));
+    for (id, key_split) in table::KEY_SPLIT.all().rows(view, usize::MAX)? {
         print(describe_key_split(view, id, &key_split, &unconfirmed)?)?;
     }
     for id in retired_ids(view, None, None, ROWS_MAX)? {

@@ -16,7 +16,7 @@ use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, Share};
 use quorate_home::deletion::rows::ListPartRow;
 use quorate_home::read;
-use quorate_home::rows::{self, table};
+use quorate_home::rows::table;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde_json::Value;
@@ -108,10 +108,7 @@ fn at_home<T>(world: &World, look: impl Fn(&dyn KvRead) -> Vec<T>) -> Vec<T> {
 fn present_key(world: &World, chat: &ChatId, epoch: u32) -> (KeyId, Vec<ListPartRow>) {
     let key_id =
         at_home(world, |kv| Vec::from_iter(read::epoch(kv, chat, epoch).unwrap()))[0].key_id;
-    let from = rows::key(table::KEY_LIST, &[&key_id.0]);
-    let to = [&from[..], &[0xff]].concat();
-    let parts = at_home(world, |kv| kv.scan(&from, &to, 1_000, false).unwrap());
-    (key_id, parts.iter().map(|(key, value)| rows::decode(key, value).unwrap()).collect())
+    (key_id, at_home(world, |kv| table::KEY_LIST.under(key_id).values(kv, 1_000).unwrap()))
 }
 
 fn json(world: &World, args: &[&str]) -> Value {
@@ -183,9 +180,10 @@ fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged
     let (of, _, row) =
         disk.records.iter().find(|r| r.1 == ids[0] && r.0.to_string() == chat).unwrap();
     let in_backups = || {
-        let mut all = parts_of(&backups, table::RECORD).into_iter().flat_map(|(_, rows)| rows);
-        let (key, value) = all.find(|(key, _)| key.0 == rows::record_key(of, ids[0]))?;
-        rows::decode::<rows::RecordRow>(&key.0, &value.0).ok()
+        let mut all =
+            parts_of(&backups, table::RECORD.id.number).into_iter().flat_map(|(_, rows)| rows);
+        let (_, value) = all.find(|(key, _)| key.0 == table::RECORD.key((of, ids[0])))?;
+        table::RECORD.decode_row(value.0).ok()
     };
     let id = &*delete_until_backup(&world, chat, ids[0]);
     assert_eq!(in_backups().as_ref(), Some(row));

@@ -166,7 +166,8 @@ fn mentions((key, value): &Row, id: &str) -> bool {
 }
 
 fn check_metadata_after_a_year(world: &mut World, chat: &str, deletion: &str) {
-    let past_events = [table::DELETION, table::REMOVED, table::IDEMPOTENCY];
+    let past_events =
+        [table::DELETION.id.number, table::REMOVED.id.number, table::IDEMPOTENCY.id.number];
     let rows = stop_and_read(world);
     assert!(past_events.iter().all(|table| rows.iter().any(|row| row.0[0] == *table)), "control");
     assert!(rows.iter().any(|row| mentions(row, deletion)), "control");
@@ -187,7 +188,7 @@ fn check_metadata_after_a_year(world: &mut World, chat: &str, deletion: &str) {
         Ok(rows)
     });
     let mut receipts = swept.unwrap();
-    receipts.retain(|row| [table::RECEIPT, table::PROOF].contains(&row.0[0]));
+    receipts.retain(|row| [table::RECEIPT.id.number, table::PROOF.id.number].contains(&row.0[0]));
     let account = world.person().account().to_string();
     assert!(!receipts.is_empty(), "a late yearly audit needs them");
     assert!(!receipts.iter().any(|row| mentions(row, chat) || mentions(row, &account)));

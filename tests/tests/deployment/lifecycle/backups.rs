@@ -110,7 +110,7 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
     fs::write(&marker, "").unwrap();
     sh.execute("quorate home backup copy --keep-days 0");
     assert!(!marker.exists());
-    let records = parts_of(&dir, table::RECORD).remove(0).0;
+    let records = parts_of(&dir, table::RECORD.id.number).remove(0).0;
     flip(&records);
     assert_ends(&sh.execute("quorate home backup prune copy --keep-days 0"), 1, "no older one");
     flip(&records);

@@ -245,7 +245,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     assert_eq!(act(&world, &["status"])["backup_age_ms"], Value::Null);
 
     let part_of = |id: u8| {
-        let parts = parts_of(&dir, table::RECORD).into_iter();
+        let parts = parts_of(&dir, table::RECORD.id.number).into_iter();
         parts
             .filter(|(_, rows)| rows.len() == 1 && rows[0].1.0.len() > 270_000)
             .find(|(_, rows)| rows[0].0.0[40] == id)
@@ -288,7 +288,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let mut victims =
         vec![flipped, named(&older), files_in(&dir).into_iter().find(is_chunk).unwrap()];
     victims.extend(
-        parts_of(&dir, table::META)
+        parts_of(&dir, table::META.id.number)
             .into_iter()
             .map(|(path, _)| path)
             .filter(|path| path.extension().is_none()),

@@ -120,7 +120,12 @@ impl<K: Key, R: RowFormat> Table<K, R> {
     }
 
     pub fn get(&self, kv: &dyn KvRead, key: impl AsKey<K>) -> Result<Option<R::Owned>, KvError> {
-        kv.get(&self.key(key))?.map(|value| self.decode_row(value)).transpose()
+        self.get_stored(kv, &self.key(key))
+    }
+
+    /// Like [`Self::get`], with the result of [`Self::key`], so that a hot path builds it only once.
+    pub fn get_stored(&self, kv: &dyn KvRead, key: &[u8]) -> Result<Option<R::Owned>, KvError> {
+        kv.get(key)?.map(|value| self.decode_row(value)).transpose()
     }
 
     /// Whether the row exists. It is not decoded.
@@ -135,11 +140,22 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         key: impl AsKey<K>,
         row: &R::Borrowed,
     ) -> Result<(), KvError> {
+        self.put_stored(kv, &self.key(key), row)
+    }
+
+    /// Like [`Self::put`], with the result of [`Self::key`].
+    pub fn put_stored(
+        &self,
+        kv: &mut dyn Kv,
+        key: &[u8],
+        row: &R::Borrowed,
+    ) -> Result<(), KvError> {
+        debug_assert!(self.holds(key), "the key belongs to another table");
         let mut value = self.encode_row(row);
         if let Some(versions) = self.id.versions() {
             value = self.id.convert(value, versions.at(migration::level(kv)?))?;
         }
-        kv.put(&self.key(key), &value)
+        kv.put(key, &value)
     }
 
     /// Removes the row, if it exists.
@@ -158,6 +174,14 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         K: StartsWith<P>,
     {
         Scan::new(*self, self.prefix(prefix))
+    }
+
+    /// Starts a scan from the prefix `from`, inclusive, to the prefix `to`, exclusive.
+    pub fn between<P, Q>(&self, from: impl AsKey<P>, to: impl AsKey<Q>) -> Scan<K, R>
+    where
+        K: StartsWith<P> + StartsWith<Q>,
+    {
+        Scan::between(*self, self.prefix(from), self.prefix(to))
     }
 
     /// Returns a key as it is stored.

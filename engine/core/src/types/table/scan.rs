@@ -17,6 +17,10 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
         Self { table, end: prefix_end(&prefix), start: prefix, reverse: false }
     }
 
+    pub(super) fn between(table: Table<K, R>, start: Vec<u8>, end: Vec<u8>) -> Self {
+        Self { table, start, end, reverse: false }
+    }
+
     /// Keeps the keys that start with `prefix`, and all later ones.
     pub fn from<P>(self, prefix: impl AsKey<P>) -> Self
     where
@@ -30,6 +34,11 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
         let mut next = self.table.key(key);
         next.push(0);
         Self { start: self.start.max(next), ..self }
+    }
+
+    /// Keeps the keys after a stored key, which may be empty or belong to another table.
+    pub fn after_stored(self, key: &[u8]) -> Self {
+        Self { start: self.start.max([key, &[0]].concat()), ..self }
     }
 
     /// Keeps the keys after `cursor`, if there is one.

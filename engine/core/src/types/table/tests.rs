@@ -121,12 +121,14 @@ fn scans_keep_to_their_bounds() {
     let keys = |scan: Scan<(u8, u8), Nothing>| scan.keys(&kv, 9).unwrap();
     assert_eq!(keys(PAIRS.all()), all);
     assert_eq!(keys(PAIRS.under(1)), all[1..4]);
+    assert_eq!(keys(PAIRS.between((1, 7), 2)), all[2..4]);
     assert_eq!(keys(PAIRS.under(255)), all[5..]);
     assert_eq!(keys(PAIRS.all().from(1).before(2)), all[1..4]);
     assert_eq!(keys(PAIRS.all().from((1, 7)).through((2, 0))), all[2..5]);
     assert_eq!(keys(PAIRS.all().through(255).resume(Some((1, 7)))), all[3..]);
     assert_eq!(keys(PAIRS.under(1).from(0).through(2)), all[1..4], "bounds only narrow");
     assert_eq!(keys(PAIRS.under(1).after((1, 255))), []);
+    assert_eq!(keys(PAIRS.all().after_stored(&[]).after_stored(&[2, 1, 7])), all[3..]);
     assert_eq!(keys(PAIRS.under(1).from(2).before(1)), []);
     assert_eq!(PAIRS.under(1).reverse().keys(&kv, 2).unwrap(), [(1, 255), (1, 7)]);
 

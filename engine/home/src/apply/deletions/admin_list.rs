@@ -5,15 +5,12 @@ use super::remove;
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{EpochIntent, Reply, RetiredKeyId, SealedRecordKey};
-use crate::deletion::admin_list::{
-    RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys, admin_row_key, text_key,
-    unsealed_key,
-};
+use crate::deletion::admin_list::{RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys};
 use crate::deletion::rows::{DeletionId, EndingKeys};
 use crate::deletion::timers::{Timer, Writing};
-use crate::limits::{ADMIN_LIST_MS, METADATA_MS_MAX};
+use crate::limits::ADMIN_LIST_MS;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, RecordHead, RecordRow, table};
+use crate::rows::{EpochRow, KvResult, RecordHead, RecordRow, table};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, MessageId};
 
 /// Admin keys of an epoch that one command retires. A command may end many epochs.
@@ -33,17 +30,15 @@ pub fn keep(
     let deadline_ms =
         Writing::Again(id).deadline(cx.kv, &row, cx.now)?.map_or(u64::MAX, |d| d.at_ms);
     let until_ms = deadline_ms.min(cx.now.saturating_add(ADMIN_LIST_MS));
-    let (text, epoch) = ((id, record.revision), record.epoch);
+    let RecordRow { epoch, revision, .. } = *record;
     let removals = cx.rekey(chat, epoch)?.removals;
     let removed = RemovedRow { epoch, removals, until_ms, admin_key: None, sealed: Vec::new() };
-    let [about, content] = [table::REMOVED, table::REMOVED_TEXT].map(|t| text_key(t, chat, text));
-    rows::put(cx.kv, &about, &removed)?;
-    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &about)?;
-    rows::put(cx.kv, &content, record)?;
-    cx.forget_at(until_ms, &content)?;
-    let unsealed = unsealed_key(chat, epoch, text);
-    rows::put(cx.kv, &unsealed, &RecordHead::from(record))?;
-    cx.forget_at(until_ms, &unsealed)
+    let (text, unsealed) = ((chat, id, revision), (chat, epoch, id, revision));
+    table::REMOVED.put(cx.kv, text, &removed)?;
+    table::REMOVED_TEXT.put(cx.kv, text, record)?;
+    cx.forget_at(until_ms, table::REMOVED_TEXT, text)?;
+    table::UNSEALED.put(cx.kv, unsealed, &RecordHead::from(record))?;
+    cx.forget_at(until_ms, table::UNSEALED, unsealed)
 }
 
 pub fn store_key(
@@ -58,16 +53,16 @@ pub fn store_key(
         return Ok(Reply::invalid("the key was not split as an admin key"));
     };
     for SealedRecordKey { id, revision, sealed } in keys {
-        let about = text_key(table::REMOVED, &chat, (id, revision));
-        if let Some(row) = rows::get::<RemovedRow>(cx.kv, &about)? {
-            rows::put(cx.kv, &about, &RemovedRow { admin_key: Some(split.key_id), sealed, ..row })?;
-            cx.kv.delete(&unsealed_key(&chat, epoch, (id, revision)))?;
+        if let Some(row) = table::REMOVED.get(cx.kv, (chat, id, revision))? {
+            let row = RemovedRow { admin_key: Some(split.key_id), sealed, ..row };
+            table::REMOVED.put(cx.kv, (chat, id, revision), &row)?;
+            table::UNSEALED.delete(cx.kv, (chat, epoch, id, revision))?;
         }
     }
     let id = admin_key_id(chat, epoch, split.key_id);
     if admin_key(cx.kv, &id)?.is_none() {
         let row = epochs::new_split(cx, split.clone(), [0; 32])?;
-        rows::put(cx.kv, &admin_row_key(&id), &EpochRow { opened_ms: Some(cx.now), ..row })?;
+        table::ADMIN_KEY.put(cx.kv, id, &EpochRow { opened_ms: Some(cx.now), ..row })?;
     }
     Timer::AdminKey(id).start(cx.kv, expires_ms)?;
     // The chat was cleared while the key was split. This command's log entry still has the texts' keys.
@@ -81,7 +76,7 @@ pub fn store_key(
 
 pub fn retire_key(cx: &mut Context<'_>, id: RetiredKeyId, causes: &[DeletionId]) -> KvResult<()> {
     let Some(mut split) = admin_key(cx.kv, &id)? else { return Ok(()) };
-    cx.kv.delete(&admin_row_key(&id))?;
+    table::ADMIN_KEY.delete(cx.kv, id)?;
     retire(cx, id, &mut split, causes)
 }
 

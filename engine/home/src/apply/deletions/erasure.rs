@@ -7,15 +7,13 @@ use crate::deletion::later_statements::later_statements;
 use crate::deletion::read::{
     answer, backed_up, deletion, ended_by, has_waited, retired, successor, unreplicated,
 };
-use crate::deletion::rows::{
-    DeletionId, EraseQueue, RekeyRow, RetiredRow, answer_key, epoch_prefix, retired_key,
-    retired_prefix, retired_suffix,
-};
+use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow, RetiredRow};
 use crate::deletion::timers::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, table};
+use crate::rows::rules::LogIndex;
+use crate::rows::{EpochRow, KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
 use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
@@ -29,10 +27,6 @@ const RECHECK_MS: u64 = 24 * 3600 * 1000;
 const REVOKED: EraseOutcome =
     EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 
-fn waiting_key(queue: u8, index: u64, id: &RetiredKeyId) -> Vec<u8> {
-    rows::key(queue, &[&index.to_be_bytes(), &retired_suffix(id)])
-}
-
 /// Drops a key's list and undelivered shares, and marks it for destruction.
 pub fn retire(
     cx: &mut Context<'_>,
@@ -41,9 +35,8 @@ pub fn retire(
     causes: &[DeletionId],
 ) -> KvResult<()> {
     epochs::stop_delivery(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch, split)?;
-    let list = rows::key(table::KEY_LIST, &[&id.key_id.0]);
-    for (part, _) in cx.kv.scan(&list, &rows::prefix_end(&list), LIST_PARTS_MAX, false)? {
-        cx.kv.delete(&part)?;
+    for part in table::KEY_LIST.under(id.key_id).keys(cx.kv, LIST_PARTS_MAX)? {
+        table::KEY_LIST.delete(cx.kv, part)?;
     }
     moves::release(cx, split)?;
     let other_holders = state::other_holders(cx.kv, split)?;
@@ -69,8 +62,8 @@ fn mark_retired(
         retired_ms: cx.now,
     };
     Timer::Retired(id).start(cx.kv, cx.now.saturating_add(METADATA_MS_MAX))?;
-    rows::put(cx.kv, &retired_key(&id), &row)?;
-    rows::put(cx.kv, &waiting_key(table::UNREPLICATED, cx.at.index, &id), &cx.now)
+    table::RETIRED.put(cx.kv, id, &row)?;
+    table::UNREPLICATED.put(cx.kv, (LogIndex(cx.at.index), id), &cx.now)
 }
 
 fn custodians(cx: &Context<'_>, row: &RetiredRow) -> KvResult<BTreeSet<CustodianId>> {
@@ -83,11 +76,11 @@ pub fn replicated(cx: &mut Context<'_>, index: u64) -> KvResult<Reply> {
         if retired_at > index && !has_waited(cx.kv, since_ms)? {
             break;
         }
-        cx.kv.delete(&waiting_key(table::UNREPLICATED, retired_at, &id))?;
+        table::UNREPLICATED.delete(cx.kv, (LogIndex(retired_at), id))?;
         let Some(row) = retired(cx.kv, &id)? else { continue };
         if cx.meta.backup.needs(retired_at) && opens_what_stays(cx, &id, &row)? {
-            rows::put(cx.kv, &waiting_key(table::AWAITS_BACKUP, retired_at, &id), &since_ms)?;
-            rows::put(cx.kv, &retired_key(&id), &RetiredRow { awaits_backup: true, ..row })?;
+            table::AWAITS_BACKUP.put(cx.kv, (LogIndex(retired_at), id), &since_ms)?;
+            table::RETIRED.put(cx.kv, id, &RetiredRow { awaits_backup: true, ..row })?;
         } else {
             mark_erasable(cx, id, row)?;
         }
@@ -115,7 +108,7 @@ fn statements(cx: &Context<'_>, chat: &ChatId, ids: &[DeletionId]) -> KvResult<V
 
 pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
     for (retired_at, _, id) in backed_up(cx.kv, BATCH_ITEMS_MAX)? {
-        cx.kv.delete(&waiting_key(table::AWAITS_BACKUP, retired_at, &id))?;
+        table::AWAITS_BACKUP.delete(cx.kv, (LogIndex(retired_at), id))?;
         if let Some(row) = retired(cx.kv, &id)? {
             mark_erasable(cx, id, row)?;
         }
@@ -123,16 +116,12 @@ pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
     Ok(())
 }
 
-fn orphan_key(chat: &ChatId, epoch: EpochNo, key_id: &KeyId) -> Vec<u8> {
-    [&epoch_prefix(table::ORPHAN, chat, epoch)[..], &key_id.0].concat()
-}
-
 /// Stores the keys that a lost home split, unless they are retired already.
 pub fn note_orphans(cx: &mut Context<'_>, chat: ChatId, keys: &[(EpochNo, KeyId)]) -> KvResult<()> {
     for &(epoch, key_id) in keys {
         let id = RetiredKeyId::of_content(chat, epoch, 0, key_id);
         if retired(cx.kv, &id)?.is_none() {
-            cx.kv.put(&orphan_key(&chat, epoch, &key_id), &[])?;
+            table::ORPHAN.insert(cx.kv, (chat, epoch, key_id))?;
         }
     }
     Ok(())
@@ -159,11 +148,15 @@ pub fn orphans(
     chat: &ChatId,
     epoch: Option<EpochNo>,
 ) -> KvResult<Vec<(EpochNo, KeyId)>> {
-    let whole = rows::key(table::ORPHAN, &[&chat.0]);
-    let prefix = epoch.map_or(whole, |epoch| epoch_prefix(table::ORPHAN, chat, epoch));
-    rows::scan(cx.kv, &prefix, None, RECENT_KEYS_MAX, |key, _| {
-        Ok((EpochNo::from_be_bytes(rows::field(key, 33)?), KeyId(rows::tail(key, 37)?)))
-    })
+    let keys = match epoch {
+        Some(epoch) => table::ORPHAN.under((chat, epoch)),
+        None => table::ORPHAN.under(chat),
+    };
+    Ok(keys
+        .keys(cx.kv, RECENT_KEYS_MAX)?
+        .into_iter()
+        .map(|(_, epoch, key_id)| (epoch, key_id))
+        .collect())
 }
 
 /// Retires the orphans of one epoch, or of the whole chat. With the lost home's disks, they open records.
@@ -175,7 +168,7 @@ pub fn retire_orphans(
 ) -> KvResult<()> {
     let Some(policy) = cx.meta.policy else { return Ok(()) };
     for (epoch, key_id) in orphans(cx, chat, epoch)? {
-        cx.kv.delete(&orphan_key(chat, epoch, &key_id))?;
+        table::ORPHAN.delete(cx.kv, (chat, epoch, key_id))?;
         let id = RetiredKeyId::of_content(*chat, epoch, 0, key_id);
         mark_retired(cx, id, (policy, state::Holders::new(), None), causes, true)?;
     }
@@ -185,9 +178,9 @@ pub fn retire_orphans(
 fn mark_erasable(cx: &mut Context<'_>, id: RetiredKeyId, row: RetiredRow) -> KvResult<()> {
     // Ask those without a share too: it may be in flight, and their tombstone refuses it.
     for custodian in custodians(cx, &row)? {
-        cx.kv.put(&EraseQueue::Unanswered.key(&custodian, &id), &[])?;
+        table::ERASE_QUEUE.insert(cx.kv, (custodian, EraseQueue::Unanswered, id))?;
     }
-    rows::put(cx.kv, &retired_key(&id), &RetiredRow { erasable: true, awaits_backup: false, ..row })
+    table::RETIRED.put(cx.kv, id, &RetiredRow { erasable: true, awaits_backup: false, ..row })
 }
 
 /// Stores answers. The latest one counts, because a restored custodian may hold a share again.
@@ -205,11 +198,11 @@ pub fn erased(
             continue;
         }
         if let Some(queue) = EraseQueue::of(answer(cx.kv, &id.key_id, custodian)?.as_ref()) {
-            cx.kv.delete(&queue.key(custodian, id))?;
+            table::ERASE_QUEUE.delete(cx.kv, (custodian, queue, id))?;
         }
-        rows::put(cx.kv, &answer_key(&id.key_id, custodian), outcome)?;
+        table::ERASE_ANSWER.put(cx.kv, (id.key_id, custodian), outcome)?;
         if let Some(queue) = EraseQueue::of(Some(outcome)) {
-            cx.kv.put(&queue.key(custodian, id), &[])?;
+            table::ERASE_QUEUE.insert(cx.kv, (custodian, queue, id))?;
         }
         if row.is_orphan
             && *outcome == REVOKED
@@ -217,7 +210,7 @@ pub fn erased(
             && follows_its_deletions(cx, id, &row)?
         {
             cancel_retirement(cx, id, &row)?;
-            cx.kv.put(&orphan_key(&id.chat, epoch, &id.key_id), &[])?;
+            table::ORPHAN.insert(cx.kv, (id.chat, epoch, id.key_id))?;
         }
     }
     Ok(Reply::Done)
@@ -248,14 +241,15 @@ fn follows_its_deletions(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) 
 
 /// Takes back the retirement of an orphan, so that it waits for the next deletion in its epoch.
 fn cancel_retirement(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<()> {
-    let timer = Timer::Retired(*id).keys(row.retired_ms.saturating_add(METADATA_MS_MAX));
-    let mut keys = Vec::from_iter(timer.chain([retired_key(id)]));
+    Timer::Retired(*id).stop(cx.kv, row.retired_ms.saturating_add(METADATA_MS_MAX))?;
+    table::RETIRED.delete(cx.kv, id)?;
     for custodian in custodians(cx, row)? {
-        let queue = EraseQueue::of(answer(cx.kv, &id.key_id, &custodian)?.as_ref());
-        keys.extend(queue.map(|queue| queue.key(&custodian, id)));
-        keys.push(answer_key(&id.key_id, &custodian));
+        if let Some(queue) = EraseQueue::of(answer(cx.kv, &id.key_id, &custodian)?.as_ref()) {
+            table::ERASE_QUEUE.delete(cx.kv, (&custodian, queue, id))?;
+        }
+        table::ERASE_ANSWER.delete(cx.kv, (id.key_id, &custodian))?;
     }
-    keys.iter().try_for_each(|key| cx.kv.delete(key))
+    Ok(())
 }
 
 /// Removes the rows of a key that was retired a year ago, and with the last one an ended epoch's.
@@ -269,21 +263,24 @@ pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
     {
         cx.put_rekey(&chat, epoch, &RekeyRow { ended_by: None, ..cx.rekey(&chat, epoch)? })?;
     }
-    let mut keys = vec![retired_key(&id), rows::key(table::KEY_SPLIT, &[&key_id.0])];
-    for custodian in custodians(cx, &row)? {
-        if EraseQueue::of(answer(cx.kv, &key_id, &custodian)?.as_ref()).is_some() {
-            rows::put(cx.kv, &retired_key(&id), &RetiredRow { causes: Vec::new(), ..row })?;
+    let custodians = custodians(cx, &row)?;
+    for custodian in &custodians {
+        if EraseQueue::of(answer(cx.kv, &key_id, custodian)?.as_ref()).is_some() {
+            table::RETIRED.put(cx.kv, id, &RetiredRow { causes: Vec::new(), ..row })?;
             return Timer::Retired(id).start(cx.kv, cx.now.saturating_add(RECHECK_MS));
         }
-        keys.push(answer_key(&key_id, &custodian));
     }
-    let retired_keys =
-        rows::scan(cx.kv, &retired_prefix(table::RETIRED, &chat, epoch), None, 2, |_, _| Ok(()))?;
+    let retired_keys = table::RETIRED.under((chat, epoch)).keys(cx.kv, 2)?;
     if retired_keys.len() == 1
         && let Some(epoch) = epoch.content()
         && read::current_key(cx.kv, &chat, epoch)?.is_none()
     {
-        keys.extend([table::EPOCH, table::REKEY].map(|table| epoch_prefix(table, &chat, epoch)));
+        table::EPOCH.delete(cx.kv, (chat, epoch))?;
+        table::REKEY.delete(cx.kv, (chat, epoch))?;
     }
-    keys.iter().try_for_each(|key| cx.kv.delete(key))
+    for custodian in &custodians {
+        table::ERASE_ANSWER.delete(cx.kv, (key_id, custodian))?;
+    }
+    table::KEY_SPLIT.delete(cx.kv, key_id)?;
+    table::RETIRED.delete(cx.kv, id)
 }

@@ -14,20 +14,17 @@ use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
 use crate::deletion::plan::{self, Plan, PlanError};
 use crate::deletion::read::{deletion, has_key_before};
-use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, deletion_key};
+use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow};
 use crate::events::{self, Removal};
-use crate::limits::METADATA_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, KvResult, table};
+use crate::rows::rules::LogIndex;
+use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::planted;
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
-
-/// How long a custodian may be down and still get the statements that no backup has.
-const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// A statement that its signer may carry out in the present state.
 pub(super) struct Checked {
@@ -223,18 +220,13 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
             epochs
         }
     };
-    let (key, statement) = (deletion_key(&d.chat, &id), checked.mandate.envelope().clone());
-    let kept_by_others = checked.plan.kept_by_others;
-    rows::put(
-        cx.kv,
-        &key,
-        &DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others },
-    )?;
-    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
+    let (statement, kept_by_others) =
+        (checked.mandate.envelope().clone(), checked.plan.kept_by_others);
+    let row = DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others };
+    table::DELETION.put(cx.kv, id.key(&d.chat), &row)?;
     if cx.meta.backup.begun_ms.is_some() {
-        let recent = rows::key(table::RECENT_DELETION, &[&cx.at.index.to_be_bytes(), &key]);
-        cx.kv.put(&recent, &[])?;
-        cx.forget_at(cx.now.saturating_add(RECENT_MS), &recent)?;
+        table::RECENT_DELETION
+            .insert(cx.kv, (LogIndex(cx.at.index), d.chat, id.account, id.hash))?;
     }
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
 }

@@ -8,24 +8,23 @@ use crate::apply::backup::{add_lost_epochs, retire_lost_epochs};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
-    EVERYTHING, PENDING_MAX, PendingRow, WHOLE_CHAT_MAX, WithheldKind, demoted_key, departed_key,
-    may_cancel, must_wait, pending_deletion, pending_key, removed_key, shown_head, shown_object,
+    EVERYTHING, PENDING_MAX, PendingRow, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
+    shown_head, shown_object,
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
-use crate::deletion::rows::{DeletionRow, deletion_key};
+use crate::deletion::rows::DeletionRow;
 use crate::deletion::timers::Timer;
 use crate::events::{self, ChatEvent, Removal};
-use crate::limits::METADATA_MS_MAX;
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{self, CLOSURES, ClearedRow, KvResult, table};
+use crate::rows::{CLOSURES, ClearedRow, KvResult, table};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
-use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate};
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
 use quorate_authz::standing::Role;
-use quorate_core::types::{ChatId, MessageId, StatementHash};
+use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash};
 
 /// Members among whom the last one to leave looks for another open account.
 const MEMBERS_READ_MAX: usize = 1024;
@@ -45,10 +44,7 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
         return Ok(refusal);
     }
     if d.what == DeletionScope::Anyone && plan.foreign > 0 {
-        let (time, hash) = (cx.now.to_be_bytes(), checked.mandate.id());
-        let key = rows::key(table::FOREIGN_DELETED, &[&d.chat.0, &time, &hash.0]);
-        rows::put(cx.kv, &key, &plan.foreign)?;
-        cx.forget_at(cx.now.saturating_add(PENDING_MS), &key)?;
+        table::FOREIGN_DELETED.put(cx.kv, (d.chat, cx.now, checked.mandate.id()), &plan.foreign)?;
     }
     if !d.pending {
         return carry_out(cx, checked, now);
@@ -59,11 +55,11 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
 
 /// Limits pending deletions, because each one needs a cancellation of its own.
 fn check_limits(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
-    let (kind, max) = match d.what.ends_epochs() {
-        true => (WithheldKind::Whole, WHOLE_CHAT_MAX),
-        false => (WithheldKind::Due, PENDING_MAX),
+    let (found, max) = match d.what.ends_epochs() {
+        true => (table::WITHHELD_CHAT.under(d.chat).raw(cx.kv, WHOLE_CHAT_MAX)?, WHOLE_CHAT_MAX),
+        false => (table::PENDING_DUE.under(d.chat).raw(cx.kv, PENDING_MAX)?, PENDING_MAX),
     };
-    if rows::scan(cx.kv, &kind.key(&d.chat, &[]), None, max, |_, _| Ok(()))?.len() == max {
+    if found.len() == max {
         let why = format!("{max} such deletions are pending in the chat; cancel some, or wait");
         return Ok(Some(Reply::refused("too_many_pending", why, None)));
     }
@@ -102,9 +98,7 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
     for &blob in &d.objects {
         row.objects.extend(read::object(cx.kv, &ObjectRef { chat, blob })?.map(|_| blob));
     }
-    for (key, value) in withheld_rows(&chat, &id.hash, &row) {
-        rows::put(cx.kv, &key, &value)?;
-    }
+    start_hiding(cx, chat, id.hash, &row)?;
     let recorded = DeletionRow {
         statement: mandate.envelope().clone(),
         at_ms: cx.now,
@@ -112,13 +106,8 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
         ends_before: 0,
         kept_by_others: false,
     };
-    let keys = [deletion_key(&chat, &id), pending_key(&chat, &id.hash)];
-    rows::put(cx.kv, &keys[0], &recorded)?;
-    rows::put(cx.kv, &keys[1], &row)?;
-    for key in &keys {
-        cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), key)?;
-    }
-    Timer::Pending(chat, id.hash).start(cx.kv, due_ms)?;
+    table::DELETION.put(cx.kv, id.key(&chat), &recorded)?;
+    table::PENDING_DELETION.put(cx.kv, (chat, id.hash), &row)?;
     announce(cx, mandate.envelope())?;
     // A restore may lack the chat. Only the keys that the lost home made for it are then at stake.
     if cx.chat(&chat)?.is_none() {
@@ -136,39 +125,50 @@ fn runs(ids: &[MessageId]) -> impl Iterator<Item = (MessageId, MessageId)> {
     ids.chunk_by(|a, b| a + 1 == *b).map(|run| (run[0], run[run.len() - 1]))
 }
 
-fn whole_key(chat: &ChatId, hash: &StatementHash, whole: ClearedRow) -> Vec<u8> {
-    let item = [&whole.next.to_be_bytes()[..], &whole.last_epoch.to_be_bytes(), &hash.0];
-    WithheldKind::Whole.key(chat, &item.concat())
-}
-
-/// Returns the rows that hide a deletion's content. Each has its hash, so deletions can overlap.
-fn withheld_rows(chat: &ChatId, hash: &StatementHash, row: &PendingRow) -> Vec<(Vec<u8>, u64)> {
-    let key = |kind: WithheldKind, item: &[u8]| kind.key(chat, &[item, &hash.0[..]].concat());
-    let mut all = vec![(key(WithheldKind::Due, &row.due_ms.to_be_bytes()), 0)];
-    all.extend(row.whole.map(|whole| (whole_key(chat, hash, whole), 0)));
-    all.extend(row.objects.iter().map(|blob| (key(WithheldKind::Object, &blob.0), 0)));
-    for (first, last) in runs(&row.messages) {
-        all.extend((first..=last).map(|id| (key(WithheldKind::Message, &id.to_be_bytes()), last)));
+/// Hides a deletion's content, and starts its timer. Each row has its hash, so deletions can overlap.
+fn start_hiding(
+    cx: &mut Context<'_>,
+    chat: ChatId,
+    hash: StatementHash,
+    row: &PendingRow,
+) -> KvResult<()> {
+    table::PENDING_DUE.insert(cx.kv, (chat, row.due_ms, hash))?;
+    if let Some(whole) = row.whole {
+        table::WITHHELD_CHAT.put(cx.kv, (chat, whole, hash), &0)?;
     }
-    all
+    for &blob in &row.objects {
+        table::WITHHELD_OBJECT.insert(cx.kv, (ObjectRef { chat, blob }, hash))?;
+    }
+    for (first, last) in runs(&row.messages) {
+        for id in first..=last {
+            table::WITHHELD_MESSAGE.put(cx.kv, (chat, id, hash), &last)?;
+        }
+    }
+    Timer::Pending(chat, hash).start(cx.kv, row.due_ms)
 }
 
-/// Removes these rows, and the deletion's first timer.
+/// Reverses [`start_hiding`].
 fn stop_hiding(cx: &mut Context<'_>, mandate: &Mandate, row: &PendingRow) -> KvResult<()> {
     let (chat, hash) = (mandate.deletion().chat, mandate.id());
-    let keys = withheld_rows(&chat, &hash, row).into_iter().map(|(key, _)| key);
-    keys.chain(Timer::Pending(chat, hash).keys(row.due_ms)).try_for_each(|key| cx.kv.delete(&key))
+    table::PENDING_DUE.delete(cx.kv, (chat, row.due_ms, hash))?;
+    if let Some(whole) = row.whole {
+        table::WITHHELD_CHAT.delete(cx.kv, (chat, whole, hash))?;
+    }
+    for &blob in &row.objects {
+        table::WITHHELD_OBJECT.delete(cx.kv, (ObjectRef { chat, blob }, hash))?;
+    }
+    for id in &row.messages {
+        table::WITHHELD_MESSAGE.delete(cx.kv, (chat, id, hash))?;
+    }
+    Timer::Pending(chat, hash).stop(cx.kv, row.due_ms)
 }
 
 /// Queues a statement for all custodians, including those that a move adds later.
 fn announce(cx: &mut Context<'_>, statement: &Envelope) -> KvResult<()> {
-    let last = cx.kv.scan(&[table::ANNOUNCED], &[table::ANNOUNCED + 1], 1, true)?.pop();
-    let last = last.map(|(key, _)| rows::tail(&key, 1).map(u64::from_be_bytes)).transpose()?;
+    let last = table::ANNOUNCED.all().reverse().keys(cx.kv, 1)?.pop();
     // A leader's cursor stays valid when the entry time is set back, and when all rows expire.
     let number = last.map_or(0, |last| last.saturating_add(1)).max(cx.now);
-    let key = rows::key(table::ANNOUNCED, &[&number.to_be_bytes()]);
-    rows::put(cx.kv, &key, statement)?;
-    cx.forget_at(cx.now.saturating_add(ERASURE_LIFE_MS), &key)
+    table::ANNOUNCED.put(cx.kv, number, statement)
 }
 
 /// Checks and applies a cancellation.
@@ -210,7 +210,7 @@ pub(in crate::apply) fn apply_cancellation(
     }
     stop_hiding(cx, &mandate, &row)?;
     let cancellation = Some((cx.now, statement.clone()));
-    rows::put(cx.kv, &pending_key(&s.chat, &s.cancels), &PendingRow { cancellation, ..row })?;
+    table::PENDING_DELETION.put(cx.kv, (s.chat, s.cancels), &PendingRow { cancellation, ..row })?;
     announce(cx, statement)?;
     if cx.chat(&s.chat)?.is_none() {
         return Ok(());
@@ -233,11 +233,11 @@ pub(in crate::apply) fn end(
     let Some(mut recorded) = deletion(cx.kv, &chat, &id)? else { return Ok(()) };
     let mut plan = Plan { out_of_reach: row.out_of_reach.clone(), ..Plan::default() };
     if let Some(whole) = row.whole.filter(|_| d.what == DeletionScope::Clear) {
-        let deleted_later = rows::get(cx.kv, &whole_key(&chat, &hash, whole))?;
+        let deleted_later = table::WITHHELD_CHAT.get(cx.kv, (chat, whole, hash))?;
         plan.clears = Some((whole, deleted_later.unwrap_or(0)));
     }
     stop_hiding(cx, &mandate, &row)?;
-    cx.kv.delete(&pending_key(&chat, &hash))?;
+    table::PENDING_DELETION.delete(cx.kv, (chat, hash))?;
     let lost = retire_lost_epochs(cx, &mandate)?;
     if cx.chat(&chat)?.is_some() {
         for id in row.messages {
@@ -258,7 +258,7 @@ pub(in crate::apply) fn end(
         // The chat has ended meanwhile, so this deletion is complete when all its keys are gone.
         recorded.ends_before = read::cleared(cx.kv, &chat)?.map_or(0, |all| all.last_epoch + 1);
     }
-    rows::put(cx.kv, &deletion_key(&chat, &id), &recorded)?;
+    table::DELETION.put(cx.kv, id.key(&chat), &recorded)?;
     add_lost_epochs(cx, &mandate, &lost)
 }
 
@@ -266,10 +266,10 @@ pub(in crate::apply) fn end(
 ///
 /// Otherwise the end of a `clear` would have to read all later messages to count the deleted ones.
 pub(super) fn count_deleted(cx: &mut Context<'_>, chat: &ChatId, id: MessageId) -> KvResult<()> {
-    let [from, to] =
-        [0, id.saturating_add(1)].map(|next| WithheldKind::Whole.key(chat, &next.to_be_bytes()));
-    for (key, value) in cx.kv.scan(&from, &to, WHOLE_CHAT_MAX, false)? {
-        rows::put(cx.kv, &key, &(rows::decode::<u64>(&key, &value)? + 1))?;
+    let last = ClearedRow { next: id, last_epoch: EpochNo::MAX };
+    let earlier = table::WITHHELD_CHAT.under(chat).through((chat, last));
+    for (key, count) in earlier.rows(cx.kv, WHOLE_CHAT_MAX)? {
+        table::WITHHELD_CHAT.put(cx.kv, key, &(count + 1))?;
     }
     Ok(())
 }
@@ -280,10 +280,10 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
     for (account, next) in &delta.members {
         let role = read::member(cx.kv, chat, account)?.map(|member| member.role);
         if role >= Some(Role::Admin) && next.as_ref().map(|member| member.role) < role {
-            rows::put(cx.kv, &demoted_key(chat, account), &cx.now)?;
+            table::DEMOTED.put(cx.kv, (chat, account), &cx.now)?;
         }
         if next.is_none() {
-            rows::put(cx.kv, &departed_key(chat), &cx.now)?;
+            table::DEPARTED.put(cx.kv, chat, &cx.now)?;
         }
     }
     Ok(())
@@ -293,7 +293,7 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
 pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) -> KvResult<()> {
     match s.change {
         ChatChange::Remove { account } if !CLOSURES.is_closed(cx.kv, &account)? => {
-            rows::put(cx.kv, &removed_key(&s.chat), &cx.now)
+            table::LAST_REMOVAL.put(cx.kv, s.chat, &cx.now)
         }
         _ => Ok(()),
     }
@@ -303,7 +303,7 @@ pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) ->
 ///
 /// Nobody can join or read such a chat again, so this would end it without a pending day.
 pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) -> KvResult<bool> {
-    let removed_ms = rows::get::<u64>(cx.kv, &removed_key(&s.chat))?;
+    let removed_ms = table::LAST_REMOVAL.get(cx.kv, s.chat)?;
     let is_recent = removed_ms.is_some_and(|at_ms| cx.now < at_ms.saturating_add(PENDING_MS));
     if s.change != ChatChange::Leave || !is_recent {
         return Ok(false);

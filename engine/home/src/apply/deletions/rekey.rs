@@ -7,14 +7,13 @@ use crate::apply::epochs;
 use crate::command::{RekeyIntent, Reply, RetiredKeyId};
 use crate::deletion::read::can_switch;
 use crate::deletion::rows::{
-    ALL_REMOVED, DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor, due_key, epoch_prefix,
-    list_key,
+    ALL_REMOVED, DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor,
 };
 use crate::limits::{
     COLLECTION_MS_MAX, COLLECTION_MS_MIN, LIST_PARTS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS,
 };
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, OpenEpoch, missing, table};
+use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
 use quorate_core::types::{ChatId, EpochNo};
 use quorate_protocol::peer::KeyRef;
@@ -37,7 +36,7 @@ pub fn schedule(
         return Ok(());
     }
     if removals == row.removals {
-        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
+        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
     }
     let mut pending = match take_pending(cx, chat, epoch, &mut row)? {
         Some(pending) => pending,
@@ -68,7 +67,7 @@ fn take_pending(
     row: &mut RekeyRow,
 ) -> KvResult<Option<PendingRekey>> {
     if let Some(pending) = &row.pending {
-        cx.kv.delete(&due_key(pending.due_ms, chat, epoch))?;
+        table::REKEY_DUE.delete(cx.kv, (pending.due_ms, chat, epoch))?;
     }
     Ok(row.pending.take())
 }
@@ -86,7 +85,7 @@ fn put_pending(
         // A window that was skipped does not lengthen the next one.
         row.window_ms = 0;
     }
-    cx.kv.put(&due_key(pending.due_ms, chat, epoch), &[])?;
+    table::REKEY_DUE.insert(cx.kv, (pending.due_ms, chat, epoch))?;
     cx.put_rekey(chat, epoch, &RekeyRow { pending: Some(pending), ..row })
 }
 
@@ -130,7 +129,7 @@ pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
     let parts = list.len() as u32;
     for (part, one) in (0..).zip(list) {
         let value = ListPartRow { epoch, part, parts, removals, sealed: one.sealed };
-        rows::put(cx.kv, &list_key(&key_id, one.last), &value)?;
+        table::KEY_LIST.put(cx.kv, (key_id, one.last), &value)?;
     }
     row.successor = Some(Successor {
         split: epochs::store_split(cx, epoch, split, [0; 32])?,
@@ -173,7 +172,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
     if covers == row.removals {
         row.changed_blocks = 0;
-        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
+        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
     }
     match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
         // These deletions came after the list was made.
@@ -210,7 +209,7 @@ fn install(
         }
         cx.put_chat(id, &chat)?;
     }
-    rows::put(cx.kv, &rows::epoch_key(id, epoch), &row)
+    table::EPOCH.put(cx.kv, (id, epoch), &row)
 }
 
 /// Retires the keys of an epoch of which nothing stays.
@@ -233,9 +232,9 @@ pub fn end_epoch(
         retire_successor(cx, chat, epoch, &mut row, &[])?;
         admin_list::clear(cx, chat, epoch, cause)?;
         retire(cx, RetiredKeyId::of_content(*chat, epoch, row.covers, key_id), &mut old, &[])?;
-        rows::put(cx.kv, &rows::epoch_key(chat, epoch), &EpochRow { ended: true, ..old })?;
+        table::EPOCH.put(cx.kv, (chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
-        cx.kv.delete(&epoch_prefix(table::UNNAMED_EPOCH, chat, epoch))?;
+        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
         cx.put_rekey(chat, epoch, &RekeyRow { removals, covers, ended_by: cause, ..row })?;
     }
     Ok(())

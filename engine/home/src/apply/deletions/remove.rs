@@ -6,17 +6,18 @@
 use super::{admin_list, erasure, pending, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
-use crate::deletion::admin_list::text_key;
 use crate::deletion::read::hidden_range;
-use crate::deletion::rows::{
-    DeletionId, EndingEpochs, EndingKeys, epoch_prefix, former_key, hidden_key, item_key,
-};
+use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
 use crate::events::{self, Removal};
 use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
-use crate::objects::{ObjectRef, ObjectRow};
+use crate::objects::ObjectRef;
 use crate::read;
+use crate::rows::rules::Owner;
+use crate::rows::table::TABLES;
 use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordHead, table};
 use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::kv::{Kv, KvRead};
+use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
 use quorate_protocol::peer::KeyRef;
 
@@ -26,21 +27,8 @@ const GARBAGE_ROWS_MAX: usize = 1024;
 const ENDED_EPOCHS_MAX: EpochNo = 64;
 /// Rows held in memory at a time. Each can have a mebibyte.
 const STEP: usize = 4;
-/// Tables whose keys begin with a chat, and whose rows go with it.
-const CHAT_TABLES: [u8; 12] = [
-    table::DEMOTED,
-    table::DEPARTED,
-    table::EDIT,
-    table::HIDDEN,
-    table::IDEMPOTENCY,
-    table::INVITE,
-    table::MEMBER,
-    table::PRECEDENCE,
-    table::STATEMENT,
-    table::SUCCESSION,
-    table::UNDO,
-    table::UPLOAD_KEY,
-];
+/// Rows of a closed account that go at once, in each table.
+const ACCOUNT_ROWS_MAX: usize = 16;
 
 /// Removes a record without an event, and returns its head.
 pub fn remove_message(
@@ -49,12 +37,12 @@ pub fn remove_message(
     id: MessageId,
 ) -> KvResult<Option<RecordHead>> {
     let Some(row) = rows::record_head(cx.kv, chat, id)? else { return Ok(None) };
-    cx.kv.delete(&rows::record_key(chat, id))?;
+    table::RECORD.delete(cx.kv, (chat, id))?;
     if row.bytes > SMALL_RECORD_BYTES_MAX {
-        cx.kv.delete(&rows::large_record_key(chat, id))?;
+        table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
     }
-    cx.kv.delete(&former_key(chat, id))?;
-    cx.kv.delete(&item_key(chat, row.epoch, ListItem::Record(id, 0)))?;
+    table::FORMER_EPOCHS.delete(cx.kv, (chat, id))?;
+    table::EPOCH_ITEM.delete(cx.kv, (chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
     cx.count_removal(chat, row.epoch, Some(id))?;
     if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
@@ -66,14 +54,13 @@ pub fn remove_message(
 
 /// Removes an object without an event. Each node deletes its chunk files later.
 pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
-    let key = rows::object_key(table::OBJECT, of);
-    let Some(row) = rows::get::<ObjectRow>(cx.kv, &key)? else { return Ok(()) };
-    cx.kv.delete(&key)?;
-    cx.kv.delete(&rows::object_key(table::MANIFEST, of))?;
-    let name = rows::upload_key(&of.chat, &row.head.device, &row.idempotency);
-    if rows::get(cx.kv, &name)? == Some(of.blob) {
+    let Some(row) = table::OBJECT.get(cx.kv, of)? else { return Ok(()) };
+    table::OBJECT.delete(cx.kv, of)?;
+    table::MANIFEST.delete(cx.kv, of)?;
+    let name = (of.chat, row.head.device, &row.idempotency);
+    if table::UPLOAD_KEY.get(cx.kv, name)? == Some(of.blob) {
         // Until then, a repeated upload cannot bring the object back.
-        cx.forget_at(cx.now.saturating_add(IDEMPOTENCY_MS_MAX), &name)?;
+        cx.forget_at(cx.now.saturating_add(IDEMPOTENCY_MS_MAX), table::UPLOAD_KEY, name)?;
     }
     objects::discard(cx, of, row.head.epoch)?;
     cx.count_removal(&of.chat, row.head.epoch, None)
@@ -89,10 +76,10 @@ pub fn hide_from(
     while let Some((from, to)) = hidden_range(cx.kv, chat, account, first.saturating_sub(1))?
         && from <= last + 1
     {
-        cx.kv.delete(&hidden_key(chat, account, to))?;
+        table::HIDDEN.delete(cx.kv, (chat, account, to))?;
         (first, last) = (first.min(from), last.max(to));
     }
-    rows::put(cx.kv, &hidden_key(chat, account, last), &first)
+    table::HIDDEN.put(cx.kv, (chat, account, last), &first)
 }
 
 /// Removes everything but the profile. Returns the profile's epoch with its number of removals.
@@ -136,12 +123,12 @@ fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
 
 /// Leaves keys for [`drop_garbage`] to retire.
 pub(super) fn queue(cx: &mut Context<'_>, keys: &EndingKeys) -> KvResult<()> {
-    let (chat, epoch) = match keys {
-        EndingKeys::Epochs(ending) => (&ending.chat, &[][..]),
-        EndingKeys::AdminKeys { chat, epoch, .. } => (chat, &epoch.to_be_bytes()[..]),
+    // One command can queue a chat's epochs, and the admin keys of several of them.
+    let (chat, number) = match keys {
+        EndingKeys::Epochs(ending) => (ending.chat, 0),
+        EndingKeys::AdminKeys { chat, epoch, .. } => (*chat, u64::from(*epoch) + 1),
     };
-    let [time, index] = [cx.now, cx.at.index].map(u64::to_be_bytes);
-    rows::put(cx.kv, &rows::key(table::ENDING, &[&time, &chat.0, &index, epoch]), keys)
+    table::ENDING.put(cx.kv, (cx.now, chat, cx.at.index, number), keys)
 }
 
 /// Removes a chat, and refuses its id for ever.
@@ -157,18 +144,36 @@ pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) 
         hide_until(cx, chat, all, 0)?;
     }
     for (account, _) in read::members(cx.kv, chat, None, GARBAGE_ROWS_MAX)? {
-        cx.kv.delete(&rows::member_key(chat, &account))?;
-        cx.kv.delete(&rows::account_key(&account, chat))?;
+        table::MEMBER.delete(cx.kv, (chat, account))?;
+        table::ACCOUNT.delete(cx.kv, (account, chat))?;
     }
-    for table in CHAT_TABLES {
-        let prefix = rows::key(table, &[&chat.0]);
-        add_garbage(cx, &prefix, &rows::prefix_end(&prefix))?;
+    for prefix in owned_prefixes(Owner::Chat, &chat.0) {
+        table::GARBAGE.put(cx.kv, &prefix, &prefix_end(&prefix))?;
     }
-    cx.kv.delete(&rows::chat_key(chat))?;
+    table::CHAT.delete(cx.kv, chat)?;
     cx.meta.chats = cx.meta.chats.saturating_sub(1);
     erasure::retire_orphans(cx, chat, None, cause.as_slice())?;
     let before = row.last.map_or(0, |(last, _)| last + 1);
     end_epochs(cx, EndingEpochs { chat: *chat, before, except: None, cause })
+}
+
+/// Drops the first rows of a closed account, and leaves the others to [`drop_garbage`].
+pub fn drop_account_rows(cx: &mut Context<'_>, account: &AccountId) -> KvResult<()> {
+    for prefix in owned_prefixes(Owner::Account, &account.0) {
+        let end = prefix_end(&prefix);
+        let found = cx.kv.scan(&prefix, &end, ACCOUNT_ROWS_MAX, false)?;
+        found.iter().try_for_each(|(key, value)| drop_row(cx, key, value))?;
+        if found.len() == ACCOUNT_ROWS_MAX {
+            table::GARBAGE.put(cx.kv, &prefix, &end)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns how the keys of the chat or account `id` begin, in each table that declares `owner`.
+fn owned_prefixes(owner: Owner, id: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let owned = TABLES.iter().filter(move |table| table.properties.owner == owner);
+    owned.map(move |table| [&[table.id.number], id].concat())
 }
 
 /// Ends the uploads, and closes the last epoch for good. Returns where the chat's content ends.
@@ -197,24 +202,23 @@ fn hide_until(
     let before = read::cleared(cx.kv, chat)?.unwrap_or(until);
     let last_epoch = until.last_epoch.max(before.last_epoch);
     let cleared = ClearedRow { next: until.next.max(before.next), last_epoch };
-    rows::put(cx.kv, &rows::key(table::CLEARED, &[&chat.0]), &cleared)?;
-    add_garbage(cx, &rows::record_key(chat, 1), &rows::record_key(chat, cleared.next))?;
-    add_garbage(cx, &former_key(chat, 1), &former_key(chat, cleared.next))?;
-    let [from, to] = [1, cleared.next].map(|id| text_key(table::REMOVED_TEXT, chat, (id, 0)));
-    add_garbage(cx, &from, &to)?;
-    let [first, last] = [0, last_epoch].map(|epoch| epoch_prefix(table::EPOCH_ITEM, chat, epoch));
-    add_garbage(cx, &first, &rows::prefix_end(&last))
+    table::CLEARED.put(cx.kv, chat, &cleared)?;
+    let (from, to) = ((chat, 1), (chat, cleared.next));
+    add_garbage(cx, table::RECORD.between(from, to))?;
+    add_garbage(cx, table::FORMER_EPOCHS.between(from, to))?;
+    add_garbage(cx, table::REMOVED_TEXT.between(from, to))?;
+    add_garbage(cx, table::EPOCH_ITEM.under(chat).from((chat, 0)).through((chat, last_epoch)))
 }
 
-fn add_garbage(cx: &mut Context<'_>, from: &[u8], to: &[u8]) -> KvResult<()> {
-    cx.kv.put(&rows::key(table::GARBAGE, &[from]), to)
+fn add_garbage<K: Key, R: RowFormat>(cx: &mut Context<'_>, rows: Scan<K, R>) -> KvResult<()> {
+    let (from, to) = rows.into_bounds();
+    table::GARBAGE.put(cx.kv, from, &to)
 }
 
 pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
-    if let Some((key, value)) = cx.kv.scan(&[table::ENDING], &[table::ENDING + 1], 1, false)?.pop()
-    {
-        cx.kv.delete(&key)?;
-        match rows::decode(&key, &value)? {
+    if let Some((key, keys)) = table::ENDING.all().first(cx.kv)? {
+        table::ENDING.delete(cx.kv, key)?;
+        match keys {
             EndingKeys::Epochs(ending) => end_epochs(cx, ending)?,
             EndingKeys::AdminKeys { chat, epoch, cause } => {
                 admin_list::clear(cx, &chat, epoch, cause)?;
@@ -224,10 +228,9 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
     let (mut dropped, mut bytes) = (0, 0);
     let is_spent = |dropped, bytes| dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX;
     while !is_spent(dropped, bytes)
-        && let Some((range, to)) =
-            cx.kv.scan(&[table::GARBAGE], &[table::GARBAGE + 1], 1, false)?.pop()
+        && let Some((range, to)) = table::GARBAGE.all().first(cx.kv)?
     {
-        let mut from = range[1..].to_vec();
+        let mut from = range.clone();
         while !is_spent(dropped, bytes) {
             let found = cx.kv.scan(&from, &to, STEP, false)?;
             dropped += STEP;
@@ -237,7 +240,7 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
             }
             // Starting at `range` again would pass over all rows that this command deleted.
             let Some((last, _)) = found.get(STEP - 1) else {
-                cx.kv.delete(&range)?;
+                table::GARBAGE.delete(cx.kv, &range)?;
                 break;
             };
             from = [last, &[0][..]].concat();
@@ -246,22 +249,24 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
     Ok(())
 }
 
+/// Deletes a row of any table, and what depends on it. A malformed key must not stop a deletion.
 fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
     cx.kv.delete(key)?;
-    match (key[0], key.get(37..).and_then(ListItem::parse)) {
-        (table::RECORD, _) => {
-            cx.meta.records = cx.meta.records.saturating_sub(1);
-            if value.len() > SMALL_RECORD_BYTES_MAX {
-                cx.kv.delete(&rows::key(table::LARGE_RECORD, &[&key[1..]]))?;
-            }
+    if table::RECORD.holds(key) {
+        cx.meta.records = cx.meta.records.saturating_sub(1);
+        if value.len() > SMALL_RECORD_BYTES_MAX
+            && let Ok(record) = table::RECORD.decode_key(key)
+        {
+            table::LARGE_RECORD.delete(cx.kv, record)?;
         }
-        (table::EPOCH_ITEM, Some((ListItem::Object(blob), _))) => {
-            remove_object(cx, &ObjectRef { chat: ChatId(rows::field(key, 1)?), blob })?;
+    } else if table::EPOCH_ITEM.holds(key) {
+        if let Ok((chat, _, ListItem::Object(blob))) = table::EPOCH_ITEM.decode_key(key) {
+            remove_object(cx, &ObjectRef { chat, blob })?;
         }
-        (table::MEMBER, _) => {
-            cx.kv.delete(&rows::key(table::ACCOUNT, &[&key[33..], &key[1..33]]))?
-        }
-        _ => {}
+    } else if table::MEMBER.holds(key)
+        && let Ok((chat, account)) = table::MEMBER.decode_key(key)
+    {
+        table::ACCOUNT.delete(cx.kv, (account, chat))?;
     }
     Ok(())
 }

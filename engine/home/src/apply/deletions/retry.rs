@@ -8,8 +8,7 @@ use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::pending_deletion;
 use crate::deletion::read::deletion;
 use crate::deletion::rows::DeletionId;
-use crate::limits::METADATA_MS_MAX;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::StatementHash;
 
@@ -41,13 +40,11 @@ pub(super) fn retry(
         let why = "the statement must differ from the deletion's only in device, at_ms and nonce";
         return Ok(Reply::refused("form", why, None));
     }
-    let prefix = rows::key(table::RETRIED_DELETION, &[&new.chat.0, &new.account.0]);
-    let key = [&prefix[..], &at_ms.to_be_bytes(), &mandate.id().0].concat();
-    rows::put(cx.kv, &key, &c.statement)?;
-    cx.forget_at(cx.now.saturating_add(METADATA_MS_MAX), &key)?;
-    let newest_first = cx.kv.scan(&prefix, &rows::prefix_end(&prefix), RETRIES_MAX + 1, true)?;
-    if let Some((oldest, _)) = newest_first.get(RETRIES_MAX) {
-        cx.kv.delete(oldest)?;
+    let (chat, account) = (new.chat, new.account);
+    table::RETRIED_DELETION.put(cx.kv, (chat, account, at_ms, mandate.id()), &c.statement)?;
+    let newest_first = table::RETRIED_DELETION.under((chat, account)).reverse();
+    if let Some(oldest) = newest_first.keys(cx.kv, RETRIES_MAX + 1)?.get(RETRIES_MAX) {
+        table::RETRIED_DELETION.delete(cx.kv, oldest)?;
     }
     Ok(Reply::Done)
 }

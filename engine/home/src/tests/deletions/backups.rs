@@ -285,7 +285,7 @@ fn a_lying_custodian_cannot_add_skip_or_delay_chats() {
 
 #[test]
 fn a_removed_row_changes_only_one_part() {
-    let key = |n| crate::rows::record_key(&ChatId([1; 32]), n);
+    let key = |n| table::RECORD.key((ChatId([1; 32]), n));
     let mut kv = MemKv((0..200).map(|n| (key(n), vec![0; 20_000])).collect());
     let before = pages(&kv).concat();
     assert_eq!(before.iter().map(|info| info.records[0].1).sum::<u64>(), 200);
@@ -296,7 +296,7 @@ fn a_removed_row_changes_only_one_part() {
 
 #[test]
 fn a_removed_part_changes_only_one_index_page() {
-    let key = |n| crate::rows::record_key(&ChatId([1; 32]), n);
+    let key = |n| table::RECORD.key((ChatId([1; 32]), n));
     let mut kv = MemKv((0..80).map(|n| (key(n), vec![0; 270_000])).collect());
     let before = pages(&kv);
     kv.0.remove(&key(0));
@@ -325,7 +325,7 @@ fn a_full_backup_with_its_changes_restores_the_rows_of_a_later_full_one() {
         // Only the clock and the number of loaded parts may differ.
         let rows = |s: &Scene| {
             let mut rows = s.shard.kv.0.clone();
-            rows.retain(|key, _| ![table::META, table::RESTORE].contains(&key[0]));
+            rows.retain(|key, _| !table::META.holds(key) && !table::RESTORE.holds(key));
             (rows, crate::read::meta(&s.shard.kv).unwrap().records)
         };
         assert!(rows(&restored) == rows(&full));
@@ -346,7 +346,7 @@ fn a_deletion_in_an_epoch_that_the_backup_lacks_leaves_no_record_that_waits_for_
         s.delete(1, Own, &[id]);
     });
     assert_eq!(statements.len(), 2);
-    assert!(!s.shard.kv.0.keys().any(|key| key[0] == table::DELETION));
+    assert!(!s.shard.kv.0.keys().any(|key| table::DELETION.holds(key)));
 }
 
 /// Restores a backup that lacks `orphans` and the deletion that `later` makes.
@@ -372,7 +372,7 @@ fn restored_with_orphans(
 }
 
 fn has_orphans(s: &Scene) -> bool {
-    s.shard.kv.0.keys().any(|key| key[0] == table::ORPHAN)
+    s.shard.kv.0.keys().any(|key| table::ORPHAN.holds(key))
 }
 
 fn end_waits_for_backups(s: &mut Scene) {

@@ -16,6 +16,7 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::KeyEpoch;
 use quorate_core::types::kv::{Kv, KvRead, MemKv, Position, Row};
+use quorate_core::types::table::TableId;
 use quorate_protocol::api::KeyStage;
 use std::cell::Cell;
 
@@ -68,8 +69,8 @@ fn submit(d: &Deletion) -> Command {
     Command::Deletion(DeletionStep::Record(signed(d, d.account.0[0], false)))
 }
 
-fn count(s: &Scene, table: u8) -> usize {
-    s.shard.kv.0.keys().filter(|key| key[0] == table).count()
+fn count(s: &Scene, table: TableId) -> usize {
+    s.shard.kv.0.keys().filter(|key| key[0] == table.number).count()
 }
 
 #[test]
@@ -92,7 +93,7 @@ fn a_deletion_loads_no_large_message_whether_it_is_refused_or_not() {
         let (reply, bytes) = metered(&mut s, command);
         assert!(matches!(reply, Reply::DeletionRecorded { .. }) && bytes < MIB / 16, "{bytes}");
     }
-    assert_eq!((count(&s, table::RECORD), count(&s, table::LARGE_RECORD)), (1, 0));
+    assert_eq!((count(&s, table::RECORD.id), count(&s, table::LARGE_RECORD.id)), (1, 0));
 }
 
 #[test]
@@ -110,7 +111,7 @@ fn a_new_key_loads_no_text_of_the_admin_list() {
     let mut s = Scene::new(ChatKind::Group);
     fill(&mut s, &[MIB; 6]);
     s.delete(1, DeletionScope::Own, &[1, 2, 3, 4, 5, 6]);
-    assert_eq!(count(&s, table::UNSEALED), 6);
+    assert_eq!(count(&s, table::UNSEALED.id), 6);
     let epoch = s.row().last.unwrap().0;
     let mut opener = s.opener(epoch);
     let kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
@@ -136,7 +137,7 @@ fn admin_keys_are_retired_in_small_steps_and_the_deletion_waits_for_the_last() {
             let ids = admin_access(kv, &statement, &row).unwrap().retired;
             let keys = old_admin_keys(kv, &ids).unwrap();
             let waits = keys.iter().any(|(key, _)| key.stage == KeyStage::Ending);
-            assert_eq!((count(&s, table::ADMIN_KEY), waits), (left, left > 0), "{what:?}");
+            assert_eq!((count(&s, table::ADMIN_KEY.id), waits), (left, left > 0), "{what:?}");
             let rows = ids.iter().filter_map(|key| retired(kv, key).unwrap());
             assert_eq!(rows.filter(|row| row.causes == [id]).count(), 40 - left);
             s.step(DeletionStep::DropGarbage);
@@ -157,7 +158,7 @@ fn a_large_chat_is_read_and_dropped_in_small_steps() {
         let (_, bytes) = metered(&mut s, Command::Deletion(DeletionStep::DropGarbage));
         assert!(bytes < COMMAND_BYTES_MAX + 5 * MIB, "{bytes}");
     }
-    assert_eq!((count(&s, table::RECORD), count(&s, table::LARGE_RECORD)), (0, 0));
+    assert_eq!((count(&s, table::RECORD.id), count(&s, table::LARGE_RECORD.id)), (0, 0));
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn large_messages_survive_a_new_key_and_an_edit() {
     s.edit(&s.statement(1, DeletionScope::Former, &[2]), (2, 0), "short").unwrap();
     s.finish();
     assert_eq!(s.texts(1), ["profile", &kept, "short"]);
-    assert!(!s.exposed().contains(&edited) && count(&s, table::LARGE_RECORD) == 1);
+    assert!(!s.exposed().contains(&edited) && count(&s, table::LARGE_RECORD.id) == 1);
 }
 
 #[test]
@@ -194,7 +195,7 @@ fn timers_end_in_small_steps_and_for_one_chat_alone() {
     }
     s.now = now_ms;
     s.apply(Command::Sweep);
-    assert_eq!((s.row().deleted, is_due(&s), count(&s, table::CHAT_TIMER)), (12, [false; 3], 0));
+    assert_eq!((s.row().deleted, is_due(&s), count(&s, table::CHAT_TIMER.id)), (12, [false; 3], 0));
 }
 
 proptest! {

@@ -8,4 +8,5 @@ mod moves;
 mod pending;
 mod scene;
 mod statements;
+mod tables;
 mod timers;

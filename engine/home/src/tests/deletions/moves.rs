@@ -307,7 +307,7 @@ fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
         s.shard.kv.0.extend(backup.shard.kv.0.clone());
         let mut meta = read::meta(&s.shard.kv).unwrap();
         meta.backup.restoring = true;
-        crate::rows::put(&mut s.shard.kv, &[crate::rows::table::META], &meta).unwrap();
+        crate::rows::table::META.put(&mut s.shard.kv, (), &meta).unwrap();
 
         assert_eq!(s.apply(restore(RestoreStep::RedirectMove(setting(&today)))), Reply::Done);
         assert_eq!(state::latest(&s.shard.kv).unwrap().unwrap().to, target.id());

@@ -7,7 +7,7 @@ use crate::command::{Command, DeletionStep, RecordDeletion, Reply};
 use crate::deletion::pending::{PENDING_MAX, announced, deleted_count, next_due_ms};
 use crate::deletion::rows::DeletionId;
 use crate::read;
-use crate::rows::{self, table};
+use crate::rows::table;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{self, Anyone, Chat, Clear, Former, Own};
@@ -30,10 +30,10 @@ fn group(messages: u64) -> Scene {
 
 /// Runs `act` as if the admins had used up their deletions for the day.
 fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
-    let key = rows::key(table::FOREIGN_DELETED, &[&s.chat.0, &s.now.to_be_bytes()]);
-    rows::put(&mut s.shard.kv, &key, &FOREIGN_PER_DAY_MAX).unwrap();
+    let key = (s.chat, s.now, quorate_core::types::StatementHash::default());
+    table::FOREIGN_DELETED.put(&mut s.shard.kv, key, &FOREIGN_PER_DAY_MAX).unwrap();
     let result = act(s);
-    s.shard.kv.0.remove(&key);
+    table::FOREIGN_DELETED.delete(&mut s.shard.kv, key).unwrap();
     result
 }
 
@@ -94,7 +94,7 @@ fn content_is_hidden_at_once_and_either_returns_or_is_destroyed_after_a_day() {
         pass(&mut s, PENDING_MS - 2);
         assert_eq!(s.texts(3), left);
         assert_eq!(read::page(&s.shard.kv, &s.chat, 0, 9).unwrap().len(), left.len(), "an order");
-        assert_eq!(rows_of(&s, table::RETIRED), 0);
+        assert_eq!(rows_of(&s, table::RETIRED.id), 0);
 
         let mut cancelled = s.clone();
         assert_eq!(
@@ -108,7 +108,14 @@ fn content_is_hidden_at_once_and_either_returns_or_is_destroyed_after_a_day() {
         pass(&mut s, 2);
         assert_eq!(Vec::from_iter(s.exposed()), left);
         assert_eq!((s.level(&id), cancel(&mut s, 2, id).is_ok()), (Purged, false));
-        assert_eq!([&s, &cancelled].map(|s| rows_of(s, table::WITHHELD)), [0, 0]);
+        for table in [
+            table::WITHHELD_CHAT.id,
+            table::WITHHELD_MESSAGE.id,
+            table::WITHHELD_OBJECT.id,
+            table::PENDING_DUE.id,
+        ] {
+            assert_eq!([&s, &cancelled].map(|s| rows_of(s, table)), [0, 0]);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement};
 use quorate_authz::standing::Role;
+use quorate_core::types::table::TableId;
 use quorate_core::types::{BlobId, ChatId, HomeId};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged};
 use quorate_protocol::api::KeyStage;
@@ -43,8 +44,8 @@ pub(super) fn change_members(s: &mut Scene, change: ChatChange) {
     s.apply(Command::ChatStatement(says(1, &payload)));
 }
 
-pub(super) fn rows_of(s: &Scene, table: u8) -> usize {
-    s.shard.kv.0.keys().filter(|key| key[0] == table).count()
+pub(super) fn rows_of(s: &Scene, table: TableId) -> usize {
+    s.shard.kv.0.keys().filter(|key| key[0] == table.number).count()
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn a_message_that_both_people_hid_is_destroyed() {
     assert_eq!(hide(&mut s, 1, (5, 30)).unwrap_err(), "NotFound");
     s.write(2, "later");
     assert_eq!(s.texts(1), ["profile", "1", "later"]);
-    assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN)), (102, 1, 1));
+    assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN.id)), (102, 1, 1));
     let events = Watcher::at(Cursor::default()).next_events(&s.shard.kv, &s.chat, 999).unwrap();
     let count = |by, deletions| {
         let own =
@@ -179,7 +180,7 @@ fn clearing_keeps_only_the_profile_and_a_deleted_chat_never_returns() {
     assert_eq!(s.write(1, "new"), 4);
     assert_eq!(s.texts(1), ["profile", "new"]);
     s.finish();
-    assert_eq!((s.level(&cleared), rows_of(&s, table::RECORD)), (Purged, 2));
+    assert_eq!((s.level(&cleared), rows_of(&s, table::RECORD.id)), (Purged, 2));
     assert!(s.exposed().iter().eq(["new", "profile"]));
 
     let ended = s.delete(1, Chat, &[]);
@@ -190,14 +191,14 @@ fn clearing_keeps_only_the_profile_and_a_deleted_chat_never_returns() {
     s.now += METADATA_MS_MAX + 1;
     s.apply(Command::Sweep);
     for table in [
-        table::RECORD,
-        table::MEMBER,
-        table::STATEMENT,
-        table::DELETION,
-        table::RETIRED,
-        table::KEY_LIST,
+        table::RECORD.id,
+        table::MEMBER.id,
+        table::STATEMENT.id,
+        table::DELETION.id,
+        table::RETIRED.id,
+        table::KEY_LIST.id,
     ] {
-        assert_eq!(rows_of(&s, table), 0, "table {table:#x}");
+        assert_eq!(rows_of(&s, table), 0, "table {}", table.name);
     }
     let again = s.apply(Command::CreateChat(Scene::genesis(ChatKind::Group)));
     assert!(matches!(again, Reply::Refused(why) if why.code == "chat_deleted"));
@@ -260,7 +261,7 @@ fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
     assert_eq!(s.statement(3, Anyone, &[other]).epochs, [2]);
     s.delete(2, Own, &[other]);
     s.finish();
-    assert_eq!((s.level(&id), rows_of(&s, table::UNNAMED_EPOCH)), (Purged, 0));
+    assert_eq!((s.level(&id), rows_of(&s, table::UNNAMED_EPOCH.id)), (Purged, 0));
     assert!(s.exposed().iter().eq(["b", "c", "profile"]));
 }
 
@@ -271,7 +272,7 @@ fn the_epochs_of_a_long_chat_end_over_several_commands() {
     for (what, left) in [(Clear, &["profile"][..]), (Chat, &[])] {
         let mut s = long.clone();
         let id = s.delete(1, what, &[]);
-        assert_eq!((s.texts(1).len(), rows_of(&s, table::RETIRED)), (left.len(), 64));
+        assert_eq!((s.texts(1).len(), rows_of(&s, table::RETIRED.id)), (left.len(), 64));
         while s.work_on_keys() {}
         s.step(DeletionStep::Replicated { index: s.shard.index });
         while s.erase_one() {}

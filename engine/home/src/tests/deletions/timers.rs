@@ -104,14 +104,14 @@ fn a_year_after_a_chat_was_deleted_only_the_refusal_of_its_id_is_left() {
         s.delete(1, DeletionScope::Chat, &[]);
         s.finish();
         sweep_at(&mut s, 363 * DAY_MS);
-        assert!(tables_with(&s, account(1).0).contains(&table::DELETION), "control");
+        assert!(tables_with(&s, account(1).0).contains(&table::DELETION.id.number), "control");
         sweep_at(&mut s, 365 * DAY_MS);
         // The fake commitments in an epoch's row look like the account's id.
-        assert!(tables_with(&s, account(1).0).is_subset(&[table::EPOCH].into()));
+        assert!(tables_with(&s, account(1).0).is_subset(&[table::EPOCH.id.number].into()));
         let left = tables_with(&s, s.chat.0);
         match custodian_is_lost {
-            true => assert!(left.contains(&table::ERASE_QUEUE), "it must still be asked"),
-            false => assert_eq!(left, [table::CLEARED].into()),
+            true => assert!(left.contains(&table::ERASE_QUEUE.id.number), "it must still be asked"),
+            false => assert_eq!(left, [table::CLEARED.id.number].into()),
         }
     }
 }

@@ -105,7 +105,7 @@ pub fn entry_time_ahead_ms(cx: &Context, shard: &Shard) -> Result<Option<u64>> {
 }
 
 pub fn start_repair(led: &LedShard, workers: &Workers) {
-    let changes = led.1.group.signals().tables(&[table::META], CHECK_ENTRY_TIME_MS);
+    let changes = led.1.group.signals().tables(&[table::META.id], CHECK_ENTRY_TIME_MS);
     workers.add("repair-entry-time").woken_by(changes).spawn_fn(led, repair_entry_time);
 }
 

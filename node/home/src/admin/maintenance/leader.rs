@@ -41,7 +41,7 @@ struct Leadership {
 pub fn start(parts: &Parts, shard: &Shard, workers: &Workers) {
     let signals = shard.group.signals();
     let worker = workers.add("follow-leadership").woken_by([signals.leadership.wakeup(0)]);
-    worker.woken_by(signals.tables(&[table::META], RESTORE_MS)).spawn(Leadership {
+    worker.woken_by(signals.tables(&[table::META.id], RESTORE_MS)).spawn(Leadership {
         parts: parts.clone(),
         shard: shard.clone(),
         workers: workers.clone(),
@@ -89,7 +89,7 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
     // The workers must not read state from before this term.
     shard.read_index().await?;
     set_policy(cx, shard).await?;
-    let new_intents = shard.group.signals().tables(&[table::INTENT], OPENING_MS);
+    let new_intents = shard.group.signals().tables(&[table::INTENT.id], OPENING_MS);
     workers.add("resume-intents").woken_by(new_intents).spawn_fn(&with_keys, resume_intents);
     workers.add("sweep-rows").start_after(SWEEP_ROWS_EVERY).spawn_fn(&led, sweep_rows);
     clocks::start_repair(&led, &workers);
@@ -107,8 +107,8 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
 
 fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     let shares = outbox::Shares(data_keys.clone());
-    to.deliver(workers, "deliver-shares", (&[table::OUTBOX], OPENING_MS), shares);
-    to.deliver(workers, "abandon-keys", (&[table::ABANDONED], 0), outbox::Abandonments);
+    to.deliver(workers, "deliver-shares", (&[table::OUTBOX.id], OPENING_MS), shares);
+    to.deliver(workers, "abandon-keys", (&[table::ABANDONED.id], 0), outbox::Abandonments);
     // Only the tick starts these two: receipts should share proofs, and requests send the register.
     to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
     if to.shard.number == 0 {

@@ -33,9 +33,9 @@ pub fn start(parts: &Parts, workers: &Workers) {
     workers.add("expire-leases").woken_by([leased]).spawn_fn(cx, |cx| async move {
         Ok(cx.leases.sweep().map_or(Next::Idle, Next::within_ms))
     });
-    let counts = &[table::META, table::MOVE, table::KEY_COUNT, table::RETIRE_REQUEST];
+    let counts = &[table::META.id, table::MOVE.id, table::KEY_COUNT.id, table::RETIRE_REQUEST.id];
     let worker = workers.add("read-policy").woken_by([cx.custodian_news.wakeup(0)]);
-    let worker = worker.woken_by(changes(&[table::MOVE, table::POLICY], POLICY_MS));
+    let worker = worker.woken_by(changes(&[table::MOVE.id, table::POLICY.id], POLICY_MS));
     worker.woken_by(changes(counts, GAUGES_MS)).spawn_fn(cx, |cx| async move {
         cx.update_active_policy()?;
         Ok(Next::Idle)

@@ -37,21 +37,21 @@ const FIRST_READS_MS: u64 = 1_000;
 const REPAIR_MS: u64 = 5_000;
 
 pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &Workers) {
-    let commands = shard.group.signals().tables(&[table::MOVE, table::KEY_COUNT], POLL_MS);
+    let commands = shard.group.signals().tables(&[table::MOVE.id, table::KEY_COUNT.id], POLL_MS);
     workers
         .add("move-shares")
         .woken_by(commands)
         .spawn(MoveRunner((data_keys.clone(), shard.clone())));
     let read = cx.move_notes[shard.number as usize].lock().first_read.wakeup(FIRST_READS_MS);
     workers.add("record-first-reads").woken_by([read]).spawn_fn(led, record_first_reads);
-    let queued = shard.group.signals().tables(&[table::RETIRE_QUEUE], POLL_MS);
+    let queued = shard.group.signals().tables(&[table::RETIRE_QUEUE.id], POLL_MS);
     workers.add("give-up-lost-shares").woken_by(queued).spawn_fn(led, retire::give_up_lost);
 }
 
 pub fn start_queue(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
-    let changes = (&[table::RETIRE_QUEUE, table::MOVE][..], POLL_MS);
+    let changes = (&[table::RETIRE_QUEUE.id, table::MOVE.id][..], POLL_MS);
     to.deliver(workers, "retire-shares", changes, retire::OldShares::default());
-    let changes = (&[table::MISSING_SHARE][..], REPAIR_MS);
+    let changes = (&[table::MISSING_SHARE.id][..], REPAIR_MS);
     to.deliver(
         workers,
         "repair-shares",

@@ -1,6 +1,7 @@
 //! Signals that wake workers, among them those of a raft group's applied commands.
 
 use parking_lot::Mutex;
+use quorate_core::types::table::TableId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -163,8 +164,8 @@ impl ChangeSignals {
     }
 
     /// Listens to changes of these tables. See [`Signal::wakeup`].
-    pub fn tables(&self, tables: &[u8], delay_ms: u64) -> Vec<Wakeup> {
-        tables.iter().map(|table| self.tables[usize::from(*table)].wakeup(delay_ms)).collect()
+    pub fn tables(&self, tables: &[TableId], delay_ms: u64) -> Vec<Wakeup> {
+        tables.iter().map(|table| self.tables[usize::from(table.number)].wakeup(delay_ms)).collect()
     }
 
     /// Receives each report before its signals. A reader that lags must assume that all changed.

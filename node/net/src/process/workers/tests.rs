@@ -1,4 +1,5 @@
 use super::*;
+use quorate_core::types::table::{Nothing, Table};
 use quorate_protocol::api::operator::WorkerState;
 use tokio::sync::mpsc;
 
@@ -36,7 +37,8 @@ impl Script {
 #[tokio::test]
 async fn only_a_change_of_its_table_wakes_a_worker_also_during_a_step() {
     let (workers, changes) = (Workers::new(CancellationToken::new()), ChangeSignals::default());
-    let mut script = Script::start(workers.add("a").woken_by(changes.tables(&[7], 0)));
+    let table = Table::<(), Nothing>::new(7, "watched").id;
+    let mut script = Script::start(workers.add("a").woken_by(changes.tables(&[table], 0)));
     assert!(script.begins_within(SOON).await);
     changes.report(ChangedRows::of(&[vec![6], vec![7, 1]]));
     script.end(Some(Ok(Next::Idle))).await;

@@ -1,0 +1,623 @@
+//! Every table of a shard, with the owner, the backups and the expiry of its rows.
+//!
+//! [`rules`](super::rules) explains the choices, and `CONTRIBUTING.md` how to add a table. All
+//! times are entry times (see [`crate::apply`]).
+
+use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
+use super::{
+    ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeyList, KeySplitRow, Meta, OutboxRow,
+    PolicyRow, PrecedenceRow, RecordHead, RecordRow, ServiceRow,
+};
+use crate::backup::RestoreRow;
+use crate::backup::incarnation::Incarnation;
+use crate::command::RetiredKeyId;
+use crate::deletion::admin_list::RemovedRow;
+use crate::deletion::pending::PendingRow;
+use crate::deletion::rows::{
+    DeletionRow, EndingKeys, EraseQueue, ListPartRow, RekeyRow, RetiredRow,
+};
+use crate::deletion::timers::{Deadline, Timer};
+use crate::events::ChatEvent;
+use crate::limits::METADATA_MS_MAX;
+use crate::moves::state::{KeyClass, MoveRow, OldSharesRow};
+use crate::objects::placement::Placement;
+use crate::objects::{ObjectRef, ObjectRow, UploadRow};
+use crate::proofs::{ProofRow, ReceiptKey};
+use quorate_authz::deletion::ERASURE_LIFE_MS;
+use quorate_authz::deletion::pending::PENDING_MS;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::{IssuedInvite, Member, MembershipDelta, Succession};
+use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
+    PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+};
+use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::backup::{ChatLoss, DeletionCursor};
+use quorate_protocol::erasure::EraseOutcome;
+use quorate_protocol::peer::{DisclosureSeen, Receipt, SealSession};
+use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
+use std::collections::BTreeSet;
+
+/// How long a custodian may be down and still get the statements that no backup has.
+const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
+/// How long the report of a restore is kept.
+const REPORT_MS: u64 = 30 * 24 * 3600 * 1000;
+
+/// Returns the declaration of the table that a stored key belongs to. It does not search.
+pub fn properties(key: &[u8]) -> Option<Properties> {
+    static BY_NUMBER: [Option<Properties>; 256] = {
+        let (mut all, mut tables) = ([None; 256], TABLES);
+        while let [table, others @ ..] = tables {
+            all[table.id.number as usize] = Some(table.properties);
+            tables = others;
+        }
+        all
+    };
+    BY_NUMBER[usize::from(*key.first()?)]
+}
+
+quorate_core::tables! {
+    /// All tables of a shard.
+    pub const TABLES: [Properties] from Rules;
+
+    // ---- The shard
+
+    /// The clock, the policy in use, and counters.
+    pub META: Table<(), Meta> = Table::new(0x01, "meta"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Every policy that was ever set.
+    pub POLICY: Table<PolicyId, PolicyRow> = Table::new(0x02, "policy"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Service credentials, including revoked ones.
+    pub SERVICE: Table<ServiceId, ServiceRow> = Table::new(0x17, "service"), {
+        owner: Owner::shard("an operator enrols and revokes it"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The register of disclosures, by number. Only shard 0 has it.
+    pub DISCLOSURE: Table<u64, SignedDisclosure> = Table::new(0x43, "disclosure"), {
+        owner: Owner::shard("nobody may change the register"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The newest entry of the register in each custodian's log.
+    pub REGISTER_SEEN: Table<CustodianId, DisclosureSeen> = Table::new(0x44, "register-seen"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Everything that a sweep must end, by time.
+    pub TIMER: Table<(WallMs, Timer), Nothing> = Table::new(0x80, "timer"), {
+        owner: Owner::shard("it also ends rows and keys that outlive their chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+    /// Ranges of rows to drop: the first stored key, and the first one after the range.
+    pub GARBAGE: Table<Vec<u8>, Raw> = Table::new(0x67, "garbage"), {
+        owner: Owner::shard("it drops the rows of deleted chats and closed accounts"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Chats and their members
+
+    /// The chats that exist.
+    pub CHAT: Table<ChatId, ChatRow> = Table::new(0x03, "chat"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// A chat's chain, by number. The genesis is 0.
+    pub STATEMENT: Table<(ChatId, u64), Envelope> = Table::new(0x13, "statement"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// What reverts a chat's newest statement.
+    pub UNDO: Table<ChatId, MembershipDelta> = Table::new(0x14, "undo"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The role that a chat's next number is reserved for.
+    pub PRECEDENCE: Table<ChatId, PrecedenceRow> = Table::new(0x4c, "precedence"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// A chat's members, with the roles that its chain gave them.
+    pub MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x10, "member"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Invites that are neither revoked nor used up.
+    pub INVITE: Table<(ChatId, PublicKey), IssuedInvite> = Table::new(0x12, "invite"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The acting admin of each chat with a closed member.
+    pub SUCCESSION: Table<ChatId, Succession> = Table::new(0x79, "succession"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// When an account last stopped being an admin.
+    pub DEMOTED: Table<(ChatId, AccountId), WallMs> = Table::new(0xac, "demoted"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// When a member last left a chat or was removed.
+    pub DEPARTED: Table<ChatId, WallMs> = Table::new(0xad, "departed"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// When an open account was last removed from a chat.
+    pub LAST_REMOVAL: Table<ChatId, WallMs> = Table::new(0xae, "last-removal"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+
+    // ---- Accounts
+
+    /// The chats that an account is a member of.
+    pub ACCOUNT: Table<(AccountId, ChatId), Nothing> = Table::new(0x11, "account"), {
+        owner: Owner::custom("`accounts::close` updates each chat; it also goes with `MEMBER`"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// An account's newest statement that got its number here, with that number.
+    pub ACCOUNT_STATEMENT: Table<AccountId, (u64, Envelope)> =
+        Table::new(0x50, "account-statement"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The accounts that are closed.
+    pub CLOSED_ACCOUNT: Table<AccountId, Nothing> = Table::new(0x78, "closed-account"), {
+        owner: Owner::shard("a closed account stays closed"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Records
+
+    /// Messages and profiles.
+    pub RECORD: Table<(ChatId, MessageId), RecordRow> = Table::new(0x04, "record"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Describes each large record, so that its ciphertext need not be loaded.
+    pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHead> = Table::new(0x2d, "large-record"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The first result of each write.
+    pub IDEMPOTENCY: Table<(ChatId, DeviceId, String), IdempotencyRow> =
+        Table::new(0x09, "idempotency"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`sweep::idempotency`, after `IDEMPOTENCY_MS_MAX`"),
+    };
+    /// The idempotency keys that one command wrote. Its log index makes the key unique.
+    pub IDEMPOTENCY_TIME: Table<(WallMs, u64), KeyList> = Table::new(0x0a, "idempotency-time"), {
+        owner: Owner::shard("it is ordered by time, and expires within a week"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`sweep::idempotency`, after `IDEMPOTENCY_MS_MAX`"),
+    };
+    /// The number of a chat's edits and deletions.
+    pub EDIT_COUNT: Table<ChatId, u64> = Table::new(0x41, "edit-count"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// A chat's latest edits and deletions, by number.
+    pub EDIT: Table<(ChatId, u64), ChatEvent> = Table::new(0x40, "edit"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// When the timer of a message ends.
+    pub DEADLINE: Table<(ChatId, MessageId), Deadline> = Table::new(0x81, "deadline"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+    /// A copy of each row of [`TIMER`] that hides a message or object.
+    pub CHAT_TIMER: Table<(ChatId, WallMs, Timer), Nothing> = Table::new(0x8d, "chat-timer"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+
+    // ---- Large objects
+
+    /// Uploads in progress.
+    pub UPLOAD: Table<ObjectRef, UploadRow> = Table::new(0x18, "upload"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`objects::sweep`, when the upload expires"),
+    };
+    /// The idempotency key of an upload, an object, or a recently deleted one.
+    pub UPLOAD_KEY: Table<(ChatId, DeviceId, String), BlobId> = Table::new(0x19, "upload-key"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`remove::remove_object` sets a timer"),
+    };
+    /// When uploads expire. Time 0 marks an ended one whose chunk rows remain.
+    pub UPLOAD_TIME: Table<(WallMs, ObjectRef), Nothing> = Table::new(0x1a, "upload-time"), {
+        owner: Owner::custom("`objects::sweep`, after the last chunk"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`objects::sweep`, when the upload expires"),
+    };
+    /// The tag of each chunk's current version, by index.
+    pub CHUNK: Table<(ObjectRef, u32), RawArray<16>> = Table::new(0x1b, "chunk"), {
+        owner: Owner::custom("`objects::sweep`, after `objects::discard`"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Complete objects.
+    pub OBJECT: Table<ObjectRef, ObjectRow> = Table::new(0x1c, "object"), {
+        owner: Owner::custom("`remove::remove_object`, which also discards the chunks"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Each object's encrypted manifest.
+    pub MANIFEST: Table<ObjectRef, Raw> = Table::new(0x1d, "manifest"), {
+        owner: Owner::custom("`remove::remove_object`, which also discards the chunks"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// When a seen object is deleted, and its recipient's statement.
+    pub SEEN: Table<ObjectRef, (WallMs, Envelope)> = Table::new(0x82, "seen"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+    /// Whether chunks are on the nodes' disks or in a bucket.
+    pub PLACEMENT: Table<(), Placement> = Table::new(0x1e, "placement"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Epochs and their shares
+
+    /// Each epoch with the split of its current key.
+    pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+    };
+    /// The chats in which an epoch is being opened.
+    pub INTENT: Table<ChatId, Nothing> = Table::new(0x06, "intent"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The epochs that have less than their write margin.
+    pub UNDER_REPLICATED: Table<(ChatId, EpochNo), Nothing> =
+        Table::new(0x0c, "under-replicated"), {
+        owner: Owner::custom("`erasure::retire`, with the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The chat and epoch that each key id was used for.
+    pub KEY_SPLIT: Table<KeyId, KeySplitRow> = Table::new(0x0d, "key-split"), {
+        owner: Owner::shard("a key id must not be used again"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("a timer, a year after the key was retired or abandoned"),
+    };
+    /// The encapsulations that shares may be sealed under.
+    pub SESSION: Table<SessionId, SealSession> = Table::new(0x07, "session"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
+    };
+    /// When seal sessions expire.
+    pub SESSION_TIME: Table<(WallMs, SessionId), Nothing> = Table::new(0x0f, "session-time"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
+    };
+    /// Sealed shares that are not delivered yet.
+    pub OUTBOX: Table<(CustodianId, SessionId, KeyId), OutboxRow> = Table::new(0x08, "outbox"), {
+        owner: Owner::custom("`erasure::retire`, with the key"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
+    };
+    /// Shares that are neither confirmed nor in the outbox.
+    pub MISSING_SHARE: Table<(CustodianId, KeyId), MovedKey> = Table::new(0xd8, "missing-share"), {
+        owner: Owner::custom("`erasure::retire`, with the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Abandonments that a custodian has not confirmed, with each key's chat.
+    pub ABANDONED: Table<(CustodianId, KeyId), RawArray<{ ChatId::LEN }>> =
+        Table::new(0x0e, "abandoned"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Receipts
+
+    /// Custodians' receipts.
+    pub RECEIPT: Table<ReceiptKey, Receipt> = Table::new(0x0b, "receipt"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::like_receipts(),
+    };
+    /// The receipts without a proof.
+    pub UNPROVEN: Table<ReceiptKey, Nothing> = Table::new(0x48, "unproven"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::like_receipts(),
+    };
+    /// Inclusion proofs, by the size of their checkpoint and their first entry.
+    pub PROOF: Table<(CustodianId, u64, u64), ProofRow> = Table::new(0x49, "proof"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`receipts::sweep`, after `RECEIPT_MS_MAX`"),
+    };
+    /// When each row of [`PROOF`] was written.
+    pub PROOF_TIME: Table<(WallMs, CustodianId, u64, u64), Nothing> =
+        Table::new(0x4a, "proof-time"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`receipts::sweep`, after `RECEIPT_MS_MAX`"),
+    };
+
+    // ---- Deletions
+
+    /// Deletion statements, by signer.
+    pub DELETION: Table<(ChatId, AccountId, StatementHash), DeletionRow> =
+        Table::new(0x15, "deletion"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// Statements that repeat one of their signer's deletions, by date.
+    pub RETRIED_DELETION: Table<(ChatId, AccountId, WallMs, StatementHash), Envelope> =
+        Table::new(0x6f, "retried-deletion"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// The first id of each range that an account has hidden, by its last id.
+    pub HIDDEN: Table<(ChatId, AccountId, MessageId), MessageId> = Table::new(0x65, "hidden"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Where the content of a cleared or deleted chat ends.
+    pub CLEARED: Table<ChatId, ClearedRow> = Table::new(0x66, "cleared"), {
+        owner: Owner::shard("the id of a deleted chat is refused for ever"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Keys that later commands must retire, oldest first. The numbers make the key unique.
+    pub ENDING: Table<(WallMs, ChatId, u64, u64), EndingKeys> = Table::new(0x6d, "ending"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The epochs that hold former or refused revisions of a message.
+    pub FORMER_EPOCHS: Table<(ChatId, MessageId), BTreeSet<EpochNo>> =
+        Table::new(0x64, "former-epochs"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// An epoch's objects, and the records that were edited in it.
+    pub EPOCH_ITEM: Table<(ChatId, EpochNo, ListItem), Nothing> = Table::new(0x62, "epoch-item"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Epochs that need a new key, and that no statement could name yet.
+    pub UNNAMED_EPOCH: Table<(ChatId, EpochNo), Nothing> = Table::new(0x6c, "unnamed-epoch"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+
+    // ---- Pending deletions
+
+    /// Pending and cancelled deletions.
+    pub PENDING_DELETION: Table<(ChatId, StatementHash), PendingRow> =
+        Table::new(0xa8, "pending-deletion"), {
+        owner: Owner::shard("a pending deletion continues if its chat ends"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// When each pending deletion is due.
+    pub PENDING_DUE: Table<(ChatId, WallMs, StatementHash), Nothing> =
+        Table::new(0xa7, "pending-due"), {
+        owner: Owner::shard("a pending deletion continues if its chat ends"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
+    };
+    /// What a pending `clear` or `chat` hides, and how many later messages are deleted.
+    pub WITHHELD_CHAT: Table<(ChatId, ClearedRow, StatementHash), u64> =
+        Table::new(0xa9, "withheld-chat"), {
+        owner: Owner::shard("a pending deletion continues if its chat ends"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
+    };
+    /// Each message that a pending deletion hides, and the last id of its run.
+    pub WITHHELD_MESSAGE: Table<(ChatId, MessageId, StatementHash), MessageId> =
+        Table::new(0xa5, "withheld-message"), {
+        owner: Owner::shard("a pending deletion continues if its chat ends"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
+    };
+    /// Each object that a pending deletion hides.
+    pub WITHHELD_OBJECT: Table<(ObjectRef, StatementHash), Nothing> =
+        Table::new(0xa6, "withheld-object"), {
+        owner: Owner::shard("a pending deletion continues if its chat ends"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
+    };
+    /// How many of other people's messages and objects each deletion removed.
+    pub FOREIGN_DELETED: Table<(ChatId, WallMs, StatementHash), usize> =
+        Table::new(0xaa, "foreign-deleted"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(PENDING_MS),
+    };
+    /// Pending deletions and cancellations, which every custodian must get.
+    pub ANNOUNCED: Table<u64, Envelope> = Table::new(0xab, "announced"), {
+        owner: Owner::shard("custodians must get it even if the chat has ended"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(ERASURE_LIFE_MS),
+    };
+
+    // ---- The admin list
+
+    /// Describes each text that is or was on the list.
+    pub REMOVED: Table<(ChatId, MessageId, Revision), RemovedRow> = Table::new(0x83, "removed"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// The texts on the list.
+    pub REMOVED_TEXT: Table<(ChatId, MessageId, Revision), RecordRow> =
+        Table::new(0x84, "removed-text"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`admin_list::keep` sets a timer"),
+    };
+    /// The texts that have no admin key yet.
+    pub UNSEALED: Table<(ChatId, EpochNo, MessageId, Revision), RecordHead> =
+        Table::new(0x85, "unsealed"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`admin_list::keep` sets a timer"),
+    };
+    /// The splits of admin keys that are not retired.
+    pub ADMIN_KEY: Table<RetiredKeyId, EpochRow> = Table::new(0x86, "admin-key"), {
+        owner: Owner::custom("`admin_list::clear`, which retires the key"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+
+    // ---- Replacing and destroying keys
+
+    /// The removals from each epoch, and the replacement of its key.
+    pub REKEY: Table<(ChatId, EpochNo), RekeyRow> = Table::new(0x60, "rekey"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+    };
+    /// When collection windows end.
+    pub REKEY_DUE: Table<(WallMs, ChatId, EpochNo), Nothing> = Table::new(0x61, "rekey-due"), {
+        owner: Owner::custom("`rekey::end_epoch`"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The parts of each list of record keys, by their last item.
+    pub KEY_LIST: Table<(KeyId, ListItem), ListPartRow> = Table::new(0x63, "key-list"), {
+        owner: Owner::custom("`erasure::retire`, with the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The keys that custodians must destroy, or have destroyed.
+    pub RETIRED: Table<RetiredKeyId, RetiredRow> = Table::new(0x68, "retired"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+    };
+    /// The time of each retirement that a voter may lack.
+    pub UNREPLICATED: Table<(LogIndex, RetiredKeyId), WallMs> = Table::new(0x69, "unreplicated"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::without_log_index(),
+        expiry: Expiry::never(),
+    };
+    /// The time of each retirement that the newest backup lacks.
+    pub AWAITS_BACKUP: Table<(LogIndex, RetiredKeyId), WallMs> =
+        Table::new(0xb0, "awaits-backup"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::without_log_index(),
+        expiry: Expiry::never(),
+    };
+    /// The retired keys that each custodian must be asked about.
+    pub ERASE_QUEUE: Table<(CustodianId, EraseQueue, RetiredKeyId), Nothing> =
+        Table::new(0x6a, "erase-queue"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Each custodian's latest answer about a retired key.
+    pub ERASE_ANSWER: Table<(KeyId, CustodianId), EraseOutcome> =
+        Table::new(0x6b, "erase-answer"), {
+        owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+    };
+    /// Keys that were split after the restored backup.
+    pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Nothing> = Table::new(0xb3, "orphan"), {
+        owner: Owner::shard("custodians must still destroy the key"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Moves
+
+    /// The latest move.
+    pub MOVE: Table<(), MoveRow> = Table::new(0x90, "move"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The number of live keys in each class.
+    pub KEY_COUNT: Table<KeyClass, u64> = Table::new(0x91, "key-count"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Who may still hold old shares of each batch.
+    pub OLD_SHARES: Table<Generation, OldSharesRow> = Table::new(0x92, "old-shares"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The request to destroy a batch's old shares.
+    pub RETIRE_REQUEST: Table<Generation, RetireRequest> = Table::new(0x93, "retire-request"), {
+        owner: Owner::shard("custodians must still destroy the old shares"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The batches whose request each custodian must get.
+    pub RETIRE_QUEUE: Table<(CustodianId, Generation), CustodianId> =
+        Table::new(0x94, "retire-queue"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+
+    // ---- Backups and restores
+
+    /// The rows of [`DELETION`] that a backup may lack.
+    pub RECENT_DELETION: Table<(LogIndex, ChatId, AccountId, StatementHash), Nothing> =
+        Table::new(0xb4, "recent-deletion"), {
+        owner: Owner::shard("custodians must get it even if the chat has ended"),
+        backup: Backup::omitted(),
+        expiry: Expiry::after_ms(RECENT_MS),
+    };
+    /// This cluster's part in takeovers.
+    pub INCARNATION: Table<(), Incarnation> = Table::new(0xbc, "incarnation"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+    /// The progress of the restore that made this shard.
+    pub RESTORE: Table<(), RestoreRow> = Table::new(0xb1, "restore"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+    /// The number of a chat's records in parts that the restore skipped.
+    pub SKIPPED_RECORDS: Table<ChatId, u64> = Table::new(0xb5, "skipped-records"), {
+        owner: Owner::shard("a restore also visits deleted chats"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+    /// The index and tag of each chunk that the restore skipped.
+    pub SKIPPED_CHUNK: Table<(ChatId, BlobId, u32, [u8; 16]), Nothing> =
+        Table::new(0xb6, "skipped-chunk"), {
+        owner: Owner::shard("a restore also visits deleted chats"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+    /// The last chat that the restore has compared with the custodians.
+    pub COMPARED_UNTIL: Table<(), ChatId> = Table::new(0xbd, "compared-until"), {
+        owner: Owner::shard("a restore also visits deleted chats"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
+    };
+    /// The last of a chat's deletions that the restore has repeated.
+    pub REPEATED_UNTIL: Table<ChatId, DeletionCursor> = Table::new(0xbe, "repeated-until"), {
+        owner: Owner::shard("a restore also visits deleted chats"),
+        backup: Backup::omitted(),
+        expiry: Expiry::after_ms(REPORT_MS),
+    };
+    /// The report of the restore.
+    pub LOSS: Table<ChatId, ChatLoss> = Table::new(0xb2, "loss"), {
+        owner: Owner::shard("it also reports deleted chats"),
+        backup: Backup::omitted(),
+        expiry: Expiry::after_ms(REPORT_MS),
+    };
+}
