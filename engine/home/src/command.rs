@@ -100,6 +100,92 @@ pub enum Command {
     Backup(BackupStep),
 }
 
+/// What the code around a command must know about the data in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Footprint {
+    /// Whether a nearly full disk refuses it. Removals, revocations and reads must still work.
+    pub adds_data: bool,
+    /// The key of the content in it.
+    ///
+    /// A refused command leaves that content in the raft log. `apply` notes this key, so that a later
+    /// deletion destroys it. Without that, a copy of deleted content would stay readable.
+    pub sealed_under: Option<KeyRef>,
+}
+
+impl Command {
+    /// Describes the command's data. Each new command or step must choose, so there is no `_` arm.
+    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    pub fn footprint(&self) -> Footprint {
+        let new_content = |key| Footprint { adds_data: true, sealed_under: Some(key) };
+        match self {
+            Self::WriteMessages(c) => new_content(c.key),
+            Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
+            Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
+            Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
+            Self::CreateChat(_) | Self::Backup(BackupStep::Restore(..)) => {
+                Footprint { adds_data: true, sealed_under: None }
+            }
+            Self::SetPolicy(_)
+            | Self::ChatStatement(_)
+            | Self::UndoStatement(_)
+            | Self::SealSessions(_)
+            | Self::EpochIntent(_)
+            | Self::EpochAcks(_)
+            | Self::Abandon(_)
+            | Self::AbandonAcks(_)
+            | Self::CloseEpoch(_)
+            | Self::Journal(_)
+            | Self::Sweep
+            | Self::Prove(_)
+            | Self::SetTimeBack
+            | Self::AccountStatement(_)
+            | Self::CloseAccount(_)
+            | Self::EndIfOrphaned(_)
+            | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
+            | Self::Register(RegisterStep::Enter(_) | RegisterStep::Witnessed(..))
+            | Self::Deletion(
+                DeletionStep::Record(_)
+                | DeletionStep::Pause(_)
+                | DeletionStep::Intent(_)
+                | DeletionStep::Switch { .. }
+                | DeletionStep::Replicated { .. }
+                | DeletionStep::Erased { .. }
+                | DeletionStep::DropGarbage
+                | DeletionStep::NotAbandoned(_)
+                | DeletionStep::Retry(..)
+                | DeletionStep::Cancel(_),
+            )
+            | Self::Upload(
+                UploadStep::Stored(_)
+                | UploadStep::Complete(_)
+                | UploadStep::Abandon(_)
+                | UploadStep::Place(_),
+            )
+            | Self::Timer(
+                TimerStep::Seen { .. } | TimerStep::AdminKey { .. } | TimerStep::EndDue { .. },
+            )
+            | Self::Move(
+                MoveStep::Start(_)
+                | MoveStep::Pace(_)
+                | MoveStep::Attempt(_)
+                | MoveStep::Switch(_)
+                | MoveStep::Skip { .. }
+                | MoveStep::Proven(_)
+                | MoveStep::Revert(_)
+                | MoveStep::Retired(_)
+                | MoveStep::Finding(_),
+            )
+            | Self::Backup(
+                BackupStep::Begun { .. }
+                | BackupStep::Completed { .. }
+                | BackupStep::Disable
+                | BackupStep::EndWaits
+                | BackupStep::Incarnation(_),
+            ) => Footprint { adds_data: false, sealed_under: None },
+        }
+    }
+}
+
 /// A step of [`crate::moves`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveStep {

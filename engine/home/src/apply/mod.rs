@@ -25,15 +25,14 @@ mod services;
 mod sweep;
 mod timers;
 
-use crate::command::{BackupStep, Command, DeletionStep, Proposal, Reply, TimerStep};
+use crate::command::{BackupStep, Command, Proposal, Reply, TimerStep};
 use crate::limits::BATCH_ITEMS_MAX;
-use crate::objects::UploadStep;
 use crate::read;
 use crate::rows::{KvResult, Meta, table};
 use context::Context;
 use expiry::ExpiringKv;
 use quorate_core::types::kv::{Kv, Machine, Position};
-use quorate_protocol::peer::{KeyRef, SealSession};
+use quorate_protocol::peer::SealSession;
 
 /// An X-Wing encapsulation has 1,120 bytes.
 const ENCAPSULATED_BYTES_MAX: usize = 4096;
@@ -75,7 +74,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
     let now = before.time_ms.max(proposal.now_ms);
     let kv = &mut ExpiringKv::new(kv, now);
     let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
-    let sealed_under = sealed_under(&proposal.command);
+    let sealed_under = proposal.command.footprint().sealed_under;
     let reply = match proposal.command {
         Command::SetPolicy(c) => moves::set_policy(&mut cx, c)?,
         Command::Move(c) => moves::step(&mut cx, c)?,
@@ -122,17 +121,6 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         table::META.put(cx.kv, (), &cx.meta)?;
     }
     Ok(reply)
-}
-
-/// Returns the key of the content in a command. A refusal leaves that content in the raft log.
-fn sealed_under(command: &Command) -> Option<KeyRef> {
-    match command {
-        Command::WriteMessages(c) => Some(c.key),
-        Command::Deletion(DeletionStep::Edit(c, _)) => Some(c.key),
-        Command::ResealProfile(c) => Some(c.key),
-        Command::Upload(UploadStep::Begin(c)) => Some(c.key),
-        _ => None,
-    }
 }
 
 fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<Reply> {

@@ -16,9 +16,8 @@ use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
 use quorate_home::apply::preview;
-use quorate_home::command::{BackupStep, DeletionStep, Reply, TimerStep};
+use quorate_home::command::{Reply, TimerStep};
 use quorate_home::deletion::timers::any_due;
-use quorate_home::objects::UploadStep;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_net::workers::ChangeSignals;
@@ -157,7 +156,7 @@ impl Shard {
         while self.clock.mono() < self.held_until.load(Ordering::Relaxed) {
             sleep_ms(1).await;
         }
-        let needs_space = adds_data(&command);
+        let needs_space = command.footprint().adds_data;
         let bytes = Proposal { now_ms, command }.encode();
         let (index, reply) = self.proposals.propose(bytes, needs_space).await?;
         let reply = Reply::decode(&reply)
@@ -224,18 +223,6 @@ impl Shard {
     pub fn is_member(&self, chat: &ChatId, account: &AccountId) -> Result<bool> {
         Ok(self.view(|kv| read::member(kv, chat, account))?.is_some())
     }
-}
-
-/// Whether a nearly full disk refuses `command`. Removals, revocations and reads must still work.
-fn adds_data(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::CreateChat(_)
-            | Command::Backup(BackupStep::Restore(..))
-            | Command::WriteMessages(_)
-            | Command::Deletion(DeletionStep::Edit(..))
-            | Command::Upload(UploadStep::Begin(_))
-    )
 }
 
 /// Maps a chat to its shard. Shards hold equal, consecutive ranges of ids.
