@@ -8,7 +8,9 @@ mod names;
 use crate::storage::{self, VAULT_FILE, group_dir, snapshot};
 use crate::store::{redb, walk};
 use crate::wal;
+use quorate_core::migration::PROGRESS;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::table::TableId;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -27,12 +29,28 @@ pub enum DumpError {
 /// The size of all rows whose keys start with the same byte.
 #[derive(Default, serde::Serialize)]
 struct TableSize {
+    /// `None` if this version does not declare the table.
+    name: Option<&'static str>,
     rows: u64,
     key_bytes: u64,
     value_bytes: u64,
 }
 
-fn measure_tables(store: &Path) -> Result<BTreeMap<u8, TableSize>, KvError> {
+/// Returns the tables of the state machine that the directory `data` belongs to.
+fn declared_tables(data: &Path) -> Vec<TableId> {
+    let own = match is_custodian(data) {
+        true => Vec::from_iter(quorate_custody::TABLES.iter().map(|table| table.id)),
+        false => Vec::from_iter(quorate_home::rows::table::TABLES.iter().map(|table| table.id)),
+    };
+    [own, vec![PROGRESS.id]].concat()
+}
+
+/// Only a custodian has a vault.
+fn is_custodian(data: &Path) -> bool {
+    data.join(VAULT_FILE).exists()
+}
+
+fn measure_tables(store: &Path, declared: &[TableId]) -> Result<BTreeMap<u8, TableSize>, KvError> {
     let view = redb::read_only(store)?;
     if let Some(bytes) = view.meta()? {
         snapshot::AppliedState::decode(&bytes).map_err(|e| KvError(e.to_string()))?;
@@ -45,6 +63,9 @@ fn measure_tables(store: &Path) -> Result<BTreeMap<u8, TableSize>, KvError> {
         table.value_bytes += value.len() as u64;
         Ok(())
     })?;
+    for (number, size) in &mut tables {
+        size.name = declared.iter().find(|id| id.number == *number).map(|id| id.name);
+    }
     Ok(tables)
 }
 
@@ -52,7 +73,8 @@ fn format_tables(tables: &BTreeMap<u8, TableSize>) -> String {
     tables
         .iter()
         .map(|(t, n)| {
-            format!("\n  table {t}: {} rows, {} bytes", n.rows, n.key_bytes + n.value_bytes)
+            let (name, bytes) = (n.name.unwrap_or("unknown"), n.key_bytes + n.value_bytes);
+            format!("\n  table {t} ({name}): {} rows, {bytes} bytes", n.rows)
         })
         .collect()
 }
@@ -130,7 +152,7 @@ pub fn write(data: &Path, show: DumpOptions, out: &mut dyn Write) -> Result<(), 
     for group in storage::groups_in(data).map_err(read(data))? {
         let store = group_dir(data, group).join("state.redb");
         if store.exists() {
-            let (state, tables) = match measure_tables(&store) {
+            let (state, tables) = match measure_tables(&store, &declared_tables(data)) {
                 Ok(tables) => ("whole".to_owned(), tables),
                 Err(e) => (format!("not readable: {e}"), BTreeMap::new()),
             };
@@ -168,13 +190,11 @@ fn print_names(
         // If the output is closed, printing the error below fails and reports that.
         print(format!("  {value}"), value).map_err(|e| KvError(e.to_string()))
     };
-    let named = redb::read_only(store).map_err(KvError::from).and_then(|view| {
-        // Only a custodian has a vault.
-        match data.join(VAULT_FILE).exists() {
+    let named =
+        redb::read_only(store).map_err(KvError::from).and_then(|view| match is_custodian(data) {
             true => names::custodian(&*view, &mut each),
             false => names::home(&*view, &mut each),
-        }
-    });
+        });
     match named {
         Ok(()) => Ok(()),
         Err(e) => print(

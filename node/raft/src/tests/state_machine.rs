@@ -259,7 +259,8 @@ fn the_dump_shows_structure_and_no_content() {
     crate::dump::write(dir.path(), show, &mut out).unwrap();
     let text = String::from_utf8(out).unwrap();
     assert!(text.contains("entry 1-1-0 Command 20 bytes"), "{text}");
-    assert!(text.contains(&format!("table {}: 1 rows", b'e')), "{text}");
+    // The dump takes this directory for a home's, and uses the names of a home's tables.
+    assert!(text.contains(&format!("table {} (hidden): 1 rows", b'e')), "{text}");
     assert!(text.contains("whole, 2 rows"), "{text}");
     assert!(!text.contains("canary") && !text.contains(&hex::encode(&canary)), "{text}");
 }
