@@ -2,81 +2,79 @@
 //!
 //! They exist in builds with `debug_assertions` only. In release builds [`planted`] is the constant
 //! `false`, so the compiler removes the bug. The process that runs the engine chooses them once, at its start.
+//!
+//! Real code contains only a hook: a test of [`planted`] that skips a step, or one call into a
+//! module `planted` beside it, which has the fault's code. A fault that only falsifies replies to
+//! clients does not belong here, but in `jepsen/src/workload/planted.rs`.
 
 use crate::types::WallMs;
+use strum::{EnumString, VariantNames};
 
-/// Every planted fault.
-pub const PLANTED_FAULTS: &[&str] = &[
-    // A write is acknowledged before raft has committed it.
-    "acknowledge-before-commit",
-    // A follower skips an entry when it applies the log.
-    "apply-skips",
-    // A home serves a grant that comes without its secret.
-    "bare-grant-accepted",
-    // A custodian deals wrong shares when keys move.
-    "dealer-lies",
-    // A custodian destroys its share when it deals, before any new share is stored.
-    "destroyed-too-early",
-    // An edit leaves the former text readable: its key is never replaced.
-    "edit-keeps-former",
-    // The home asks custodians to destroy a key before the epoch has switched to its successor.
-    "erase-before-switch",
-    // Two key splits in one epoch: one custodian gets a share of another key.
-    "key-splits-mixed",
-    // The log reports an entry as flushed before fdatasync has returned.
-    "flush-not-awaited",
-    // A custodian ignores freezes when it releases shares.
-    "freeze-unchecked",
-    // A restarted node forgets the results stored under idempotency keys.
-    "idempotency-forgotten",
-    // Neither a freeze nor its age ends a lease.
-    "lease-outlives-freeze",
-    // A node keeps its lease of a key that a deletion replaced.
-    "lease-survives-switch",
-    // The list of record keys also contains those of deleted records.
-    "list-keeps-deleted",
-    // A custodian attests that it destroyed the old shares of moved keys, but keeps them.
-    "old-share-kept",
-    // A sealed share stays in the outbox after its custodian has stored it.
-    "outbox-kept",
-    // A page of history lacks its last message.
-    "page-cuts-last",
-    // A page of history contains a message twice.
-    "page-repeats",
-    // A page of history is in reverse order.
-    "page-reversed",
-    // The first custodian of a policy deals wrong shares, and no receiver notices.
-    "part-not-verified",
-    // A custodian answers auditors from its commitment, without opening the share.
-    "possession-from-notes",
-    // A new custodian signs a wrong check of the parts that it received.
-    "receiver-lies",
-    // An edit ignores the revision that it was based on.
-    "revision-ignored",
-    // A custodian releases or deals a wrong share, correctly sealed.
-    "share-altered",
-    // Every other release overwrites the log entry of the one before.
-    "share-before-entry",
-    // The home combines shares without checking their commitments.
-    "share-unchecked",
-    // The log never calls fdatasync.
-    "skip-fsync",
-    // A read does not ask the other nodes whether this one still leads.
-    "stale-read",
-    // A timeout is reported as a failure, although the write may have happened.
-    "timeout-as-failure",
-    // A home node ends timers by its own clock, without comparing it with the custodians'.
-    "timer-by-one-clock",
-    // A restarted node restores its state without tombstones.
-    "tombstone-forgotten",
-    // A raft vote is not stored.
-    "vote-not-kept",
-    // A write is acknowledged and dropped.
-    "write-dropped",
-];
+/// A planted fault. `QUORATE_PLANTED` takes its name in kebab case, such as `apply-skips`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, VariantNames)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Fault {
+    /// A follower skips an entry when it applies the log.
+    ApplySkips,
+    /// A home serves a grant that comes without its secret.
+    BareGrantAccepted,
+    /// A custodian deals wrong shares when keys move.
+    DealerLies,
+    /// A custodian destroys its share when it deals, before any new share is stored.
+    DestroyedTooEarly,
+    /// An edit leaves the former text readable: its key is never replaced.
+    EditKeepsFormer,
+    /// The home asks custodians to destroy a key before the epoch has switched to its successor.
+    EraseBeforeSwitch,
+    /// Two key splits in one epoch: one custodian gets a share of another key.
+    KeySplitsMixed,
+    /// The log reports an entry as flushed before fdatasync has returned.
+    FlushNotAwaited,
+    /// A custodian ignores freezes when it releases shares.
+    FreezeUnchecked,
+    /// A restarted node forgets the results stored under idempotency keys.
+    IdempotencyForgotten,
+    /// Neither a freeze nor its age ends a lease.
+    LeaseOutlivesFreeze,
+    /// A node keeps its lease of a key that a deletion replaced.
+    LeaseSurvivesSwitch,
+    /// The list of record keys also contains those of deleted records.
+    ListKeepsDeleted,
+    /// A custodian attests that it destroyed the old shares of moved keys, but keeps them.
+    OldShareKept,
+    /// A sealed share stays in the outbox after its custodian has stored it.
+    OutboxKept,
+    /// The first custodian of a policy deals wrong shares, and no receiver notices.
+    PartNotVerified,
+    /// A custodian answers auditors from its commitment, without opening the share.
+    PossessionFromNotes,
+    /// A new custodian signs a wrong check of the parts that it received.
+    ReceiverLies,
+    /// An edit ignores the revision that it was based on.
+    RevisionIgnored,
+    /// A custodian releases or deals a wrong share, correctly sealed.
+    ShareAltered,
+    /// Every other release overwrites the log entry of the one before.
+    ShareBeforeEntry,
+    /// The home combines shares without checking their commitments.
+    ShareUnchecked,
+    /// The log never calls fdatasync.
+    SkipFsync,
+    /// A read does not ask the other nodes whether this one still leads.
+    StaleRead,
+    /// A home node ends timers by its own clock, without comparing it with the custodians'.
+    TimerByOneClock,
+    /// A restarted node restores its state without tombstones.
+    TombstoneForgotten,
+    /// A raft vote is not stored.
+    VoteNotKept,
+}
+
+/// The name of every [`Fault`].
+pub const PLANTED_FAULTS: &[&str] = Fault::VARIANTS;
 
 #[cfg(debug_assertions)]
-static CHOSEN: std::sync::OnceLock<(Vec<String>, WallMs)> = std::sync::OnceLock::new();
+static CHOSEN: std::sync::OnceLock<(Vec<Fault>, WallMs)> = std::sync::OnceLock::new();
 
 /// Plants the comma-separated `names` in a process that started at `started_ms`.
 ///
@@ -85,36 +83,33 @@ static CHOSEN: std::sync::OnceLock<(Vec<String>, WallMs)> = std::sync::OnceLock:
 /// # Errors
 /// The first name that is not in [`PLANTED_FAULTS`].
 pub fn plant(names: &str, started_ms: WallMs) -> Result<(), String> {
-    let names: Vec<String> =
-        names.split(',').filter(|n| !n.is_empty()).map(str::to_owned).collect();
-    if let Some(unknown) = names.iter().find(|n| !PLANTED_FAULTS.contains(&n.as_str())) {
-        return Err(unknown.clone());
-    }
+    let names = names.split(',').filter(|name| !name.is_empty());
+    let faults = names.map(|name| name.parse().map_err(|_| name.to_owned()));
+    let faults = faults.collect::<Result<Vec<Fault>, String>>()?;
     #[cfg(debug_assertions)]
-    CHOSEN.get_or_init(|| (names, started_ms));
+    CHOSEN.get_or_init(|| (faults, started_ms));
     #[cfg(not(debug_assertions))]
-    let _ = started_ms;
+    let _ = (faults, started_ms);
     Ok(())
 }
 
-/// Whether the planted fault `name` is active in this process.
+/// Whether `fault` is active in this process.
 #[cfg(debug_assertions)]
-pub fn planted(name: &str) -> bool {
-    debug_assert!(PLANTED_FAULTS.contains(&name), "{name} is not in PLANTED_FAULTS");
-    CHOSEN.get().is_some_and(|(names, _)| names.iter().any(|n| n == name))
+pub fn planted(fault: Fault) -> bool {
+    CHOSEN.get().is_some_and(|(faults, _)| faults.contains(&fault))
 }
 
 /// Always `false`: release builds have no planted faults.
 #[cfg(not(debug_assertions))]
 #[inline(always)]
-pub const fn planted(_: &str) -> bool {
+pub const fn planted(_: Fault) -> bool {
     false
 }
 
 /// With `idempotency-forgotten`, whether a result stored at `at_ms` is older than this process.
 pub fn forgotten(at_ms: WallMs) -> bool {
     #[cfg(debug_assertions)]
-    return planted("idempotency-forgotten")
+    return planted(Fault::IdempotencyForgotten)
         && CHOSEN.get().is_some_and(|(_, started)| at_ms < *started);
     #[cfg(not(debug_assertions))]
     {

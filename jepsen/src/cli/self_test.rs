@@ -37,16 +37,16 @@ const fn planted(
     Planted { name, checkers, setup: Setup { workload, nemesis, time_s, rate, concurrency: 12 } }
 }
 
-/// The first three are found fastest.
+/// The first three are found fastest: two faults of the harness, and one of the nodes.
 const PLANTED: &[Planted] = &[
     planted("acknowledge-before-commit", &["lists"], "append", "none", (20, 40)),
     planted("write-dropped", &["lists"], "append", "none", (20, 40)),
+    planted("outbox-kept", &["recovery"], "append", "none", (20, 20)),
     planted("page-repeats", &["lists"], "append", "none", (20, 40)),
     planted("page-reversed", &["lists"], "append", "none", (20, 40)),
     planted("page-cuts-last", &["lists"], "append", "none", (20, 40)),
     planted("revision-ignored", &["linearizable-register"], "register", "none", (30, 100)),
     planted("key-splits-mixed", &["theft"], "append", "none", (20, 20)),
-    planted("outbox-kept", &["recovery"], "append", "none", (20, 20)),
     planted(
         "share-before-entry",
         &["audit-before-release", "releases-counted"],
@@ -212,7 +212,7 @@ pub(super) async fn self_test(args: &SelfTest) -> anyhow::Result<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::planted::PLANTED_FAULTS;
+    use crate::workload::planted::all_names;
 
     fn results(verdicts: &[(&str, Verdict)]) -> Results {
         let checkers =
@@ -241,7 +241,7 @@ mod tests {
         let elsewhere = ["share-altered", "possession-from-notes", "dealer-lies", "receiver-lies"];
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere);
         let named: std::collections::BTreeSet<&str> = named.collect();
-        assert_eq!(named, PLANTED_FAULTS.iter().copied().collect());
+        assert_eq!(named, all_names().into_iter().collect());
         assert_eq!(named.len(), PLANTED.len() + elsewhere.len(), "a fault is listed twice");
     }
 }

@@ -27,16 +27,15 @@ use crate::history::History;
 pub use crate::machine::say;
 use crate::machine::{done, process::binary};
 use crate::verdict::Verdict;
-use crate::workload::Environment;
 use crate::workload::client::log::LogReader;
 use crate::workload::client::{Connector, open_keystore};
+use crate::workload::{Environment, planted};
 use crate::{nemesis, store, workload};
 use anyhow::{Context, ensure};
 use checkpoints::CheckpointPoller;
 use clap::Args;
 use clients::Clients;
 use judge::Observations;
-use quorate_core::planted::PLANTED_FAULTS;
 use recorder::Recorder;
 use records::Records;
 use serde::Serialize;
@@ -186,9 +185,9 @@ impl Spec {
         )?;
         self.nemesis.iter().try_for_each(|name| nemesis::find(name).map(drop))?;
         topology::with_addresses(&topology::find(&self.common.topology)?)?;
-        let planted = self.common.env.iter().filter(|(name, _)| name == "QUORATE_PLANTED");
-        let mut planted = planted.flat_map(|(_, names)| names.split_terminator(','));
-        planted.try_for_each(|name| known("planted fault", name, PLANTED_FAULTS))
+        let all = planted::all_names();
+        planted::chosen_names(&self.common.env)
+            .try_for_each(|name| known("planted fault", name, &all))
     }
 
     fn injects(&self, name: &str) -> bool {
@@ -311,7 +310,7 @@ async fn in_cluster(
         capture: spec.injects("theft") || common.capture,
         clocks: nemesis::needs(&spec.nemesis).contains(&"faketime")
             || workload::later_s(&spec.workload).is_some(),
-        env: common.env.clone(),
+        env: planted::env_for_nodes(&common.env),
     };
     say("starting the cluster");
     let (at, of) = (dir.to_owned(), spec.clone());
@@ -321,7 +320,7 @@ async fn in_cluster(
     let ca = std::fs::read(&home.ca).with_context(|| format!("read {}", home.ca.display()))?;
     let connector = Connector::new(&ca, Duration::from_secs(common.patience_s))?;
     let nodes: Vec<_> = home.nodes.iter().filter_map(|n| n.client).collect();
-    let workload = workload::find(&spec.workload, env)?;
+    let workload = planted::plant(workload::find(&spec.workload, env)?, &common.env);
     let first = nodes.first().context("the home has no node")?;
     let prepared = workload.prepare(&mut connector.client(*first)).await;
     prepared.with_context(|| format!("prepare {}", spec.workload))?;

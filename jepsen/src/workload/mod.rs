@@ -13,6 +13,7 @@ mod log;
 mod members;
 mod moves;
 mod orders;
+pub mod planted;
 mod register;
 mod set;
 

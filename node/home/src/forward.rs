@@ -18,7 +18,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use parking_lot::Mutex;
-use quorate_core::planted::planted;
 use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
 use quorate_net::clock::NodeClock;
@@ -183,7 +182,6 @@ impl Home {
         let deadline = parts.cx.clock.mono() + OPERATION_MS_MAX;
         let shard = parts.cx.shards.get(number as usize);
         let shard = shard.ok_or_else(|| invalid(format!("there is no shard {number}")))?;
-        let writes = writes && !planted("timeout-as-failure");
         let mut unknown = false;
         let mut hint = None;
         loop {

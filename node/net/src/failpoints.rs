@@ -65,8 +65,3 @@ pub(crate) fn record_exchange(service: u16, request: &[u8], reply: &[u8]) {
         file.write_all(line.as_bytes()).ok()
     });
 }
-
-/// True once in `one_in` calls on average, for planted faults that show only sometimes.
-pub fn sometimes(one_in: u32) -> bool {
-    cfg!(debug_assertions) && rand::random_range(0..one_in) == 0
-}

@@ -12,8 +12,8 @@
 //! Leaders also filter such a node's replies, which openraft would treat as a fatal storage bug.
 
 use super::{GroupId, LeaderId, LogId};
+use crate::planted;
 use parking_lot::Mutex;
-use quorate_core::planted::planted;
 use quorate_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,11 +101,6 @@ pub struct Acknowledged {
     known: Mutex<PeerProgress>,
 }
 
-/// Detection is off for planted faults whose data loss the chaos checkers must find.
-fn detection_enabled() -> bool {
-    !(planted("skip-fsync") || planted("flush-not-awaited") || planted("vote-not-kept"))
-}
-
 impl Acknowledged {
     pub fn new(cluster: &str, own: NodeId, standing: Standing) -> Self {
         Self {
@@ -175,7 +170,7 @@ impl Acknowledged {
             let has = *has.get(&group)?;
             has.lacks(&had).then_some(Rollback { group, had, has })
         });
-        let lost = lost.filter(|_| detection_enabled());
+        let lost = lost.filter(|_| !planted::loses_data());
         match lost {
             Some(why) => self.mark(node, why),
             None => {
@@ -257,7 +252,7 @@ impl Acknowledged {
         has: Option<LogId>,
     ) -> Option<Rollback> {
         let end = |log| LogEnd { log, leader: None };
-        let had = had.filter(|_| detection_enabled())?;
+        let had = had.filter(|_| !planted::loses_data())?;
         let why = Rollback { group, had: end(Some(had)), has: end(has) };
         metrics::counter!("quorate_raft_answers_refused_total").increment(1);
         self.mark(node, why);

@@ -13,6 +13,7 @@ pub mod group;
 pub mod membership;
 mod migrate;
 mod network;
+mod planted;
 mod processes;
 mod reclaim;
 pub mod recover;

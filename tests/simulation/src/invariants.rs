@@ -3,6 +3,7 @@
 use crate::deployment::{DAY_MS, HOME, HOUR_MS, Reply, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
+use crate::planted;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
@@ -138,6 +139,7 @@ impl World {
                 false => self.read_chat(creator, chat),
             };
             let of_chat = &mut self.model.chats[chat];
+            let reply = planted::cut_last(reply, &of_chat.items);
             let mut kept = of_chat.items.iter().filter(|item| item.fate == Fate::Kept);
             if let Some(item) = kept.find(|item| !reply.text.contains(&item.text)) {
                 let why = if reply.is_done { "it is missing".into() } else { reply.last_line() };

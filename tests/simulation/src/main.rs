@@ -13,6 +13,7 @@ mod invariants;
 mod known;
 mod model;
 mod plan;
+mod planted;
 mod run;
 mod runner;
 mod world;

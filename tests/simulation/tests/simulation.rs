@@ -20,7 +20,7 @@ const fn failpoint(invariant: &'static str, points: &'static str, steps: &'stati
 }
 
 const DURABILITY: Planted =
-    planted("durability", "page-cuts-last", "send 1, send 1, send 1, send 1");
+    failpoint("durability", "simulation::page_cuts_last=return", "send 1, send 1, send 1, send 1");
 const DELETION: Planted = failpoint("deletion", "worker::replace-keys=return", "send 1, delete 1");
 const DELETED_CHAT: Planted = failpoint("deletion", "worker::erase-keys=return", "delete-chat 1");
 const PERMISSION: Planted = planted(

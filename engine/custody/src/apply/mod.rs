@@ -11,6 +11,7 @@ mod mandate;
 mod moves;
 mod officers;
 mod permit;
+mod planted;
 mod release;
 mod statements;
 mod store;
@@ -32,7 +33,6 @@ use crate::state::{epochs, tables};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
 use quorate_authz::officers::Floor;
 use quorate_authz::orders::COOL_OFF_MS_MIN;
-use quorate_core::planted::planted;
 use quorate_core::types::kv::{Kv, KvError, Machine, Position};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, WallMs};
@@ -225,13 +225,10 @@ impl Run<'_> {
             let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
             return Ok(Applied { entry, effect });
         }
-        let unrecorded = planted("share-before-entry")
-            && matches!(effect, Effect::Released(_))
-            && self.log.size().is_multiple_of(2);
-        let before = unrecorded.then(|| self.log.clone());
+        let restored = planted::log_to_restore(&self.log, &effect);
         let entry = self.log.append(self.kv, &draft.entry, &draft.openings)?;
-        if let Some(before) = before {
-            self.log = before;
+        if let Some(log) = restored {
+            self.log = log;
         }
         if let Effect::Released(granted) = &mut effect {
             granted.entry = entry;

@@ -1,7 +1,7 @@
 //! Records the steps that move shares: dealing, storing a new generation, retiring older ones.
 
 use super::officers::record_scope;
-use super::{Draft, Run};
+use super::{Draft, Run, planted};
 use crate::command::reply::Effect;
 use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes};
 use crate::state::budget::MOVE_BUDGET;
@@ -15,7 +15,7 @@ use crate::state::rows::{
 use crate::state::view::{self, FREEZES_MAX, Held};
 use crate::state::{epochs, tables};
 use quorate_authz::orders::StoredEpoch;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, HomeId, KeyId, PolicyId, WallMs};
 use quorate_log::{HexBytes, KeyOutcome};
@@ -155,11 +155,7 @@ impl Run<'_> {
                 *newest = batch.generation.max(*newest);
                 tables::SHARE.put(self.kv, key.key_id, &row)?;
             }
-            if planted("destroyed-too-early")
-                && let Held::Share(row) = view::share(self.kv, &key.key_id)?
-            {
-                self.destroy(draft, &key.key_id, Some(&row), TombstoneCause::Moved)?;
-            }
+            planted::destroy_too_early(self, draft, &key.key_id)?;
         }
         let dealt =
             |ShareRow { version, commitment, wrapped, epoch_ms: stored_ms, transcript, .. }| {
@@ -331,7 +327,7 @@ impl Run<'_> {
         }
         let outcome = if new.is_empty() { KeyOutcome::MovedAway } else { KeyOutcome::Retired };
         draft.key(&key.chat, key.key_id, outcome, None);
-        if planted("old-share-kept") {
+        if planted(Fault::OldShareKept) {
             return Ok(None);
         }
         let dealt_into = route.unfinished(self.kv, row, batch.generation)?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod departure;
 pub(crate) mod moves;
+mod planted;
 pub(crate) mod possession;
 
 use crate::command::reply::{Applied, Committed, Effect, Granted, ReleaseGranted};
@@ -22,7 +23,6 @@ use quorate_core::crypto::seal::{
 };
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::wrap::{unwrap, wrap};
-use quorate_core::planted::planted;
 use quorate_core::sharing::commitment_holds;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
@@ -417,9 +417,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
         let mut seal_one = |policy, version, wrapped: &Wrapped, commitment: &[u8; 32]| {
             let binding = place.binding(g.chat, g.key_id, g.purpose, policy);
             let mut share = unwrap_checked(keys, version, &binding, wrapped, commitment)?;
-            if planted("share-altered") {
-                share.0.expose_mut()[0] ^= 1;
-            }
+            planted::alter_released(&mut share);
             Some(lease.sender.seal(&binding, Some(&context), nonce(rng), &share))
         };
         let oldest = seal_one(g.policy, g.version, &g.wrapped, &g.commitment);

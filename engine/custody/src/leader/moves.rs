@@ -2,14 +2,13 @@
 
 use crate::command::reply::{Applied, Committed, Effect};
 use crate::command::{MoveStep, MovedShare, Wrapped};
-use crate::leader::{Place, WrappingKeys, check_keys, nonce, unwrap_checked};
+use crate::leader::{Place, WrappingKeys, check_keys, nonce, planted, unwrap_checked};
 use crate::state::moves::{MoveError, Route};
 use crate::state::view::Held;
 use quorate_authz::chain::most_reported;
 use quorate_core::crypto::seal::{RecipientKey, open_parts, parts_info, seal_parts};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::wrap::wrap;
-use quorate_core::planted::planted;
 use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::sharing::reshare::{self, Parts};
@@ -166,13 +165,7 @@ impl Mover<'_> {
                 None => _ = damaged.insert(key.key_id, KeyRefusal::Damaged),
             }
         }
-        let is_first = self.route.from.identities().keys().next() == Some(&self.place.custodian);
-        if planted("dealer-lies")
-            || planted("share-altered")
-            || planted("part-not-verified") && is_first
-        {
-            shares.iter_mut().for_each(|share| share.0.expose_mut()[0] ^= 1);
-        }
+        planted::alter_dealt(&mut shares, &self.place.custodian, &self.route.from);
         MoveRefusal::if_any(damaged).map(|()| shares)
     }
 
@@ -296,12 +289,7 @@ impl Mover<'_> {
         }
         let transcript = delivery.transcript().hash;
         let mut errors = reshare::errors(from.structure(), &parts, &transcript);
-        for error in errors.values_mut() {
-            error.0[0] ^= u8::from(planted("receiver-lies"));
-            if planted("part-not-verified") {
-                error.0.fill(0);
-            }
-        }
+        planted::alter_check(&mut errors);
         Ok(self.sign(&delivery.batch, Check { transcript, errors }))
     }
 

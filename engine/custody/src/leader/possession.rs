@@ -6,15 +6,14 @@
 //! The auditor has no shares and cannot verify a proof, but a home that obtains the key through a
 //! release can. Auditors use decoy chats of their own to catch a custodian that invents proofs.
 
-use crate::leader::{Place, WrappingKeys, open_row};
+use crate::leader::{Place, WrappingKeys, open_row, planted};
 use crate::state::rows::ShareRow;
 use crate::state::view::Held;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
-use quorate_core::planted::planted;
 use quorate_core::sharing::possession;
 use quorate_core::types::codec;
-use quorate_core::types::{AuditorId, CustodianId, DeploymentId, KeyId, Secret, Share, WallMs};
+use quorate_core::types::{AuditorId, CustodianId, DeploymentId, KeyId, WallMs};
 use quorate_log::{EntryRef, HexBytes};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::{Deserialize, Serialize};
@@ -155,11 +154,6 @@ impl PossessionAnswer {
     }
 }
 
-/// Planted fault: a custodian that lost a share computes the proof from its commitment.
-fn forged(row: &ShareRow) -> Option<Share> {
-    planted("possession-from-notes").then(|| Secret::from_slice(&row.commitment).map(Share))?
-}
-
 /// Checks each share and computes its proof. Only one share is unwrapped at a time.
 pub fn look_for(
     place: &Place,
@@ -169,7 +163,7 @@ pub fn look_for(
 ) -> Vec<ShareFound> {
     let one = |(key, held): &(KeyId, Held)| {
         let prove = |row: ShareRow| {
-            let share = open_row(place, keys, key, &row).or_else(|| forged(&row))?;
+            let share = open_row(place, keys, key, &row).or_else(|| planted::forged_share(&row))?;
             Some(HexBytes(possession(&nonce.0, key, &place.custodian, &share)))
         };
         let (found, proofs, destroyed) = match held {

@@ -14,7 +14,7 @@ use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Ros
 use quorate_authz::orders::{
     EPOCH_RUN_MS_MAX, Order, OrderScope, OrderState, ScopedEpoch, StoredEpoch, in_scope,
 };
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     AuditorId, ChatId, EpochNo, KeyEpoch, KeyId, NodeId, OrderId, PolicyId, WallMs,
@@ -210,7 +210,7 @@ pub(crate) fn frozen_among(
         return Ok(chats.collect());
     }
     let mut frozen = BTreeSet::new();
-    if !tables::FREEZE.all().any(kv)? || planted("freeze-unchecked") {
+    if !tables::FREEZE.all().any(kv)? || planted(Fault::FreezeUnchecked) {
         return Ok(frozen);
     }
     let all = has_freeze(kv, &FreezeScope::All)?;

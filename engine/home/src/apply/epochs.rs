@@ -15,7 +15,7 @@ use crate::rows::{
     SplitHistory, missing, table,
 };
 use quorate_core::crypto::labels;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{
     CustodianId, EPOCHS_MAX, EpochNo, KeyEpoch, KeyId, KeyPurpose, MessageId, codec,
 };
@@ -312,7 +312,7 @@ fn settle(
                     MovedKey { chat, epoch, key_id: *key_id, expires_ms, origin, generation: 0 };
                 add_missing(cx, custodian, &key)?;
             }
-            if !planted("outbox-kept") {
+            if !planted(Fault::OutboxKept) {
                 table::OUTBOX.delete(cx.kv, outbox_key)?;
                 cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
             }

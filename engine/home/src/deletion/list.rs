@@ -10,7 +10,7 @@ use quorate_core::crypto::message::record_keys::{
     ListBinding, ListItem, ListKey, PART_KEYS_MAX, RecordKey,
 };
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId,
@@ -172,7 +172,7 @@ impl Survivors {
             own.try_for_each(|(id, head)| add(Ciphertext::head(*id, head)))?;
         }
         let mut keys = std::mem::take(&mut opener.part);
-        if !planted("list-keeps-deleted") {
+        if !planted(Fault::ListKeepsDeleted) {
             keys.retain(|(item, _)| is_reused(item));
         }
         keys.append(&mut fresh);

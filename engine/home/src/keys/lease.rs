@@ -4,9 +4,10 @@
 //! the key type `K`: locked memory in a node, plain values in tests. Methods return the keys that
 //! they remove, and dropping them wipes them.
 
+use super::planted;
 use crate::feed::FreezeView;
 use crate::limits::LEASE_MS_MAX;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, EpochNo, KeyId, Mono, PolicyId};
 use quorate_protocol::peer::{Feed, KeyRef};
@@ -78,10 +79,7 @@ impl<K> LeaseTable<K> {
         Self {
             limits: LeaseLimits {
                 max: limits.max.max(1),
-                age_ms_max: match planted("lease-outlives-freeze") {
-                    true => LEASE_MS_MAX,
-                    false => limits.age_ms_max.min(LEASE_MS_MAX),
-                },
+                age_ms_max: planted::extend_lease(limits.age_ms_max.min(LEASE_MS_MAX)),
             },
             leases: BTreeMap::new(),
             order: BTreeMap::new(),
@@ -216,7 +214,7 @@ impl<K> LeaseTable<K> {
     }
 
     fn drop_unavailable(&mut self, now: Mono) -> Vec<K> {
-        if planted("lease-outlives-freeze") {
+        if planted(Fault::LeaseOutlivesFreeze) {
             return Vec::new();
         }
         // Most leases have the same policy and usable custodians, so cache the result.

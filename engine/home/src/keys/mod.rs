@@ -3,4 +3,5 @@
 pub mod feed;
 pub mod lease;
 pub mod opening;
+mod planted;
 pub mod quorum;

@@ -13,6 +13,7 @@
 //!
 //! The style of a protocol state machine without I/O follows Oxide's trust-quorum.
 
+use super::planted;
 use crate::command::{
     Command, Conflict, EpochAck, EpochIntent, KeySplitState, RekeyIntent, Reply, SealedLeaf,
     SealedRecordKey, SplitLeaf,
@@ -25,7 +26,6 @@ use crate::rows::{LeafRow, LeafState};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::seal::{self, SealError, Sender, ShareBinding};
 use quorate_core::crypto::subkeys;
-use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{
@@ -144,11 +144,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
     if !bool::from(again.ct_eq(&key)) {
         return Err(KeySplitError::SelfCheck);
     }
-    if planted("key-splits-mixed") {
-        let mut other = sharing::split(policy.structure(), &DataKey::generate(rng), rng)?;
-        shares.pop();
-        shares.extend(other.pop());
-    }
+    planted::mix_splits(&mut shares, policy, rng)?;
     let mut leaves = Vec::with_capacity(shares.len());
     for (custodian, share) in &shares {
         let commitment = sharing::commitment(&key_id, custodian, share);

@@ -104,6 +104,7 @@ impl Connector {
     }
 }
 
+#[derive(Clone)]
 pub struct Client(quorate_client::Client);
 
 impl Client {

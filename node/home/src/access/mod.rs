@@ -17,7 +17,7 @@ use quorate_authz::grant::{
 use quorate_authz::membership::ChatAction;
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, KeyEpoch, PublicKey, ServiceId};
 use quorate_home::apply::rights;
 use quorate_home::read;
@@ -151,7 +151,7 @@ pub fn check_secret(access: &Access, caller: &Caller, secret: Option<GrantSecret
         })) => return Ok(()),
         grant => grant?,
     };
-    if secret.is_some_and(|secret| secret.belongs_to(&grant)) || planted("bare-grant-accepted") {
+    if secret.is_some_and(|secret| secret.belongs_to(&grant)) || planted(Fault::BareGrantAccepted) {
         return Ok(());
     }
     let is_genuine = has_known_signer(access, &grant);

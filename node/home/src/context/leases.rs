@@ -4,7 +4,7 @@ use crate::error::{Result, not_done};
 use crate::shard::Clock;
 use parking_lot::Mutex;
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, DataKey, DeploymentId, KeyId};
 use quorate_home::deletion::Opener;
@@ -104,7 +104,7 @@ impl Leases {
     }
 
     pub fn remove_retired(&self, key_id: &KeyId) {
-        if planted("lease-survives-switch") {
+        if planted(Fault::LeaseSurvivesSwitch) {
             return;
         }
         let removed = self.table.lock().remove(key_id);

@@ -6,16 +6,16 @@ use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
 use quorate_authz::deletion::MandateRefusal;
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId};
+use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
 use quorate_home::deletion::later_statements::later_statements;
-use quorate_home::deletion::read::{answer, deletion, erasure, rekey, retired, retired_ids};
+use quorate_home::deletion::read::{answer, deletion, erasure, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
 use quorate_net::workers::Workers;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest, KeptReason};
-use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, to_custodian};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, to_custodian};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay before a key that the custodian has kept is sent again.
@@ -65,10 +65,10 @@ fn is_settled(best: &BestAnswers, key: &EraseKey) -> bool {
     best.get(&key.key_id).is_some_and(|(_, outcome)| progress(outcome) == Progress::Settled)
 }
 
-struct Eraser<'a> {
-    cx: &'a Context,
-    shard: &'a Shard,
-    custodian: CustodianId,
+pub(super) struct Eraser<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) shard: &'a Shard,
+    pub(super) custodian: CustodianId,
 }
 
 /// The retired keys in one stage of their destruction.
@@ -132,24 +132,6 @@ impl Queue for RetiredKeys {
     }
 }
 
-/// The planted fault `erase-before-switch`.
-pub async fn too_early(
-    cx: &Context,
-    shard: &Shard,
-    KeyRef { chat, key_id }: KeyRef,
-    epoch: EpochNo,
-) -> Result<()> {
-    let row = shard.view(|kv| rekey(kv, &chat, epoch))?;
-    let epoch = KeyEpoch::Content(epoch);
-    let key = EraseKey { epoch, key_id, successor: row.successor.map(|next| next.split.key_id) };
-    let (id, causes) =
-        (RetiredKeyId { chat, epoch, covers: 0, key_id }, row.pending.unwrap_or_default().causes);
-    for custodian in cx.transport.custodians().into_keys() {
-        Eraser { cx, shard, custodian }.ask(chat, Some(causes.clone()), vec![(id, key)]).await?;
-    }
-    Ok(())
-}
-
 impl Eraser<'_> {
     /// Sends one request for each chat and cause, and records the answers that are new.
     ///
@@ -207,7 +189,7 @@ impl Eraser<'_> {
     /// Presents one statement after the other, until the custodian accepts one for each key.
     ///
     /// Expired keys need none.
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         chat: ChatId,
         causes: Option<Vec<DeletionId>>,

@@ -5,6 +5,7 @@
 mod admin_keys;
 mod erase;
 mod hand_over;
+mod planted;
 mod rekey;
 
 use crate::context::{Context, LedShard};

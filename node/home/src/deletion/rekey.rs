@@ -1,6 +1,6 @@
 //! Replaces the keys of epochs whose collection window has ended.
 
-use super::{admin_keys, erase};
+use super::{admin_keys, planted};
 use crate::context::{LedShard, blocking};
 use crate::data_keys::DataKeys;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
-use quorate_core::planted::planted;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, Mono, WallMs};
 use quorate_home::command::{DeletionStep, EpochAck, Reply};
@@ -344,9 +343,7 @@ impl RekeyJob<'_> {
     }
 
     async fn switch(&self) -> Result<()> {
-        if planted("erase-before-switch") {
-            erase::too_early(&self.data_keys.cx, self.shard, self.old, self.epoch).await?;
-        }
+        planted::erase_too_early(&self.data_keys.cx, self.shard, self.old, self.epoch).await?;
         quorate_net::failpoint!("home::before_switch");
         let step = DeletionStep::Switch { chat: self.old.chat, epoch: self.epoch };
         match self.shard.propose(Command::Deletion(step)).await?.1 {

@@ -3,10 +3,8 @@
 use crate::access::{self, Author};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::write_records::{self, NewRecords};
-use crate::operations::{deletions, open_records};
+use crate::operations::{deletions, open_records, planted};
 use quorate_authz::grant::Grant;
-use quorate_core::planted::planted;
-use quorate_home::read;
 use quorate_protocol::api::{
     AppendMessages, Appended, EditMessage, GetMessage, ListMessages, Message, Page, Written,
 };
@@ -38,10 +36,7 @@ impl LeaderOperation for EditMessage {
         ShardRef::Chat(self.chat)
     }
     async fn run(mut self, leader: &Leader) -> Outcome<Self> {
-        if planted("revision-ignored") {
-            let row = leader.shard.view(|kv| read::record(kv, &self.chat, self.id))?;
-            self.revision = row.map_or(self.revision, |row| row.revision);
-        }
+        planted::ignore_revision(&leader.shard, &mut self)?;
         let (who, now) = (leader.writer(self.chat).await?, self.body.now);
         let (mandate, former) =
             deletions::command(&leader.cx, &who, self.chat, &self.body.former, now)?;

@@ -15,6 +15,7 @@ pub mod members;
 pub mod messages;
 pub mod objects;
 pub mod open_records;
+mod planted;
 pub mod statements;
 pub mod write_records;
 

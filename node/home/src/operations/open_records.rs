@@ -10,14 +10,12 @@ use crate::context::{Context, blocking};
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use quorate_authz::grant::Grant;
-use quorate_core::planted::planted;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{page_for, record_for};
 use quorate_home::rows::RecordRow;
 use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{Content, Message, Page};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +167,7 @@ pub fn load(
         let end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
         Ok(Some((page_for(kv, chat, reader, from..end, limit, read::records)?, end, row.next)))
     })?;
-    let (mut records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
+    let (records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
     // Small records have no row with their size. Together they have at most 512 KiB.
     let bytes: usize = records.iter().map(|(_, row)| row.sealed.len()).sum();
     if bytes > SMALL_READ_BYTES_MAX && turn.is_none() {
@@ -180,9 +178,6 @@ pub fn load(
         None if end < chat_end && turn.is_none() => return Ok(None),
         None => end,
     };
-    if planted("page-cuts-last") && records.len() > 3 {
-        records.pop();
-    }
     Ok(Some((records, (at < chat_end).then_some(at))))
 }
 
@@ -224,15 +219,6 @@ fn open_all(
         out.push(open(cx, key, chat, id, row)?);
     }
     metrics::counter!("quorate_home_records_read_total").increment(out.len() as u64);
-    if planted("page-reversed") && sometimes(10) {
-        out.reverse();
-    }
-    if planted("page-repeats")
-        && sometimes(10)
-        && let [.., last, again] = out.as_mut_slice()
-    {
-        again.content = last.content.clone();
-    }
     Ok(out)
 }
 

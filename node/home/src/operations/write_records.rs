@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::planted::planted;
 use quorate_core::types::{ChatId, DeploymentId, EpochNo, MessageId};
 use quorate_home::apply::{preview, rights};
 use quorate_home::command::{
@@ -25,7 +24,6 @@ use quorate_home::deletion::timers::Writing;
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
-use quorate_net::failpoints::sometimes;
 use quorate_protocol::api::{self, CONTENT_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, Written};
 use quorate_protocol::peer::KeyRef;
 use std::collections::btree_map::Entry;
@@ -242,17 +240,6 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
         let records = seal_all(cx, key, lease, first, group, &fresh).await?;
         let command = Command::WriteMessages(WriteMessages { key, first, records });
         quorate_net::failpoint!("home::before_write");
-        let early = planted("acknowledge-before-commit");
-        if early || planted("write-dropped") && sometimes(30) {
-            let at_ms = cx.clock.wall();
-            let made_up = |id| WriteResult { id, revision: 0, at_ms, repeat: Repeat::First };
-            let results: Vec<_> = (first..).take(fresh.len()).map(made_up).collect();
-            finish(group, 1, &fresh, &results);
-            if early {
-                tokio::spawn(async move { shard.propose_at(at_ms, command).await });
-            }
-            return Ok(());
-        }
         let (index, reply) = shard.propose(command).await?;
         quorate_net::failpoint!("home::after_write");
         match reply {

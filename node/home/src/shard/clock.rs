@@ -1,7 +1,7 @@
 //! The clocks of a home node.
 
 use parking_lot::Mutex;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::WallMs;
 use quorate_net::clock::NodeClock;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Clock {
 
     /// Returns the time if both the system clock and most custodians confirm it.
     pub(crate) fn undisputed(&self) -> Option<WallMs> {
-        if planted("timer-by-one-clock") {
+        if planted(Fault::TimerByOneClock) {
             return Some(self.node.system_ms());
         }
         let (now, agreed) = (self.wall(), self.offset_ms.lock().is_some());

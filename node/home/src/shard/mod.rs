@@ -12,7 +12,7 @@ use crate::context::locks::LockMap;
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
 use proposals::ProposalQueue;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
 use quorate_home::apply::preview;
@@ -190,7 +190,7 @@ impl Shard {
 
     /// See [`ShardGroup::read_index`].
     pub async fn read_index(&self) -> Result<u64> {
-        if planted("stale-read") {
+        if planted(Fault::StaleRead) {
             return Ok(0);
         }
         self.group.read_index().await

@@ -3,7 +3,7 @@
 use crate::error::{OperationError, Result, not_done};
 use crate::shard::{Leading, Members, Proposed, ShardGroup};
 use futures::future::BoxFuture;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_http::home_api::HomeError;
@@ -100,7 +100,7 @@ impl ShardGroup for Group {
     }
 
     fn is_cut_off(&self) -> bool {
-        Group::is_cut_off(self) && !planted("stale-read")
+        Group::is_cut_off(self) && !planted(Fault::StaleRead)
     }
 
     fn avoid_leading(&self, avoid: bool) {

@@ -4,12 +4,13 @@
 //! purges are synced with the next write. That is safe: the leader repeats a lost committed
 //! position, and a lost purge only leaves extra entries.
 
+use crate::planted;
 use crate::wal::{EntryHead, EntryKind, GroupWal, LogPos, WalError};
 use crate::{Command, Entry, LeaderId, LogId, TypeConfig, Vote};
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::codec;
 use std::fmt::Debug;
 use std::io;
@@ -144,7 +145,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        if planted("vote-not-kept") {
+        if planted(Fault::VoteNotKept) {
             return Ok(());
         }
         durably(|done| self.wal.set_vote(codec::encode(PAYLOAD_VERSION, vote), done)).await
@@ -165,14 +166,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries = entries.into_iter().map(encode_entry).collect::<io::Result<Vec<_>>>()?;
         self.wal.ready().await;
-        if planted("flush-not-awaited") {
-            callback.io_completed(Ok(()));
-            return Ok(self.wal.append(entries, Box::new(|_| {}))?);
-        }
         let done = Box::new(move |r: Result<(), WalError>| {
             callback.io_completed(r.map_err(io::Error::from));
         });
-        Ok(self.wal.append(entries, done)?)
+        Ok(self.wal.append(entries, planted::report_early(done))?)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {

@@ -7,6 +7,7 @@
 //! does not survive crashes. The file is written from a consistent view while applying continues.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
+use crate::planted;
 use crate::space::{Reservation, Space};
 use crate::store::{Changes, Store, StoreError, Txn, Usage, View, walk};
 use crate::wal::disk::create_dir_durably;
@@ -19,9 +20,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use quorate_core::migration;
-use quorate_core::planted::planted;
 use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
-use quorate_net::failpoints::sometimes;
 use quorate_net::workers::{ChangeSignals, ChangedRows};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -198,9 +197,7 @@ impl StateMachine {
             *inner.durable.lock() = Some(s.clone());
             *inner.file.lock() = Some((s, file));
         }
-        if planted("tombstone-forgotten") {
-            forget_tombstones(&*inner.store, &inner.state.lock())?;
-        }
+        planted::forget_tombstones(&*inner.store, &inner.state)?;
         let applied = inner.state.lock().applied.map(|l| l.index);
         if let (Some(purged), _) = inner.wal.bounds()
             && applied.is_none_or(|a| a < purged.index)
@@ -358,19 +355,6 @@ fn newest_snapshot(
     Ok(best)
 }
 
-/// Planted fault: acts as if a custodian's snapshot had omitted the tombstones.
-fn forget_tombstones(store: &dyn Store, state: &AppliedState) -> Result<(), StateError> {
-    let mut changes = Changes { meta: Some(state.encode()), ..Changes::default() };
-    walk::<KvError>(&*store.view()?, |key, _| {
-        // A home's keys with this number are longer, so they do not decode.
-        if quorate_custody::tables::TOMBSTONE.decode_key(key).is_ok() {
-            changes.rows.insert(key.to_vec(), None);
-        }
-        Ok(())
-    })?;
-    Ok(store.commit(changes, false)?)
-}
-
 impl MachineState {
     /// Reports a storage failure to the fatal handler and converts it for openraft.
     fn fatal<E: std::fmt::Display>(&self, what: &str) -> impl Fn(E) -> io::Error {
@@ -426,9 +410,7 @@ impl MachineState {
             let id = entry.log_id;
             replies.push(match &entry.payload {
                 EntryPayload::Blank => Reply::default(),
-                EntryPayload::Normal(_)
-                    if planted("apply-skips") && responder.is_none() && sometimes(100) =>
-                {
+                EntryPayload::Normal(_) if planted::skips_entry(responder.is_some()) => {
                     Reply::default()
                 }
                 EntryPayload::Normal(c) => {

@@ -14,10 +14,11 @@ use super::format::{
 use super::group::{Cell, GroupLog, Loc};
 use super::recovery::{LEDGER_FILE, segment_path};
 use super::{GroupId, Shared, WalError};
+use crate::planted;
 use crate::space::Reservation;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -313,11 +314,8 @@ impl Writer {
             &path(),
             std::io::Error::other("failpoint")
         )));
-        if planted("flush-not-awaited") {
-            // Widen the window in which the planted fault loses data.
-            std::thread::sleep(std::time::Duration::from_millis(150));
-        }
-        if !planted("skip-fsync") {
+        planted::delay_sync();
+        if !planted(Fault::SkipFsync) {
             self.file.sync_data().map_err(|e| WalError::io("sync", &path(), e))?;
         }
         self.durable = self.next_seq - 1;

@@ -23,7 +23,7 @@ use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
 
 /// A statement that its signer may carry out in the present state.
@@ -91,7 +91,7 @@ fn edit_and_delete(
             Ok(checked) => checked,
             Err(reply) => return Ok(Some(reply)),
         };
-        if planted("edit-keeps-former") {
+        if planted(Fault::EditKeepsFormer) {
             return Ok(None);
         }
         carry_out(cx, checked, former.now).map(|_| None)

@@ -1,7 +1,7 @@
 //! The collector's state machine. See the [module](super) for an overview.
 
 use crate::quorum::result::{NoQuorum, Quorum, is_temporary};
-use quorate_core::planted::planted;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::{CustodianId, Mono, PolicyId, Share};
@@ -322,7 +322,8 @@ impl KeyCollection {
     fn check(&self, custodian: &CustodianId, share: Share) -> ShareState {
         let key_id = &self.wanted.key.key_id;
         let valid = self.wanted.commitments.get(custodian).is_some_and(|c| {
-            planted("share-unchecked") || sharing::commitment_holds(key_id, custodian, &share, c)
+            planted(Fault::ShareUnchecked)
+                || sharing::commitment_holds(key_id, custodian, &share, c)
         });
         if valid { ShareState::Good(share) } else { ShareState::Lied }
     }

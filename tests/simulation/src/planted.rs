@@ -1,0 +1,19 @@
+//! A planted fault that only falsifies a reply, so that nodes need no code for it.
+
+use crate::deployment::Reply;
+use crate::model::{Fate, Item};
+
+fn is_planted() -> bool {
+    quorate_net::failpoint!("simulation::page_cuts_last", |_| true);
+    false
+}
+
+/// With the failpoint `simulation::page_cuts_last`, removes the newest item from a history.
+pub fn cut_last(mut history: Reply, items: &[Item]) -> Reply {
+    if is_planted()
+        && let Some(last) = items.iter().rfind(|item| item.fate == Fate::Kept)
+    {
+        history.text = history.text.replace(&last.text, "");
+    }
+    history
+}
