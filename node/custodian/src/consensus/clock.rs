@@ -6,7 +6,6 @@
 use crate::consensus::internal::to_node;
 use crate::custodian::Custodian;
 use crate::metrics::CLOCK_OFF;
-use crate::task_state::ClockState;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_net::clock::{Reading, agreed_offset, median_offset};
@@ -22,6 +21,17 @@ const LATE_WAIT: Duration = Duration::from_millis(50);
 /// The minimum interval between leadership transfers while only one peer answers.
 /// Two nodes that disagree cannot tell which clock is wrong.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
+
+/// The result of a clock comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockState {
+    /// The distance from the median of the peers' clocks.
+    pub off_ms: u64,
+    /// How many peers answered.
+    pub peers: usize,
+    /// A single-node cluster cannot check its clock.
+    pub alone: bool,
+}
 
 impl ClockState {
     /// Returns whether the clock is too far off to use.

@@ -2,9 +2,9 @@
 //!
 //! [`KnownPeers`] decides. This module gives it the facts, and stores it in the file `keys.peers`.
 
+use crate::custodian::open::{GROUP, OpenProblem};
 use crate::custodian::{Custodian, Inner};
 use crate::key_versions::vault::{VaultProblem, load_transfer_key};
-use crate::open::{GROUP, OpenProblem};
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::node_key::NodeKey;

@@ -2,8 +2,8 @@
 
 use crate::consensus::{Lead, SubmitError, busy, view};
 use crate::custodian::Custodian;
-use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{NodeId, WallMs};
 use quorate_custody::{Applied, Command, Committed, Effect};
 use std::collections::BTreeSet;
 
@@ -72,5 +72,9 @@ impl Custodian {
             Effect::Refused { reason } => Err(format!("{kind} was refused: {reason}")),
             effect => Ok(effect),
         }
+    }
+
+    pub(crate) fn now(&self) -> WallMs {
+        self.0.clock.now()
     }
 }

@@ -3,13 +3,12 @@
 //! A request that changes nothing is not proposed, because repetitions would fill the log.
 
 use crate::consensus::internal::{ask, to_node};
-use crate::consensus::{RequestResult, SubmitError, busy, invalid};
-use crate::custodian::{Custodian, TaskResult, ms};
-use quorate_authz::AuthorisedPeer;
-use quorate_custody::{AuditSigned, AuditedRow, Audits, Command, Effect, PrunedRow, RegisterTip};
+use crate::consensus::{RequestResult, SubmitError, busy};
+use crate::custodian::Custodian;
+use crate::options::{TaskResult, ms};
+use quorate_custody::{AuditSigned, Audits, Command, Effect};
 use quorate_http::audit::{AuditError, AuditResult};
 use quorate_log::publish::{Checkpoint, Note};
-use quorate_protocol::peer::{DisclosureRequest, DisclosureSeen};
 
 /// Limit for prune commands in one maintenance round.
 const PRUNE_STEPS_MAX: usize = 8;
@@ -64,48 +63,5 @@ impl Custodian {
             tracing::info!(kept_from = due.kept_from, "old log entries pruned");
         }
         Ok(())
-    }
-
-    /// Returns the latest signed audit and the latest pruning.
-    pub fn last_audit(&self) -> Result<(Option<AuditedRow>, Option<PrunedRow>), String> {
-        let read =
-            self.view(|kv| Ok((quorate_custody::audited(kv)?, quorate_custody::pruned(kv)?)));
-        read.map_err(|e| e.to_string())
-    }
-
-    /// Fails if entry `first` was pruned.
-    pub(crate) fn require_not_pruned(&self, first: u64) -> AuditResult<()> {
-        let pruned = self.view(quorate_custody::pruned);
-        let pruned = pruned.map_err(|e| AuditError::Unavailable(e.to_string()))?;
-        let Some(row) = pruned.filter(|p| first < p.kept_from) else {
-            return Ok(());
-        };
-        Err(AuditError::Pruned(format!(
-            "the entries before {} were pruned, after {} had signed an audit of the first {}; their hashes remain, so proofs are still valid",
-            row.kept_from, row.audit.name, row.audit.head.size
-        )))
-    }
-
-    /// Records the new tip of a home's disclosure register, if it follows the known one.
-    pub(crate) async fn disclosure(
-        &self,
-        who: &AuthorisedPeer,
-        r: DisclosureRequest,
-    ) -> RequestResult<Option<DisclosureSeen>> {
-        let read = || self.view(|kv| quorate_custody::register_row(kv, &r.home));
-        self.0.consensus.read_index().await?;
-        let known = read()?;
-        let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
-        let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
-        let Some(head) = next else {
-            return Ok(known);
-        };
-        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
-        let command = Command::Audits(Audits::Register(tip));
-        match self.submit(command).await?.into_value().effect {
-            Effect::Refused { reason } => Err(invalid(reason)),
-            Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
-            _ => Ok(read()?),
-        }
     }
 }

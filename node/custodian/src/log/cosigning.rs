@@ -10,12 +10,13 @@
 //! two custodians never wait for each other.
 
 use crate::consensus::{RequestResult, busy};
-use crate::custodian::{Custodian, TaskResult, ms};
-use crate::log::witness::Cosignature;
+use crate::custodian::Custodian;
+use crate::log::publish::SignedCheckpoint;
+use crate::log::waiting::CosignatureWaiters;
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
-use crate::statements::exchange::to_peer;
-use crate::task_state::{Cosigning, SignedCheckpoint};
+use crate::options::{TaskResult, ms};
 use crate::trust::PeerCustodian;
+use crate::trust::messages::{Cosignature, to_peer};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
@@ -51,6 +52,25 @@ const RENEW_AFTER: Duration = Duration::from_secs(600);
 const READER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Limit for waiting readers. Further ones are answered immediately.
 const READERS_MAX: usize = 16;
+
+pub(crate) struct Cosigning {
+    /// The term in which this leader compared its log with the witnesses, or 0.
+    pub term: AtomicU64,
+    pub others: Mutex<BTreeMap<CustodianId, WitnessState>>,
+    pub readers: Semaphore,
+    pub asked: CosignatureWaiters,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct WitnessState {
+    pub leader: Option<NodeId>,
+    /// The log size that the witness recorded last.
+    pub seen: Option<u64>,
+    /// The size and time of its last cosignature.
+    pub done: Option<(u64, tokio::time::Instant)>,
+    /// The time and reason of the last failure, and the number of consecutive failures.
+    pub failed: Option<(tokio::time::Instant, String, usize)>,
+}
 
 impl Default for Cosigning {
     fn default() -> Self {

@@ -6,29 +6,32 @@
 
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::custodian::Custodian;
-use crate::task_state::SignedCheckpoint;
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
-use quorate_authz::envelope::Envelope;
-use quorate_core::types::AuditorId;
+use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_custody::{PossessionAnswer, PossessionRequest};
-use quorate_http::audit::{AuditApi, AuditError, AuditResult};
-use quorate_http::registry::RegistryResult;
+use quorate_http::audit::{AuditError, AuditResult};
 use quorate_log::publish::{
-    Checkpoint, PathHashes, Tile, TileKind, WIDTH, WitnessRefusal, encode_bundle, log_name,
-    tile_hashes,
+    Checkpoint, Note, PathHashes, Tile, TileKind, WIDTH, encode_bundle, log_name, tile_hashes,
 };
-use quorate_log::{Log, NodeRows, entry_bytes, openings};
-use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
-use quorate_protocol::api::registry::AccountTip;
+use quorate_log::{Log, NodeRows, entry_bytes};
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Full tiles kept in memory, 8 KiB each.
 const TILES_KEPT_MAX: usize = 1_024;
+
+pub(crate) struct SignedCheckpoint {
+    pub checkpoint: Checkpoint,
+    /// Signed by the log key.
+    pub note: Note,
+}
+
+#[derive(Default)]
+pub(crate) struct Publisher {
+    pub head: RwLock<Option<Arc<SignedCheckpoint>>>,
+    pub full: Mutex<BTreeMap<Tile, Bytes>>,
+}
 
 impl Custodian {
     /// Returns the newest checkpoint, signing a new one if the log has grown.
@@ -53,7 +56,7 @@ impl Custodian {
         Ok(newest.clone().unwrap_or(head))
     }
 
-    async fn tile_bytes(&self, tile: Tile) -> AuditResult<Bytes> {
+    pub(crate) async fn tile_bytes(&self, tile: Tile) -> AuditResult<Bytes> {
         let size = self.publish().map_err(unavailable)?.checkpoint.size;
         if !tile.fits(size) {
             return Err(AuditError::Unknown(format!(
@@ -102,7 +105,7 @@ impl Custodian {
     }
 
     /// Runs a slow read on a blocking thread.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
@@ -111,9 +114,22 @@ impl Custodian {
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
         done.map_err(unavailable)
     }
+
+    /// Fails if entry `first` was pruned.
+    pub(crate) fn require_not_pruned(&self, first: u64) -> AuditResult<()> {
+        let pruned = self.view(quorate_custody::pruned);
+        let pruned = pruned.map_err(|e| AuditError::Unavailable(e.to_string()))?;
+        let Some(row) = pruned.filter(|p| first < p.kept_from) else {
+            return Ok(());
+        };
+        Err(AuditError::Pruned(format!(
+            "the entries before {} were pruned, after {} had signed an audit of the first {}; their hashes remain, so proofs are still valid",
+            row.kept_from, row.audit.name, row.audit.head.size
+        )))
+    }
 }
 
-fn unavailable(e: KvError) -> AuditError {
+pub(crate) fn unavailable(e: KvError) -> AuditError {
     AuditError::Unavailable(e.to_string())
 }
 
@@ -128,105 +144,4 @@ fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Bytes, KvError> {
     let range = tile.start()..tile.start() + u64::from(tile.width);
     let entries = range.map(one).collect::<Result<Vec<_>, _>>()?;
     Ok(encode_bundle(entries.iter().map(Vec::as_slice)).into())
-}
-
-impl AuditApi for Custodian {
-    fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
-        Box::pin(self.submit_restriction(statement))
-    }
-
-    fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
-        Box::pin(async move {
-            // After a power cut, an only node applies its last entries again when it elects itself.
-            // A smaller tree would look like a rollback. A locked node does not stand for election.
-            if self.0.open.load(Ordering::Acquire) && self.0.consensus.voters().len() == 1 {
-                let applied = self.0.consensus.read_index().await;
-                applied.map_err(|e| AuditError::Unavailable(e.to_string()))?;
-            }
-            self.served_checkpoint().await.map_err(unavailable)
-        })
-    }
-
-    fn add_checkpoint(
-        &self,
-        body: Bytes,
-    ) -> BoxFuture<'_, AuditResult<Result<String, WitnessRefusal>>> {
-        Box::pin(async move {
-            let answer = self.add_checkpoint_anywhere(body.into()).await;
-            answer.map_err(|e| AuditError::Unavailable(e.to_string()))
-        })
-    }
-
-    fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>> {
-        Box::pin(async move {
-            self.confirm_witnessed(&log).await.map_err(|e| AuditError::Unavailable(e.to_string()))
-        })
-    }
-
-    fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
-        let token = match AuditorToken::parse(token) {
-            Ok(token) => token,
-            Err(why) => return Ok(Err(why)),
-        };
-        let (admitted, now_ms) = self
-            .view(|kv| {
-                let now_ms = Log::load(kv)?.time_for(self.now());
-                Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
-            })
-            .map_err(unavailable)?;
-        let shown = AuditorContext {
-            deployment: &self.0.place.deployment,
-            custodian: &self.0.place.custodian,
-            admitted: admitted.as_ref(),
-            now_ms,
-        };
-        Ok(decide_auditor(&token, &shown).map(|()| *token.auditor()))
-    }
-
-    fn possession(
-        &self,
-        token: String,
-        asked: PossessionRequest,
-    ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>> {
-        Box::pin(async move { self.possession(&token, asked).await })
-    }
-
-    fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>> {
-        Box::pin(self.tile_bytes(tile))
-    }
-
-    fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>> {
-        Box::pin(async move {
-            let size = self.publish().map_err(unavailable)?.checkpoint.size;
-            let from = bundle.saturating_mul(WIDTH.into());
-            if from >= size {
-                return Err(AuditError::Unknown(format!(
-                    "bundle {bundle} is not in the tree of {size} entries"
-                )));
-            }
-            self.require_not_pruned(from)?;
-            let to = size.min(from + u64::from(WIDTH));
-            let read = move |kv: &dyn KvRead| {
-                let mut out = Vec::new();
-                for entry in from..to {
-                    let openings = openings(kv, entry)?;
-                    if !openings.is_empty() {
-                        out.push(EntryOpenings { entry, openings });
-                    }
-                }
-                Ok(out)
-            };
-            let entries = self.blocking(read).await?;
-            Ok(BundleOpenings { entries })
-        })
-    }
-
-    fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>> {
-        Box::pin(self.audit_signed_anywhere(note))
-    }
-
-    fn orders(&self) -> AuditResult<SubmittedOrders> {
-        let orders = self.view(quorate_custody::orders).map_err(unavailable)?;
-        Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect() })
-    }
 }

@@ -4,18 +4,27 @@
 
 use crate::custodian::Custodian;
 use crate::log::cosigning::{COSIGNING_LAG_WARN, WitnessLag};
-use crate::task_state::CosignatureWaiters;
 use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_custody::{WaitsFor, Witnesses};
+use quorate_net::workers::Signal;
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Longest wait for cosignatures. It is below the five seconds that homes wait for an answer.
 pub const COSIGNED_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Connects the requests that wait for cosignatures with the worker that collects them.
+#[derive(Default)]
+pub(crate) struct CosignatureWaiters {
+    pub waiting: AtomicUsize,
+    pub asked: Signal,
+    pub rounds: watch::Sender<u64>,
+}
 
 /// Counts one waiting request until it is dropped.
 struct WaitGuard<'a>(&'a CosignatureWaiters);

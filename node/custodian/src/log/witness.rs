@@ -6,6 +6,7 @@
 use crate::consensus::internal::{ask, to_node};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
 use crate::custodian::Custodian;
+use crate::trust::messages::Cosignature;
 use quorate_core::types::CustodianId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{Command, Effect, Witness};
@@ -15,9 +16,6 @@ use quorate_log::publish::{
 
 /// A checkpoint recorded this recently is cosigned again without a new commit.
 const FRESH_S: u64 = 60;
-
-/// The signature lines for a submitted checkpoint, or the refusal.
-pub(crate) type Cosignature = Result<String, WitnessRefusal>;
 
 impl Custodian {
     /// Cosigns a checkpoint that is consistent with the previous one. Anyone may submit it.

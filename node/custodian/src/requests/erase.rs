@@ -6,12 +6,10 @@ use crate::custodian::Custodian;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{
     Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, prepare_erase, purged_before,
 };
-use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -120,11 +118,6 @@ impl Custodian {
             in_vaults.extend(stored);
         }
         Ok(dropped.min(self.view(|kv| purged_before(kv, &in_vaults))?))
-    }
-
-    /// Returns a page of the erasures that are pending or were cancelled.
-    pub fn pending_erasures(&self, after: Option<KeyId>) -> Result<ErasuresView, KvError> {
-        self.view(|kv| quorate_custody::pending_erasures(kv, after, self.now()))
     }
 
     pub(crate) fn erasure_warnings(&self) -> Result<Vec<String>, KvError> {

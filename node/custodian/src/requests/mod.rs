@@ -3,9 +3,10 @@
 pub(crate) mod cache;
 pub(crate) mod departure;
 mod drill;
-mod erase;
-mod moves;
+pub(crate) mod erase;
+pub(crate) mod moves;
 pub(crate) mod pool;
 pub(crate) mod possession;
+pub(crate) mod readiness;
 pub(crate) mod service;
 pub(crate) mod takeover;

@@ -3,7 +3,7 @@
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::custodian::Custodian;
 use crate::requests::departure::ReleaseGuard;
-use crate::statements::exchange::to_peer;
+use crate::trust::messages::to_peer;
 use quorate_authz::AuthorisedPeer;
 use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};

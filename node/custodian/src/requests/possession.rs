@@ -5,20 +5,32 @@
 //! Scrubbing writes no log entry; `status` and the metrics show its results.
 
 use crate::consensus::{RequestResult, SubmitError};
-use crate::custodian::{Custodian, TaskResult};
+use crate::custodian::Custodian;
 use crate::metrics::UNSOUND;
+use crate::options::TaskResult;
 use quorate_authz::auditor::{AuditorRefusal, AuditorToken};
 use quorate_core::types::KeyId;
 use quorate_custody::{
     CheckPossession, Command, Effect, Held, PossessionAnswer, PossessionRequest, is_whole, look_for,
 };
 use quorate_http::audit::{AuditError, AuditResult};
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 /// The pause between two passes: one minute with the default tick.
 const REST_TICKS: u32 = 60;
 /// Limit for the damaged keys remembered per pass. Further ones are only counted.
 const NAMED_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct ScrubProgress {
+    /// The cursor of the current pass.
+    pub at: Option<quorate_custody::EpochKey>,
+    pub rest_until: Option<Instant>,
+    /// Keys whose shares are missing or damaged, in the current pass and in the previous one.
+    pub unsound: BTreeSet<KeyId>,
+    pub unsound_before: BTreeSet<KeyId>,
+}
 
 impl From<SubmitError> for AuditError {
     fn from(e: SubmitError) -> Self {

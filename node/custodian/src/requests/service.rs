@@ -1,8 +1,9 @@
 //! Answers the requests of homes, on the leader.
 
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
-use crate::custodian::{Custodian, DRILL_REQUESTS_MAX, REQUESTS_MAX, RETRY_MS};
+use crate::custodian::Custodian;
 use crate::metrics::refusal_label;
+use crate::options::{DRILL_REQUESTS_MAX, REQUESTS_MAX, RETRY_MS};
 use crate::requests::departure::ReleaseGuard;
 use crate::requests::pool::INLINE_SHARES_MAX;
 use crate::requests::{cache, drill};
@@ -15,23 +16,22 @@ use quorate_core::crypto::seal::{Receiver, RecipientPublic};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, codec};
 use quorate_custody::{
-    Command, Effect, KeyKind, LeaseSender, PreparedStore, StoreDecision, WrappingKeys, check_store,
-    finish_release, open_session, prepare_abandon, prepare_mandate_release, prepare_order_release,
-    prepare_release, prepare_store,
+    Audits, Command, Effect, KeyKind, LeaseSender, PreparedStore, RegisterTip, StoreDecision,
+    WrappingKeys, check_store, finish_release, open_session, prepare_abandon,
+    prepare_mandate_release, prepare_order_release, prepare_release, prepare_store,
 };
 use quorate_log::Log;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
 use quorate_protocol::peer::{
-    AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest, FEED_HOLD_MS,
-    Feed, PROTOCOL_VERSION, ReleaseReply, ReleaseRequest, SealSession, SealingKeyStatement,
-    ShareResult, StoreOutcome, StoreRequest,
+    AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest,
+    DisclosureRequest, DisclosureSeen, FEED_HOLD_MS, Feed, PROTOCOL_VERSION, ReleaseReply,
+    ReleaseRequest, SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
 };
 use quorate_protocol::request::Replied;
 use quorate_protocol::takeover::Takeovers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Attempts to store shares while the wrapping version keeps changing.
@@ -103,15 +103,8 @@ fn warn_of_refusals(who: &AuthorisedPeer, reply: &ReleaseReply) {
 }
 
 impl Custodian {
-    /// Answers a home's request. The reply counts as sent when this returns.
-    ///
-    /// A caller that sends replies over a network must use [`Self::home_service`].
-    pub async fn answer(&self, from: &PeerIdentity, request: CustodianRequest) -> CustodianReply {
-        self.answer_held(from, false, request).await.0
-    }
-
     /// A reply with shares comes with a guard, which delays confirming freezes until it is sent.
-    async fn answer_held(
+    pub(crate) async fn answer_held(
         &self,
         from: &PeerIdentity,
         is_drill: bool,
@@ -350,17 +343,6 @@ impl Custodian {
         Ok(self.0.pool.run_in_background(move || this.view(read)).await.map_err(busy)??)
     }
 
-    fn ready(&self) -> RequestResult<()> {
-        let lead = self.require_leader()?;
-        if !self.unlocked() {
-            return Err(busy("locked: the custodian's operators must unlock this node"));
-        }
-        if self.0.ready_term.load(Ordering::Acquire) != lead.term {
-            return Err(busy("the new leader is checking its keys"));
-        }
-        Ok(())
-    }
-
     fn authorise(
         &self,
         from: &PeerIdentity,
@@ -555,6 +537,29 @@ impl Custodian {
                 retry_ms,
             }),
             other => Err(unexpected(other).into()),
+        }
+    }
+
+    /// Records the new tip of a home's disclosure register, if it follows the known one.
+    pub(crate) async fn disclosure(
+        &self,
+        who: &AuthorisedPeer,
+        r: DisclosureRequest,
+    ) -> RequestResult<Option<DisclosureSeen>> {
+        let read = || self.view(|kv| quorate_custody::register_row(kv, &r.home));
+        self.0.consensus.read_index().await?;
+        let known = read()?;
+        let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
+        let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
+        let Some(head) = next else {
+            return Ok(known);
+        };
+        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
+        let command = Command::Audits(Audits::Register(tip));
+        match self.submit(command).await?.into_value().effect {
+            Effect::Refused { reason } => Err(invalid(reason)),
+            Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
+            _ => Ok(read()?),
         }
     }
 }

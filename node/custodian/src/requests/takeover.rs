@@ -2,8 +2,9 @@
 
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::custodian::Custodian;
-use crate::statements::exchange::{EXCHANGE_EVERY, to_peer};
+use crate::statements::exchange::EXCHANGE_EVERY;
 use crate::trust::PeerCustodian;
+use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_core::types::{CustodianId, HomeId};
 use quorate_custody::{Command, HomeCluster, takeovers};

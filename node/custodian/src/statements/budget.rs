@@ -4,20 +4,66 @@
 //! next round. So do those of a peer that does not answer. Budgets are kept by peer and cause, so
 //! that one peer's reports cannot use up the time for another's.
 
-use super::exchange::{PAYLOADS_BYTES_MAX, to_peer};
+use super::exchange::PAYLOADS_BYTES_MAX;
+use crate::consensus::internal::Report;
 use crate::custodian::Custodian;
-use crate::task_state::{Cause, PeerBudgets, SavedPages};
 use crate::trust::PeerCustodian;
+use crate::trust::messages::to_peer;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{CustodianId, codec};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const BUDGET: Duration = Duration::from_secs(2);
 /// How long the pages of an interrupted comparison are used after the last one arrived.
 const SAVED_FOR: Duration = Duration::from_secs(60);
+
+/// The time that peers have cost the current round of the exchange.
+#[derive(Default)]
+pub(crate) struct PeerBudgets {
+    pub spent: BTreeMap<(CustodianId, Cause), Duration>,
+    pub turn: ChainTurn,
+    pub saved: BTreeMap<CustodianId, SavedPages>,
+}
+
+/// Why a chain is compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    Report(CustodianId),
+    /// A blocking set was ahead. One peer cannot add such chains, so it cannot spend this budget.
+    Behind {
+        of_chat: bool,
+    },
+    /// An earlier round left it open for another reason.
+    Recheck {
+        of_chat: bool,
+    },
+}
+
+/// The comparison of one chain.
+#[derive(Default)]
+pub(crate) struct ChainTurn {
+    pub reporters: BTreeSet<CustodianId>,
+    /// Whether [`Cause::Behind`] applies to the peers that did not report the chain.
+    pub is_behind: bool,
+    pub skipped: BTreeSet<CustodianId>,
+    /// The sum of the waits for answers.
+    pub waited: Duration,
+    /// The size of each peer's statements.
+    pub bytes: BTreeMap<CustodianId, usize>,
+}
+
+/// One peer's answers about one chain, by their first position.
+pub(crate) struct SavedPages {
+    pub chain: ChainId,
+    pub pages: BTreeMap<u64, Vec<Envelope>>,
+    pub bytes: usize,
+    /// When the last one arrived.
+    pub at: tokio::time::Instant,
+    pub is_interrupted: bool,
+}
 
 impl PeerBudgets {
     pub(super) fn begin_round(&mut self) {

@@ -3,8 +3,9 @@
 //! Signatures are verified before proposing, so forged statements leave no log entry. `apply`
 //! decides everything else.
 
-use crate::consensus::{RequestResult, SubmitError, invalid};
-use crate::custodian::{Custodian, RETRY_MS};
+use crate::consensus::{RequestResult, SubmitError, busy, invalid};
+use crate::custodian::Custodian;
+use crate::options::RETRY_MS;
 use futures::future::BoxFuture;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
@@ -14,7 +15,7 @@ use quorate_authz::standing::DeviceStanding;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, CustodianId, Outcome, StatementHash};
+use quorate_core::types::{AccountId, ChatId, CustodianId, Outcome, StatementHash};
 use quorate_custody::{ChainTip, Chained, Command, Effect};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use quorate_log::EntryRef;
@@ -389,6 +390,25 @@ impl Custodian {
         let found = self.view(|kv| quorate_custody::account(kv, &id)).map_err(SubmitError::from)?;
         // Other authorities must not learn that the account exists.
         found.filter(|s| s.authorities.contains(&by.authority)).ok_or(RegistryError::NotFound(id))
+    }
+
+    /// Fails if peers may have newer statements about these chats or this account.
+    pub(crate) fn require_current(
+        &self,
+        chats: impl IntoIterator<Item = ChatId>,
+        account: Option<AccountId>,
+    ) -> RequestResult<()> {
+        if !self.0.exchange.compared(self.0.consensus.lead().term) {
+            return Err(busy("the new leader is comparing its chains with other custodians"));
+        }
+        let behind = self.0.exchange.behind.lock();
+        let mut all = chats.into_iter().map(ChainId::Chat).chain(account.map(ChainId::Account));
+        let chain = match all.find(|chain| behind.contains(chain)) {
+            None => return Ok(()),
+            Some(ChainId::Chat(id)) => format!("chat {id}"),
+            Some(ChainId::Account(id)) => format!("account {id}"),
+        };
+        Err(busy(format!("other custodians have newer statements of {chain}")))
     }
 }
 

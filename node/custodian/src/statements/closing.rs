@@ -5,7 +5,7 @@
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
-use crate::statements::exchange::to_peer;
+use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
 use quorate_custody::{CloseAccount, ClosingKey, Command};

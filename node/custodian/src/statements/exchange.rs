@@ -7,44 +7,37 @@
 //! A peer may lie. So the leader stops a chat's releases only while it lacks a statement that a
 //! blocking set of peers has. A peer may also be slow, so `budget.rs` limits the time for each.
 
-use crate::consensus::{RequestResult, SubmitError, busy};
 use crate::custodian::Custodian;
-use crate::log::witness::Cosignature;
 use crate::metrics::{BEHIND, FORKED};
+use crate::statements::budget::PeerBudgets;
 use crate::statements::chains::{Kind, Senders, position_of};
-use crate::task_state::Exchange;
 use crate::trust::PeerCustodian;
-use async_trait::async_trait;
-use bytes::Bytes;
+use crate::trust::messages::to_peer;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::ACCOUNT_STATEMENTS_MAX;
 use quorate_authz::membership::ChatPayload;
+use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
-use quorate_custody::{ChainTip, FreezeReport};
-use quorate_net::peer::{PeerIdentity, Service, ServiceError};
-use quorate_net::workers::{Next, WorkResult, Workers};
-use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, SealingKeyStatement};
-use quorate_protocol::request::{Replied, Request};
-use quorate_protocol::reshare::{Batch, MoveRefusal};
-use quorate_protocol::takeover::SignedTakeover;
-use serde::{Deserialize, Serialize};
+use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId};
+use quorate_custody::ChainTip;
+use quorate_net::workers::{Next, Signal, WorkResult, Workers};
+use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
-const FORMAT: u8 = 1;
 pub const EXCHANGE_EVERY: Duration = Duration::from_secs(2);
 /// The delay of a round that a request waits for.
 const WANTED_MS: u64 = 25;
 /// The timeout for all of one peer's tips in a round.
 const TIPS_WAIT_MAX: Duration = Duration::from_secs(1);
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Tips per reply.
-const TIPS_MAX: usize = 256;
+pub(crate) const TIPS_MAX: usize = 256;
 /// Replies per peer and round.
 const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
@@ -55,42 +48,42 @@ pub(super) const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
 
-quorate_protocol::requests! {
-    /// A request from one custodian to another.
-    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum ExchangeRequest, typed in to_peer, handled as ExchangeCall;
-    /// A custodian's reply to another.
-    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum ExchangeReply {
-        NotLeader { leader: Option<NodeId> },
-        Busy(String),
-    }
-
-    /// Asks for the tips that changed at or after this entry of the receiver's log.
-    ///
-    /// Oldest first. The next page starts after the last tip's entry; an empty page is the end.
-    Changed { since: u64 } => Changed(Vec<ChainTip>),
-    /// Asks for a chain's statements, in order of arrival, starting at position `from`.
-    ///
-    /// An empty page is the end.
-    Statements { chain: ChainId, from: u64 } => Statements(Vec<Envelope>),
-    /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
-    AddCheckpoint(body: String) => Cosigned(Cosignature),
-    /// Asks for the caller's newest checkpoint that the receiver recorded.
-    Witnessed => Witnessed(Option<String>),
-    /// Asks for the hash of the caller's appointment that the receiver's officers endorsed.
-    Endorsed => Endorsed(Option<[u8; 32]>),
-    /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
-    DueToClose(accounts: Vec<AccountId>) => DueToClose(Vec<AccountId>),
-    /// Asks for the receiver's freezes. They count even if it has approved no move.
-    Freezes => Freezes(FreezeReport),
-    /// Tells a new custodian of a move about a new freeze.
-    Froze(report: FreezeReport) => Done(()),
-    /// Asks for the newest confirmed takeover of each home.
-    Takeovers => Takeovers(Vec<SignedTakeover>),
-    /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
-    Lacks(asked: Box<(Batch, SealingKeyStatement)>) => Lacking(Result<(), MoveRefusal>),
+/// The leader's state between rounds.
+#[derive(Default)]
+pub(crate) struct Exchange {
+    /// The term in which this leader completed a round, or 0.
+    pub term: AtomicU64,
+    /// Chains that are known to be longer elsewhere.
+    pub behind: Mutex<BTreeSet<ChainId>>,
+    /// Statements that a peer accepted and this custodian refused, with the time of the next try.
+    pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
+    /// Accounts with statements that only peers have: when to compare again, and the last delay.
+    pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, Duration)>>,
+    /// Chat statements that only a peer has, with a description of each.
+    pub branches: Mutex<BTreeMap<CustodianId, BTreeMap<ChatId, (ChatBranch, Vec<String>)>>>,
+    /// Items of the trust directory that were refused.
+    pub refused: Mutex<BTreeSet<String>>,
+    /// For each peer, the next log entry to ask for and its last known leader.
+    pub at: Mutex<BTreeMap<CustodianId, (u64, Option<NodeId>)>>,
+    /// The tips of skipped peers. Locked during a round.
+    pub unfinished: tokio::sync::Mutex<Tips>,
+    pub budgets: Mutex<PeerBudgets>,
+    /// For each peer, the log index before which all changed chains have been compared.
+    pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
+    /// Starts the next round early.
+    pub wanted: Signal,
+    /// The old policies of approved moves. The approvals have only their ids.
+    pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
+    /// When each peer was last asked for takeovers and answered, and its leader.
+    pub takeover_reports: Mutex<BTreeMap<CustodianId, (tokio::time::Instant, Option<NodeId>)>>,
+    /// Asks the peers for takeovers early.
+    pub takeovers_wanted: Signal,
+    /// When each peer last told of a freeze. Locked while a report and its effects are committed.
+    pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
 }
+
+/// The tips that each peer reported, by chain.
+pub(crate) type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
 
 impl Exchange {
     pub(crate) fn compared(&self, term: u64) -> bool {
@@ -140,30 +133,6 @@ impl Exchange {
     }
 }
 
-/// Serves peer custodians. Register it only with `Allow::Custodians`.
-pub struct ExchangeService(pub(crate) Custodian);
-
-#[async_trait]
-impl Service for ExchangeService {
-    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
-        let ask = codec::decode("request of a custodian", FORMAT, &body)
-            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-        // Cosigning reveals nothing, so it needs no approval. Otherwise two custodians that
-        // approve each other would each wait for the other's cosignature.
-        let of_logs = matches!(ask, ExchangeRequest::AddCheckpoint(_) | ExchangeRequest::Witnessed);
-        if !of_logs && !self.0.may_ask(&from.cluster) {
-            let why = format!("this custodian's officers did not approve {from}");
-            return Err(ServiceError::Forbidden(why));
-        }
-        let reported = match self.0.answer_custodian(&from, ask).await {
-            Ok(replied) => replied.into_wire(),
-            Err(SubmitError::NotLeader { leader }) => ExchangeReply::NotLeader { leader },
-            Err(e) => ExchangeReply::Busy(e.to_string()),
-        };
-        Ok(codec::encode(FORMAT, &reported))
-    }
-}
-
 /// Whether a blocking set vouches for a statement, and the peers that have it.
 type Origin = (Source, Senders);
 
@@ -183,51 +152,8 @@ pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
 }
 
 impl Custodian {
-    async fn answer_custodian(
-        &self,
-        from: &PeerIdentity,
-        ask: ExchangeRequest,
-    ) -> RequestResult<Replied<ExchangeReply>> {
-        Ok(match ask.into() {
-            ExchangeCall::AddCheckpoint(body, reply) => {
-                reply.send(self.add_checkpoint(body.as_bytes()).await?)
-            }
-            _ if !self.0.consensus.lead().is_leader => {
-                return Err(SubmitError::NotLeader { leader: self.0.consensus.lead().leader });
-            }
-            ExchangeCall::Changed(since, reply) => {
-                reply.send(self.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?)
-            }
-            ExchangeCall::Statements(chain, from, reply) => {
-                reply.send(self.view(|kv| quorate_custody::statements(kv, &chain, from))?)
-            }
-            ExchangeCall::DueToClose(accounts, reply) => {
-                self.0.consensus.read_index().await?;
-                reply.send(self.due_among(accounts)?)
-            }
-            ExchangeCall::Freezes(reply) => {
-                self.0.consensus.read_index().await?;
-                reply.send(self.view(quorate_custody::freeze_report)?)
-            }
-            ExchangeCall::Froze(report, reply) => {
-                let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                self.take_freeze_report(caller, report).await?;
-                reply.send(())
-            }
-            ExchangeCall::Takeovers(reply) => reply.send(self.confirmed_takeovers().await?),
-            ExchangeCall::Lacks(asked, reply) => {
-                reply.send(self.answer_lack(&asked.0, &asked.1).await?)
-            }
-            ExchangeCall::Endorsed(reply) => {
-                let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                reply.send(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
-            }
-            ExchangeCall::Witnessed(reply) => reply.send(self.witnessed_checkpoint(&from.cluster)?),
-        })
-    }
-
     /// Returns the accounts that this custodian agrees to close.
-    pub(super) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
+    pub(crate) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
         // An unchecked clock must not count anybody as absent.
         let (now, mut due) = (self.0.clock.checked().unwrap_or(0), Vec::new());
         for account in accounts.into_iter().take(ACCOUNTS_PER_PAGE) {
@@ -238,25 +164,6 @@ impl Custodian {
             }
         }
         Ok(due)
-    }
-
-    /// Fails if peers may have newer statements about these chats or this account.
-    pub(crate) fn require_current(
-        &self,
-        chats: impl IntoIterator<Item = ChatId>,
-        account: Option<AccountId>,
-    ) -> RequestResult<()> {
-        if !self.0.exchange.compared(self.0.consensus.lead().term) {
-            return Err(busy("the new leader is comparing its chains with other custodians"));
-        }
-        let behind = self.0.exchange.behind.lock();
-        let mut all = chats.into_iter().map(ChainId::Chat).chain(account.map(ChainId::Account));
-        let chain = match all.find(|chain| behind.contains(chain)) {
-            None => return Ok(()),
-            Some(ChainId::Chat(id)) => format!("chat {id}"),
-            Some(ChainId::Account(id)) => format!("account {id}"),
-        };
-        Err(busy(format!("other custodians have newer statements of {chain}")))
     }
 
     /// Polls every peer once and catches up with the reported tips.
@@ -421,50 +328,6 @@ impl Custodian {
         let head =
             ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false, digest: hash.0 };
         Some((other.id.clone(), head))
-    }
-
-    /// Sends a request to a peer's leader. Tries the last known one, redirects, then all nodes.
-    ///
-    /// A reply of the wrong kind counts as no reply.
-    pub(crate) async fn ask_leader<R: Request<ExchangeRequest>>(
-        &self,
-        other: &PeerCustodian,
-        leader: &mut Option<NodeId>,
-        ask: R,
-    ) -> Option<R::Reply> {
-        let body = codec::encode::<ExchangeRequest>(FORMAT, &ask.into());
-        let mut next: Vec<NodeId> = other.nodes.iter().rev().copied().collect();
-        next.extend(*leader);
-        let mut asked = BTreeSet::new();
-        while let Some(node) = next.pop() {
-            if !asked.insert(node) {
-                continue;
-            }
-            let call = self.0.trust_directory.call(&other.id, node, body.clone());
-            let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, call).await else {
-                continue;
-            };
-            // If the descriptor was replaced meanwhile, another entity may have answered.
-            if !self
-                .0
-                .trust_directory
-                .custodians()
-                .iter()
-                .any(|now| (&now.id, now.identity) == (&other.id, other.identity))
-            {
-                break;
-            }
-            match codec::decode("answer of a custodian", FORMAT, &answer) {
-                Ok(ExchangeReply::NotLeader { leader: named }) => next.extend(named),
-                Ok(ExchangeReply::Busy(_)) | Err(_) => {}
-                Ok(reported) => {
-                    *leader = Some(node);
-                    return R::read_reply(reported).ok();
-                }
-            }
-        }
-        *leader = None;
-        None
     }
 
     pub(super) async fn fetch_statements(
@@ -638,23 +501,6 @@ impl Custodian {
             }
         }
         Ok(!policies.is_empty() && policies.iter().all(decides))
-    }
-
-    /// Returns the policies that the officers approved, without those that a move has replaced.
-    pub(crate) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
-        self.view(|kv| {
-            let others = quorate_custody::custodians(kv)?.map(|row| row.others).unwrap_or_default();
-            let remains =
-                |id: &CustodianId| *id == self.0.place.custodian || others.contains_key(id);
-            let mut policies = Vec::new();
-            for id in quorate_custody::approved_policies(kv)? {
-                let row = quorate_custody::approved_policy(kv, &id)?;
-                let policy = row.and_then(|row| Policy::from_canonical(&row.canonical).ok());
-                let moved = quorate_custody::is_source(kv, &id, 0)?;
-                policies.extend(policy.filter(|p| !moved || p.identities().keys().all(remains)));
-            }
-            Ok(policies)
-        })
     }
 
     /// Proposes statements until one is refused. Returns whether releases may continue.

@@ -5,8 +5,8 @@
 
 use crate::consensus::RequestResult;
 use crate::custodian::Custodian;
-use crate::statements::exchange::to_peer;
 use crate::trust::PeerCustodian;
+use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, PolicyId};
@@ -44,7 +44,7 @@ impl Custodian {
     }
 
     /// Handles what [`Self::tell_receivers`] sent. Afterwards, no share that it blocks can leave.
-    pub(super) async fn take_freeze_report(
+    pub(crate) async fn take_freeze_report(
         &self,
         from: CustodianId,
         report: FreezeReport,

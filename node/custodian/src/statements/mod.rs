@@ -6,5 +6,5 @@ mod budget;
 pub(crate) mod chains;
 pub(crate) mod closing;
 pub(crate) mod exchange;
-mod inherited_freezes;
+pub(crate) mod inherited_freezes;
 pub(crate) mod reservations;

@@ -9,11 +9,11 @@
 //!
 //! Once shares are stored, a change of the slots needs the officers' approval of its fingerprint.
 
-use crate::admin::operator::OperatorProblem;
 use crate::consensus::internal::{Report, to_node};
 use crate::custodian::Custodian;
 use crate::key_versions::vault::{VaultProblem, seeded};
-use quorate_core::types::{CustodianId, Secret};
+use crate::problem::OperatorProblem;
+use quorate_core::types::{CustodianId, Secret, WallMs};
 use quorate_custody::unlock::{
     Gathered, Gathering, HeldShare, HolderTree, Provider, REKEY_MS_MAX, Rekey, SLOTS_MAX,
     SlotPublic, approval_steps, propose_command,
@@ -24,6 +24,7 @@ use quorate_protocol::api::keys::{
     OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
 };
 use quorate_protocol::api::operator::REASON_CHARS_MAX;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -38,6 +39,16 @@ const DROP_WAIT_MAX: Duration = Duration::from_secs(2);
 const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 type Step<T> = Result<T, OperatorProblem>;
+
+/// Ceremonies in progress, and events that are not logged yet.
+#[derive(Default)]
+pub(crate) struct Ceremonies {
+    pub gathering: Option<(Purpose, Gathering)>,
+    pub rekey: Option<Rekey>,
+    /// New slots that need the officers' approval, oldest first, and since when.
+    pub waiting: Vec<(SlotPublic, WallMs)>,
+    pub events: VecDeque<KeyEvent>,
+}
 
 fn refused(e: impl std::fmt::Display) -> OperatorProblem {
     OperatorProblem::Refused(e.to_string())

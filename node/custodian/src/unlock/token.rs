@@ -3,8 +3,8 @@
 //! The slot stores a 12-byte nonce and the unlock key under AES-256-GCM, with the slot's name as
 //! associated data. A missing token key is generated. An extractable one is refused.
 
-use crate::custodian::TaskResult;
 use crate::key_versions::vault::draw;
+use crate::options::TaskResult;
 use crate::unlock::provider::OwnProvider;
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};

@@ -6,9 +6,10 @@
 //! and compares what it gets with the fingerprints in the log.
 
 use crate::consensus::internal::{KeyBytes, to_node};
-use crate::custodian::{Custodian, TaskResult};
+use crate::custodian::Custodian;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::{draw, seeded};
+use crate::options::TaskResult;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::keyslot::{key_held, transfer_info};
 use quorate_core::crypto::node_key::{NodeKey, NodePublic};

@@ -7,7 +7,8 @@
 //! The notification reveals nothing about the order; officers read it with `quorate order show`.
 //! Delivery is best effort. A new leader may repeat it, so receivers deduplicate by order id.
 
-use crate::custodian::{Custodian, TaskResult};
+use crate::custodian::Custodian;
+use crate::options::TaskResult;
 use axum::body::{Body, Bytes};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Request, Uri};
@@ -21,6 +22,7 @@ use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

@@ -1,16 +1,17 @@
 //! What operators can do and see at a custodian. The caller has checked their certificate.
 
-use crate::consensus::SubmitError;
 use crate::custodian::Custodian;
 use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
+use crate::problem::OperatorProblem;
 use quorate_authz::RELEASE_AUTHORITY;
-use quorate_core::types::kv::Position;
-use quorate_core::types::{NodeId, Outcome};
+use quorate_core::types::kv::{KvError, Position};
+use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
-    Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, StartedRow,
+    AuditedRow, Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, PrunedRow,
+    StartedRow,
 };
-use quorate_http::operator::OperatorError;
+use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::registry::AccountFork;
 use quorate_protocol::peer::FreezeScope;
 
@@ -27,58 +28,9 @@ pub struct Recorded<T = ()> {
     pub waits: Option<String>,
 }
 
-/// Why an operator's change was not made.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OperatorProblem {
-    #[error("this node is not the leader")]
-    NotLeader { leader: Option<NodeId> },
-    /// Nothing was done; a retry may succeed.
-    #[error("{reason}")]
-    Busy { reason: String, retry_ms: u64 },
-    #[error("{0}")]
-    Invalid(String),
-    /// It may have been done; repeating is safe.
-    #[error("outcome unknown: {0}")]
-    Unknown(String),
-    /// Not allowed in this state, and recorded as refused.
-    #[error("{0}")]
-    Refused(String),
-}
-
 impl<T> Recorded<T> {
     pub(crate) fn with<V>(self, value: V, waits: Option<String>) -> Recorded<V> {
         Recorded { entry: self.entry, position: self.position, changed: self.changed, value, waits }
-    }
-}
-
-impl From<SubmitError> for OperatorProblem {
-    fn from(e: SubmitError) -> Self {
-        match e {
-            SubmitError::NotLeader { leader } => Self::NotLeader { leader },
-            SubmitError::Busy(reason) => {
-                Self::Busy { reason, retry_ms: crate::custodian::RETRY_MS }
-            }
-            SubmitError::Invalid(reason) => Self::Invalid(reason),
-            SubmitError::Unknown(reason) => Self::Unknown(reason),
-        }
-    }
-}
-
-impl From<OperatorProblem> for OperatorError {
-    fn from(e: OperatorProblem) -> Self {
-        match e {
-            OperatorProblem::NotLeader { leader } => Self::NotLeader { leader },
-            OperatorProblem::Busy { reason, retry_ms } => {
-                Self::Unavailable { detail: reason, retry_ms, outcome: Outcome::NotDone }
-            }
-            OperatorProblem::Invalid(why) => Self::Invalid(why),
-            OperatorProblem::Refused(why) => Self::Refused(why),
-            OperatorProblem::Unknown(detail) => Self::Unavailable {
-                detail,
-                retry_ms: crate::custodian::RETRY_MS,
-                outcome: Outcome::Unknown,
-            },
-        }
     }
 }
 
@@ -142,26 +94,6 @@ impl Custodian {
         let waits =
             [cosigners, receivers.unwrap_or_else(|e| Some(e.to_string()))].into_iter().flatten();
         Ok(recorded.with((), waits.reduce(|first, second| format!("{first}; {second}"))))
-    }
-
-    /// Starts using the next version of a key, and returns its number.
-    pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
-        let lead = self.0.consensus.lead();
-        if !lead.is_leader {
-            return Err(OperatorProblem::NotLeader { leader: lead.leader });
-        }
-        self.next_version(kind).await.map_err(OperatorProblem::Refused)
-    }
-
-    /// Returns the version of `kind` in use, and its age in milliseconds.
-    pub(crate) fn version_age(&self, kind: KeyKind) -> Result<Option<(u32, u64)>, String> {
-        let row = self.view(|kv| {
-            let version = quorate_custody::version_in_use(kv, kind)?;
-            let row = version.map(|v| quorate_custody::key_version(kv, kind, v)).transpose()?;
-            Ok(version.zip(row.flatten()))
-        });
-        let row = row.map_err(|e| e.to_string())?;
-        Ok(row.map(|(v, row)| (v, self.now().saturating_sub(row.since_ms))))
     }
 
     pub fn status(&self) -> Result<CustodianStatus, String> {
@@ -236,5 +168,17 @@ impl Custodian {
             programs,
             warnings,
         })
+    }
+
+    /// Returns the latest signed audit and the latest pruning.
+    pub fn last_audit(&self) -> Result<(Option<AuditedRow>, Option<PrunedRow>), String> {
+        let read =
+            self.view(|kv| Ok((quorate_custody::audited(kv)?, quorate_custody::pruned(kv)?)));
+        read.map_err(|e| e.to_string())
+    }
+
+    /// Returns a page of the erasures that are pending or were cancelled.
+    pub fn pending_erasures(&self, after: Option<KeyId>) -> Result<ErasuresView, KvError> {
+        self.view(|kv| quorate_custody::pending_erasures(kv, after, self.now()))
     }
 }

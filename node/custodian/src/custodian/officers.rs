@@ -1,8 +1,9 @@
 //! Submits officers' statements and reads their state. The state machine makes every decision.
 
-use crate::admin::operator::{OperatorProblem, Recorded};
 use crate::custodian::Custodian;
-use crate::statements::exchange::to_peer;
+use crate::custodian::operator::Recorded;
+use crate::problem::OperatorProblem;
+use crate::trust::messages::to_peer;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
@@ -187,30 +188,6 @@ impl Custodian {
             (answer == Some(appointment)).then_some((other.id, other.identity))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Submits the statements of `officers.json` in order, until the last one is recorded.
-    ///
-    /// The file grants nothing: its statements are checked like any others.
-    pub(crate) async fn submit_first_statements(&self) -> Result<(), String> {
-        let statements = &self.0.options.first_statements;
-        let Some(last) = statements.last() else { return Ok(()) };
-        if self.proposal(&ProposalId(last.hash()))?.is_some() {
-            return Ok(());
-        }
-        for statement in statements.iter().cloned() {
-            let id = ProposalId(statement.hash());
-            let known = match Statement::read(&statement) {
-                Ok(Statement::Bootstrap(_)) => self.officers()?.value.0.is_some(),
-                _ => self.proposal(&id)?.is_some(),
-            };
-            if !known {
-                let operator = Operator { name: "configuration".into(), certificate: [0; 32] };
-                let command = Command::Officers(Officers { operator, statement });
-                self.submit_once(format!("statement {id} of officers.json"), command).await?;
-            }
-        }
-        Ok(())
     }
 
     fn seen<T>(

@@ -1,5 +1,9 @@
 //! The homes, authorities and peer custodians in this node's trust directory.
 
+pub(crate) mod approved;
+pub(crate) mod messages;
+pub(crate) mod register;
+
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;

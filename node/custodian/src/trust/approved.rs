@@ -5,17 +5,23 @@
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::custodian::Custodian;
 use crate::trust::PeerCustodian;
+use crate::trust::messages::{ExchangeReply, ExchangeRequest, FORMAT};
 use quorate_authz::AuthorisedPeer;
-use quorate_authz::identity::{AuthorityKeys, AuthorityRecord};
-use quorate_core::types::AuthorityId;
+use quorate_authz::identity::AuthorityRecord;
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_custody::{Command, Effect, Operator, Party, Unapproved};
+use quorate_core::types::{AuthorityId, CustodianId, NodeId, codec};
+use quorate_custody::Party;
 use quorate_http::registry::{CallingAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
-use std::collections::BTreeMap;
+use quorate_protocol::request::Request;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Legal entity and key (or hash of the key or CA) of each party.
 type Parties = BTreeMap<Party, (String, [u8; 32])>;
+
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
     (Party::Authority(record.id), (record.entity, record.identity_key.0))
@@ -116,7 +122,7 @@ impl Custodian {
         Ok(self.parties()?.into_values().collect())
     }
 
-    fn unapproved(&self) -> Result<Vec<(Party, TrustedView)>, String> {
+    pub(crate) fn unapproved(&self) -> Result<Vec<(Party, TrustedView)>, String> {
         Ok(self.parties()?.into_iter().filter(|(_, t)| t.state == TrustedState::Waits).collect())
     }
 
@@ -130,60 +136,64 @@ impl Custodian {
         self.unapproved().unwrap_or_default().into_iter().map(warning).collect()
     }
 
-    /// Logs unapproved descriptors for auditors, and submits key rotations of approved authorities.
-    pub(crate) async fn register_trusted(&self) -> Result<(), String> {
-        self.submit_first_statements().await?;
-        let (policies, authorities) = self
-            .view(|kv| {
-                Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
-            })
-            .map_err(|e| e.0)?;
-        let unapproved = self.unapproved()?;
-        self.0.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
-        // During set-up, before the first policy, unapproved descriptors are normal.
-        for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
-            let what = format!("descriptor of {} with key {}", t.id, t.key);
-            let operator = Operator { name: "trust".into(), certificate: [0; 32] };
-            self.submit_once(
-                what,
-                Command::Unapproved(Unapproved { operator, party, entity: t.entity }),
-            )
-            .await?;
-        }
-        for (record, rotations) in self.0.trust_directory.authorities() {
-            let known = authorities.get(&record.id);
-            let Some(known) = known.filter(|k| k.identity_key == record.identity_key) else {
+    /// Sends a request to a peer's leader. Tries the last known one, redirects, then all nodes.
+    ///
+    /// A reply of the wrong kind counts as no reply.
+    pub(crate) async fn ask_leader<R: Request<ExchangeRequest>>(
+        &self,
+        other: &PeerCustodian,
+        leader: &mut Option<NodeId>,
+        ask: R,
+    ) -> Option<R::Reply> {
+        let body = codec::encode::<ExchangeRequest>(FORMAT, &ask.into());
+        let mut next: Vec<NodeId> = other.nodes.iter().rev().copied().collect();
+        next.extend(*leader);
+        let mut asked = BTreeSet::new();
+        while let Some(node) = next.pop() {
+            if !asked.insert(node) {
+                continue;
+            }
+            let call = self.0.trust_directory.call(&other.id, node, body.clone());
+            let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, call).await else {
                 continue;
             };
-            // Submit one key in each round, so that the next round sees the result.
-            let newest = known.keys.last().map_or(0, |k| k.version);
-            let next = rotations.into_iter().find(|r| {
-                let keys = r.read::<AuthorityKeys>("statement of an authority's keys");
-                keys.is_ok_and(|s| s.authority == known.id && s.key.version > newest)
-            });
-            if let Some(statement) = next {
-                // Identify it by its signatures: a forged copy must not block the real one.
-                let signed: Vec<_> =
-                    statement.signatures.iter().map(|s| s.signature.as_str()).collect();
-                let what = format!("statement key of {}, signed {}", known.id, signed.join(" "));
-                self.submit_once(what, Command::RotateAuthority(statement)).await?;
+            // If the descriptor was replaced meanwhile, another entity may have answered.
+            if !self
+                .0
+                .trust_directory
+                .custodians()
+                .iter()
+                .any(|now| (&now.id, now.identity) == (&other.id, other.identity))
+            {
+                break;
+            }
+            match codec::decode("answer of a custodian", FORMAT, &answer) {
+                Ok(ExchangeReply::NotLeader { leader: named }) => next.extend(named),
+                Ok(ExchangeReply::Busy(_)) | Err(_) => {}
+                Ok(reported) => {
+                    *leader = Some(node);
+                    return R::read_reply(reported).ok();
+                }
             }
         }
-        Ok(())
+        *leader = None;
+        None
     }
 
-    /// Submits a command unless this process saw it refused: every refusal adds a log entry.
-    pub(crate) async fn submit_once(&self, what: String, command: Command) -> Result<(), String> {
-        if self.0.exchange.was_refused(&what) {
-            return Ok(());
-        }
-        match self.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
-            Effect::Refused { reason } => {
-                tracing::error!("refused {what}: {reason}");
-                self.0.exchange.refuse(what);
+    /// Returns the policies that the officers approved, without those that a move has replaced.
+    pub(crate) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
+        self.view(|kv| {
+            let others = quorate_custody::custodians(kv)?.map(|row| row.others).unwrap_or_default();
+            let remains =
+                |id: &CustodianId| *id == self.0.place.custodian || others.contains_key(id);
+            let mut policies = Vec::new();
+            for id in quorate_custody::approved_policies(kv)? {
+                let row = quorate_custody::approved_policy(kv, &id)?;
+                let policy = row.and_then(|row| Policy::from_canonical(&row.canonical).ok());
+                let moved = quorate_custody::is_source(kv, &id, 0)?;
+                policies.extend(policy.filter(|p| !moved || p.identities().keys().all(remains)));
             }
-            _ => tracing::info!("accepted {what}"),
-        }
-        Ok(())
+            Ok(policies)
+        })
     }
 }

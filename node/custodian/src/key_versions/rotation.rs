@@ -1,45 +1,31 @@
-//! Background maintenance of a custodian node.
-//!
-//! Every node fetches missing key versions, attests the ones it has, destroys obsolete ones and
-//! verifies some of its shares. The leader also rotates keys, rewraps and expires shares, and
-//! prunes the log.
-//!
-//! A new leader serves homes only once it has all live key versions. If it cannot get them from the
-//! other nodes, it transfers leadership.
+//! Fetches, attests, rotates and destroys versions of the sealing and wrapping keys.
 
 use crate::consensus::internal::{Report, to_node};
 use crate::consensus::{Lead, PEER_WAIT_MAX};
-use crate::custodian::{Custodian, TaskResult, ms};
-use crate::key_versions::ring::{Ring, fingerprint_of};
-use crate::key_versions::vault::{self, Vault, VaultProblem};
+use crate::custodian::Custodian;
+use crate::key_versions::ring::fingerprint_of;
+use crate::key_versions::vault;
+use crate::options::{TaskResult, ms};
+use crate::problem::OperatorProblem;
 use quorate_core::types::NodeId;
 use quorate_custody::{
-    AttestKey, Command, DropVersion, Effect, ExpireShares, KeyKind, Overview, SEALING_LIFE_MS_MAX,
-    UseVersion, VersionRow, VersionState, Voters,
+    AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
+    VersionRow, VersionState,
 };
-use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The pause between the rounds of a new leader that does not serve yet.
-const FRESH_EVERY: Duration = Duration::from_millis(50);
-/// A leader that still lacks keys after this time transfers leadership.
-const LACKING_MAX: Duration = Duration::from_secs(5);
-/// Limit for expiry commands in one round.
-const SWEEPS_MAX: usize = 64;
 /// How long an expired sealing key is kept for requests in flight.
 const SEALING_GRACE_MS: u64 = 60_000;
 
 const KINDS: [KeyKind; 2] = [KeyKind::Wrapping, KeyKind::Sealing];
 
 /// The replicated state that a maintenance round works from.
-struct Snapshot {
+pub(crate) struct Snapshot {
     versions: BTreeMap<(KeyKind, u32), VersionRow>,
-    overview: Overview,
-    shares_expired: bool,
+    pub overview: Overview,
+    pub shares_expired: bool,
 }
 
 impl Snapshot {
@@ -60,87 +46,8 @@ fn expired(row: &VersionRow, now_ms: u64, grace_ms: u64) -> bool {
     statement.is_some_and(|s| s.expires_ms.saturating_add(grace_ms) <= now_ms)
 }
 
-struct Maintenance {
-    custodian: Custodian,
-    /// Since when the rounds have failed.
-    lacking: Option<Instant>,
-}
-
-pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
-    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
-    let maintenance = Maintenance { custodian: custodian.clone(), lacking: None };
-    workers.add("maintain-keys").woken_by([leadership]).spawn(maintenance);
-}
-
-impl Worker for Maintenance {
-    async fn work(&mut self, step: &Step) -> WorkResult {
-        let (custodian, began) = (&self.custodian, Instant::now());
-        let lead = custodian.0.consensus.lead();
-        if lead.is_leader {
-            custodian.0.gate.leads(lead.term);
-        }
-        let is_fresh =
-            || lead.is_leader && custodian.0.ready_term.load(Ordering::Acquire) != lead.term;
-        let fresh = is_fresh();
-        match custodian.maintain(lead, fresh).await {
-            Ok(()) => self.lacking = None,
-            // No backoff: the other duties of a round must keep their pace.
-            Err(why) => {
-                step.failed(why);
-                let since = *self.lacking.get_or_insert_with(Instant::now);
-                if fresh && custodian.unlocked() && since.elapsed() > LACKING_MAX {
-                    self.lacking = None;
-                    custodian.0.consensus.hand_over().await;
-                }
-            }
-        }
-        let rest = custodian.0.options.tick.saturating_sub(began.elapsed());
-        Ok(Next::Within(if is_fresh() && custodian.unlocked() { FRESH_EVERY } else { rest }))
-    }
-}
-
 impl Custodian {
-    /// Runs one round. `fresh`: this node leads, but has not confirmed its keys in this term.
-    async fn maintain(&self, lead: Lead, fresh: bool) -> TaskResult {
-        if fresh {
-            // Apply the entries of earlier leaders before deciding anything.
-            self.0.consensus.read_index().await?;
-            self.compare_clocks().await;
-        }
-        let state = self.snapshot()?;
-        self.0.metrics.state(&state.overview, self.unlocked());
-        let budgets = self.view(|kv| quorate_custody::erasure_budgets(kv, self.now()))?;
-        budgets.iter().for_each(|budget| self.0.metrics.erasure_budget(budget));
-        self.record_events().await;
-        // Unresponsive peers must not delay the round.
-        let watch = self.clone();
-        tokio::spawn(async move { watch.challenge_peers().await });
-        if !self.unlocked() {
-            if self.request_handover().await {
-                return Ok(());
-            }
-            if lead.is_leader {
-                self.transfer_to_unlocked().await;
-            }
-            return Err("this node is locked; it replicates, but serves no requests".into());
-        }
-        self.destroy_obsolete(&state).await?;
-        let lacking = self.fetch_missing(&state, lead).await;
-        self.attest_held(&state).await;
-        // Stop here if keys are missing, or their shares would be reported as damaged.
-        lacking?;
-        let scrubbed = self.scrub().await.map_err(|e| format!("cannot verify the shares: {e}"));
-        if !lead.is_leader {
-            return Ok(scrubbed?);
-        }
-        if fresh {
-            self.0.ready_term.store(lead.term, Ordering::Release);
-        }
-        self.maintain_as_leader().await?;
-        Ok(scrubbed?)
-    }
-
-    fn snapshot(&self) -> TaskResult<Snapshot> {
+    pub(crate) fn snapshot(&self) -> TaskResult<Snapshot> {
         Ok(self.view(|kv| {
             let mut versions = BTreeMap::new();
             for kind in KINDS {
@@ -152,25 +59,9 @@ impl Custodian {
         })?)
     }
 
-    /// Changes the vault on a blocking thread, because it syncs files, and reloads the ring.
-    pub(crate) async fn with_vault<T: Send + 'static>(
-        &self,
-        change: impl FnOnce(&mut Vault) -> Result<T, VaultProblem> + Send + 'static,
-    ) -> TaskResult<T> {
-        let inner = self.0.clone();
-        let work = move || {
-            let mut vault = inner.vault.lock();
-            let result = change(&mut vault)?;
-            *inner.ring.write() = Arc::new(Ring::of(&vault));
-            inner.open.store(vault.is_open(), Ordering::Release);
-            Ok(result)
-        };
-        quorate_net::platform::spawn_blocking(work).await?
-    }
-
     /// Destroys keys that were dropped, have expired, or lost their version number to another
     /// key.
-    async fn destroy_obsolete(&self, state: &Snapshot) -> TaskResult {
+    pub(crate) async fn destroy_obsolete(&self, state: &Snapshot) -> TaskResult {
         // An unchecked clock must not expire a key.
         let (ring, now) = (self.ring(), self.0.clock.checked().unwrap_or(0));
         for (&(kind, version), row) in &state.versions {
@@ -188,7 +79,7 @@ impl Custodian {
         Ok(())
     }
 
-    async fn fetch_missing(&self, state: &Snapshot, lead: Lead) -> TaskResult {
+    pub(crate) async fn fetch_missing(&self, state: &Snapshot, lead: Lead) -> TaskResult {
         let (ring, now) = (self.ring(), self.now());
         let mut lacking = Vec::new();
         // In reverse, so that wrapping keys come first.
@@ -234,7 +125,7 @@ impl Custodian {
     }
 
     /// Attests the keys in this node's vault that the log does not list for it yet.
-    async fn attest_held(&self, state: &Snapshot) {
+    pub(crate) async fn attest_held(&self, state: &Snapshot) {
         let (ring, node) = (self.ring(), self.0.consensus.node());
         for (&(kind, version), row) in &state.versions {
             let attestation = AttestKey { kind, version, fingerprint: row.fingerprint, node };
@@ -248,30 +139,12 @@ impl Custodian {
         }
     }
 
-    async fn maintain_as_leader(&self) -> TaskResult {
-        let voters = self.0.consensus.voters();
-        if !voters.is_empty() && self.snapshot()?.overview.voters != voters {
-            self.execute(Command::Voters(Voters { voters })).await?;
-        }
-        let state = self.snapshot()?;
-        // The tasks are independent: a stalled rotation must not delay the expiry of shares.
-        let results = [
-            self.rotate_if_due(KeyKind::Sealing, self.0.options.sealing_rotate, &state).await,
-            self.rotate_if_due(KeyKind::Wrapping, self.0.options.wrapping_rotate, &state).await,
-            self.register_trusted().await.map_err(Into::into),
-            if state.shares_expired { self.sweep().await } else { Ok(()) },
-            self.retire_after_hold().await,
-            self.rewrap_some(&state.overview).await,
-            self.prune_old().await,
-            self.drop_unused(KeyKind::Sealing, &state).await,
-            self.drop_unused(KeyKind::Wrapping, &state).await,
-        ];
-        let errors = results.into_iter().filter_map(Result::err);
-        let errors: Vec<_> = errors.map(|e| e.to_string()).collect();
-        if errors.is_empty() { Ok(()) } else { Err(errors.join("; ").into()) }
-    }
-
-    async fn rotate_if_due(&self, kind: KeyKind, period: Duration, state: &Snapshot) -> TaskResult {
+    pub(crate) async fn rotate_if_due(
+        &self,
+        kind: KeyKind,
+        period: Duration,
+        state: &Snapshot,
+    ) -> TaskResult {
         let now = self.now();
         let row = state.in_use(kind).and_then(|version| state.versions.get(&(kind, version)));
         if row.is_none_or(|r| r.since_ms.saturating_add(ms(period)) <= now || expired(r, now, 0)) {
@@ -281,7 +154,7 @@ impl Custodian {
     }
 
     /// Drops expired sealing keys, unused wrapping keys, and keys superseded before activation.
-    async fn drop_unused(&self, kind: KeyKind, state: &Snapshot) -> TaskResult {
+    pub(crate) async fn drop_unused(&self, kind: KeyKind, state: &Snapshot) -> TaskResult {
         for (version, row) in state.rows(kind) {
             let superseded = Some(version) < state.in_use(kind);
             let unused = match (row.state, kind) {
@@ -396,24 +269,23 @@ impl Custodian {
         ))
     }
 
-    /// Destroys one batch of old shares that a legal hold has kept.
-    async fn retire_after_hold(&self) -> TaskResult {
-        let due = self.view(|kv| quorate_custody::due_retirement(kv, self.now()))?;
-        // A rolled-back custodian may have lost a freeze or a hold.
-        if let Some(command) = due.filter(|_| self.require_log_compared().is_ok()) {
-            self.execute(Command::Move(Box::new(command))).await?;
+    /// Starts using the next version of a key, and returns its number.
+    pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
+        let lead = self.0.consensus.lead();
+        if !lead.is_leader {
+            return Err(OperatorProblem::NotLeader { leader: lead.leader });
         }
-        Ok(())
+        self.next_version(kind).await.map_err(OperatorProblem::Refused)
     }
 
-    async fn sweep(&self) -> TaskResult {
-        for _ in 0..SWEEPS_MAX {
-            let up_to_ms = self.now();
-            let effect = self.execute(Command::ExpireShares(ExpireShares { up_to_ms })).await?;
-            if !matches!(effect, Effect::Expired { more: true, .. }) {
-                break;
-            }
-        }
-        Ok(())
+    /// Returns the version of `kind` in use, and its age in milliseconds.
+    pub(crate) fn version_age(&self, kind: KeyKind) -> Result<Option<(u32, u64)>, String> {
+        let row = self.view(|kv| {
+            let version = quorate_custody::version_in_use(kv, kind)?;
+            let row = version.map(|v| quorate_custody::key_version(kv, kind, v)).transpose()?;
+            Ok(version.zip(row.flatten()))
+        });
+        let row = row.map_err(|e| e.to_string())?;
+        Ok(row.map(|(v, row)| (v, self.now().saturating_sub(row.since_ms))))
     }
 }

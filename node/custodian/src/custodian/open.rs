@@ -1,27 +1,17 @@
-//! Starts a custodian, from a node's configuration or from explicit parts.
+//! Starts a custodian from a node's configuration.
 
-use crate::admin::webhook::{self, Webhook, WebhookProblem};
 use crate::consensus::guard::PeerGuard;
-use crate::consensus::{
-    self, ClusterPeers, Consensus, GroupConsensus, Peers, batch::Batcher, internal::InternalService,
-};
-use crate::custodian::{
-    Custodian, CustodianOptions, DRILL_REQUESTS_MAX, Inner, KnownHomes, REQUESTS_MAX, SigningKeys,
-};
-use crate::key_versions::{
-    ring::Ring,
-    vault::{Vault, VaultProblem},
-};
-use crate::metrics::{self, Metrics};
-use crate::requests::{departure::Gate, pool::Pool, service::HomeService};
-use crate::statements::exchange::{EXCHANGE_EVERY, ExchangeService};
-use crate::task_state::Restart;
+use crate::consensus::{ClusterPeers, GroupConsensus};
+use crate::custodian::Custodian;
+use crate::custodian::start::Parts;
+use crate::custodian::webhook::{self, Webhook, WebhookProblem};
+use crate::key_versions::vault::{Vault, VaultProblem};
+use crate::options::{CustodianOptions, SigningKeys};
+use crate::statements::exchange::EXCHANGE_EVERY;
 use crate::trust::{PeerCustodian, TrustDirectory, TrustedHome};
 use crate::unlock::provider::{KeyFile, OwnProvider};
 use crate::unlock::token::Token;
-use crate::{key_versions, log, statements};
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::crypto::sign::SigningKey;
@@ -39,9 +29,9 @@ use quorate_net::pki::files::{self, FileError};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 /// A custodian's only raft group.
@@ -105,96 +95,7 @@ fn own_provider(config: &Config) -> Option<Arc<dyn OwnProvider>> {
     }
 }
 
-/// The dependencies of a [`Custodian`].
-pub struct Parts {
-    pub place: Place,
-    pub signing: SigningKeys,
-    pub consensus: Arc<dyn Consensus>,
-    pub peers: Arc<dyn Peers>,
-    pub homes: KnownHomes,
-    pub trust_directory: Arc<dyn TrustDirectory>,
-    pub clock: NodeClock,
-    pub vault: Vault,
-    /// Unlocks the node without an operator.
-    pub provider: Option<Arc<dyn OwnProvider>>,
-    pub options: CustodianOptions,
-    /// SHA-256 of the configuration file. With `None`, this start is not logged.
-    pub config: Option<[u8; 32]>,
-}
-
-/// Limit for long-polling feed requests. Further ones are answered immediately.
-const FEEDS_HELD_MAX: usize = 256;
-
 impl Custodian {
-    /// Starts the custodian. Its background work runs until `workers` are stopped.
-    pub fn start(parts: Parts, workers: &Workers) -> Self {
-        metrics::describe();
-        let ring = Arc::new(Ring::of(&parts.vault));
-        let open = parts.vault.is_open();
-        parts.consensus.may_lead(open);
-        let metrics = Metrics::new(&parts.place.custodian, parts.consensus.node());
-        let batcher =
-            Batcher::start(parts.consensus.clone(), metrics.clone(), workers.stop_token());
-        let inner = Arc::new(Inner {
-            place: parts.place,
-            signing: parts.signing,
-            options: parts.options,
-            consensus: parts.consensus,
-            peers: parts.peers,
-            homes: parts.homes,
-            trust_directory: parts.trust_directory,
-            exchange: Default::default(),
-            reservations: Default::default(),
-            cosigning: Default::default(),
-            clock: parts.clock,
-            clock_state: RwLock::default(),
-            vault: Mutex::new(parts.vault),
-            ring: RwLock::new(ring),
-            open: AtomicBool::new(open),
-            provider: parts.provider,
-            ceremonies: Mutex::default(),
-            restart: Mutex::new(Restart { may_ask: !open, ..Restart::default() }),
-            rewrapping: Mutex::default(),
-            scrub: Mutex::default(),
-            ready_term: AtomicU64::new(0),
-            gate: Gate::new(),
-            batcher,
-            cache: Default::default(),
-            grants: GrantCache::default(),
-            pool: Pool::new(),
-            metrics,
-            publisher: Default::default(),
-            requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
-            drill_requests: tokio::sync::Semaphore::new(DRILL_REQUESTS_MAX),
-            log_searches: tokio::sync::Semaphore::new(1),
-            feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
-            restrictions: tokio::sync::watch::Sender::new(0),
-        });
-        let custodian = Self(inner, None);
-        key_versions::maintenance::start(&custodian, workers);
-        statements::exchange::start(&custodian, workers);
-        statements::closing::start(&custodian, workers);
-        crate::requests::takeover::start(&custodian, workers);
-        log::cosigning::start(&custodian, workers);
-        consensus::clock::start(&custodian, workers);
-        if let Some(config) = parts.config {
-            log::started::start(&custodian, workers, config);
-        }
-        custodian
-    }
-
-    pub fn home_service(&self) -> Arc<HomeService> {
-        Arc::new(HomeService(self.clone()))
-    }
-
-    pub fn exchange_service(&self) -> Arc<ExchangeService> {
-        Arc::new(ExchangeService(self.clone()))
-    }
-
-    pub fn internal_service(&self) -> Arc<InternalService> {
-        Arc::new(InternalService(self.clone()))
-    }
-
     /// Loads the keys, starts the custodian and registers its services with `server`.
     pub fn open(
         config: &Config,

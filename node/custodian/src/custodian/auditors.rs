@@ -1,0 +1,119 @@
+//! Answers the requests on a custodian's audit plane.
+
+use crate::custodian::Custodian;
+use crate::log::publish::unavailable;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
+use quorate_authz::envelope::Envelope;
+use quorate_core::types::AuditorId;
+use quorate_core::types::kv::KvRead;
+use quorate_custody::{PossessionAnswer, PossessionRequest};
+use quorate_http::audit::{AuditApi, AuditError, AuditResult};
+use quorate_http::registry::RegistryResult;
+use quorate_log::publish::{Tile, WIDTH, WitnessRefusal};
+use quorate_log::{Log, openings};
+use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
+use quorate_protocol::api::registry::AccountTip;
+use std::sync::atomic::Ordering;
+
+impl AuditApi for Custodian {
+    fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
+        Box::pin(self.submit_restriction(statement))
+    }
+
+    fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
+        Box::pin(async move {
+            // After a power cut, an only node applies its last entries again when it elects itself.
+            // A smaller tree would look like a rollback. A locked node does not stand for election.
+            if self.0.open.load(Ordering::Acquire) && self.0.consensus.voters().len() == 1 {
+                let applied = self.0.consensus.read_index().await;
+                applied.map_err(|e| AuditError::Unavailable(e.to_string()))?;
+            }
+            self.served_checkpoint().await.map_err(unavailable)
+        })
+    }
+
+    fn add_checkpoint(
+        &self,
+        body: Bytes,
+    ) -> BoxFuture<'_, AuditResult<Result<String, WitnessRefusal>>> {
+        Box::pin(async move {
+            let answer = self.add_checkpoint_anywhere(body.into()).await;
+            answer.map_err(|e| AuditError::Unavailable(e.to_string()))
+        })
+    }
+
+    fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>> {
+        Box::pin(async move {
+            self.confirm_witnessed(&log).await.map_err(|e| AuditError::Unavailable(e.to_string()))
+        })
+    }
+
+    fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>> {
+        let token = match AuditorToken::parse(token) {
+            Ok(token) => token,
+            Err(why) => return Ok(Err(why)),
+        };
+        let (admitted, now_ms) = self
+            .view(|kv| {
+                let now_ms = Log::load(kv)?.time_for(self.now());
+                Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
+            })
+            .map_err(unavailable)?;
+        let shown = AuditorContext {
+            deployment: &self.0.place.deployment,
+            custodian: &self.0.place.custodian,
+            admitted: admitted.as_ref(),
+            now_ms,
+        };
+        Ok(decide_auditor(&token, &shown).map(|()| *token.auditor()))
+    }
+
+    fn possession(
+        &self,
+        token: String,
+        asked: PossessionRequest,
+    ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>> {
+        Box::pin(async move { self.possession(&token, asked).await })
+    }
+
+    fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>> {
+        Box::pin(self.tile_bytes(tile))
+    }
+
+    fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>> {
+        Box::pin(async move {
+            let size = self.publish().map_err(unavailable)?.checkpoint.size;
+            let from = bundle.saturating_mul(WIDTH.into());
+            if from >= size {
+                return Err(AuditError::Unknown(format!(
+                    "bundle {bundle} is not in the tree of {size} entries"
+                )));
+            }
+            self.require_not_pruned(from)?;
+            let to = size.min(from + u64::from(WIDTH));
+            let read = move |kv: &dyn KvRead| {
+                let mut out = Vec::new();
+                for entry in from..to {
+                    let openings = openings(kv, entry)?;
+                    if !openings.is_empty() {
+                        out.push(EntryOpenings { entry, openings });
+                    }
+                }
+                Ok(out)
+            };
+            let entries = self.blocking(read).await?;
+            Ok(BundleOpenings { entries })
+        })
+    }
+
+    fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>> {
+        Box::pin(self.audit_signed_anywhere(note))
+    }
+
+    fn orders(&self) -> AuditResult<SubmittedOrders> {
+        let orders = self.view(quorate_custody::orders).map_err(unavailable)?;
+        Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect() })
+    }
+}

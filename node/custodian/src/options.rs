@@ -1,0 +1,76 @@
+//! Settings, limits and signing keys, which several parts of a custodian need.
+
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::HomeId;
+use quorate_custody::HANDOVER_MS_MIN;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Limit for concurrent requests from homes. Further ones get `Busy`.
+pub const REQUESTS_MAX: usize = 2_048;
+/// The same for all restore drills, which must not take the places of homes.
+pub const DRILL_REQUESTS_MAX: usize = 128;
+/// The retry delay that a `Busy` reply suggests.
+pub(crate) const RETRY_MS: u64 = 200;
+
+/// The result of background work, whose errors are only logged or passed on as text.
+pub(crate) type TaskResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Returns the currently known homes, each with the hash of its CA.
+pub type KnownHomes = Arc<dyn Fn() -> BTreeMap<HomeId, [u8; 32]> + Send + Sync>;
+
+/// Settings for key rotation and background maintenance.
+#[derive(Clone, Debug)]
+pub struct CustodianOptions {
+    /// The validity of a sealing key, at most seven days.
+    pub sealing_life: Duration,
+    pub sealing_rotate: Duration,
+    pub wrapping_rotate: Duration,
+    /// From 1 to 256.
+    pub rewraps_per_tick: usize,
+    /// How many stored shares the node verifies per tick. 0 disables the check.
+    pub rechecks_per_tick: usize,
+    /// How long an unused wrapping version is kept for releases that are still in flight.
+    pub drop_after: Duration,
+    /// The maintenance interval.
+    pub tick: Duration,
+    /// How long after its last proof of possession a restarted node can get keys from a peer.
+    pub handover_max: Duration,
+    /// The retention period of audited log entries.
+    pub keep_entries: Duration,
+    /// Signed statements of officers that the leader submits at the first start.
+    pub first_statements: Vec<quorate_authz::envelope::Envelope>,
+    /// The Unix time at which this node was recovered without a majority.
+    pub recovered_s: Option<u64>,
+}
+
+impl Default for CustodianOptions {
+    fn default() -> Self {
+        Self {
+            sealing_life: Duration::from_secs(6 * 24 * 60 * 60),
+            sealing_rotate: Duration::from_secs(24 * 60 * 60),
+            wrapping_rotate: Duration::from_secs(30 * 24 * 60 * 60),
+            rewraps_per_tick: 256,
+            rechecks_per_tick: 64,
+            recovered_s: None,
+            drop_after: Duration::from_secs(10),
+            tick: Duration::from_secs(1),
+            handover_max: Duration::from_millis(HANDOVER_MS_MIN),
+            keep_entries: Duration::from_secs(365 * 24 * 60 * 60),
+            first_statements: Vec::new(),
+        }
+    }
+}
+
+/// The online signing keys. The descriptor certifies them, so the identity key stays offline.
+pub struct SigningKeys {
+    /// Signs checkpoints, receipts and sealing key statements.
+    pub log: SigningKey,
+    /// Only cosigns the checkpoints of peer custodians.
+    pub witness: SigningKey,
+}
+
+pub(crate) fn ms(d: Duration) -> u64 {
+    u64::try_from(d.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,89 @@
+//! Submits what this node's files contain and the log lacks, such as unapproved descriptors.
+
+use crate::custodian::Custodian;
+use quorate_authz::identity::AuthorityKeys;
+use quorate_authz::officers::{ProposalId, Statement};
+use quorate_custody::{Command, Effect, Officers, Operator, Unapproved};
+
+impl Custodian {
+    /// Logs unapproved descriptors for auditors, and submits key rotations of approved authorities.
+    pub(crate) async fn register_trusted(&self) -> Result<(), String> {
+        self.submit_first_statements().await?;
+        let (policies, authorities) = self
+            .view(|kv| {
+                Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
+            })
+            .map_err(|e| e.0)?;
+        let unapproved = self.unapproved()?;
+        self.0.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
+        // During set-up, before the first policy, unapproved descriptors are normal.
+        for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
+            let what = format!("descriptor of {} with key {}", t.id, t.key);
+            let operator = Operator { name: "trust".into(), certificate: [0; 32] };
+            self.submit_once(
+                what,
+                Command::Unapproved(Unapproved { operator, party, entity: t.entity }),
+            )
+            .await?;
+        }
+        for (record, rotations) in self.0.trust_directory.authorities() {
+            let known = authorities.get(&record.id);
+            let Some(known) = known.filter(|k| k.identity_key == record.identity_key) else {
+                continue;
+            };
+            // Submit one key in each round, so that the next round sees the result.
+            let newest = known.keys.last().map_or(0, |k| k.version);
+            let next = rotations.into_iter().find(|r| {
+                let keys = r.read::<AuthorityKeys>("statement of an authority's keys");
+                keys.is_ok_and(|s| s.authority == known.id && s.key.version > newest)
+            });
+            if let Some(statement) = next {
+                // Identify it by its signatures: a forged copy must not block the real one.
+                let signed: Vec<_> =
+                    statement.signatures.iter().map(|s| s.signature.as_str()).collect();
+                let what = format!("statement key of {}, signed {}", known.id, signed.join(" "));
+                self.submit_once(what, Command::RotateAuthority(statement)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits a command unless this process saw it refused: every refusal adds a log entry.
+    pub(crate) async fn submit_once(&self, what: String, command: Command) -> Result<(), String> {
+        if self.0.exchange.was_refused(&what) {
+            return Ok(());
+        }
+        match self.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
+            Effect::Refused { reason } => {
+                tracing::error!("refused {what}: {reason}");
+                self.0.exchange.refuse(what);
+            }
+            _ => tracing::info!("accepted {what}"),
+        }
+        Ok(())
+    }
+
+    /// Submits the statements of `officers.json` in order, until the last one is recorded.
+    ///
+    /// The file grants nothing: its statements are checked like any others.
+    pub(crate) async fn submit_first_statements(&self) -> Result<(), String> {
+        let statements = &self.0.options.first_statements;
+        let Some(last) = statements.last() else { return Ok(()) };
+        if self.proposal(&ProposalId(last.hash()))?.is_some() {
+            return Ok(());
+        }
+        for statement in statements.iter().cloned() {
+            let id = ProposalId(statement.hash());
+            let known = match Statement::read(&statement) {
+                Ok(Statement::Bootstrap(_)) => self.officers()?.value.0.is_some(),
+                _ => self.proposal(&id)?.is_some(),
+            };
+            if !known {
+                let operator = Operator { name: "configuration".into(), certificate: [0; 32] };
+                let command = Command::Officers(Officers { operator, statement });
+                self.submit_once(format!("statement {id} of officers.json"), command).await?;
+            }
+        }
+        Ok(())
+    }
+}
