@@ -20,7 +20,7 @@ use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, NodeId, Secret, Structure, codec,
 };
 use quorate_custodian_node::{
-    Consensus, Custodian, CustodianOptions, ExchangeReply, ExchangeRequest, Lead, Parts,
+    Consensus, Custodian, CustodianOptions, Dependencies, ExchangeReply, ExchangeRequest, Lead,
     PeerCustodian, Peers, SigningKeys, SubmitError, TrustDirectory, TrustedHome, Vault,
 };
 use quorate_custody::{
@@ -205,7 +205,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
         testkit::approve_custodians(&policy()),
         testkit::approve_policy(&policy()),
     ];
-    let parts = Parts {
+    let given = Dependencies {
         place: place(),
         signing: SigningKeys { log: key(8), witness: key(9) },
         consensus: node.clone(),
@@ -222,7 +222,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
             ..CustodianOptions::default()
         },
     };
-    let custodian = Custodian::start(parts, &Workers::new(stop.clone()));
+    let custodian = Custodian::start(given, &Workers::new(stop.clone()));
     loop {
         let status = custodian.status().unwrap();
         let ready = status.overview.wrapping.is_some() && !status.overview.policies.is_empty();

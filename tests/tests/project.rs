@@ -3,7 +3,7 @@
 use quorate_core::crypto::labels;
 use quorate_tests::source::{files, read, root};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Returns the sources of every crate. Fails on too few, to detect moved folders.
@@ -148,6 +148,48 @@ fn every_setting_is_read_by_somebody() {
     let used = |name: &str| all.iter().any(|(path, text)| other(path) && reads(text, name));
     assert!(!used("no_such_setting"));
     none(settings.into_iter().filter(|name| !used(name)));
+}
+
+/// Returns the types of the `impl` blocks in `text`, each with its trait, if any.
+fn impl_blocks(text: &str) -> impl Iterator<Item = (Option<&str>, &str)> {
+    fn name(path: &str) -> &str {
+        let path = path.split(['<', ' ']).next().unwrap();
+        path.rsplit("::").next().unwrap()
+    }
+    text.lines().filter_map(|line| {
+        let generic = || Some(line.strip_prefix("impl<")?.split_once("> ")?.1);
+        let header = line.strip_prefix("impl ").or_else(generic)?;
+        Some(match header.split_once(" for ") {
+            Some((implemented, of)) => (Some(name(implemented)), name(of)),
+            None => (None, name(header)),
+        })
+    })
+}
+
+/// With `Deref`, a call does not show which part it reaches, and a part reaches all below it.
+#[test]
+fn in_nodes_only_verified_documents_dereference_to_their_contents() {
+    let mut found = BTreeSet::new();
+    for path in files("node", &["rs"]) {
+        let text = read(&path);
+        let derefs = impl_blocks(&text).filter(|(implemented, _)| *implemented == Some("Deref"));
+        found.extend(derefs.map(|(_, of)| of.to_owned()));
+    }
+    assert_eq!(Vec::from_iter(found), ["Bundle", "Descriptor"]);
+}
+
+#[test]
+fn each_type_of_the_custodian_has_its_methods_in_one_folder() {
+    let mut folders = BTreeMap::<String, BTreeSet<PathBuf>>::new();
+    let all = files("node/custodian/src", &["rs"]);
+    for path in all.into_iter().filter(|path| !path.starts_with("node/custodian/src/tests")) {
+        let (text, folder) = (read(&path), path.parent().unwrap());
+        for (_, of) in impl_blocks(&text).filter(|(implemented, _)| implemented.is_none()) {
+            folders.entry(of.to_owned()).or_default().insert(folder.to_owned());
+        }
+    }
+    assert!(folders.contains_key("Custodian"));
+    none(folders.into_iter().filter(|(_, folders)| folders.len() > 1));
 }
 
 /// Rejects machine-specific paths and words. They are split so this file passes.

@@ -1,10 +1,27 @@
 //! A custodian's node: it stores key shares, and releases them after logging the release.
 //!
 //! ```text
-//!  home ─▶ HomeService ─▶ authorise ─▶ prepare ─▶ Batcher ─▶ raft ─▶ Custody::apply
-//!              ▲                                     │
-//!              └──────────── finish ◀── Committed ───┘
+//!  home ─▶ HomeService ─▶ Shares: prepare ─▶ Proposer ─▶ raft ─▶ Custody::apply
+//!              ▲                                │
+//!              └───── Shares: finish ◀── Committed
 //! ```
+//!
+//! A [`Custodian`] consists of parts. Each has its own state, and a field for every part that it
+//! uses. No part uses one from a higher row of this table. `custodian/start.rs` builds them all.
+//!
+//! | folder | parts |
+//! |---|---|
+//! | `custodian` | [`Custodian`]: serves operators, officers and auditors |
+//! | `services`, `maintenance.rs` | `ExchangeService`, `InternalService`, `Maintenance` |
+//! | `requests` | `HomeService`, `Shares`, `Erasures`, `Moves`, `ServedClusters`, `Readiness`, `PossessionChecks`, `Scrubber` |
+//! | `statements` | `Chains`, `Registry`, `Exchange`, `InheritedFreezes`, `Closing` |
+//! | `log` | `Publisher`, `Cosigning`, `Witnessing`, `AuditRecords` |
+//! | `key_versions`, `unlock` | `LoadedKeys`, `Transfers`, `Rotation`, `Unlocking` |
+//! | `trust` | `Trust`, `Registrar` |
+//! | `consensus` | `Replica`, `Proposer` |
+//!
+//! The parts also share the options, the signing keys, and the `Gate`, `Cache` and `Pool` of
+//! `requests`. These use no part.
 //!
 //! `quorate_custody` makes every decision. This crate adds queues, caches, timers, the vault file
 //! and communication. Only the leader answers homes, and only while it has all live key versions.
@@ -33,7 +50,7 @@ pub use custodian::Custodian;
 pub use custodian::officers::{AtPosition, ScopedOrder};
 pub use custodian::open::{GROUP, OpenProblem, check_files, log_key, machine};
 pub use custodian::operator::{CustodianStatus, Recorded};
-pub use custodian::start::Parts;
+pub use custodian::start::Dependencies;
 pub use key_versions::ring::Ring;
 pub use key_versions::vault::{Vault, VaultProblem};
 pub use log::cosigning::WitnessLag;

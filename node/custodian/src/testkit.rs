@@ -61,8 +61,8 @@ impl SharedLog {
     /// Makes `node` the first leader, and skips its wait for the releases of earlier leaders.
     pub fn elect_first(&self, node: &Custodian) {
         assert_eq!(self.lead.read().unwrap().1, 0, "there was an earlier leader");
-        node.0.gate.leads_without_predecessor(1);
-        self.elect(node.0.consensus.node());
+        node.gate.leads_without_predecessor(1);
+        self.elect(node.replica.consensus.node());
     }
 }
 
@@ -167,6 +167,6 @@ pub fn signed_by_quorum(c: &Custodian, act: Action) -> Envelope {
         act,
         "agreed",
         rand::random(),
-        c.now(),
+        c.replica.now(),
     )
 }

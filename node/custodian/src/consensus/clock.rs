@@ -4,12 +4,13 @@
 //! would age everything irreversibly.
 
 use crate::consensus::internal::to_node;
-use crate::custodian::Custodian;
+use crate::consensus::submit::Replica;
 use crate::metrics::CLOCK_OFF;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_net::clock::{Reading, agreed_offset, median_offset};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A leader that is further from its peers' median proposes nothing but freezes.
@@ -40,22 +41,22 @@ impl ClockState {
     }
 }
 
-impl Custodian {
+impl Replica {
     /// Returns the comparison made in `term`. An older one must not admit even a first command.
     pub(crate) fn clock_known(&self, term: u64) -> Option<ClockState> {
-        let (compared_in, state) = *self.0.clock_state.read();
+        let (compared_in, state) = *self.clock_state.read();
         (compared_in == term).then_some(state)
     }
 
     pub(crate) fn clock_state(&self) -> ClockState {
-        self.0.clock_state.read().1
+        self.clock_state.read().1
     }
 
     pub(crate) async fn compare_clocks(&self) -> ClockState {
-        let term = self.0.consensus.lead().term;
+        let term = self.consensus.lead().term;
         let others = self.other_nodes();
         let alone = others.is_empty();
-        let (clock, voters) = (&self.0.clock, self.0.consensus.voters().len());
+        let (clock, voters) = (&self.clock, self.consensus.voters().len());
         let reading = Reading::new(clock.system_ms());
         let mut replies: FuturesUnordered<_> =
             others.into_iter().map(|n| self.offset_of(n, reading)).collect();
@@ -79,8 +80,8 @@ impl Custodian {
             Some(_) if voters == 1 => clock.trust_system(),
             _ => {}
         }
-        self.0.metrics.set(CLOCK_OFF, state.off_ms as f64 / 1e3);
-        *self.0.clock_state.write() = (term, state);
+        self.metrics.set(CLOCK_OFF, state.off_ms as f64 / 1e3);
+        *self.clock_state.write() = (term, state);
         state
     }
 
@@ -90,15 +91,15 @@ impl Custodian {
 }
 
 struct Comparison {
-    custodian: Custodian,
+    replica: Arc<Replica>,
     warned_alone: bool,
     handed_over: Option<Instant>,
 }
 
-pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
-    let custodian = custodian.clone();
+pub(crate) fn start(replica: &Arc<Replica>, workers: &Workers) {
+    let replica = replica.clone();
     workers.add("compare-clocks").spawn(Comparison {
-        custodian,
+        replica,
         warned_alone: false,
         handed_over: None,
     });
@@ -106,9 +107,9 @@ pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
 
 impl Worker for Comparison {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let Self { custodian, warned_alone, handed_over } = self;
-        let state = custodian.compare_clocks().await;
-        if custodian.0.consensus.lead().is_leader {
+        let Self { replica, warned_alone, handed_over } = self;
+        let state = replica.compare_clocks().await;
+        if replica.consensus.lead().is_leader {
             if state.alone && !*warned_alone {
                 *warned_alone = true;
                 tracing::warn!("a single-node cluster cannot check its clock");
@@ -120,9 +121,9 @@ impl Worker for Comparison {
                     off_ms = state.off_ms,
                     "the clock is off its peers' median, so only freezes are accepted; correct it"
                 );
-                custodian.0.consensus.hand_over().await;
+                replica.consensus.hand_over().await;
             }
         }
-        Ok(Next::After(custodian.0.clock.compare_after()))
+        Ok(Next::After(replica.clock.compare_after()))
     }
 }

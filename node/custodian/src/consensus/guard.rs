@@ -2,8 +2,9 @@
 //!
 //! [`KnownPeers`] decides. This module gives it the facts, and stores it in the file `keys.peers`.
 
+use crate::consensus::submit::Replica;
 use crate::custodian::open::{GROUP, OpenProblem};
-use crate::custodian::{Custodian, Inner};
+use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::vault::{VaultProblem, load_transfer_key};
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
@@ -31,8 +32,8 @@ pub struct PeerGuard {
     key: NodeKey,
     path: PathBuf,
     known: Mutex<KnownPeers>,
-    /// Weak, because both own the client that owns this guard.
-    state: OnceLock<(Weak<Inner>, WeakCluster)>,
+    /// Weak, because they own the client that owns this guard.
+    state: OnceLock<(Weak<Replica>, Weak<LoadedKeys>, WeakCluster)>,
 }
 
 /// Also covers the node's own key, so that a damaged seed is noticed at the start.
@@ -70,21 +71,28 @@ impl PeerGuard {
     }
 
     /// Lets the guard read the node's state. Until then, it accepts no peer.
-    pub(crate) fn attach(self: &Arc<Self>, of: &Custodian, cluster: &Cluster, workers: &Workers) {
-        let _ = self.state.set((Arc::downgrade(&of.0), cluster.downgrade()));
+    pub(crate) fn attach(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        keys: &Arc<LoadedKeys>,
+        cluster: &Cluster,
+        workers: &Workers,
+    ) {
+        let _ =
+            self.state.set((Arc::downgrade(replica), Arc::downgrade(keys), cluster.downgrade()));
         workers.add("note-first-share").spawn(FirstShare(self.clone()));
     }
 
-    fn state(&self) -> Option<(Custodian, Cluster)> {
-        let (inner, cluster) = self.state.get()?;
-        Some((Custodian(inner.upgrade()?, None), cluster.upgrade()?))
+    fn state(&self) -> Option<(Arc<Replica>, Arc<LoadedKeys>, Cluster)> {
+        let (replica, keys, cluster) = self.state.get()?;
+        Some((replica.upgrade()?, keys.upgrade()?, cluster.upgrade()?))
     }
 
     /// Returns what is known, with what the node's state adds to it.
     fn refresh(&self, stored: &KnownPeers) -> Result<KnownPeers, String> {
-        let (custodian, cluster) = self.state().ok_or("this node is starting or stopping")?;
+        let (replica, _, cluster) = self.state().ok_or("this node is starting or stopping")?;
         let mut known = stored.clone();
-        if !known.is_strict() && custodian.view(has_stored_shares).map_err(|e| e.to_string())? {
+        if !known.is_strict() && replica.view(has_stored_shares).map_err(|e| e.to_string())? {
             known.set_strict();
         }
         known.removed.extend(cluster.removed_nodes());
@@ -92,14 +100,13 @@ impl PeerGuard {
     }
 
     fn standing(&self, node: NodeId, introduction: &NodeIntroduction) -> Option<PeerStanding> {
-        let (custodian, cluster) = self.state()?;
+        let (replica, keys, cluster) = self.state()?;
         let access = KeyAccess::Node { node, key: KeyHash(introduction.public.fingerprint()) };
-        if custodian.view(|kv| access.is_approved(kv, custodian.now())).ok()? {
+        if replica.view(|kv| access.is_approved(kv, replica.now())).ok()? {
             return Some(PeerStanding::Approved);
         }
         let status = cluster.group(GROUP)?.status();
-        let is_empty =
-            status.voters.is_empty() && custodian.0.vault.lock().stored_versions().is_empty();
+        let is_empty = status.voters.is_empty() && keys.vault.lock().stored_versions().is_empty();
         let is_current = status.confirmed_ms.is_some_and(|ms| ms <= CONFIRMED_MS_MAX);
         (is_empty || is_current || status.has_member(node)).then_some(PeerStanding::Expected)
     }

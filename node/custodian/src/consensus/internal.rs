@@ -2,8 +2,8 @@
 //!
 //! Keys travel [sealed](crate::unlock::transfer), and are stored nowhere but in the vaults.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{PEER_WAIT_MAX, Peers, unexpected};
-use crate::custodian::Custodian;
 use crate::options::TaskResult;
 use crate::unlock::transfer::{Proofs, SealedKeys};
 use quorate_core::types::{NodeId, Secret, WallMs, codec};
@@ -84,36 +84,34 @@ pub(crate) async fn ask<R: Request<NodeRequest>>(
     reply.map_err(|reason| format!("node {node}: {reason}"))
 }
 
-impl Custodian {
+impl Replica {
     pub(crate) async fn ask_node<R: Request<NodeRequest>>(
         &self,
         node: NodeId,
         request: R,
         timeout: Duration,
     ) -> Result<R::Reply, String> {
-        let reply = tokio::time::timeout(timeout, ask(&*self.0.peers, node, request)).await;
+        let reply = tokio::time::timeout(timeout, ask(&*self.peers, node, request)).await;
         reply.map_err(|_| format!("node {node} does not answer"))?
     }
+}
 
+impl Proposer {
     /// Records a report in the log, through the leader if this node is a follower.
     pub(crate) async fn report(&self, report: Report) -> TaskResult {
-        let lead = self.0.consensus.lead();
+        let lead = self.replica.consensus.lead();
         if lead.is_leader {
-            return self.commit_report(self.0.consensus.node(), report).await;
+            return self.commit_report(self.replica.consensus.node(), report).await;
         }
         let leader = lead.leader.ok_or("no leader is known")?;
-        self.ask_node(leader, to_node::Report(report), PEER_WAIT_MAX).await?;
+        self.replica.ask_node(leader, to_node::Report(report), PEER_WAIT_MAX).await?;
         Ok(())
     }
 
+    /// The caller must have verified the attestation of another node.
     pub(crate) async fn commit_report(&self, from: NodeId, report: Report) -> TaskResult {
         let command = match report {
-            Report::Attested(c) if c.node == from => {
-                if from != self.0.consensus.node() {
-                    self.verify_attestation(&c).await?;
-                }
-                Command::AttestKey(c)
-            }
+            Report::Attested(c) if c.node == from => Command::AttestKey(c),
             Report::Event(c) if c.node == from => Command::KeyEvent(c),
             Report::Started(c) if c.node == from => Command::NodeStarted(c),
             Report::HandingOver(node) => {

@@ -4,7 +4,7 @@ pub(crate) mod batch;
 pub(crate) mod clock;
 pub(crate) mod guard;
 pub(crate) mod internal;
-mod submit;
+pub(crate) mod submit;
 
 use futures::future::BoxFuture;
 use quorate_core::types::NodeId;

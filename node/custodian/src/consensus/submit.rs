@@ -1,63 +1,123 @@
 //! Reading the replicated state and proposing commands.
 
-use crate::consensus::{Lead, SubmitError, busy, view};
-use crate::custodian::Custodian;
+use crate::consensus::batch::Batcher;
+use crate::consensus::clock::ClockState;
+use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
+use crate::metrics::Metrics;
+use parking_lot::RwLock;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{NodeId, WallMs};
-use quorate_custody::{Applied, Command, Committed, Effect};
+use quorate_custody::{Applied, Command, Committed, Effect, HomeCluster, Place};
+use quorate_net::clock::NodeClock;
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-impl Custodian {
+/// This node's copy of the replicated state, its clock, and its cluster's nodes.
+pub(crate) struct Replica {
+    pub place: Place,
+    pub consensus: Arc<dyn Consensus>,
+    pub peers: Arc<dyn Peers>,
+    pub clock: NodeClock,
+    pub metrics: Metrics,
+    /// Wakes long-polling feed requests when a freeze or thaw may have been committed.
+    pub restrictions: watch::Sender<u64>,
+    batcher: Batcher,
+    /// The latest clock comparison and its term.
+    pub(super) clock_state: RwLock<(u64, ClockState)>,
+}
+
+impl Replica {
+    /// Starts the task that batches proposals. It runs until `stop` is cancelled.
+    pub(crate) fn start(
+        place: Place,
+        consensus: Arc<dyn Consensus>,
+        peers: Arc<dyn Peers>,
+        clock: NodeClock,
+        stop: CancellationToken,
+    ) -> Self {
+        let metrics = Metrics::new(&place.custodian, consensus.node());
+        let batcher = Batcher::start(consensus.clone(), metrics.clone(), stop);
+        let (restrictions, clock_state) = Default::default();
+        Self { place, consensus, peers, clock, metrics, restrictions, batcher, clock_state }
+    }
+
     /// Reads this node's applied state.
     pub(crate) fn view<T>(
         &self,
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError>,
     ) -> Result<T, KvError> {
-        view(self.0.consensus.as_ref(), read)
+        view(self.consensus.as_ref(), read)
     }
 
     pub(crate) fn require_leader(&self) -> Result<Lead, SubmitError> {
-        if self.0.consensus.is_cut_off() {
+        if self.consensus.is_cut_off() {
             // The others may have a new leader, so send the caller to them.
             return Err(SubmitError::NotLeader { leader: None });
         }
-        let lead = self.0.consensus.lead();
+        let lead = self.consensus.lead();
         if lead.is_leader { Ok(lead) } else { Err(SubmitError::NotLeader { leader: lead.leader }) }
     }
 
     pub(crate) fn other_nodes(&self) -> BTreeSet<NodeId> {
-        let mut members = self.0.consensus.members();
-        members.remove(&self.0.consensus.node());
+        let mut members = self.consensus.members();
+        members.remove(&self.consensus.node());
         members
+    }
+
+    pub(crate) fn now(&self) -> WallMs {
+        self.clock.now()
+    }
+}
+
+/// Proposes commands, for the custodian itself or for one request of a home.
+///
+/// A cluster that another one has replaced must change nothing, even with a request that was
+/// admitted before the takeover. So its commands name it, and `apply` skips them. The parts that
+/// act for homes have no proposer of their own: each call gets that of its request.
+pub(crate) struct Proposer {
+    pub replica: Arc<Replica>,
+    /// The cluster that asked, if any.
+    pub cluster: Option<HomeCluster>,
+}
+
+impl Proposer {
+    /// Returns a proposer whose commands no takeover affects.
+    pub(crate) fn own(replica: &Arc<Replica>) -> Self {
+        Self { replica: replica.clone(), cluster: None }
     }
 
     /// Proposes a command and waits for its commit.
     pub(crate) async fn submit(&self, command: Command) -> Result<Committed<Applied>, SubmitError> {
-        let term = self.require_leader()?.term;
+        let term = self.replica.require_leader()?.term;
         if matches!(command, Command::StoreShares(_)) {
-            self.0.consensus.check_space()?;
+            self.replica.consensus.check_space()?;
         }
         if matches!(
             command,
             Command::Freeze(_) | Command::PeerFreezes(_) | Command::InheritFreeze(_)
         ) {
             // A freeze must not wait for a good clock. Time 0 leaves the entry time unchanged.
-            let clock = self.clock_known(term).filter(|clock| !clock.out());
-            let committed =
-                self.0.batcher.submit(command, None, clock.map_or(0, |_| self.now())).await;
-            self.0.restrictions.send_modify(|n| *n += 1);
+            let clock = self.replica.clock_known(term).filter(|clock| !clock.out());
+            let committed = self
+                .replica
+                .batcher
+                .submit(command, None, clock.map_or(0, |_| self.replica.now()))
+                .await;
+            self.replica.restrictions.send_modify(|n| *n += 1);
             return committed;
         }
-        let clock = match self.clock_known(term) {
+        let clock = match self.replica.clock_known(term) {
             Some(clock) => clock,
-            None => self.compare_clocks().await,
+            None => self.replica.compare_clocks().await,
         };
         if clock.out() {
             let off = clock.off_ms;
             return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
         }
         let committed =
-            self.0.batcher.submit(command, self.1.as_deref().cloned(), self.now()).await?;
+            self.replica.batcher.submit(command, self.cluster.clone(), self.replica.now()).await?;
         match committed.value().effect {
             // The caller asks again, and is then told of the takeover.
             Effect::Replaced => Err(busy("another cluster has just taken this home over")),
@@ -72,9 +132,5 @@ impl Custodian {
             Effect::Refused { reason } => Err(format!("{kind} was refused: {reason}")),
             effect => Ok(effect),
         }
-    }
-
-    pub(crate) fn now(&self) -> WallMs {
-        self.0.clock.now()
     }
 }

@@ -19,18 +19,19 @@ use std::sync::atomic::Ordering;
 
 impl AuditApi for Custodian {
     fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
-        Box::pin(self.submit_restriction(statement))
+        Box::pin(self.registry.submit_restriction(statement))
     }
 
     fn checkpoint(&self) -> BoxFuture<'_, AuditResult<String>> {
         Box::pin(async move {
             // After a power cut, an only node applies its last entries again when it elects itself.
             // A smaller tree would look like a rollback. A locked node does not stand for election.
-            if self.0.open.load(Ordering::Acquire) && self.0.consensus.voters().len() == 1 {
-                let applied = self.0.consensus.read_index().await;
+            if self.keys.open.load(Ordering::Acquire) && self.replica.consensus.voters().len() == 1
+            {
+                let applied = self.replica.consensus.read_index().await;
                 applied.map_err(|e| AuditError::Unavailable(e.to_string()))?;
             }
-            self.served_checkpoint().await.map_err(unavailable)
+            self.cosigning.served_checkpoint().await.map_err(unavailable)
         })
     }
 
@@ -39,14 +40,17 @@ impl AuditApi for Custodian {
         body: Bytes,
     ) -> BoxFuture<'_, AuditResult<Result<String, WitnessRefusal>>> {
         Box::pin(async move {
-            let answer = self.add_checkpoint_anywhere(body.into()).await;
+            let answer = self.witness.add_checkpoint_anywhere(body.into()).await;
             answer.map_err(|e| AuditError::Unavailable(e.to_string()))
         })
     }
 
     fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>> {
         Box::pin(async move {
-            self.confirm_witnessed(&log).await.map_err(|e| AuditError::Unavailable(e.to_string()))
+            self.witness
+                .confirm_witnessed(&log)
+                .await
+                .map_err(|e| AuditError::Unavailable(e.to_string()))
         })
     }
 
@@ -56,14 +60,15 @@ impl AuditApi for Custodian {
             Err(why) => return Ok(Err(why)),
         };
         let (admitted, now_ms) = self
+            .replica
             .view(|kv| {
-                let now_ms = Log::load(kv)?.time_for(self.now());
+                let now_ms = Log::load(kv)?.time_for(self.replica.now());
                 Ok((quorate_custody::auditor(kv, token.auditor())?, now_ms))
             })
             .map_err(unavailable)?;
         let shown = AuditorContext {
-            deployment: &self.0.place.deployment,
-            custodian: &self.0.place.custodian,
+            deployment: &self.replica.place.deployment,
+            custodian: &self.replica.place.custodian,
             admitted: admitted.as_ref(),
             now_ms,
         };
@@ -75,23 +80,23 @@ impl AuditApi for Custodian {
         token: String,
         asked: PossessionRequest,
     ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>> {
-        Box::pin(async move { self.possession(&token, asked).await })
+        Box::pin(async move { self.possession_checks.run(&token, asked).await })
     }
 
     fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>> {
-        Box::pin(self.tile_bytes(tile))
+        Box::pin(self.publisher.tile_bytes(tile))
     }
 
     fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>> {
         Box::pin(async move {
-            let size = self.publish().map_err(unavailable)?.checkpoint.size;
+            let size = self.publisher.publish().map_err(unavailable)?.checkpoint.size;
             let from = bundle.saturating_mul(WIDTH.into());
             if from >= size {
                 return Err(AuditError::Unknown(format!(
                     "bundle {bundle} is not in the tree of {size} entries"
                 )));
             }
-            self.require_not_pruned(from)?;
+            self.publisher.require_not_pruned(from)?;
             let to = size.min(from + u64::from(WIDTH));
             let read = move |kv: &dyn KvRead| {
                 let mut out = Vec::new();
@@ -103,17 +108,17 @@ impl AuditApi for Custodian {
                 }
                 Ok(out)
             };
-            let entries = self.blocking(read).await?;
+            let entries = self.publisher.blocking(read).await?;
             Ok(BundleOpenings { entries })
         })
     }
 
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>> {
-        Box::pin(self.audit_signed_anywhere(note))
+        Box::pin(self.audits.audit_signed_anywhere(note))
     }
 
     fn orders(&self) -> AuditResult<SubmittedOrders> {
-        let orders = self.view(quorate_custody::orders).map_err(unavailable)?;
+        let orders = self.replica.view(quorate_custody::orders).map_err(unavailable)?;
         Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect() })
     }
 }

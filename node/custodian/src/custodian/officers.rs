@@ -18,7 +18,6 @@ use quorate_custody::{
 };
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
-use quorate_protocol::peer::OrderAccountsReply;
 use std::collections::BTreeMap;
 
 /// Pages of erasures that are read to say what a cancellation did.
@@ -43,7 +42,7 @@ pub struct ScopedOrder {
 
 impl Custodian {
     pub fn place(&self) -> &Place {
-        &self.0.place
+        &self.replica.place
     }
 
     /// Returns the built-in floor, which officers can raise.
@@ -97,11 +96,11 @@ impl Custodian {
         };
         let recorded = self.record(command).await;
         // The statement may have ended a freeze.
-        self.0.restrictions.send_modify(|n| *n += 1);
+        self.replica.restrictions.send_modify(|n| *n += 1);
         let recorded = recorded?;
-        self.0.gate.confirmed(recorded.position.term).await;
+        self.gate.confirmed(recorded.position.term).await;
         let waits = match on_order || !matches!(recorded.value, Effect::Decided { .. }) {
-            true => self.cosigned_entry(recorded.entry).await,
+            true => self.cosigning.cosigned_entry(recorded.entry).await,
             false => None,
         };
         if matches!(recorded.value, Effect::Shredded(_)) {
@@ -183,8 +182,8 @@ impl Custodian {
 
     /// Asks the other custodians, and returns those whose officers endorsed this appointment.
     async fn endorsers(&self, appointment: [u8; 32]) -> BTreeMap<CustodianId, [u8; 32]> {
-        let asked = self.approved_peers().into_iter().map(|other| async move {
-            let answer = self.ask_leader(&other, &mut None, to_peer::Endorsed).await?;
+        let asked = self.trust.approved_peers().into_iter().map(|other| async move {
+            let answer = self.trust.ask_leader(&other, &mut None, to_peer::Endorsed).await?;
             (answer == Some(appointment)).then_some((other.id, other.identity))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
@@ -194,13 +193,13 @@ impl Custodian {
         &self,
         read: impl Fn(&dyn KvRead, WallMs) -> Result<T, KvError>,
     ) -> Result<AtPosition<T>, String> {
-        let clock_ms = self.now();
+        let clock_ms = self.replica.now();
         let read = |kv: &dyn KvRead| {
             let log = Log::load(kv)?;
             let now_ms = log.time_for(clock_ms);
             Ok(AtPosition { position: log.size(), now_ms, value: read(kv, now_ms)? })
         };
-        self.view(read).map_err(|e| e.to_string())
+        self.replica.view(read).map_err(|e| e.to_string())
     }
 
     /// Returns the roster and the open proposals.
@@ -230,16 +229,10 @@ impl Custodian {
         now_ms: WallMs,
     ) -> Result<OrderStatus, String> {
         let cool_off_ms = Self::cool_off_ms();
-        let status =
-            self.view(|kv| quorate_custody::order_status(kv, state, roster, cool_off_ms, now_ms));
+        let status = self
+            .replica
+            .view(|kv| quorate_custody::order_status(kv, state, roster, cool_off_ms, now_ms));
         status.map_err(|e| e.to_string())
-    }
-
-    /// Returns the chats of an order's accounts, if the order allows releases now.
-    pub(crate) fn order_told(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, String> {
-        let seen = self
-            .seen(|kv, now_ms| quorate_custody::order_told(kv, id, Self::cool_off_ms(), now_ms))?;
-        Ok(seen.value)
     }
 
     pub fn order(&self, id: &OrderId) -> Result<Option<AtPosition<ScopedOrder>>, String> {

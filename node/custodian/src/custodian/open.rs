@@ -3,7 +3,7 @@
 use crate::consensus::guard::PeerGuard;
 use crate::consensus::{ClusterPeers, GroupConsensus};
 use crate::custodian::Custodian;
-use crate::custodian::start::Parts;
+use crate::custodian::start::Dependencies;
 use crate::custodian::webhook::{self, Webhook, WebhookProblem};
 use crate::key_versions::vault::{Vault, VaultProblem};
 use crate::options::{CustodianOptions, SigningKeys};
@@ -29,7 +29,6 @@ use quorate_net::pki::files::{self, FileError};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +136,7 @@ impl Custodian {
         let trust_directory = LocalTrustDirectory(client.clone());
         let homes = move || trust.homes().into_iter().map(|(id, (ca, _))| (id, ca)).collect();
         let webhook = config.webhook.as_ref().map(Webhook::of).transpose()?;
-        let parts = Parts {
+        let given = Dependencies {
             place,
             signing,
             consensus: Arc::new(GroupConsensus { group, cluster: cluster.downgrade() }),
@@ -150,8 +149,8 @@ impl Custodian {
             options,
             config: Some(config.file_hash),
         };
-        let custodian = Self::start(parts, workers);
-        guard.attach(&custodian, cluster, workers);
+        let custodian = Self::start(given, workers);
+        guard.attach(&custodian.replica, &custodian.keys, cluster, workers);
         custodian.register(server);
         if let Some(webhook) = webhook {
             webhook::start(&custodian, workers, webhook);

@@ -12,6 +12,8 @@ use quorate_custody::{
     StartedRow,
 };
 use quorate_protocol::api::erasures::ErasuresView;
+use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
+use quorate_protocol::api::officers::TrustedView;
 use quorate_protocol::api::registry::AccountFork;
 use quorate_protocol::peer::FreezeScope;
 
@@ -60,7 +62,7 @@ impl Custodian {
         &self,
         command: Command,
     ) -> Result<Recorded<Effect>, OperatorProblem> {
-        let committed = self.submit(command).await?;
+        let committed = self.proposer.submit(command).await?;
         let position = committed.position();
         let applied = committed.into_value();
         match applied.effect {
@@ -88,16 +90,43 @@ impl Custodian {
         reason: String,
     ) -> Result<Recorded, OperatorProblem> {
         let recorded = self.record(Command::Freeze(Freeze { operator, reason, scope })).await?;
-        self.0.gate.confirmed(recorded.position.term).await;
-        let (cosigners, receivers) =
-            tokio::join!(self.cosigned_entry(recorded.entry), self.tell_receivers());
+        self.gate.confirmed(recorded.position.term).await;
+        let (cosigners, receivers) = tokio::join!(
+            self.cosigning.cosigned_entry(recorded.entry),
+            self.freezes.tell_receivers()
+        );
         let waits =
             [cosigners, receivers.unwrap_or_else(|e| Some(e.to_string()))].into_iter().flatten();
         Ok(recorded.with((), waits.reduce(|first, second| format!("{first}; {second}"))))
     }
 
+    /// Starts using the next version of a key, and returns its number.
+    pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
+        self.rotation.rotate_key(kind).await
+    }
+
+    /// Returns this node's key slots and ceremonies, after discarding expired ceremonies.
+    pub fn keys_view(&self) -> KeysView {
+        self.unlocking.keys_view()
+    }
+
+    /// Runs an operator's command. A refused command changes nothing.
+    pub async fn keys_step(
+        &self,
+        by: Operator,
+        step: KeysStep,
+    ) -> Result<KeysReply, OperatorProblem> {
+        self.unlocking.keys_step(by, step).await
+    }
+
+    /// Lists homes, authorities and other custodians, and whether each is approved.
+    pub fn trusted(&self) -> Result<Vec<TrustedView>, String> {
+        self.trust.trusted()
+    }
+
     pub fn status(&self) -> Result<CustodianStatus, String> {
         let (overview, freezes, forks, programs) = self
+            .replica
             .view(|kv| {
                 Ok((
                     quorate_custody::overview(kv)?,
@@ -107,8 +136,8 @@ impl Custodian {
                 ))
             })
             .map_err(|e| e.to_string())?;
-        let ring = self.ring();
-        let clock = self.clock_state();
+        let ring = self.keys.ring();
+        let clock = self.replica.clock_state();
         let mut warnings = vec![format!("release authority: {RELEASE_AUTHORITY}")];
         if clock.alone {
             warnings.push("one node only: its clock cannot be checked against others".into());
@@ -119,30 +148,30 @@ impl Custodian {
                 clock.off_ms
             ));
         }
-        let witnesses = self.witness_lags().map_err(|e| e.to_string())?;
-        let cosigning = self.cosigning_warnings(&witnesses);
+        let witnesses = self.cosigning.witness_lags().map_err(|e| e.to_string())?;
+        let cosigning = self.cosigning.cosigning_warnings(&witnesses);
         warnings.extend(cosigning.map_err(|e| e.to_string())?);
-        let waiting = self.waiting().map_err(|e| e.to_string())?;
-        warnings.extend(self.waiting_warnings(&waiting, &witnesses));
-        warnings.extend(self.key_warnings());
-        warnings.extend(self.trust_warnings());
-        warnings.extend(self.rewrap_warnings(&overview));
-        warnings.extend(self.erasure_warnings().map_err(|e| e.0)?);
-        warnings.extend(self.possession_warnings());
+        let waiting = self.cosigning.waiting().map_err(|e| e.to_string())?;
+        warnings.extend(self.cosigning.waiting_warnings(&waiting, &witnesses));
+        warnings.extend(self.unlocking.key_warnings());
+        warnings.extend(self.trust.trust_warnings());
+        warnings.extend(self.rotation.rewrap_warnings(&overview));
+        warnings.extend(self.erasures.erasure_warnings().map_err(|e| e.0)?);
+        warnings.extend(self.scrubber.possession_warnings());
         match overview.sealing_expires_ms {
             None => warnings.push("no sealing key in use: homes cannot store shares".into()),
-            Some(at) if at <= self.now() => {
+            Some(at) if at <= self.replica.now() => {
                 warnings.push("the sealing key has expired: homes cannot store shares".into());
             }
             Some(_) => {}
         }
-        warnings.extend(self.branch_warnings().map_err(|e| e.0)?);
+        warnings.extend(self.exchange.branch_warnings().map_err(|e| e.0)?);
         for (chat, fork) in forks {
             let number = fork.number;
             warnings
                 .push(format!("chat {chat} forked at statement {number}: its members are refused"));
         }
-        for state in self.view(quorate_custody::disputed_accounts).map_err(|e| e.0)? {
+        for state in self.replica.view(quorate_custody::disputed_accounts).map_err(|e| e.0)? {
             let disputed: Vec<_> =
                 state.disputed().map(|s| AccountFork::from(s).to_string()).collect();
             warnings.push(format!(
@@ -155,14 +184,14 @@ impl Custodian {
             warnings.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
         }
         Ok(CustodianStatus {
-            serves: self.serves(),
+            serves: self.readiness.serves(),
             wrapping_loaded: ring.versions(KeyKind::Wrapping),
             sealing_loaded: ring.versions(KeyKind::Sealing),
             release_authority: RELEASE_AUTHORITY,
-            cosignatures: self.cosignatures().map_err(|e| e.to_string())?,
+            cosignatures: self.cosigning.cosignatures().map_err(|e| e.to_string())?,
             waiting,
             witnesses,
-            closed: self.closed().map_err(|e| e.to_string())?,
+            closed: self.cosigning.closed().map_err(|e| e.to_string())?,
             overview,
             freezes,
             programs,
@@ -172,13 +201,14 @@ impl Custodian {
 
     /// Returns the latest signed audit and the latest pruning.
     pub fn last_audit(&self) -> Result<(Option<AuditedRow>, Option<PrunedRow>), String> {
-        let read =
-            self.view(|kv| Ok((quorate_custody::audited(kv)?, quorate_custody::pruned(kv)?)));
+        let read = self
+            .replica
+            .view(|kv| Ok((quorate_custody::audited(kv)?, quorate_custody::pruned(kv)?)));
         read.map_err(|e| e.to_string())
     }
 
     /// Returns a page of the erasures that are pending or were cancelled.
     pub fn pending_erasures(&self, after: Option<KeyId>) -> Result<ErasuresView, KvError> {
-        self.view(|kv| quorate_custody::pending_erasures(kv, after, self.now()))
+        self.replica.view(|kv| quorate_custody::pending_erasures(kv, after, self.replica.now()))
     }
 }

@@ -1,28 +1,50 @@
 //! Builds the parts of a custodian, and starts their workers.
 
-use crate::consensus::batch::Batcher;
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{self, Consensus, Peers};
-use crate::custodian::{Custodian, Inner};
-use crate::key_versions::ring::Ring;
+use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::key_versions::rotation::Rotation;
 use crate::key_versions::vault::Vault;
-use crate::metrics::{self, Metrics};
-use crate::options::{CustodianOptions, DRILL_REQUESTS_MAX, KnownHomes, REQUESTS_MAX, SigningKeys};
+use crate::log::audits::AuditRecords;
+use crate::log::cosigning::{Cosigning, READERS_MAX};
+use crate::log::publish::Publisher;
+use crate::log::witness::Witnessing;
+use crate::maintenance::Maintenance;
+use crate::metrics;
+use crate::options::{CustodianOptions, KnownHomes, SigningKeys};
+use crate::requests::cache::Cache;
 use crate::requests::departure::Gate;
+use crate::requests::erase::Erasures;
+use crate::requests::moves::Moves;
 use crate::requests::pool::Pool;
+use crate::requests::possession::{PossessionChecks, Scrubber};
+use crate::requests::readiness::Readiness;
+use crate::requests::service::{HomeService, Shares};
+use crate::requests::takeover::ServedClusters;
+use crate::services::custodians::ExchangeService;
+use crate::services::nodes::InternalService;
+use crate::statements::chains::{Chains, Registry};
+use crate::statements::closing::Closing;
+use crate::statements::exchange::Exchange;
+use crate::statements::inherited_freezes::InheritedFreezes;
 use crate::trust::TrustDirectory;
+use crate::trust::approved::Trust;
+use crate::trust::register::Registrar;
+use crate::unlock::ceremonies::Unlocking;
 use crate::unlock::handover::Restart;
 use crate::unlock::provider::OwnProvider;
+use crate::unlock::transfer::Transfers;
 use crate::{log, statements};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use quorate_custody::Place;
 use quorate_net::clock::NodeClock;
-use quorate_net::grants::GrantCache;
 use quorate_net::workers::Workers;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::Semaphore;
 
-/// The dependencies of a [`Custodian`].
-pub struct Parts {
+/// What a [`Custodian`] is given at its start.
+pub struct Dependencies {
     pub place: Place,
     pub signing: SigningKeys,
     pub consensus: Arc<dyn Consensus>,
@@ -38,64 +60,146 @@ pub struct Parts {
     pub config: Option<[u8; 32]>,
 }
 
-/// Limit for long-polling feed requests. Further ones are answered immediately.
-const FEEDS_HELD_MAX: usize = 256;
+/// Builds a part from the parts that it uses, from further values, and from empty state.
+macro_rules! part {
+    (
+        $part:ident { $($used:ident),* }
+        $(with { $($field:ident: $value:expr),* })?
+        $(default { $($state:ident),* })?
+    ) => {
+        Arc::new($part {
+            $($used: $used.clone(),)*
+            $($($field: $value,)*)?
+            $($($state: Default::default(),)*)?
+        })
+    };
+}
 
 impl Custodian {
     /// Starts the custodian. Its background work runs until `workers` are stopped.
-    pub fn start(parts: Parts, workers: &Workers) -> Self {
+    pub fn start(given: Dependencies, workers: &Workers) -> Self {
         metrics::describe();
-        let ring = Arc::new(Ring::of(&parts.vault));
-        let open = parts.vault.is_open();
-        parts.consensus.may_lead(open);
-        let metrics = Metrics::new(&parts.place.custodian, parts.consensus.node());
-        let batcher =
-            Batcher::start(parts.consensus.clone(), metrics.clone(), workers.stop_token());
-        let inner = Arc::new(Inner {
-            place: parts.place,
-            signing: parts.signing,
-            options: parts.options,
-            consensus: parts.consensus,
-            peers: parts.peers,
-            homes: parts.homes,
-            trust_directory: parts.trust_directory,
-            exchange: Default::default(),
-            reservations: Default::default(),
-            cosigning: Default::default(),
-            clock: parts.clock,
-            clock_state: RwLock::default(),
-            vault: Mutex::new(parts.vault),
-            ring: RwLock::new(ring),
-            open: AtomicBool::new(open),
-            provider: parts.provider,
-            ceremonies: Mutex::default(),
-            restart: Mutex::new(Restart { may_ask: !open, ..Restart::default() }),
-            rewrapping: Mutex::default(),
-            scrub: Mutex::default(),
-            ready_term: AtomicU64::new(0),
-            gate: Gate::new(),
-            batcher,
-            cache: Default::default(),
-            grants: GrantCache::default(),
-            pool: Pool::new(),
-            metrics,
-            publisher: Default::default(),
-            requests: tokio::sync::Semaphore::new(REQUESTS_MAX),
-            drill_requests: tokio::sync::Semaphore::new(DRILL_REQUESTS_MAX),
-            log_searches: tokio::sync::Semaphore::new(1),
-            feeds_held: tokio::sync::Semaphore::new(FEEDS_HELD_MAX),
-            restrictions: tokio::sync::watch::Sender::new(0),
+        let (options, signing) = (Arc::new(given.options), Arc::new(given.signing));
+        let (gate, cache, pool) = (Gate::new(), Arc::new(Cache::default()), Arc::new(Pool::new()));
+        let keys = Arc::new(LoadedKeys::new(given.vault, given.provider));
+        given.consensus.may_lead(keys.unlocked());
+        let stop = workers.stop_token();
+        let replica =
+            Arc::new(Replica::start(given.place, given.consensus, given.peers, given.clock, stop));
+        let proposer = Arc::new(Proposer::own(&replica));
+
+        // A part can use only those above it, so there is no cycle.
+        let trust = part!(Trust { replica } with { directory: given.trust_directory });
+        let registrar = part!(Registrar { options, replica, proposer, trust } default { refused });
+        let transfers = part!(
+            Transfers { options, replica, proposer, keys }
+            with { restart: Mutex::new(Restart::new(!keys.unlocked())) }
+        );
+        let rotation = part!(
+            Rotation { options, signing, cache, replica, proposer, keys, transfers }
+            default { rewrapping }
+        );
+        let unlocking = part!(
+            Unlocking { cache, replica, proposer, keys, transfers, rotation }
+            default { ceremonies }
+        );
+        let publisher = part!(Publisher { signing, replica, trust } default { head, full });
+        let cosigning = part!(
+            Cosigning { options, signing, replica, proposer, trust, publisher }
+            with { readers: Semaphore::new(READERS_MAX) }
+            default { term, others, asked }
+        );
+        let witness = part!(Witnessing { signing, replica, proposer, trust, cosigning });
+        let audits = part!(AuditRecords { options, replica, proposer });
+        let chains = part!(
+            Chains { signing, gate, replica, cosigning }
+            default { reservations, term, behind }
+        );
+        let registry = part!(Registry { replica, proposer, trust, chains });
+        let freezes = part!(
+            InheritedFreezes { gate, replica, proposer, trust }
+            default { freeze_told }
+        );
+        let exchange = part!(
+            Exchange { replica, proposer, trust, chains, freezes }
+            default {
+                disputed, postponed, branches, at, unfinished, budgets, compared_to, wanted, sources
+            }
+        );
+        let closing = part!(Closing { replica, proposer, trust, exchange });
+        let readiness = part!(Readiness { replica, keys, cosigning, chains });
+        let takeovers = part!(
+            ServedClusters { replica, proposer, trust }
+            default { reports, wanted }
+        );
+        let shares = part!(
+            Shares { signing, gate, cache, pool, replica, keys, cosigning, chains }
+            default { grants }
+        );
+        let erasures = part!(Erasures { signing, gate, replica, keys, cosigning, chains });
+        let moves =
+            part!(Moves { signing, gate, pool, replica, trust, keys, cosigning, chains, exchange });
+        let possession_checks =
+            part!(PossessionChecks { signing, pool, replica, proposer, keys, readiness });
+        let scrubber = part!(Scrubber { options, pool, replica, keys } default { scrub });
+        let maintenance = part!(Maintenance {
+            options,
+            gate,
+            replica,
+            proposer,
+            registrar,
+            keys,
+            transfers,
+            rotation,
+            unlocking,
+            cosigning,
+            audits,
+            scrubber
         });
-        let custodian = Self(inner, None);
-        crate::maintenance::start(&custodian, workers);
-        statements::exchange::start(&custodian, workers);
-        statements::closing::start(&custodian, workers);
-        crate::requests::takeover::start(&custodian, workers);
-        log::cosigning::start(&custodian, workers);
-        consensus::clock::start(&custodian, workers);
-        if let Some(config) = parts.config {
-            log::started::start(&custodian, workers, config);
+        let home_service = part!(
+            HomeService {
+                pool, replica, trust, publisher, chains, readiness, takeovers, shares, erasures,
+                moves
+            }
+            with { homes: given.homes }
+            default { limits }
+        );
+        let internal_service =
+            part!(InternalService { replica, proposer, keys, transfers, witness, audits });
+        let exchange_service =
+            part!(ExchangeService { replica, trust, witness, freezes, exchange, takeovers, moves });
+
+        crate::maintenance::start(&maintenance, workers);
+        statements::exchange::start(&exchange, workers);
+        statements::closing::start(&closing, workers);
+        crate::requests::takeover::start(&takeovers, workers);
+        log::cosigning::start(&cosigning, workers);
+        consensus::clock::start(&replica, workers);
+        if let Some(config) = given.config {
+            log::started::start(&proposer, workers, config);
         }
-        custodian
+        Self {
+            gate,
+            replica,
+            proposer,
+            trust,
+            keys,
+            rotation,
+            unlocking,
+            publisher,
+            cosigning,
+            witness,
+            audits,
+            registry,
+            freezes,
+            exchange,
+            readiness,
+            erasures,
+            possession_checks,
+            scrubber,
+            home_service,
+            internal_service,
+            exchange_service,
+        }
     }
 }

@@ -22,7 +22,6 @@ use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -120,7 +119,7 @@ struct Notifier {
 }
 
 pub(crate) fn start(custodian: &Custodian, workers: &Workers, webhook: Webhook) {
-    let signals = custodian.0.consensus.signals();
+    let signals = custodian.replica.consensus.signals();
     let worker = workers.add("notify-officers").woken_by([signals.leadership.wakeup(DELAY_MS)]);
     let notifier = Notifier { custodian: custodian.clone(), webhook, deliveries: BTreeMap::new() };
     worker.woken_by(signals.tables(&[quorate_log::TIP.id], DELAY_MS)).spawn(notifier);
@@ -129,7 +128,8 @@ pub(crate) fn start(custodian: &Custodian, workers: &Workers, webhook: Webhook) 
 impl Worker for Notifier {
     async fn work(&mut self, step: &Step) -> WorkResult {
         let Self { custodian, webhook, deliveries } = self;
-        let orders = if custodian.serves() { custodian.open_orders()? } else { Vec::new() };
+        let orders =
+            if custodian.readiness.serves() { custodian.open_orders()? } else { Vec::new() };
         deliveries.retain(|id, _| orders.iter().any(|o| o.id() == *id));
         for order in &orders {
             let new = Delivery { tries: 0, next_try: Some(Instant::now()), error: None };

@@ -3,7 +3,7 @@
 //! RewrapProgress is not stored. Each share names its version, so a new leader simply scans again.
 
 use crate::consensus::unexpected;
-use crate::custodian::Custodian;
+use crate::key_versions::rotation::Rotation;
 use crate::key_versions::vault::seeded;
 use crate::metrics::REWRAPPED;
 use crate::options::TaskResult;
@@ -34,10 +34,10 @@ pub(crate) struct RewrapProgress {
     pub empty_since: BTreeMap<u32, Instant>,
 }
 
-impl Custodian {
+impl Rotation {
     fn rewrapping(&self, overview: &Overview) -> MutexGuard<'_, RewrapProgress> {
-        let of = (self.0.consensus.lead().term, overview.wrapping);
-        let mut progress = self.0.rewrapping.lock();
+        let of = (self.replica.consensus.lead().term, overview.wrapping);
+        let mut progress = self.rewrapping.lock();
         if progress.of != of {
             *progress = RewrapProgress { of, ..RewrapProgress::default() };
         }
@@ -80,22 +80,23 @@ impl Custodian {
             }
             progress.at
         };
-        let (mut shares, mut next) = self.view(|kv| under_other_versions(kv, to, at, ROWS_MAX))?;
-        let most = self.0.options.rewraps_per_tick.clamp(1, KEYS_PER_REQUEST_MAX);
+        let (mut shares, mut next) =
+            self.replica.view(|kv| under_other_versions(kv, to, at, ROWS_MAX))?;
+        let most = self.options.rewraps_per_tick.clamp(1, KEYS_PER_REQUEST_MAX);
         if shares.len() > most {
             shares.truncate(most);
             next = shares.last().map(|(id, _)| *id);
         }
-        let (ring, place) = (self.ring(), self.0.place.clone());
+        let (ring, place) = (self.keys.ring(), self.replica.place.clone());
         let work =
             move || seeded().map(|mut rng| rewrap_shares(&place, &*ring, to, &shares, &mut rng));
         let (items, damaged) = quorate_net::platform::spawn_blocking(work).await??;
         if !items.is_empty() {
             quorate_net::failpoint!("custodian-rewrap-before-propose");
-            let moved = self.execute(Command::Rewrap(Rewrap { to, items })).await?;
+            let moved = self.proposer.execute(Command::Rewrap(Rewrap { to, items })).await?;
             quorate_net::failpoint!("custodian-rewrap-after-commit");
             match moved {
-                Effect::Rewrapped(n) => self.0.metrics.add(REWRAPPED, n.into()),
+                Effect::Rewrapped(n) => self.replica.metrics.add(REWRAPPED, n.into()),
                 other => return Err(unexpected(other).into()),
             }
         }
@@ -121,6 +122,6 @@ impl Custodian {
             return false;
         }
         let since = progress.empty_since.entry(version).or_insert_with(Instant::now);
-        since.elapsed() >= self.0.options.drop_after && overview.wrapping_lacking.is_empty()
+        since.elapsed() >= self.options.drop_after && overview.wrapping_lacking.is_empty()
     }
 }

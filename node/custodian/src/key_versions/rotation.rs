@@ -1,12 +1,17 @@
 //! Fetches, attests, rotates and destroys versions of the sealing and wrapping keys.
 
 use crate::consensus::internal::{Report, to_node};
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{Lead, PEER_WAIT_MAX};
-use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::key_versions::rewrap::RewrapProgress;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault;
-use crate::options::{TaskResult, ms};
+use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
 use crate::problem::OperatorProblem;
+use crate::requests::cache::Cache;
+use crate::unlock::transfer::Transfers;
+use parking_lot::Mutex;
 use quorate_core::types::NodeId;
 use quorate_custody::{
     AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
@@ -14,6 +19,7 @@ use quorate_custody::{
 };
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an expired sealing key is kept for requests in flight.
@@ -46,15 +52,27 @@ fn expired(row: &VersionRow, now_ms: u64, grace_ms: u64) -> bool {
     statement.is_some_and(|s| s.expires_ms.saturating_add(grace_ms) <= now_ms)
 }
 
-impl Custodian {
+/// Brings key versions into use, and out of use again.
+pub(crate) struct Rotation {
+    pub options: Arc<CustodianOptions>,
+    pub signing: Arc<SigningKeys>,
+    pub cache: Arc<Cache>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub keys: Arc<LoadedKeys>,
+    pub transfers: Arc<Transfers>,
+    pub rewrapping: Mutex<RewrapProgress>,
+}
+
+impl Rotation {
     pub(crate) fn snapshot(&self) -> TaskResult<Snapshot> {
-        Ok(self.view(|kv| {
+        Ok(self.replica.view(|kv| {
             let mut versions = BTreeMap::new();
             for kind in KINDS {
                 let rows = quorate_custody::versions(kv, kind)?;
                 versions.extend(rows.into_iter().map(|(version, row)| ((kind, version), row)));
             }
-            let shares_expired = quorate_custody::due(kv, self.now())?;
+            let shares_expired = quorate_custody::due(kv, self.replica.now())?;
             Ok(Snapshot { versions, overview: quorate_custody::overview(kv)?, shares_expired })
         })?)
     }
@@ -63,15 +81,15 @@ impl Custodian {
     /// key.
     pub(crate) async fn destroy_obsolete(&self, state: &Snapshot) -> TaskResult {
         // An unchecked clock must not expire a key.
-        let (ring, now) = (self.ring(), self.0.clock.checked().unwrap_or(0));
+        let (ring, now) = (self.keys.ring(), self.replica.clock.checked().unwrap_or(0));
         for (&(kind, version), row) in &state.versions {
             let obsolete =
                 row.state == VersionState::Dropped || expired(row, now, SEALING_GRACE_MS);
             if ring.fingerprint(kind, version).is_some_and(|f| obsolete || f != row.fingerprint) {
                 quorate_net::failpoint!("custodian-key-before-destroy");
-                self.with_vault(move |vault| vault.destroy(kind, version)).await?;
+                self.keys.with_vault(move |vault| vault.destroy(kind, version)).await?;
                 if kind == KeyKind::Sealing {
-                    self.0.cache.forget_sealing(version);
+                    self.cache.forget_sealing(version);
                 }
                 tracing::info!(version, "{} key destroyed", kind.as_str());
             }
@@ -80,7 +98,7 @@ impl Custodian {
     }
 
     pub(crate) async fn fetch_missing(&self, state: &Snapshot, lead: Lead) -> TaskResult {
-        let (ring, now) = (self.ring(), self.now());
+        let (ring, now) = (self.keys.ring(), self.replica.now());
         let mut lacking = Vec::new();
         // In reverse, so that wrapping keys come first.
         for (&(kind, version), row) in state.versions.iter().rev() {
@@ -89,8 +107,9 @@ impl Custodian {
                 continue;
             }
             // Ask the leader first, then the nodes that attested the key.
-            let mut from: Vec<_> = row.attested.union(&self.other_nodes()).copied().collect();
-            from.retain(|n| *n != self.0.consensus.node());
+            let mut from: Vec<_> =
+                row.attested.union(&self.replica.other_nodes()).copied().collect();
+            from.retain(|n| *n != self.replica.consensus.node());
             from.sort_by_key(|n| (lead.leader != Some(*n), !row.attested.contains(n)));
             if !self.fetch(kind, version, row, &from).await && row.state == VersionState::InUse {
                 lacking.push(format!("{} version {version}", kind.as_str()));
@@ -105,9 +124,10 @@ impl Custodian {
 
     async fn fetch(&self, kind: KeyKind, version: u32, row: &VersionRow, from: &[NodeId]) -> bool {
         for node in from {
-            let reply = self.ask_node(*node, to_node::Fetch { kind, version }, PEER_WAIT_MAX).await;
+            let reply =
+                self.replica.ask_node(*node, to_node::Fetch { kind, version }, PEER_WAIT_MAX).await;
             let Ok(Some(key)) = reply else { continue };
-            let key = match self.accept_key(*node, &key).await {
+            let key = match self.transfers.accept_key(*node, &key).await {
                 Ok((_, key)) => key,
                 Err(e) => {
                     quorate_net::warn_throttled!("refused a key version: {e}");
@@ -115,7 +135,7 @@ impl Custodian {
                 }
             };
             if fingerprint_of(kind, &key) == row.fingerprint {
-                match self.with_vault(move |vault| vault.keep(kind, version, key)).await {
+                match self.keys.with_vault(move |vault| vault.keep(kind, version, key)).await {
                     Ok(()) => return true,
                     Err(e) => tracing::error!("cannot store a key version: {e}"),
                 }
@@ -126,13 +146,13 @@ impl Custodian {
 
     /// Attests the keys in this node's vault that the log does not list for it yet.
     pub(crate) async fn attest_held(&self, state: &Snapshot) {
-        let (ring, node) = (self.ring(), self.0.consensus.node());
+        let (ring, node) = (self.keys.ring(), self.replica.consensus.node());
         for (&(kind, version), row) in &state.versions {
             let attestation = AttestKey { kind, version, fingerprint: row.fingerprint, node };
             if row.state != VersionState::Dropped
                 && !row.attested.contains(&node)
                 && ring.fingerprint(kind, version) == Some(row.fingerprint)
-                && let Err(e) = self.report(Report::Attested(attestation)).await
+                && let Err(e) = self.proposer.report(Report::Attested(attestation)).await
             {
                 quorate_net::warn_throttled!("cannot record the attestation yet: {e}");
             }
@@ -145,7 +165,7 @@ impl Custodian {
         period: Duration,
         state: &Snapshot,
     ) -> TaskResult {
-        let now = self.now();
+        let now = self.replica.now();
         let row = state.in_use(kind).and_then(|version| state.versions.get(&(kind, version)));
         if row.is_none_or(|r| r.since_ms.saturating_add(ms(period)) <= now || expired(r, now, 0)) {
             self.rotate(kind, state).await?;
@@ -160,11 +180,11 @@ impl Custodian {
             let unused = match (row.state, kind) {
                 (VersionState::Dropped, _) => false,
                 (VersionState::Attesting, _) => superseded,
-                (_, KeyKind::Sealing) => expired(row, self.now(), SEALING_GRACE_MS),
+                (_, KeyKind::Sealing) => expired(row, self.replica.now(), SEALING_GRACE_MS),
                 (_, KeyKind::Wrapping) => superseded && self.is_unused(&state.overview, version),
             };
             if unused {
-                self.execute(Command::DropVersion(DropVersion { kind, version })).await?;
+                self.proposer.execute(Command::DropVersion(DropVersion { kind, version })).await?;
                 tracing::info!(version, "{} key dropped", kind.as_str());
             }
         }
@@ -179,7 +199,8 @@ impl Custodian {
     /// Generates, distributes and activates the next version, or resumes an interrupted
     /// rotation.
     async fn rotate(&self, kind: KeyKind, state: &Snapshot) -> TaskResult<u32> {
-        let (ring, own, current) = (self.ring(), self.0.consensus.node(), state.in_use(kind));
+        let (ring, own, current) =
+            (self.keys.ring(), self.replica.consensus.node(), state.in_use(kind));
         let pending = state.rows(kind).rfind(|&(v, r)| {
             r.state == VersionState::Attesting
                 && current < Some(v)
@@ -195,14 +216,17 @@ impl Custodian {
             (None, None) => {
                 let known = state.rows(kind).map(|(v, _)| v).chain(ring.versions(kind));
                 let version = known.max().unwrap_or(0) + 1;
-                self.with_vault(move |v| v.keep(kind, version, vault::draw()?)).await?;
+                self.keys.with_vault(move |v| v.keep(kind, version, vault::draw()?)).await?;
                 quorate_net::failpoint!("custodian-key-drawn");
                 (version, BTreeSet::new())
             }
         };
-        let fingerprint =
-            self.ring().fingerprint(kind, version).ok_or("the version was destroyed meanwhile")?;
-        let others = self.other_nodes().into_iter().filter(|n| !attested.contains(n));
+        let fingerprint = self
+            .keys
+            .ring()
+            .fingerprint(kind, version)
+            .ok_or("the version was destroyed meanwhile")?;
+        let others = self.replica.other_nodes().into_iter().filter(|n| !attested.contains(n));
         let sends = others.map(|n| self.send_key(n, kind, version, fingerprint));
         let mut have: BTreeSet<NodeId> =
             futures::future::join_all(sends).await.into_iter().flatten().collect();
@@ -213,7 +237,7 @@ impl Custodian {
         let voters = &state.overview.voters;
         let held = attested.union(&have).filter(|n| voters.contains(n)).count();
         let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
-        let attests = have.into_iter().map(|node| self.execute(attest(node)));
+        let attests = have.into_iter().map(|node| self.proposer.execute(attest(node)));
         for done in futures::future::join_all(attests).await {
             done?;
         }
@@ -226,7 +250,8 @@ impl Custodian {
         quorate_net::failpoint!("custodian-key-attested");
         let statement =
             (kind == KeyKind::Sealing).then(|| self.sign_sealing_key(version)).transpose()?;
-        self.execute(Command::UseVersion(UseVersion { kind, version, fingerprint, statement }))
+        self.proposer
+            .execute(Command::UseVersion(UseVersion { kind, version, fingerprint, statement }))
             .await?;
         tracing::info!(version, "{} key in use", kind.as_str());
         Ok(version)
@@ -239,14 +264,14 @@ impl Custodian {
         version: u32,
         fingerprint: [u8; 32],
     ) -> Option<NodeId> {
-        let sealed = match self.seal_key_for(node, (kind, version), false).await {
+        let sealed = match self.transfers.seal_key_for(node, (kind, version), false).await {
             Ok(sealed) => sealed,
             Err(e) => {
                 tracing::warn!(node, version, "{} key not sent: {e}", kind.as_str());
                 return None;
             }
         };
-        match self.ask_node(node, to_node::Keep(sealed), PEER_WAIT_MAX).await {
+        match self.replica.ask_node(node, to_node::Keep(sealed), PEER_WAIT_MAX).await {
             Ok(stored) => (stored == fingerprint).then_some(node),
             Err(e) => {
                 tracing::warn!(node, version, "{} key not stored: {e}", kind.as_str());
@@ -256,22 +281,22 @@ impl Custodian {
     }
 
     fn sign_sealing_key(&self, version: u32) -> TaskResult<SealingKeyStatement> {
-        let ring = self.ring();
+        let ring = self.keys.ring();
         let key = ring.sealing(version).ok_or("the version is not loaded")?;
-        let life = ms(self.0.options.sealing_life).min(SEALING_LIFE_MS_MAX);
+        let life = ms(self.options.sealing_life).min(SEALING_LIFE_MS_MAX);
         Ok(SealingKeyStatement::sign(
-            &self.0.place.deployment,
-            self.0.place.custodian.clone(),
+            &self.replica.place.deployment,
+            self.replica.place.custodian.clone(),
             version,
             key.public(),
-            self.now().saturating_add(life),
-            &self.0.signing.log,
+            self.replica.now().saturating_add(life),
+            &self.signing.log,
         ))
     }
 
     /// Starts using the next version of a key, and returns its number.
-    pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
-        let lead = self.0.consensus.lead();
+    pub(crate) async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
+        let lead = self.replica.consensus.lead();
         if !lead.is_leader {
             return Err(OperatorProblem::NotLeader { leader: lead.leader });
         }
@@ -280,12 +305,12 @@ impl Custodian {
 
     /// Returns the version of `kind` in use, and its age in milliseconds.
     pub(crate) fn version_age(&self, kind: KeyKind) -> Result<Option<(u32, u64)>, String> {
-        let row = self.view(|kv| {
+        let row = self.replica.view(|kv| {
             let version = quorate_custody::version_in_use(kv, kind)?;
             let row = version.map(|v| quorate_custody::key_version(kv, kind, v)).transpose()?;
             Ok(version.zip(row.flatten()))
         });
         let row = row.map_err(|e| e.to_string())?;
-        Ok(row.map(|(v, row)| (v, self.now().saturating_sub(row.since_ms))))
+        Ok(row.map(|(v, row)| (v, self.replica.now().saturating_sub(row.since_ms))))
     }
 }

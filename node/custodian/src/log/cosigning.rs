@@ -9,13 +9,14 @@
 //! cosignatures, and rounds are faster while one does. Checkpoints are served in every state, so
 //! two custodians never wait for each other.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy};
-use crate::custodian::Custodian;
-use crate::log::publish::SignedCheckpoint;
+use crate::log::publish::{Publisher, SignedCheckpoint};
 use crate::log::waiting::CosignatureWaiters;
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
-use crate::options::{TaskResult, ms};
+use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
 use crate::trust::PeerCustodian;
+use crate::trust::approved::Trust;
 use crate::trust::messages::{Cosignature, to_peer};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ use quorate_log::publish::{
 use quorate_log::{Log, NodeRows, consistency_proof};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -51,15 +53,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(600);
 /// How long a reader of the checkpoint waits for cosignatures of new entries.
 const READER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Limit for waiting readers. Further ones are answered immediately.
-const READERS_MAX: usize = 16;
-
-pub(crate) struct Cosigning {
-    /// The term in which this leader compared its log with the witnesses, or 0.
-    pub term: AtomicU64,
-    pub others: Mutex<BTreeMap<CustodianId, WitnessState>>,
-    pub readers: Semaphore,
-    pub asked: CosignatureWaiters,
-}
+pub(crate) const READERS_MAX: usize = 16;
 
 #[derive(Clone, Default)]
 pub(crate) struct WitnessState {
@@ -72,15 +66,19 @@ pub(crate) struct WitnessState {
     pub failed: Option<(tokio::time::Instant, String, usize)>,
 }
 
-impl Default for Cosigning {
-    fn default() -> Self {
-        Self {
-            term: AtomicU64::new(0),
-            others: Mutex::default(),
-            readers: Semaphore::new(READERS_MAX),
-            asked: Default::default(),
-        }
-    }
+/// Collects cosignatures of this custodian's log, and waits for them.
+pub(crate) struct Cosigning {
+    pub options: Arc<CustodianOptions>,
+    pub signing: Arc<SigningKeys>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub trust: Arc<Trust>,
+    pub publisher: Arc<Publisher>,
+    /// The term in which this leader compared its log with the witnesses, or 0.
+    pub term: AtomicU64,
+    pub others: Mutex<BTreeMap<CustodianId, WitnessState>>,
+    pub readers: Semaphore,
+    pub asked: CosignatureWaiters,
 }
 
 impl Cosigning {
@@ -106,29 +104,29 @@ pub struct WitnessLag {
 }
 
 struct Collector {
-    custodian: Custodian,
+    cosigning: Arc<Cosigning>,
     /// When the last round that asked a witness began.
     round: Option<Instant>,
 }
 
-pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
-    let signals = custodian.0.consensus.signals();
-    let urgent = [signals.leadership.wakeup(0), custodian.0.cosigning.asked.asked.wakeup(0)];
+pub(crate) fn start(cosigning: &Arc<Cosigning>, workers: &Workers) {
+    let signals = cosigning.replica.consensus.signals();
+    let urgent = [signals.leadership.wakeup(0), cosigning.asked.asked.wakeup(0)];
     let grown = signals.tables(&[quorate_log::TIP.id], DELAY_MS.0);
-    let collector = Collector { custodian: custodian.clone(), round: None };
+    let collector = Collector { cosigning: cosigning.clone(), round: None };
     let worker = workers.add("collect-cosignatures").woken_by(urgent).woken_by(grown);
     // A new leader releases nothing until a round has succeeded.
     worker.backoff_max(POLL_EVERY).spawn(collector);
     let worker = workers.add("update-gauges").woken_by([signals.applied.wakeup(DELAY_MS.1)]);
-    worker.spawn_fn(custodian, |custodian| async move {
-        custodian.update_cosigning_metrics()?;
+    worker.spawn_fn(cosigning, |cosigning| async move {
+        cosigning.update_cosigning_metrics()?;
         Ok(Next::Idle)
     });
 }
 
 impl Worker for Collector {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let (lead, cosigning) = (self.custodian.0.consensus.lead(), &self.custodian.0.cosigning);
+        let (lead, cosigning) = (self.cosigning.replica.consensus.lead(), &self.cosigning);
         if !lead.is_leader {
             return Ok(Next::Idle);
         }
@@ -138,7 +136,7 @@ impl Worker for Collector {
         };
         let (fresh, began) = (!cosigning.compared(lead.term), Instant::now());
         if fresh || rest(self.round).is_zero() {
-            if !self.custodian.cosign_round(lead.term, fresh).await? {
+            if !self.cosigning.cosign_round(lead.term, fresh).await? {
                 let any_failed = cosigning.others.lock().values().any(|of| of.failed.is_some());
                 let pause = if cosigning.asked.any() { POLL_EVERY } else { COSIGN_EVERY };
                 return Ok(Next::poll_if(any_failed, ms(pause)));
@@ -149,15 +147,17 @@ impl Worker for Collector {
     }
 }
 
-impl Custodian {
+impl Cosigning {
     fn update_cosigning_metrics(&self) -> Result<(), KvError> {
         for lag in self.witness_lags()? {
-            self.0.metrics.cosigning_lag(&lag.witness, lag.entries, lag.age_ms);
+            self.replica.metrics.cosigning_lag(&lag.witness, lag.entries, lag.age_ms);
         }
-        self.0.metrics.set(CLOSED, self.closed()?.is_some().into());
+        self.replica.metrics.set(CLOSED, self.closed()?.is_some().into());
         let waiting = self.waiting()?;
-        self.0.metrics.set(WAITING, waiting.len() as f64);
-        self.0.metrics.set(WAITING_SECONDS, waiting.first().map_or(0.0, |w| w.age_ms as f64 / 1e3));
+        self.replica.metrics.set(WAITING, waiting.len() as f64);
+        self.replica
+            .metrics
+            .set(WAITING_SECONDS, waiting.first().map_or(0.0, |w| w.age_ms as f64 / 1e3));
         Ok(())
     }
 
@@ -165,19 +165,20 @@ impl Custodian {
     async fn cosign_round(&self, term: u64, fresh: bool) -> TaskResult<bool> {
         if fresh {
             // The comparison must include the entries of earlier leaders.
-            self.0.consensus.read_index().await?;
-            self.0.cosigning.others.lock().clear();
-            let recorded = self.view(quorate_custody::lost)?.and_then(|lost| lost.recovered_s);
-            if let Some(at_s) = self.0.options.recovered_s.filter(|at_s| Some(*at_s) != recorded) {
-                self.execute(Command::RecoverAlone { at_s }).await?;
+            self.replica.consensus.read_index().await?;
+            self.others.lock().clear();
+            let recorded =
+                self.replica.view(quorate_custody::lost)?.and_then(|lost| lost.recovered_s);
+            if let Some(at_s) = self.options.recovered_s.filter(|at_s| Some(*at_s) != recorded) {
+                self.proposer.execute(Command::RecoverAlone { at_s }).await?;
             }
         }
-        let head = self.publish()?;
-        let mut others = self.0.trust_directory.custodians();
+        let head = self.publisher.publish()?;
+        let mut others = self.trust.directory.custodians();
         others.retain(|n| fresh || self.is_due(&n.id, head.checkpoint.size));
         let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &head))).await;
         if fresh {
-            self.0.cosigning.term.store(term, Ordering::Release);
+            self.term.store(term, Ordering::Release);
         }
         let lines: Vec<_> =
             others.iter().zip(asked).filter_map(|(n, line)| Some((n.id.clone(), line?))).collect();
@@ -188,12 +189,12 @@ impl Custodian {
     }
 
     fn is_due(&self, witness: &CustodianId, size: u64) -> bool {
-        let others = self.0.cosigning.others.lock();
+        let others = self.others.lock();
         let Some(other) = others.get(witness) else {
             return true;
         };
         if let Some((at, ..)) = &other.failed {
-            let again = if self.0.cosigning.asked.any() { COSIGN_EVERY } else { AGAIN_AFTER };
+            let again = if self.asked.any() { COSIGN_EVERY } else { AGAIN_AFTER };
             return at.elapsed() >= again;
         }
         let newest = |(done, at): &(u64, Instant)| *done >= size && at.elapsed() < RENEW_AFTER;
@@ -206,7 +207,7 @@ impl Custodian {
         n: &PeerCustodian,
         head: &SignedCheckpoint,
     ) -> Option<(SignatureLine, u64)> {
-        let mut other = self.0.cosigning.others.lock().get(&n.id).cloned().unwrap_or_default();
+        let mut other = self.others.lock().get(&n.id).cloned().unwrap_or_default();
         let tried = other.failed.as_ref().map_or(0, |f| f.2);
         // After a failure, start with another node: the previous one may be down.
         let (first, mut n) = (tried % n.nodes.len().max(1), n.clone());
@@ -227,7 +228,7 @@ impl Custodian {
             other.done = Some((head.checkpoint.size, Instant::now()));
             other.failed = None;
         }
-        self.0.cosigning.others.lock().insert(n.id, other);
+        self.others.lock().insert(n.id, other);
         result.ok()
     }
 
@@ -248,10 +249,11 @@ impl Custodian {
             if old > size {
                 return Err(format!("it saw {old} entries, this checkpoint has {size}").into());
             }
-            let proof = self.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
+            let proof =
+                self.replica.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
             let asked = Submission { old, proof, note: head.note.clone() };
             let asked = to_peer::AddCheckpoint(asked.to_string());
-            match self.ask_leader(n, leader, asked).await {
+            match self.trust.ask_leader(n, leader, asked).await {
                 Some(Err(WitnessRefusal::OldSize { seen })) if seen != old => {
                     old = seen;
                 }
@@ -266,7 +268,7 @@ impl Custodian {
     ///
     /// If this log does not contain that checkpoint, the custodian stops releasing.
     async fn compare(&self, n: &PeerCustodian, leader: &mut Option<NodeId>) -> TaskResult<u64> {
-        let reply = self.ask_leader(n, leader, to_peer::Witnessed).await;
+        let reply = self.trust.ask_leader(n, leader, to_peer::Witnessed).await;
         let Some(shown) = reply else {
             return Err("it does not answer".into());
         };
@@ -274,10 +276,10 @@ impl Custodian {
         let Some(shown @ Checkpoint { size, root, .. }) = self.own_checkpoint(&shown) else {
             return Err("it returned a checkpoint that this log's key did not sign".into());
         };
-        if self.view(|kv| quorate_custody::has_checkpoint(kv, size, &root))? {
+        if self.replica.view(|kv| quorate_custody::has_checkpoint(kv, size, &root))? {
             return Ok(size);
         }
-        let lost = self.view(quorate_custody::lost)?;
+        let lost = self.replica.view(quorate_custody::lost)?;
         // A witness has many checkpoints of a lost history. Once the officers have accepted that
         // loss, none of them may close this custodian again.
         let is_known = lost.is_some_and(|lost| {
@@ -286,15 +288,17 @@ impl Custodian {
         if !is_known {
             let witness = n.id.clone();
             tracing::error!(%witness, size, "this log lacks a cosigned checkpoint; releases stop");
-            self.execute(Command::LoseCheckpoint(LoseCheckpoint { witness, size, root })).await?;
+            self.proposer
+                .execute(Command::LoseCheckpoint(LoseCheckpoint { witness, size, root }))
+                .await?;
         }
         let why = format!("it saw {size} entries of a history that this log does not have");
         Err(format!("{why}; its officers must accept the new one").into())
     }
 
     fn own_checkpoint(&self, text: &str) -> Option<Checkpoint> {
-        let place = &self.0.place;
-        let public = self.0.signing.log.public();
+        let place = &self.replica.place;
+        let public = self.signing.log.public();
         let own = log_vkey(&place.deployment, &place.custodian, public);
         let note = Note::parse(text.as_bytes()).ok()?;
         let head = Checkpoint::parse(note.text()).ok()?;
@@ -308,7 +312,7 @@ impl Custodian {
         head: &SignedCheckpoint,
         lines: Vec<(CustodianId, (SignatureLine, u64))>,
     ) -> TaskResult {
-        let known = self.view(quorate_custody::cosigned)?;
+        let known = self.replica.view(quorate_custody::cosigned)?;
         let (mut note, mut by) = (head.note.clone(), BTreeMap::new());
         if let Some(known) = known.filter(|k| k.size == head.checkpoint.size)
             && let Ok(kept) = Note::parse(known.note.as_bytes())
@@ -327,12 +331,12 @@ impl Custodian {
         }
         let note = note.to_string();
         // A signer counts only with the identity key that the officers approved.
-        let approved_peers = self.approved_peers();
+        let approved_peers = self.trust.approved_peers();
         by.retain(|id, _| approved_peers.iter().any(|n| n.id == *id));
-        self.execute(Command::Cosigned(Cosigned { note, by })).await?;
-        self.0.cosigning.asked.told();
+        self.proposer.execute(Command::Cosigned(Cosigned { note, by })).await?;
+        self.asked.told();
         // The cosignatures may have put a thaw into effect.
-        self.0.restrictions.send_modify(|n| *n += 1);
+        self.replica.restrictions.send_modify(|n| *n += 1);
         Ok(())
     }
 
@@ -340,14 +344,14 @@ impl Custodian {
     ///
     /// It waits briefly for cosignatures of new entries, so that a reader sees recent events.
     pub(crate) async fn served_checkpoint(&self) -> Result<String, KvError> {
-        let newest = self.publish()?;
-        if self.0.trust_directory.custodians().is_empty() {
+        let newest = self.publisher.publish()?;
+        if self.trust.directory.custodians().is_empty() {
             return Ok(newest.note.to_string());
         }
-        let waits = self.0.cosigning.readers.try_acquire();
+        let waits = self.readers.try_acquire();
         let until = Instant::now() + READER_WAIT_MAX;
         loop {
-            let (row, since) = self.view(|kv| {
+            let (row, since) = self.replica.view(|kv| {
                 let row = quorate_custody::cosigned(kv)?;
                 let size = row.as_ref().map_or(0, |r| r.size);
                 Ok((row, quorate_custody::uncosigned_since(kv, size)?))
@@ -355,8 +359,9 @@ impl Custodian {
             if let Some(row) = row.as_ref().filter(|r| r.size >= newest.checkpoint.size) {
                 return Ok(row.note.clone());
             }
-            let late =
-                |at: WallMs| at.saturating_add(quorate_custody::COSIGNED_AGAIN_MS) <= self.now();
+            let late = |at: WallMs| {
+                at.saturating_add(quorate_custody::COSIGNED_AGAIN_MS) <= self.replica.now()
+            };
             let late = since.is_some_and(late);
             if late || waits.is_err() || Instant::now() >= until {
                 let kept = row.filter(|_| !late).map(|r| r.note);
@@ -368,18 +373,18 @@ impl Custodian {
 
     /// Returns the entry that stopped releases after a rollback, while they are stopped.
     pub(crate) fn closed(&self) -> Result<Option<u64>, KvError> {
-        Ok(self.view(quorate_custody::lost)?.and_then(|lost| lost.closed))
+        Ok(self.replica.view(quorate_custody::lost)?.and_then(|lost| lost.closed))
     }
 
     pub(crate) fn require_log_compared(&self) -> RequestResult<()> {
-        let compared = self.0.cosigning.compared(self.0.consensus.lead().term);
+        let compared = self.compared(self.replica.consensus.lead().term);
         if compared { Ok(()) } else { Err(busy("the new leader is comparing its log with peers")) }
     }
 
     pub(crate) fn witness_lags(&self) -> Result<Vec<WitnessLag>, KvError> {
-        let others = self.approved_peers();
-        let now = self.now();
-        let mut out = self.view(|kv| {
+        let others = self.trust.approved_peers();
+        let now = self.replica.now();
+        let mut out = self.replica.view(|kv| {
             let size = Log::load(kv)?.size();
             let by = quorate_custody::cosigned(kv)?.map(|r| r.by).unwrap_or_default();
             let one = |n: PeerCustodian| {
@@ -397,8 +402,8 @@ impl Custodian {
             };
             others.into_iter().map(one).collect::<Result<Vec<_>, _>>()
         })?;
-        if self.0.consensus.lead().is_leader {
-            let known = self.0.cosigning.others.lock();
+        if self.replica.consensus.lead().is_leader {
+            let known = self.others.lock();
             for lag in &mut out {
                 let failed = known.get(&lag.witness).and_then(|o| o.failed.as_ref());
                 lag.why = failed.map(|(_, why, _)| why.clone());

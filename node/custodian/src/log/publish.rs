@@ -4,8 +4,10 @@
 //! same log and Ed25519 is deterministic, so their signatures never conflict. A lagging node just
 //! publishes a smaller tree.
 
+use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy, invalid};
-use crate::custodian::Custodian;
+use crate::options::SigningKeys;
+use crate::trust::approved::Trust;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -27,28 +29,32 @@ pub(crate) struct SignedCheckpoint {
     pub note: Note,
 }
 
-#[derive(Default)]
+/// Signs checkpoints of the log, and serves its tiles and proofs.
 pub(crate) struct Publisher {
+    pub signing: Arc<SigningKeys>,
+    pub replica: Arc<Replica>,
+    pub trust: Arc<Trust>,
     pub head: RwLock<Option<Arc<SignedCheckpoint>>>,
     pub full: Mutex<BTreeMap<Tile, Bytes>>,
 }
 
-impl Custodian {
+impl Publisher {
     /// Returns the newest checkpoint, signing a new one if the log has grown.
     pub(crate) fn publish(&self) -> Result<Arc<SignedCheckpoint>, KvError> {
-        let (log, lost) = self.view(|kv| Ok((Log::load(kv)?, quorate_custody::lost(kv)?)))?;
-        let known = self.0.publisher.head.read().clone();
+        let (log, lost) =
+            self.replica.view(|kv| Ok((Log::load(kv)?, quorate_custody::lost(kv)?)))?;
+        let known = self.head.read().clone();
         if let Some(known) = known.filter(|h| h.checkpoint.size >= log.size()) {
             return Ok(known);
         }
-        let name = log_name(&self.0.place.deployment, &self.0.place.custodian);
+        let name = log_name(&self.replica.place.deployment, &self.replica.place.custodian);
         let checkpoint = Checkpoint::new(&name, log.size(), log.root())
             .reopened_at(lost.and_then(|lost| lost.reopened_ms));
         let mut note = checkpoint.to_note().map_err(|e| KvError(e.to_string()))?;
-        let line = note.sign(&name, &self.0.signing.log);
+        let line = note.sign(&name, &self.signing.log);
         note.add(line).map_err(|e| KvError(e.to_string()))?;
         let head = Arc::new(SignedCheckpoint { checkpoint, note });
-        let mut newest = self.0.publisher.head.write();
+        let mut newest = self.head.write();
         let size = |h: &Arc<SignedCheckpoint>| h.checkpoint.size;
         if newest.as_ref().is_none_or(|h| size(h) < size(&head)) {
             *newest = Some(head.clone());
@@ -63,7 +69,7 @@ impl Custodian {
                 "{tile} is not in the tree of {size} entries"
             )));
         }
-        if let Some(bytes) = self.0.publisher.full.lock().get(&tile) {
+        if let Some(bytes) = self.full.lock().get(&tile) {
             return Ok(bytes.clone());
         }
         if tile.kind == TileKind::Entries {
@@ -72,7 +78,7 @@ impl Custodian {
         let bytes = self.blocking(move |kv| read_tile(kv, &tile)).await?;
         // Entry bundles are large and rarely requested, so they are not cached.
         if tile.width == WIDTH && tile.kind != TileKind::Entries {
-            let mut full = self.0.publisher.full.lock();
+            let mut full = self.full.lock();
             if full.len() >= TILES_KEPT_MAX {
                 // Evicts the oldest tile of the lowest level.
                 full.pop_first();
@@ -88,7 +94,7 @@ impl Custodian {
             let n = entries.len();
             return Err(invalid(format!("{n} entries, at most {KEYS_PER_REQUEST_MAX} per proof")));
         }
-        let alone = self.0.trust_directory.custodians().is_empty();
+        let alone = self.trust.directory.custodians().is_empty();
         let plain = alone.then(|| self.publish()).transpose()?;
         let read = move |kv: &dyn KvRead| {
             let cosigned = quorate_custody::cosigned(kv)?.map(|row| (row.note, row.size));
@@ -109,15 +115,15 @@ impl Custodian {
         &self,
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
-        let this = self.clone();
-        let work = quorate_net::platform::spawn_blocking(move || this.view(read));
+        let replica = self.replica.clone();
+        let work = quorate_net::platform::spawn_blocking(move || replica.view(read));
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
         done.map_err(unavailable)
     }
 
     /// Fails if entry `first` was pruned.
     pub(crate) fn require_not_pruned(&self, first: u64) -> AuditResult<()> {
-        let pruned = self.view(quorate_custody::pruned);
+        let pruned = self.replica.view(quorate_custody::pruned);
         let pruned = pruned.map_err(|e| AuditError::Unavailable(e.to_string()))?;
         let Some(row) = pruned.filter(|p| first < p.kept_from) else {
             return Ok(());

@@ -1,12 +1,12 @@
 //! Logs the hashes of this node's program and configuration at startup.
 
 use crate::consensus::internal::Report;
-use crate::custodian::Custodian;
+use crate::consensus::submit::Proposer;
 use quorate_custody::{FileHash, NodeStarted, Program, StartedRow};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::fs::File;
 use std::io::Read;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -33,32 +33,32 @@ fn running_binary() -> Result<[u8; 32], String> {
 }
 
 struct Recorder {
-    custodian: Custodian,
+    proposer: Arc<Proposer>,
     config: [u8; 32],
     run: u64,
 }
 
 /// Records this start. `config` is the configuration file's SHA-256.
-pub(crate) fn start(custodian: &Custodian, workers: &Workers, config: [u8; 32]) {
-    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
-    let recorder = Recorder { custodian: custodian.clone(), config, run: rand::random() };
+pub(crate) fn start(proposer: &Arc<Proposer>, workers: &Workers, config: [u8; 32]) {
+    let leadership = proposer.replica.consensus.signals().leadership.wakeup(0);
+    let recorder = Recorder { proposer: proposer.clone(), config, run: rand::random() };
     workers.add("record-start").woken_by([leadership]).backoff_max(BACKOFF_MAX).spawn(recorder);
 }
 
 impl Worker for Recorder {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let Self { ref custodian, config, run } = *self;
+        let Self { ref proposer, config, run } = *self;
         let binary = quorate_net::platform::spawn_blocking(running_binary).await??;
-        let node = custodian.0.consensus.node();
+        let node = proposer.replica.consensus.node();
         // Check the state, because the reply to a successful attempt may have been lost.
         let same = |(of, row): &(_, StartedRow)| *of == node && row.run == run;
-        if custodian.view(quorate_custody::programs)?.iter().any(same) {
+        if proposer.replica.view(quorate_custody::programs)?.iter().any(same) {
             return Ok(Next::Done);
         }
-        if custodian.0.consensus.lead().leader.is_some() {
+        if proposer.replica.consensus.lead().leader.is_some() {
             let version = quorate_core::version::Build::current().version.to_string();
             let program = Program { version, binary, config };
-            custodian.report(Report::Started(NodeStarted { node, run, program })).await?;
+            proposer.report(Report::Started(NodeStarted { node, run, program })).await?;
         }
         Ok(Next::Within(BACKOFF_MAX))
     }

@@ -2,8 +2,7 @@
 //!
 //! `quorate-custody` decides when a decision takes effect.
 
-use crate::custodian::Custodian;
-use crate::log::cosigning::{COSIGNING_LAG_WARN, WitnessLag};
+use crate::log::cosigning::{COSIGNING_LAG_WARN, Cosigning, WitnessLag};
 use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
@@ -65,14 +64,14 @@ pub struct Waiting {
     pub missing: BTreeSet<CustodianId>,
 }
 
-impl Custodian {
+impl Cosigning {
     fn waits_for(&self) -> Result<WaitsFor, KvError> {
-        self.view(quorate_custody::waits_for)
+        self.replica.view(quorate_custody::waits_for)
     }
 
     /// Waits up to [`COSIGNED_WAIT_MAX`] for cosignatures of `entry`, and describes missing ones.
     pub(crate) async fn cosigned_entry(&self, entry: u64) -> Option<String> {
-        let asked = &self.0.cosigning.asked;
+        let asked = &self.asked;
         let mut rounds = asked.rounds.subscribe();
         let (mut _asking, until) = (None, Instant::now() + COSIGNED_WAIT_MAX);
         loop {
@@ -83,7 +82,7 @@ impl Custodian {
                 Ok(_) => return None,
                 Err(e) => e.0,
             };
-            if Instant::now() >= until || !self.0.consensus.lead().is_leader {
+            if Instant::now() >= until || !self.replica.consensus.lead().is_leader {
                 return Some(missing);
             }
             _asking.get_or_insert_with(|| asked.ask());
@@ -105,7 +104,7 @@ impl Custodian {
 
     /// Like [`Self::cosigned_entry`], for the newest restriction in `chain`.
     pub(crate) async fn chain_cosigned(&self, chain: &ChainId) -> Option<String> {
-        let at = self.view(|kv| quorate_custody::restricted_at(kv, chain));
+        let at = self.replica.view(|kv| quorate_custody::restricted_at(kv, chain));
         match at {
             Ok(Some(entry)) => self.cosigned_entry(entry).await,
             Ok(None) => None,
@@ -115,8 +114,8 @@ impl Custodian {
 
     /// Returns the waiting permissions, oldest first.
     pub(crate) fn waiting(&self) -> Result<Vec<Waiting>, KvError> {
-        let now = self.now();
-        self.view(|kv| {
+        let now = self.replica.now();
+        self.replica.view(|kv| {
             let waits = quorate_custody::waits_for(kv)?;
             let one = |(entry, row): (u64, quorate_custody::WaitingRow)| {
                 let (have, needed, missing) = match &waits {

@@ -4,8 +4,11 @@
 //! it is cosigned, so the witness remembers it across restarts and leader changes.
 
 use crate::consensus::internal::{ask, to_node};
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
-use crate::custodian::Custodian;
+use crate::log::cosigning::Cosigning;
+use crate::options::SigningKeys;
+use crate::trust::approved::Trust;
 use crate::trust::messages::Cosignature;
 use quorate_core::types::CustodianId;
 use quorate_core::types::kv::KvError;
@@ -13,31 +16,42 @@ use quorate_custody::{Command, Effect, Witness};
 use quorate_log::publish::{
     Checkpoint, Note, SeenCheckpoint, Submission, WitnessRefusal, decide_checkpoint, witness_name,
 };
+use std::sync::Arc;
 
 /// A checkpoint recorded this recently is cosigned again without a new commit.
 const FRESH_S: u64 = 60;
 
-impl Custodian {
+/// Cosigns the logs of peer custodians.
+pub(crate) struct Witnessing {
+    pub signing: Arc<SigningKeys>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub trust: Arc<Trust>,
+    pub cosigning: Arc<Cosigning>,
+}
+
+impl Witnessing {
     /// Cosigns a checkpoint that is consistent with the previous one. Anyone may submit it.
     pub(crate) async fn add_checkpoint(&self, body: &[u8]) -> RequestResult<Cosignature> {
         let (log, asked, new) = match self.read_submission(body) {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
         };
-        self.require_leader()?;
+        self.replica.require_leader()?;
         // A rolled-back witness no longer knows what it has cosigned.
-        self.require_log_compared()?;
-        if self.closed()?.is_some() {
+        self.cosigning.require_log_compared()?;
+        if self.cosigning.closed()?.is_some() {
             return Err(busy("this custodian lost a part of its log and is closed"));
         }
-        let row = self.view(|kv| quorate_custody::witnessed(kv, &log))?;
+        let row = self.replica.view(|kv| quorate_custody::witnessed(kv, &log))?;
         let seen = row.as_ref().map(|row| row.head);
         // This check only saves a commit. `apply` makes the binding decision.
         if let Err(why) = decide_checkpoint(seen.as_ref(), asked.old, &asked.proof, &new) {
             return Ok(Err(why));
         }
-        let fresh =
-            |s: &SeenCheckpoint| s.size == new.size && s.time_s + FRESH_S > self.now() / 1000;
+        let fresh = |s: &SeenCheckpoint| {
+            s.size == new.size && s.time_s + FRESH_S > self.replica.now() / 1000
+        };
         // A checkpoint that officers accepted has no signed note yet, and auditors need one.
         let signed = row.filter(|row| !row.note.is_empty());
         if let Some(seen) = signed.map(|row| row.head).filter(fresh) {
@@ -45,7 +59,7 @@ impl Custodian {
         }
         let Submission { old, proof, note } = asked;
         let command = Command::Witness(Witness { log, old, proof, note: note.to_string() });
-        match self.submit(command).await?.into_value().effect {
+        match self.proposer.submit(command).await?.into_value().effect {
             Effect::Witnessed(head) => self.cosignature(&head, &note),
             Effect::NotWitnessed(why) => Ok(Err(why)),
             other => Err(unexpected(other)),
@@ -60,7 +74,7 @@ impl Custodian {
         match self.add_checkpoint(&body).await {
             Err(SubmitError::NotLeader { leader: Some(leader) }) => {
                 let request = to_node::AddCheckpoint(body.into());
-                ask(&*self.0.peers, leader, request).await.map_err(busy)
+                ask(&*self.replica.peers, leader, request).await.map_err(busy)
             }
             answer => answer,
         }
@@ -86,7 +100,7 @@ impl Custodian {
         let form = |e: &dyn std::fmt::Display| WitnessRefusal::Form(e.to_string());
         let mut asked = Submission::parse(body)?;
         let new = Checkpoint::parse(asked.note.text()).map_err(|e| form(&e))?;
-        let others = self.0.trust_directory.custodians();
+        let others = self.trust.directory.custodians();
         let of = others.iter().find(|n| n.log.name().as_str() == new.origin);
         let of = of.ok_or(WitnessRefusal::UnknownLog)?;
         match asked.note.verify(std::slice::from_ref(&of.log)) {
@@ -103,16 +117,16 @@ impl Custodian {
     }
 
     fn cosignature(&self, head: &SeenCheckpoint, note: &Note) -> RequestResult<Cosignature> {
-        let place = &self.0.place;
+        let place = &self.replica.place;
         let name = witness_name(&place.deployment, &place.custodian);
-        let line = head.cosign(note, &name, &self.0.signing.witness);
+        let line = head.cosign(note, &name, &self.signing.witness);
         Ok(Ok(line.ok_or_else(|| invalid("another checkpoint was recorded"))?.to_string()))
     }
 
     /// Returns the newest recorded checkpoint of a peer, with the peer's signature.
     pub(crate) fn witnessed_checkpoint(&self, log: &str) -> Result<Option<String>, KvError> {
         let Ok(log) = CustodianId::new(log) else { return Ok(None) };
-        let row = self.view(|kv| quorate_custody::witnessed(kv, &log))?;
+        let row = self.replica.view(|kv| quorate_custody::witnessed(kv, &log))?;
         Ok(row.map(|row| row.note).filter(|note| !note.is_empty()))
     }
 }

@@ -1,8 +1,13 @@
 //! Destroys shares after a deletion, and signs the attestations.
 
 use crate::consensus::internal::to_node;
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy, invalid, unexpected};
-use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::log::cosigning::Cosigning;
+use crate::options::SigningKeys;
+use crate::requests::departure::Gate;
+use crate::statements::chains::Chains;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
@@ -12,26 +17,38 @@ use quorate_custody::{
 };
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A node that does not list its key versions in this time is assumed to have all of them.
 const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-impl Custodian {
+/// Destroys shares for homes.
+pub(crate) struct Erasures {
+    pub signing: Arc<SigningKeys>,
+    pub gate: Arc<Gate>,
+    pub replica: Arc<Replica>,
+    pub keys: Arc<LoadedKeys>,
+    pub cosigning: Arc<Cosigning>,
+    pub chains: Arc<Chains>,
+}
+
+impl Erasures {
     pub(super) async fn erase(
         &self,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: EraseRequest,
     ) -> RequestResult<Vec<EraseOutcome>> {
-        let term = self.require_leader()?.term;
+        let term = self.replica.require_leader()?.term;
         let (chat, cause) = (request.chat, request.cause.clone());
-        let mut outcomes = self.decide_erasure(who, request).await?;
+        let mut outcomes = self.decide_erasure(proposer, who, request).await?;
         // The home has not handed the statement over, so its 24 hours begin with this request.
         if let EraseCause::Statement(statement) = cause
             && outcomes.contains(&EraseOutcome::Kept(KeptReason::Pending { until_ms: None }))
         {
-            self.keep_deletions(who, vec![statement]).await?;
+            self.keep_deletions(proposer, who, vec![statement]).await?;
         }
         let entries = outcomes.iter().filter_map(|outcome| match outcome {
             EraseOutcome::Destroyed(attestation) => Some(attestation.entry),
@@ -39,13 +56,13 @@ impl Custodian {
         });
         let Some(oldest) = entries.min() else { return Ok(outcomes) };
         // No share that was released earlier may leave after the attestation.
-        self.0.gate.confirmed(term).await;
+        self.gate.confirmed(term).await;
         let purged_before = self.purged_on_all_nodes(oldest).await?;
-        self.view(|kv| add_remaining_keys(kv, (who.home(), &chat), &mut outcomes))?;
+        self.replica.view(|kv| add_remaining_keys(kv, (who.home(), &chat), &mut outcomes))?;
         let sign = |outcome| match outcome {
             EraseOutcome::Destroyed(a) => EraseOutcome::Destroyed(
                 Attestation { purged: a.entry < purged_before, ..a }
-                    .sign(&self.0.place.deployment, &self.0.signing.log),
+                    .sign(&self.replica.place.deployment, &self.signing.log),
             ),
             kept => kept,
         };
@@ -54,15 +71,16 @@ impl Custodian {
 
     pub(super) async fn keep_deletions(
         &self,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         statements: Vec<Envelope>,
     ) -> RequestResult<Vec<bool>> {
         let command =
             Command::KeepDeletions(KeepDeletions { home: who.home().clone(), statements });
         command.within_limits().map_err(invalid)?;
-        self.require_current([], None)?;
-        self.0.consensus.check_space()?;
-        match self.submit(command).await?.into_value().effect {
+        self.chains.require_current([], None)?;
+        self.replica.consensus.check_space()?;
+        match proposer.submit(command).await?.into_value().effect {
             Effect::DeletionsKept(kept) => Ok(kept),
             Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),
             other => Err(unexpected(other)),
@@ -71,13 +89,15 @@ impl Custodian {
 
     async fn decide_erasure(
         &self,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: EraseRequest,
     ) -> RequestResult<Vec<EraseOutcome>> {
         let command = prepare_erase(who, request)?;
         // Tombstones are permanent, so even a stale leader attests nothing false.
-        if let Some(known) =
-            self.view(|kv| answer_erase(kv, &self.0.place, &command, self.now()))?
+        if let Some(known) = self
+            .replica
+            .view(|kv| answer_erase(kv, &self.replica.place, &command, self.replica.now()))?
         {
             return Ok(known);
         }
@@ -85,11 +105,11 @@ impl Custodian {
             EraseCause::Statement(s) => Mandate::read(s).ok().map(|m| m.deletion().account),
             _ => None,
         };
-        self.require_current([command.chat], account)?;
+        self.chains.require_current([command.chat], account)?;
         // A rolled-back custodian may have lost a legal hold.
-        self.require_log_compared()?;
+        self.cosigning.require_log_compared()?;
         quorate_net::failpoint!("custodian-erase-before-propose");
-        let applied = self.submit(Command::Erase(command)).await?.into_value();
+        let applied = proposer.submit(Command::Erase(command)).await?.into_value();
         quorate_net::failpoint!("custodian-erase-after-commit");
         let Effect::SharesErased(outcomes) = applied.effect else {
             return Err(unexpected(applied.effect));
@@ -103,38 +123,39 @@ impl Custodian {
 
     /// Returns the log index before which shares are purged, or 0 if that excludes `oldest`.
     async fn purged_on_all_nodes(&self, oldest: u64) -> Result<u64, KvError> {
-        let dropped = self.view(|kv| purged_before(kv, &BTreeSet::new()))?;
+        let dropped = self.replica.view(|kv| purged_before(kv, &BTreeSet::new()))?;
         if dropped <= oldest {
             return Ok(0);
         }
-        let mut in_vaults = self.0.vault.lock().stored_versions();
+        let mut in_vaults = self.keys.vault.lock().stored_versions();
 
         let asked = self
+            .replica
             .other_nodes()
             .into_iter()
-            .map(|n| self.ask_node(n, to_node::Versions, VERSIONS_WAIT_MAX));
+            .map(|n| self.replica.ask_node(n, to_node::Versions, VERSIONS_WAIT_MAX));
         for reply in futures::future::join_all(asked).await {
             let Ok(stored) = reply else { return Ok(0) };
             in_vaults.extend(stored);
         }
-        Ok(dropped.min(self.view(|kv| purged_before(kv, &in_vaults))?))
+        Ok(dropped.min(self.replica.view(|kv| purged_before(kv, &in_vaults))?))
     }
 
     pub(crate) fn erasure_warnings(&self) -> Result<Vec<String>, KvError> {
-        let now_ms = self.now();
+        let now_ms = self.replica.now();
         let mut out = Vec::new();
-        for (chat, until_ms) in self.view(|kv| quorate_custody::holds(kv, now_ms))? {
+        for (chat, until_ms) in self.replica.view(|kv| quorate_custody::holds(kv, now_ms))? {
             let days = (until_ms - now_ms).div_ceil(DAY_MS);
             out.push(format!("chat {chat} is under a legal hold for {days} more days"));
         }
-        let budgets = self.view(|kv| quorate_custody::erasure_budgets(kv, now_ms))?;
+        let budgets = self.replica.view(|kv| quorate_custody::erasure_budgets(kv, now_ms))?;
         for budget in budgets.iter().filter(|budget| budget.is_exceeded) {
             let (home, used, limit) = (&budget.home, budget.used, budget.limit);
             out.push(format!(
                 "erasures of home {home} had to wait for the budget ({used} of {limit} keys a day are used, and one account gets at most a third); look at `quorate custodian erasures`, then freeze, or have the officers raise it"
             ));
         }
-        let delayed = self.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
+        let delayed = self.replica.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
         if delayed > 0 {
             out.push(format!(
                 "{delayed} shares will be destroyed within a day, although no share of a new key has arrived; ask the home's operator why, or freeze, and have the officers cancel them (`quorate custodian erasures`)"

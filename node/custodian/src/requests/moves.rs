@@ -1,8 +1,15 @@
 //! Answers the requests that move shares to other custodians.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
-use crate::custodian::Custodian;
-use crate::requests::departure::ReleaseGuard;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::log::cosigning::Cosigning;
+use crate::options::SigningKeys;
+use crate::requests::departure::{Gate, ReleaseGuard};
+use crate::requests::pool::Pool;
+use crate::statements::chains::Chains;
+use crate::statements::exchange::Exchange;
+use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use quorate_authz::AuthorisedPeer;
 use quorate_core::types::WrappingKey;
@@ -33,13 +40,27 @@ type StepAnswer = (Replied<ReshareReply>, Option<ReleaseGuard>);
 /// A request with its parsed policies.
 type MoveCall = Arc<(ReshareCall, Route)>;
 
-impl Custodian {
+/// Takes this custodian's steps in moves and repairs of shares.
+pub(crate) struct Moves {
+    pub signing: Arc<SigningKeys>,
+    pub gate: Arc<Gate>,
+    pub pool: Arc<Pool>,
+    pub replica: Arc<Replica>,
+    pub trust: Arc<Trust>,
+    pub keys: Arc<LoadedKeys>,
+    pub cosigning: Arc<Cosigning>,
+    pub chains: Arc<Chains>,
+    pub exchange: Arc<Exchange>,
+}
+
+impl Moves {
     pub(super) async fn reshare(
-        &self,
+        self: &Arc<Self>,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: ReshareRequest,
     ) -> RequestResult<(ReshareReply, Option<ReleaseGuard>)> {
-        match self.answer_move(who, request.into()).await {
+        match self.answer_move(proposer, who, request.into()).await {
             Ok((replied, leaving)) => Ok((replied.into_wire(), leaving)),
             Err(StepError::Refused(why)) => Ok((ReshareReply::Refused(why), None)),
             Err(StepError::Failed(e)) => Err(e),
@@ -47,11 +68,12 @@ impl Custodian {
     }
 
     async fn answer_move(
-        &self,
+        self: &Arc<Self>,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: ReshareCall,
     ) -> StepResult<StepAnswer> {
-        self.0.consensus.read_index().await?;
+        self.replica.consensus.read_index().await?;
         let batch = match &request {
             ReshareCall::Holdings(keys, _) if keys.len() > KEYS_PER_REQUEST_MAX => {
                 return Err(invalid(quorate_custody::RequestError::Count(keys.len())).into());
@@ -64,7 +86,7 @@ impl Custodian {
             ReshareCall::Ready(from, to, dealers, reply) => {
                 let route = Route::parse(from, to)?;
                 self.with_mover(&route, |mover| self.decide_move(|kv| mover.ready(kv, dealers)))?;
-                self.add_source(&route.from);
+                self.exchange.add_source(&route.from);
                 return Ok((reply.send(()), None));
             }
             ReshareCall::Deal(r, _) => r.batch.clone(),
@@ -74,11 +96,11 @@ impl Custodian {
             | ReshareCall::Repair(r, ..) => r.batch.clone(),
             ReshareCall::Retire(r, _) => r.batch.clone(),
         };
-        if (&batch.home, batch.deployment) != (who.home(), self.0.place.deployment) {
+        if (&batch.home, batch.deployment) != (who.home(), self.replica.place.deployment) {
             return Err(invalid("the batch names another home or deployment").into());
         }
         // A rolled-back custodian may have lost a freeze, a hold or a shred.
-        self.require_log_compared()?;
+        self.cosigning.require_log_compared()?;
         let call = Arc::new((request, quorate_custody::check_batch(&batch)?));
         let prepared = match &call.0 {
             ReshareCall::Check(delivery, reply) => match self.check_parts(&call, delivery).await {
@@ -99,7 +121,7 @@ impl Custodian {
             }
             other => other?,
         };
-        self.commit_move(who, &call, batch, step).await
+        self.commit_move(proposer, who, &call, batch, step).await
     }
 
     fn prepare_move(&self, mover: &Mover<'_>, request: &ReshareCall) -> StepResult<MoveStep> {
@@ -123,7 +145,7 @@ impl Custodian {
 
     /// Returns the wrapping key in use, if there is space for more shares.
     fn key_to_store<'k>(&self, mover: &Mover<'k>) -> StepResult<(u32, &'k WrappingKey)> {
-        self.0.consensus.check_space()?;
+        self.replica.consensus.check_space()?;
         let version =
             self.decide_move(|kv| Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?))?;
         let keys = mover.keys;
@@ -134,10 +156,10 @@ impl Custodian {
     /// Asks the custodian itself, not the home, whether it needs a repair with this sealing key.
     async fn ask_lack(&self, batch: &Batch, key: &SealingKeyStatement) -> StepResult<()> {
         let id = &key.custodian;
-        let peer = self.approved_peers().into_iter().find(|peer| peer.id == *id);
+        let peer = self.trust.approved_peers().into_iter().find(|peer| peer.id == *id);
         let peer = peer.ok_or_else(|| MoveRefusal::Untrusted(id.clone()))?;
         let request = to_peer::Lacks(Box::new((batch.clone(), key.clone())));
-        match self.ask_leader(&peer, &mut None, request).await {
+        match self.trust.ask_leader(&peer, &mut None, request).await {
             Some(Ok(())) => Ok(()),
             Some(Err(why @ MoveRefusal::Keys(_))) => Err(why.into()),
             Some(Err(_)) => Err(MoveRefusal::Unproven(id.clone()).into()),
@@ -151,8 +173,8 @@ impl Custodian {
         batch: &Batch,
         key: &SealingKeyStatement,
     ) -> RequestResult<Result<(), MoveRefusal>> {
-        self.0.consensus.read_index().await?;
-        self.require_log_compared()?;
+        self.replica.consensus.read_index().await?;
+        self.cosigning.require_log_compared()?;
         let route = quorate_custody::check_batch(batch).map_err(invalid)?;
         let confirm = |mover: &Mover<'_>| self.decide_move(|kv| mover.confirm_lack(kv, batch, key));
         match self.with_mover(&route, confirm) {
@@ -163,19 +185,20 @@ impl Custodian {
     }
 
     async fn commit_move(
-        &self,
+        self: &Arc<Self>,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         call: &MoveCall,
         batch: Batch,
         step: MoveStep,
     ) -> StepResult<StepAnswer> {
-        let term = self.require_leader()?.term;
+        let term = self.replica.require_leader()?.term;
         // Like a release, parts must not leave after a freeze or shred was confirmed.
         let leaving =
-            matches!(step, MoveStep::Deal | MoveStep::RepairParts(_)).then(|| self.0.gate.begin());
+            matches!(step, MoveStep::Deal | MoveStep::RepairParts(_)).then(|| self.gate.begin());
         quorate_net::failpoint!("custodian-move-before-propose");
         let committed =
-            self.submit(Command::Move(Box::new(Move { ca: *who.ca(), batch, step }))).await?;
+            proposer.submit(Command::Move(Box::new(Move { ca: *who.ca(), batch, step }))).await?;
         quorate_net::failpoint!("custodian-move-after-commit");
         match committed.value().effect {
             Effect::OverBudget { .. } => {
@@ -183,7 +206,7 @@ impl Custodian {
             }
             Effect::WrapAgain { .. } => return Err(busy("the wrapping key is changing").into()),
             // No old share may leave after the attestation.
-            Effect::Retired(_) => self.0.gate.confirmed(term).await,
+            Effect::Retired(_) => self.gate.confirmed(term).await,
             _ => {}
         }
         let reply = self
@@ -197,9 +220,13 @@ impl Custodian {
         Ok((reply, leaving))
     }
 
-    async fn check_parts(&self, call: &MoveCall, delivery: &Delivery) -> StepResult<Signed<Check>> {
+    async fn check_parts(
+        self: &Arc<Self>,
+        call: &MoveCall,
+        delivery: &Delivery,
+    ) -> StepResult<Signed<Check>> {
         // A refusal only at the store would leave a useless generation at all other custodians.
-        self.0.consensus.check_space()?;
+        self.replica.consensus.check_space()?;
         let own = delivery.clone();
         let check = self.compute(call, move |this, mover, _| {
             this.decide_move(|kv| mover.admit(kv, &own))?;
@@ -216,12 +243,12 @@ impl Custodian {
     ///
     /// Such a set overlaps every blocking set, so it knows each confirmed revocation and removal.
     async fn require_chains(&self, route: &Route, delivery: &Delivery) -> StepResult<()> {
-        let exchange = &self.0.exchange;
-        self.add_source(&route.from);
+        let exchange = &self.exchange;
+        self.exchange.add_source(&route.from);
         let mut compared = exchange.compared_to.subscribe();
         let caught_up = compared.wait_for(|ends| {
             let known = delivery.dealings.iter().map(|(d, _)| d).filter(|d| {
-                d.custodian == self.0.place.custodian
+                d.custodian == self.replica.place.custodian
                     || ends.get(&d.custodian).copied().unwrap_or(0) >= d.body.chains_end
             });
             let enough = route.from.satisfied_by(&known.map(|d| d.custodian.clone()).collect());
@@ -236,12 +263,12 @@ impl Custodian {
             )
             .into());
         }
-        self.require_current([], None)?;
+        self.chains.require_current([], None)?;
         let behind = delivery
             .batch
             .keys
             .iter()
-            .filter(|key| self.require_current([key.chat], None).is_err());
+            .filter(|key| self.chains.require_current([key.chat], None).is_err());
         Ok(MoveRefusal::if_any(behind.map(|key| (key.key_id, KeyRefusal::Behind)).collect())?)
     }
 
@@ -249,7 +276,7 @@ impl Custodian {
         &self,
         decide: impl FnOnce(&dyn KvRead) -> Result<T, MoveError>,
     ) -> StepResult<T> {
-        let decided: Result<_, KvError> = self.view(|kv| Ok(decide(kv)));
+        let decided: Result<_, KvError> = self.replica.view(|kv| Ok(decide(kv)));
         match decided.unwrap_or_else(|e| Err(e.into())) {
             Ok(value) => Ok(value),
             Err(MoveError::Refused(why)) => Err(why.into()),
@@ -258,19 +285,26 @@ impl Custodian {
     }
 
     fn with_mover<T>(&self, route: &Route, work: impl FnOnce(&Mover<'_>) -> T) -> T {
-        let peers = self.approved_peers().into_iter();
+        let peers = self.trust.approved_peers().into_iter();
         let peers = &peers.map(|peer| ((peer.id, peer.identity), *peer.log.public())).collect();
-        let (place, log_key) = (&self.0.place, &self.0.signing.log);
-        work(&Mover { place, keys: &*self.ring(), log_key, peers, route, now_ms: self.now() })
+        let (place, log_key) = (&self.replica.place, &self.signing.log);
+        work(&Mover {
+            place,
+            keys: &*self.keys.ring(),
+            log_key,
+            peers,
+            route,
+            now_ms: self.replica.now(),
+        })
     }
 
     async fn compute<T: Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         call: &MoveCall,
         work: impl FnOnce(&Self, &Mover<'_>, &ReshareCall) -> StepResult<T> + Send + 'static,
     ) -> StepResult<T> {
         let (this, call) = (self.clone(), call.clone());
         let work = move || this.with_mover(&call.1, |mover| work(&this, mover, &call.0));
-        self.0.pool.run_in_background(work).await.map_err(busy)?
+        self.pool.run_in_background(work).await.map_err(busy)?
     }
 }

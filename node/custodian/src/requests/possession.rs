@@ -4,10 +4,14 @@
 //! every node scrubs its disk at a limited rate, to find a damaged share before it is needed.
 //! Scrubbing writes no log entry; `status` and the metrics show its results.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError};
-use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
 use crate::metrics::UNSOUND;
-use crate::options::TaskResult;
+use crate::options::{CustodianOptions, SigningKeys, TaskResult};
+use crate::requests::pool::Pool;
+use crate::requests::readiness::Readiness;
+use parking_lot::Mutex;
 use quorate_authz::auditor::{AuditorRefusal, AuditorToken};
 use quorate_core::types::KeyId;
 use quorate_custody::{
@@ -15,6 +19,7 @@ use quorate_custody::{
 };
 use quorate_http::audit::{AuditError, AuditResult};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The pause between two passes: one minute with the default tick.
@@ -43,10 +48,20 @@ impl From<SubmitError> for AuditError {
     }
 }
 
-impl Custodian {
+/// Verifies the shares that an auditor names.
+pub(crate) struct PossessionChecks {
+    pub signing: Arc<SigningKeys>,
+    pub pool: Arc<Pool>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub keys: Arc<LoadedKeys>,
+    pub readiness: Arc<Readiness>,
+}
+
+impl PossessionChecks {
     /// Logs an auditor's request, verifies the shares and signs the result.
-    pub(crate) async fn possession(
-        &self,
+    pub(crate) async fn run(
+        self: &Arc<Self>,
         token: &str,
         asked: PossessionRequest,
     ) -> AuditResult<Result<PossessionAnswer, AuditorRefusal>> {
@@ -54,9 +69,9 @@ impl Custodian {
             Ok(token) => *token.auditor(),
             Err(why) => return Ok(Err(why)),
         };
-        if !self.serves() {
+        if !self.readiness.serves() {
             // On a follower, this fails and names the leader.
-            self.0.consensus.read_index().await?;
+            self.replica.consensus.read_index().await?;
             let why = "this node is locked or still checking its keys";
             return Err(AuditError::Unavailable(why.into()));
         }
@@ -65,7 +80,7 @@ impl Custodian {
             asked: asked.hash(),
             keys: u32::try_from(asked.keys.len()).unwrap_or(u32::MAX),
         };
-        let committed = self.submit(Command::CheckPossession(command)).await?;
+        let committed = self.proposer.submit(Command::CheckPossession(command)).await?;
         let applied = committed.into_value();
         match applied.effect {
             Effect::Done => {}
@@ -78,29 +93,40 @@ impl Custodian {
         }
         let this = self.clone();
         let work = move || -> RequestResult<_> {
-            let held: Vec<_> = this.view(|kv| {
+            let held: Vec<_> = this.replica.view(|kv| {
                 asked.keys.iter().map(|key| Ok((*key, quorate_custody::share(kv, key)?))).collect()
             })?;
-            let (place, key, entry) = (&this.0.place, &this.0.signing.log, &applied.entry);
-            let found = look_for(place, &*this.ring(), &asked.nonce, &held);
+            let (place, key, entry) = (&this.replica.place, &this.signing.log, &applied.entry);
+            let found = look_for(place, &*this.keys.ring(), &asked.nonce, &held);
             let (custodian, asked) = (place.custodian.clone(), (auditor, &asked));
             Ok(PossessionAnswer::sign(&place.deployment, custodian, asked, entry, found, key))
         };
-        Ok(Ok(self.0.pool.run(false, work).await.map_err(AuditError::Unavailable)??))
+        Ok(Ok(self.pool.run(false, work).await.map_err(AuditError::Unavailable)??))
     }
+}
 
+/// Verifies all shares on this node's disk, in passes.
+pub(crate) struct Scrubber {
+    pub options: Arc<CustodianOptions>,
+    pub pool: Arc<Pool>,
+    pub replica: Arc<Replica>,
+    pub keys: Arc<LoadedKeys>,
+    pub scrub: Mutex<ScrubProgress>,
+}
+
+impl Scrubber {
     /// Verifies the next shares on this node's disk.
-    pub(crate) async fn scrub(&self) -> TaskResult {
-        let most = self.0.options.rechecks_per_tick;
+    pub(crate) async fn scrub(self: &Arc<Self>) -> TaskResult {
+        let most = self.options.rechecks_per_tick;
         let at = {
-            let scrub = self.0.scrub.lock();
+            let scrub = self.scrub.lock();
             let rests = scrub.rest_until.is_some_and(|at| at > Instant::now());
             if most == 0 || rests {
                 return Ok(());
             }
             scrub.at.clone()
         };
-        let (held, next) = self.view(|kv| quorate_custody::stored_after(kv, at, most))?;
+        let (held, next) = self.replica.view(|kv| quorate_custody::stored_after(kv, at, most))?;
         let this = self.clone();
         let work = move || {
             let (mut sound, mut unsound) = (0, Vec::new());
@@ -113,15 +139,15 @@ impl Custodian {
             }
             (sound, unsound)
         };
-        let (sound, unsound) = self.0.pool.run(false, work).await?;
-        self.0.metrics.rechecked(sound, unsound.len());
+        let (sound, unsound) = self.pool.run(false, work).await?;
+        self.replica.metrics.rechecked(sound, unsound.len());
         self.record_scrub(unsound, next);
         Ok(())
     }
 
     fn opens(&self, key: &KeyId, held: &Held) -> bool {
         match held {
-            Held::Share(row) => is_whole(&self.0.place, &*self.ring(), key, row),
+            Held::Share(row) => is_whole(&self.replica.place, &*self.keys.ring(), key, row),
             Held::Tombstone(_) => true,
             Held::Nothing => false,
         }
@@ -129,12 +155,12 @@ impl Custodian {
 
     /// Reads the share again, because it may have been rewrapped or destroyed in the meantime.
     fn opens_now(&self, key: &KeyId) -> bool {
-        let held = self.view(|kv| quorate_custody::share(kv, key));
+        let held = self.replica.view(|kv| quorate_custody::share(kv, key));
         held.is_ok_and(|held| self.opens(key, &held))
     }
 
     fn record_scrub(&self, unsound: Vec<KeyId>, next: Option<quorate_custody::EpochKey>) {
-        let mut scrub = self.0.scrub.lock();
+        let mut scrub = self.scrub.lock();
         for key in unsound {
             if scrub.unsound.len() < NAMED_MAX && scrub.unsound.insert(key) {
                 tracing::error!(%key, "a share on this node's disk is missing or damaged");
@@ -142,14 +168,14 @@ impl Custodian {
         }
         scrub.at = next;
         if scrub.at.is_none() {
-            self.0.metrics.set(UNSOUND, scrub.unsound.len() as f64);
+            self.replica.metrics.set(UNSOUND, scrub.unsound.len() as f64);
             scrub.unsound_before = std::mem::take(&mut scrub.unsound);
-            scrub.rest_until = Some(Instant::now() + self.0.options.tick * REST_TICKS);
+            scrub.rest_until = Some(Instant::now() + self.options.tick * REST_TICKS);
         }
     }
 
     pub(crate) fn possession_warnings(&self) -> Option<String> {
-        let scrub = self.0.scrub.lock();
+        let scrub = self.scrub.lock();
         let all = &scrub.unsound_before | &scrub.unsound;
         let first = all.first()?;
         Some(format!(

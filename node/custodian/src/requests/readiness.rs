@@ -1,29 +1,41 @@
 //! Decides whether this node may answer homes.
 
+use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy};
-use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::log::cosigning::Cosigning;
+use crate::statements::chains::Chains;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-impl Custodian {
+/// The parts that a new leader must check before it answers homes.
+pub(crate) struct Readiness {
+    pub replica: Arc<Replica>,
+    pub keys: Arc<LoadedKeys>,
+    pub cosigning: Arc<Cosigning>,
+    pub chains: Arc<Chains>,
+}
+
+impl Readiness {
     /// Returns whether this node is the leader and ready to release shares.
     ///
     /// It must have all live key versions, and have compared its chains and its log with the peer
     /// custodians that it can reach.
-    pub fn serves(&self) -> bool {
-        let lead = self.0.consensus.lead();
-        self.unlocked()
+    pub(crate) fn serves(&self) -> bool {
+        let lead = self.replica.consensus.lead();
+        self.keys.unlocked()
             && lead.is_leader
-            && self.0.ready_term.load(Ordering::Acquire) == lead.term
-            && self.0.exchange.compared(lead.term)
-            && self.0.cosigning.compared(lead.term)
+            && self.keys.ready_term.load(Ordering::Acquire) == lead.term
+            && self.chains.compared(lead.term)
+            && self.cosigning.compared(lead.term)
     }
 
     pub(crate) fn ready(&self) -> RequestResult<()> {
-        let lead = self.require_leader()?;
-        if !self.unlocked() {
+        let lead = self.replica.require_leader()?;
+        if !self.keys.unlocked() {
             return Err(busy("locked: the custodian's operators must unlock this node"));
         }
-        if self.0.ready_term.load(Ordering::Acquire) != lead.term {
+        if self.keys.ready_term.load(Ordering::Acquire) != lead.term {
             return Err(busy("the new leader is checking its keys"));
         }
         Ok(())

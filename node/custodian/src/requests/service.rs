@@ -1,20 +1,30 @@
 //! Answers the requests of homes, on the leader.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
-use crate::custodian::Custodian;
+use crate::key_versions::loaded::LoadedKeys;
+use crate::log::cosigning::Cosigning;
+use crate::log::publish::Publisher;
 use crate::metrics::refusal_label;
-use crate::options::{DRILL_REQUESTS_MAX, REQUESTS_MAX, RETRY_MS};
-use crate::requests::departure::ReleaseGuard;
-use crate::requests::pool::INLINE_SHARES_MAX;
+use crate::options::{DRILL_REQUESTS_MAX, KnownHomes, REQUESTS_MAX, RETRY_MS, SigningKeys};
+use crate::requests::cache::Cache;
+use crate::requests::departure::{Gate, ReleaseGuard};
+use crate::requests::erase::Erasures;
+use crate::requests::moves::Moves;
+use crate::requests::pool::{INLINE_SHARES_MAX, Pool};
+use crate::requests::readiness::Readiness;
+use crate::requests::takeover::ServedClusters;
 use crate::requests::{cache, drill};
-use crate::statements::chains::{Kind, by_client};
+use crate::statements::chains::{Chains, Kind, by_client};
+use crate::trust::approved::Trust;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::deletion::Mandate;
+use quorate_authz::orders::COOL_OFF_MS_MIN;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, codec};
+use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, OrderId, codec};
 use quorate_custody::{
     Audits, Command, Effect, KeyKind, LeaseSender, PreparedStore, RegisterTip, StoreDecision,
     WrappingKeys, check_store, finish_release, open_session, prepare_abandon,
@@ -22,20 +32,44 @@ use quorate_custody::{
 };
 use quorate_log::Log;
 use quorate_net::config::ClusterRole;
+use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
 use quorate_protocol::peer::{
     AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest,
-    DisclosureRequest, DisclosureSeen, FEED_HOLD_MS, Feed, PROTOCOL_VERSION, ReleaseReply,
-    ReleaseRequest, SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
+    DisclosureRequest, DisclosureSeen, FEED_HOLD_MS, Feed, OrderAccountsReply, PROTOCOL_VERSION,
+    ReleaseReply, ReleaseRequest, SealSession, SealingKeyStatement, ShareResult, StoreOutcome,
+    StoreRequest,
 };
 use quorate_protocol::request::Replied;
 use quorate_protocol::takeover::Takeovers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// Attempts to store shares while the wrapping version keeps changing.
 const WRAP_AGAIN_MAX: usize = 3;
+/// Limit for long-polling feed requests. Further ones are answered immediately.
+const FEEDS_HELD_MAX: usize = 256;
+
+/// The permits for requests in progress.
+pub(crate) struct RequestLimits {
+    pub requests: Semaphore,
+    pub drill_requests: Semaphore,
+    pub feeds_held: Semaphore,
+    pub log_searches: Semaphore,
+}
+
+impl Default for RequestLimits {
+    fn default() -> Self {
+        Self {
+            requests: Semaphore::new(REQUESTS_MAX),
+            drill_requests: Semaphore::new(DRILL_REQUESTS_MAX),
+            feeds_held: Semaphore::new(FEEDS_HELD_MAX),
+            log_searches: Semaphore::new(1),
+        }
+    }
+}
 
 /// Why a request gets none of its own replies.
 enum Unanswered {
@@ -50,7 +84,21 @@ impl<E: Into<SubmitError>> From<E> for Unanswered {
     }
 }
 
-pub struct HomeService(pub(crate) Custodian);
+/// Serves homes: admits each request, and passes it to the part that answers it.
+pub struct HomeService {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) trust: Arc<Trust>,
+    pub(crate) publisher: Arc<Publisher>,
+    pub(crate) chains: Arc<Chains>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) takeovers: Arc<ServedClusters>,
+    pub(crate) shares: Arc<Shares>,
+    pub(crate) erasures: Arc<Erasures>,
+    pub(crate) moves: Arc<Moves>,
+    pub(crate) homes: KnownHomes,
+    pub(crate) limits: RequestLimits,
+}
 
 #[async_trait]
 impl Service for HomeService {
@@ -76,7 +124,7 @@ impl HomeService {
     ) -> Result<Answer, ServiceError> {
         let request = codec::decode("request to a custodian", PROTOCOL_VERSION, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-        let (reply, leaving) = self.0.answer_held(&from, is_drill, request).await;
+        let (reply, leaving) = self.answer_held(&from, is_drill, request).await;
         Ok(Answer {
             body: codec::encode(PROTOCOL_VERSION, &reply),
             departing: leaving.map(ReleaseGuard::departing),
@@ -102,7 +150,7 @@ fn warn_of_refusals(who: &AuthorisedPeer, reply: &ReleaseReply) {
     }
 }
 
-impl Custodian {
+impl HomeService {
     /// A reply with shares comes with a guard, which delays confirming freezes until it is sent.
     pub(crate) async fn answer_held(
         &self,
@@ -141,13 +189,13 @@ impl Custodian {
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Disclosure(_) => "disclosure",
         };
-        let (handle, places, max) = match is_drill {
+        let (proposer, places, max) = match is_drill {
             // A drill runs beside whichever cluster is served, so takeovers do not apply to it.
-            true => (self.clone(), &self.0.drill_requests, DRILL_REQUESTS_MAX),
-            false => (self.acting_for(from, token), &self.0.requests, REQUESTS_MAX),
+            true => (Proposer::own(&self.replica), &self.limits.drill_requests, DRILL_REQUESTS_MAX),
+            false => (self.takeovers.acting_for(from, token), &self.limits.requests, REQUESTS_MAX),
         };
         let result = match places.try_acquire() {
-            Ok(_permit) => handle.route(from, is_drill, request).await,
+            Ok(_permit) => self.route(&proposer, from, is_drill, request).await,
             Err(_) => Err(busy(format!("{max} requests are in progress")).into()),
         };
         let (reply, leaving) = match result {
@@ -165,7 +213,7 @@ impl Custodian {
             }
             _ => "answered",
         };
-        self.0.metrics.request(kind, result);
+        self.replica.metrics.request(kind, result);
         quorate_net::failpoint!("custodian-before-reply");
         (reply, leaving)
     }
@@ -180,7 +228,7 @@ impl Custodian {
         };
         match error {
             SubmitError::NotLeader { leader } => {
-                let address = leader.and_then(|node| self.0.consensus.address(node));
+                let address = leader.and_then(|node| self.replica.consensus.address(node));
                 CustodianReply::NotLeader { leader, address }
             }
             SubmitError::Busy(reason) => CustodianReply::Busy { reason, retry_ms: RETRY_MS },
@@ -191,63 +239,70 @@ impl Custodian {
 
     async fn route(
         &self,
+        proposer: &Proposer,
         from: &PeerIdentity,
         is_drill: bool,
         request: CustodianRequest,
     ) -> Result<(Replied<CustodianReply>, Option<ReleaseGuard>), Unanswered> {
-        self.ready()?;
+        self.readiness.ready()?;
+        let cluster = proposer.cluster.as_ref();
         let request = drill::admit(request, is_drill)?;
-        if !is_drill && let Some(known) = self.refuse_replaced(&request)? {
+        if !is_drill && let Some(known) = self.takeovers.refuse_replaced(cluster, &request)? {
             return Err(Unanswered::Replaced(Box::new(known)));
         }
         // For requests about shares, `apply` checks the officers' approval and logs a refusal.
         let approved = |home: &HomeId, deployment| {
             let who = self.authorise(from, home, deployment, None)?;
-            self.approved(&who).map(|()| who)
+            self.trust.approved(&who).map(|()| who)
         };
-        let caller =
-            || approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.0.place.deployment);
+        let caller = || {
+            approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.replica.place.deployment)
+        };
         let replied = match request.into() {
             CustodianCall::WithToken => return Err(invalid("the request has two tokens").into()),
             CustodianCall::SealingKey(reply) => reply.send(self.sealing_key()?),
             CustodianCall::Takeover(step, reply) => {
-                reply.send(self.answer_takeover(caller()?.home(), step).await?)
+                reply.send(self.takeovers.answer_takeover(cluster, caller()?.home(), step).await?)
             }
             CustodianCall::Store(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, None)?;
-                reply.send(self.store(&who, r).await?)
+                reply.send(self.shares.store(proposer, &who, r).await?)
             }
             CustodianCall::Release(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
-                let command = self.prepare_release(&who, &r)?;
-                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                let command = self.shares.prepare_release(&who, &r)?;
+                let (shares, leaving) =
+                    self.shares.release_shares(proposer, &who, r.lease_key, command).await?;
                 return Ok((reply.send(shares), Some(leaving)));
             }
             CustodianCall::OrderRelease(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
-                let command = prepare_order_release(&self.0.place, &who, &r)?;
-                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                let command = prepare_order_release(&self.replica.place, &who, &r)?;
+                let (shares, leaving) =
+                    self.shares.release_shares(proposer, &who, r.lease_key, command).await?;
                 return Ok((reply.send(shares), Some(leaving)));
             }
             CustodianCall::MandateRelease(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, Some(r.node))?;
                 let account = Mandate::read(&r.statement).map(|m| m.deletion().account);
-                self.require_current(r.keys.iter().map(|k| k.chat), account.ok())?;
-                let command = prepare_mandate_release(&self.0.place, &who, &r)?;
-                let (shares, leaving) = self.release_shares(&who, r.lease_key, command).await?;
+                self.chains.require_current(r.keys.iter().map(|k| k.chat), account.ok())?;
+                let command = prepare_mandate_release(&self.replica.place, &who, &r)?;
+                let (shares, leaving) =
+                    self.shares.release_shares(proposer, &who, r.lease_key, command).await?;
                 return Ok((reply.send(shares), Some(leaving)));
             }
             CustodianCall::Reshare(step, reply) => {
-                let (answer, leaving) = Box::pin(self.reshare(&caller()?, *step)).await?;
+                let (answer, leaving) =
+                    Box::pin(self.moves.reshare(proposer, &caller()?, *step)).await?;
                 return Ok((reply.send(Box::new(answer)), leaving));
             }
             CustodianCall::Erase(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, None)?;
-                reply.send(self.erase(&who, r).await?)
+                reply.send(self.erasures.erase(proposer, &who, r).await?)
             }
             CustodianCall::Abandon(r, reply) => {
                 let who = self.authorise(from, &r.home, r.deployment, None)?;
-                reply.send(self.abandon(&who, &r).await?)
+                reply.send(self.shares.abandon(proposer, &who, &r).await?)
             }
             CustodianCall::Feed(since, reply) => {
                 caller()?;
@@ -255,18 +310,18 @@ impl Custodian {
             }
             CustodianCall::ClosedAccounts(skip, reply) => {
                 caller()?;
-                reply.send(self.view(|kv| quorate_custody::closed_accounts(kv, skip))?)
+                reply.send(self.replica.view(|kv| quorate_custody::closed_accounts(kv, skip))?)
             }
             CustodianCall::KeyReleases(account, from, reply) => {
-                let (this, who) = (self.clone(), caller()?);
+                let (replica, who) = (self.replica.clone(), caller()?);
                 let search = move || {
-                    this.view(|kv| {
+                    replica.view(|kv| {
                         quorate_custody::account_releases(kv, who.home(), &account, from)
                     })
                 };
                 // Any user can ask, so searches must not take the workers that releases need.
                 let _turn = self
-                    .0
+                    .limits
                     .log_searches
                     .try_acquire()
                     .map_err(|_| busy("the log is being searched"))?;
@@ -285,7 +340,7 @@ impl Custodian {
                 reply.send(read.await?)
             }
             CustodianCall::KeepDeletions(statements, reply) => {
-                reply.send(self.keep_deletions(&caller()?, statements).await?)
+                reply.send(self.erasures.keep_deletions(proposer, &caller()?, statements).await?)
             }
             CustodianCall::KeptDeletions(chat, after, reply) => {
                 let who = caller()?;
@@ -296,51 +351,68 @@ impl Custodian {
             }
             CustodianCall::Programs(reply) => {
                 caller()?;
-                reply.send(self.view(quorate_custody::programs)?)
+                reply.send(self.replica.view(quorate_custody::programs)?)
             }
             CustodianCall::ChatStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.submit_statement(Kind::Chat, by_client(), r.statement).await?)
+                reply.send(
+                    self.chains
+                        .submit_statement(proposer, Kind::Chat, by_client(), r.statement)
+                        .await?,
+                )
             }
             CustodianCall::AccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.submit_statement(Kind::Account, by_client(), r.statement).await?)
+                reply.send(
+                    self.chains
+                        .submit_statement(proposer, Kind::Account, by_client(), r.statement)
+                        .await?,
+                )
             }
             CustodianCall::CheckAccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.check_unsigned(&r.statement).await?)
+                reply.send(self.chains.check_unsigned(&r.statement).await?)
             }
             CustodianCall::Lookup(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.lookup(&r).await?)
+                reply.send(self.chains.lookup(&r).await?)
             }
             CustodianCall::AccountChain(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.account_chain(&r).await?)
+                reply.send(self.chains.account_chain(&r).await?)
             }
             CustodianCall::OrderAccounts(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                self.0.consensus.read_index().await?;
+                self.replica.consensus.read_index().await?;
                 reply.send(self.order_told(&r.order).map_err(busy)?)
             }
             CustodianCall::Prove(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.log_proof(r.entries).await?)
+                reply.send(self.publisher.log_proof(r.entries).await?)
             }
             CustodianCall::Disclosure(r, reply) => {
-                reply.send(self.disclosure(&approved(&r.home, r.deployment)?, r).await?)
+                reply.send(self.disclosure(proposer, &approved(&r.home, r.deployment)?, r).await?)
             }
         };
         Ok((replied, None))
+    }
+
+    /// Returns the chats of an order's accounts, if the order allows releases now.
+    fn order_told(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, KvError> {
+        let clock_ms = self.replica.now();
+        self.replica.view(|kv| {
+            let now_ms = Log::load(kv)?.time_for(clock_ms);
+            quorate_custody::order_told(kv, id, COOL_OFF_MS_MIN, now_ms)
+        })
     }
 
     async fn read_inventory<T: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> RequestResult<T> {
-        self.0.consensus.read_index().await?;
-        let this = self.clone();
-        Ok(self.0.pool.run_in_background(move || this.view(read)).await.map_err(busy)??)
+        self.replica.consensus.read_index().await?;
+        let replica = self.replica.clone();
+        Ok(self.pool.run_in_background(move || replica.view(read)).await.map_err(busy)??)
     }
 
     fn authorise(
@@ -356,34 +428,34 @@ impl Custodian {
         // TLS accepted the certificate under the CA of the cluster that it names, and that
         // cluster's descriptor belongs to this deployment.
         let peer = HomePeer {
-            deployment: self.0.place.deployment,
+            deployment: self.replica.place.deployment,
             home: HomeId::new(&from.cluster).map_err(invalid)?,
             node: from.node,
         };
         let claimed = ClaimedPeer { deployment, home: home.clone(), node };
-        let known = (self.0.homes)();
-        authorise_peer(&self.0.place.deployment, &known, &peer, &claimed).map_err(invalid)
+        let known = (self.homes)();
+        authorise_peer(&self.replica.place.deployment, &known, &peer, &claimed).map_err(invalid)
     }
 
     fn sealing_key(&self) -> RequestResult<SealingKeyStatement> {
-        let statement = self.view(quorate_custody::sealing_statement)?;
-        let valid = statement.filter(|s| s.expires_ms > self.now());
+        let statement = self.replica.view(quorate_custody::sealing_statement)?;
+        let valid = statement.filter(|s| s.expires_ms > self.replica.now());
         valid.ok_or_else(|| busy("no sealing key is in use yet"))
     }
 
     /// Returns the active freezes. Without news, it first waits some time for a change.
     async fn feed(&self, since: u64) -> RequestResult<Feed> {
-        let read = || self.view(quorate_custody::feed);
+        let read = || self.replica.view(quorate_custody::feed);
         // Subscribe before reading, so that no change is missed.
-        let mut restrictions = self.0.restrictions.subscribe();
-        if let Ok(_held) = self.0.feeds_held.try_acquire()
+        let mut restrictions = self.replica.restrictions.subscribe();
+        if let Ok(_held) = self.limits.feeds_held.try_acquire()
             && !read()?.news_since(since)
         {
             let hold = Duration::from_millis(FEED_HOLD_MS);
             let _ = tokio::time::timeout(hold, restrictions.changed()).await;
         }
-        self.0.consensus.read_index().await?;
-        Ok(self.view(|kv| {
+        self.replica.consensus.read_index().await?;
+        Ok(self.replica.view(|kv| {
             let changes = (since > 0).then(|| quorate_custody::announced_changes(kv, since));
             let closed_accounts = quorate_custody::closure_count(kv)?;
             Ok(Feed {
@@ -394,26 +466,67 @@ impl Custodian {
         })?)
     }
 
-    async fn store(
+    /// Records the new tip of a home's disclosure register, if it follows the known one.
+    pub(crate) async fn disclosure(
         &self,
+        proposer: &Proposer,
+        who: &AuthorisedPeer,
+        r: DisclosureRequest,
+    ) -> RequestResult<Option<DisclosureSeen>> {
+        let read = || self.replica.view(|kv| quorate_custody::register_row(kv, &r.home));
+        self.replica.consensus.read_index().await?;
+        let known = read()?;
+        let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
+        let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
+        let Some(head) = next else {
+            return Ok(known);
+        };
+        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
+        let command = Command::Audits(Audits::Register(tip));
+        match proposer.submit(command).await?.into_value().effect {
+            Effect::Refused { reason } => Err(invalid(reason)),
+            Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
+            _ => Ok(read()?),
+        }
+    }
+}
+
+/// Stores, releases and abandons shares.
+pub(crate) struct Shares {
+    pub signing: Arc<SigningKeys>,
+    pub gate: Arc<Gate>,
+    pub cache: Arc<Cache>,
+    pub pool: Arc<Pool>,
+    pub replica: Arc<Replica>,
+    pub keys: Arc<LoadedKeys>,
+    pub cosigning: Arc<Cosigning>,
+    pub chains: Arc<Chains>,
+    /// Grants whose signatures this node has verified.
+    pub grants: GrantCache,
+}
+
+impl Shares {
+    async fn store(
+        self: &Arc<Self>,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: StoreRequest,
     ) -> RequestResult<Vec<StoreOutcome>> {
-        check_store(&self.0.place, who, &request)?;
+        check_store(&self.replica.place, who, &request)?;
         let request = Arc::new(request);
         for _ in 0..WRAP_AGAIN_MAX {
             let mut prepared = self.prepare_store(*who.ca(), &request).await?;
             let Some(command) = prepared.command.take() else {
                 let outcomes = prepared.early_outcomes().unwrap_or_default();
-                self.0.metrics.stored(&outcomes);
+                self.replica.metrics.stored(&outcomes);
                 return Ok(outcomes);
             };
             quorate_net::failpoint!("custodian-store-before-propose");
-            let committed = self.submit(command).await?;
+            let committed = proposer.submit(command).await?;
             quorate_net::failpoint!("custodian-store-after-commit");
             match prepared.decide(&committed) {
                 StoreDecision::Outcomes(outcomes) => {
-                    self.0.metrics.stored(&outcomes);
+                    self.replica.metrics.stored(&outcomes);
                     return Ok(outcomes);
                 }
                 StoreDecision::Again => {}
@@ -424,16 +537,17 @@ impl Custodian {
     }
 
     async fn prepare_store(
-        &self,
+        self: &Arc<Self>,
         ca: [u8; 32],
         request: &Arc<StoreRequest>,
     ) -> RequestResult<PreparedStore> {
-        let version = self.view(|kv| quorate_custody::version_in_use(kv, KeyKind::Wrapping))?;
+        let version =
+            self.replica.view(|kv| quorate_custody::version_in_use(kv, KeyKind::Wrapping))?;
         let version = version.ok_or_else(|| busy("no wrapping key is in use yet"))?;
         let digest = cache::session_digest(&request.session);
         // A cached session must not outlive its sealing key.
-        let held = self.ring().sealing(request.session.version).is_some();
-        let cached = self.0.cache.session(&digest).filter(|_| held);
+        let held = self.keys.ring().sealing(request.session.version).is_some();
+        let cached = self.cache.session(&digest).filter(|_| held);
         let small = cached.is_some() && request.items.len() <= INLINE_SHARES_MAX;
         let (this, request) = (self.clone(), request.clone());
         let work = move || {
@@ -441,26 +555,27 @@ impl Custodian {
                 Ok(receiver) => receiver,
                 Err(outcome) => return Ok(PreparedStore::all(outcome, request.items.len())),
             };
-            let ring = this.ring();
+            let ring = this.keys.ring();
             let Some(key) = ring.wrapping_key(version) else {
                 return Err(busy(format!("wrapping version {version} is not loaded here yet")));
             };
             let rng = &mut rand::rng();
-            Ok(prepare_store(&this.0.place, ca, &receiver, (version, key), &request, rng))
+            Ok(prepare_store(&this.replica.place, ca, &receiver, (version, key), &request, rng))
         };
-        self.0.pool.run(small, work).await.map_err(busy)?
+        self.pool.run(small, work).await.map_err(busy)?
     }
 
     /// Opens a seal session and caches it.
     fn decapsulate(&self, session: &SealSession) -> Result<Arc<Receiver>, StoreOutcome> {
-        let ring = self.ring();
+        let ring = self.keys.ring();
         let key = ring.sealing(session.version);
-        let receiver = Arc::new(open_session(&self.0.place, key, session, self.now())?);
+        let receiver =
+            Arc::new(open_session(&self.replica.place, key, session, self.replica.now())?);
         let digest = cache::session_digest(session);
-        self.0.cache.put_session(digest, session.version, receiver.clone());
+        self.cache.put_session(digest, session.version, receiver.clone());
         // The key may have been destroyed, and the cache purged, just before the insertion.
-        if self.ring().sealing(session.version).is_none() {
-            self.0.cache.forget_sealing(session.version);
+        if self.keys.ring().sealing(session.version).is_none() {
+            self.cache.forget_sealing(session.version);
         }
         Ok(receiver)
     }
@@ -470,38 +585,44 @@ impl Custodian {
         who: &AuthorisedPeer,
         request: &ReleaseRequest,
     ) -> RequestResult<Command> {
-        self.require_current(request.keys.iter().map(|k| k.chat), None)?;
+        self.chains.require_current(request.keys.iter().map(|k| k.chat), None)?;
         // The leader verifies each grant's signature once. `apply` checks everything else.
         let device = |account: &AccountId, device: &DeviceId| {
-            self.require_current([], Some(*account))?;
-            Ok(self.view(|kv| {
+            self.chains.require_current([], Some(*account))?;
+            Ok(self.replica.view(|kv| {
                 // Use the entry time, so that a slow clock cannot revive an expired device.
-                quorate_custody::device(kv, account, device, Log::load(kv)?.time_for(self.now()))
+                quorate_custody::device(
+                    kv,
+                    account,
+                    device,
+                    Log::load(kv)?.time_for(self.replica.now()),
+                )
             })?)
         };
         // A lease key with a cached encapsulation is known to be valid.
-        let checked = |hash: &[u8; 32]| self.0.cache.lease(hash, Instant::now()).is_some();
-        prepare_release(&self.0.place, who, request, &self.0.grants, checked, device)
+        let checked = |hash: &[u8; 32]| self.cache.lease(hash, Instant::now()).is_some();
+        prepare_release(&self.replica.place, who, request, &self.grants, checked, device)
     }
 
     /// Commits a release and seals the granted shares, unless its deadline has passed.
     async fn release_shares(
-        &self,
+        self: &Arc<Self>,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         lease_key: RecipientPublic,
         command: Command,
     ) -> RequestResult<(ReleaseReply, ReleaseGuard)> {
-        self.require_log_compared()?;
-        let leaving = self.0.gate.begin();
+        self.cosigning.require_log_compared()?;
+        let leaving = self.gate.begin();
         quorate_net::failpoint!("custodian-release-before-propose");
-        let committed = self.submit(command).await?;
+        let committed = proposer.submit(command).await?;
         quorate_net::failpoint!("custodian-release-after-commit");
         let granted = committed.granted().map_err(|other| unexpected(other.into_value().effect))?;
         if !leaving.may_leave() {
             let reason = "the release was committed too late to be sent; ask again".into();
             return Err(SubmitError::Unknown(reason));
         }
-        let cached = self.0.cache.lease(&granted.value().lease_key, Instant::now());
+        let cached = self.cache.lease(&granted.value().lease_key, Instant::now());
         let small = cached.is_some() && granted.value().results.len() <= INLINE_SHARES_MAX;
         let this = self.clone();
         let work = move || -> RequestResult<ReleaseReply> {
@@ -509,57 +630,35 @@ impl Custodian {
             let lease = match cached {
                 Some(lease) => lease,
                 None => {
-                    let made = LeaseSender::new(&this.0.place, &lease_key, rng);
+                    let made = LeaseSender::new(&this.replica.place, &lease_key, rng);
                     let made = Arc::new(made.map_err(invalid)?);
-                    this.0.cache.put_lease(made.clone(), Instant::now());
+                    this.cache.put_lease(made.clone(), Instant::now());
                     made
                 }
             };
-            let (place, log) = (&this.0.place, &this.0.signing.log);
-            Ok(finish_release(place, &*this.ring(), &granted, &lease, log, rng))
+            let (place, log) = (&this.replica.place, &this.signing.log);
+            Ok(finish_release(place, &*this.keys.ring(), &granted, &lease, log, rng))
         };
-        let reply = self.0.pool.run(small, work).await.map_err(busy)??;
-        self.0.metrics.released(&reply);
+        let reply = self.pool.run(small, work).await.map_err(busy)??;
+        self.replica.metrics.released(&reply);
         warn_of_refusals(who, &reply);
         Ok((reply, leaving))
     }
 
     async fn abandon(
         &self,
+        proposer: &Proposer,
         who: &AuthorisedPeer,
         request: &AbandonRequest,
     ) -> Result<Vec<AbandonOutcome>, Unanswered> {
-        let command = prepare_abandon(&self.0.place, who, request)?;
-        match self.submit(command).await?.into_value().effect {
+        let command = prepare_abandon(&self.replica.place, who, request)?;
+        match proposer.submit(command).await?.into_value().effect {
             Effect::Abandoned(outcomes) => Ok(outcomes),
             Effect::OverBudget { retry_ms } => Err(Unanswered::OverBudget {
                 reason: "a chat is frozen, or the abandon budget is exhausted",
                 retry_ms,
             }),
             other => Err(unexpected(other).into()),
-        }
-    }
-
-    /// Records the new tip of a home's disclosure register, if it follows the known one.
-    pub(crate) async fn disclosure(
-        &self,
-        who: &AuthorisedPeer,
-        r: DisclosureRequest,
-    ) -> RequestResult<Option<DisclosureSeen>> {
-        let read = || self.view(|kv| quorate_custody::register_row(kv, &r.home));
-        self.0.consensus.read_index().await?;
-        let known = read()?;
-        let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
-        let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
-        let Some(head) = next else {
-            return Ok(known);
-        };
-        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
-        let command = Command::Audits(Audits::Register(tip));
-        match self.submit(command).await?.into_value().effect {
-            Effect::Refused { reason } => Err(invalid(reason)),
-            Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
-            _ => Ok(read()?),
         }
     }
 }

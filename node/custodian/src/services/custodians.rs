@@ -1,17 +1,31 @@
 //! Answers the requests of peer custodians.
 
+use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, SubmitError, busy};
-use crate::custodian::Custodian;
-use crate::statements::exchange::TIPS_MAX;
+use crate::log::witness::Witnessing;
+use crate::requests::moves::Moves;
+use crate::requests::takeover::ServedClusters;
+use crate::statements::exchange::{Exchange, TIPS_MAX};
+use crate::statements::inherited_freezes::InheritedFreezes;
+use crate::trust::approved::Trust;
 use crate::trust::messages::{ExchangeCall, ExchangeReply, ExchangeRequest, FORMAT};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::{CustodianId, codec};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_protocol::request::Replied;
+use std::sync::Arc;
 
 /// Serves peer custodians. Register it only with `Allow::Custodians`.
-pub struct ExchangeService(pub(crate) Custodian);
+pub struct ExchangeService {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) trust: Arc<Trust>,
+    pub(crate) witness: Arc<Witnessing>,
+    pub(crate) freezes: Arc<InheritedFreezes>,
+    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) takeovers: Arc<ServedClusters>,
+    pub(crate) moves: Arc<Moves>,
+}
 
 #[async_trait]
 impl Service for ExchangeService {
@@ -21,11 +35,11 @@ impl Service for ExchangeService {
         // Cosigning reveals nothing, so it needs no approval. Otherwise two custodians that
         // approve each other would each wait for the other's cosignature.
         let of_logs = matches!(ask, ExchangeRequest::AddCheckpoint(_) | ExchangeRequest::Witnessed);
-        if !of_logs && !self.0.may_ask(&from.cluster) {
+        if !of_logs && !self.trust.may_ask(&from.cluster) {
             let why = format!("this custodian's officers did not approve {from}");
             return Err(ServiceError::Forbidden(why));
         }
-        let reported = match self.0.answer_custodian(&from, ask).await {
+        let reported = match self.answer_custodian(&from, ask).await {
             Ok(replied) => replied.into_wire(),
             Err(SubmitError::NotLeader { leader }) => ExchangeReply::NotLeader { leader },
             Err(e) => ExchangeReply::Busy(e.to_string()),
@@ -34,7 +48,7 @@ impl Service for ExchangeService {
     }
 }
 
-impl Custodian {
+impl ExchangeService {
     async fn answer_custodian(
         &self,
         from: &PeerIdentity,
@@ -42,39 +56,44 @@ impl Custodian {
     ) -> RequestResult<Replied<ExchangeReply>> {
         Ok(match ask.into() {
             ExchangeCall::AddCheckpoint(body, reply) => {
-                reply.send(self.add_checkpoint(body.as_bytes()).await?)
+                reply.send(self.witness.add_checkpoint(body.as_bytes()).await?)
             }
-            _ if !self.0.consensus.lead().is_leader => {
-                return Err(SubmitError::NotLeader { leader: self.0.consensus.lead().leader });
+            _ if !self.replica.consensus.lead().is_leader => {
+                return Err(SubmitError::NotLeader {
+                    leader: self.replica.consensus.lead().leader,
+                });
             }
-            ExchangeCall::Changed(since, reply) => {
-                reply.send(self.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?)
-            }
+            ExchangeCall::Changed(since, reply) => reply
+                .send(self.replica.view(|kv| quorate_custody::changed_since(kv, since, TIPS_MAX))?),
             ExchangeCall::Statements(chain, from, reply) => {
-                reply.send(self.view(|kv| quorate_custody::statements(kv, &chain, from))?)
+                reply.send(self.replica.view(|kv| quorate_custody::statements(kv, &chain, from))?)
             }
             ExchangeCall::DueToClose(accounts, reply) => {
-                self.0.consensus.read_index().await?;
-                reply.send(self.due_among(accounts)?)
+                self.replica.consensus.read_index().await?;
+                reply.send(self.exchange.due_among(accounts)?)
             }
             ExchangeCall::Freezes(reply) => {
-                self.0.consensus.read_index().await?;
-                reply.send(self.view(quorate_custody::freeze_report)?)
+                self.replica.consensus.read_index().await?;
+                reply.send(self.replica.view(quorate_custody::freeze_report)?)
             }
             ExchangeCall::Froze(report, reply) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                self.take_freeze_report(caller, report).await?;
+                self.freezes.take_freeze_report(caller, report).await?;
                 reply.send(())
             }
-            ExchangeCall::Takeovers(reply) => reply.send(self.confirmed_takeovers().await?),
+            ExchangeCall::Takeovers(reply) => {
+                reply.send(self.takeovers.confirmed_takeovers().await?)
+            }
             ExchangeCall::Lacks(asked, reply) => {
-                reply.send(self.answer_lack(&asked.0, &asked.1).await?)
+                reply.send(self.moves.answer_lack(&asked.0, &asked.1).await?)
             }
             ExchangeCall::Endorsed(reply) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
-                reply.send(self.view(|kv| quorate_custody::endorsed(kv, &caller))?)
+                reply.send(self.replica.view(|kv| quorate_custody::endorsed(kv, &caller))?)
             }
-            ExchangeCall::Witnessed(reply) => reply.send(self.witnessed_checkpoint(&from.cluster)?),
+            ExchangeCall::Witnessed(reply) => {
+                reply.send(self.witness.witnessed_checkpoint(&from.cluster)?)
+            }
         })
     }
 }

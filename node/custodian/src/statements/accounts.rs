@@ -2,8 +2,8 @@
 //!
 //! Accounts can have several branches, so custodians compare sets of statements instead of tips.
 
-use crate::custodian::Custodian;
 use crate::statements::chains::{Kind, Senders, position_of};
+use crate::statements::exchange::Exchange;
 use crate::trust::PeerCustodian;
 use futures::future::join_all;
 use quorate_authz::chain::{ChainId, Source};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 const POSTPONED_MAX: usize = 4_096;
 
-impl Custodian {
+impl Exchange {
     /// Proposes the statements that only peers have.
     ///
     /// Returns whether releases may continue, and the peers whose statements are still missing.
@@ -32,26 +32,27 @@ impl Custodian {
         reported: &BTreeMap<CustodianId, ChainTip>,
         others: &[PeerCustodian],
     ) -> Result<(bool, BTreeSet<CustodianId>), KvError> {
-        let (chain, exchange) = (ChainId::Account(account), &self.0.exchange);
-        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?.map(|tip| tip.digest);
+        let chain = ChainId::Account(account);
+        let own =
+            self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?.map(|tip| tip.digest);
         // Invented accounts can push an account that is behind out of `postponed`.
-        let is_behind = own.is_some() && exchange.behind.lock().contains(&chain);
-        let retry = is_behind || exchange.postponed.lock().contains_key(&account);
+        let is_behind = own.is_some() && self.chains.behind.lock().contains(&chain);
+        let retry = is_behind || self.postponed.lock().contains_key(&account);
         let differs = |id| reported.get(id).is_some_and(|tip| Some(tip.digest) != own);
         let peers: Vec<_> = others.iter().filter(|peer| retry || differs(&peer.id)).collect();
         if peers.is_empty() {
             return Ok((true, BTreeSet::new()));
         }
         if !retry && self.is_ahead_elsewhere(chain, reported, others)? {
-            exchange.behind(chain, true);
+            self.chains.set_behind(chain, true);
         }
         let lists = join_all(peers.iter().map(|peer| self.fetch_statements(peer, chain, 0))).await;
         // The next round compares a skipped peer's report anyway.
         let unanswered = peers.iter().zip(&lists).any(|(peer, list)| {
-            if exchange.budgets.lock().is_skipped(&peer.id) { retry } else { list.is_empty() }
+            if self.budgets.lock().is_skipped(&peer.id) { retry } else { list.is_empty() }
         });
 
-        let history = self.view(|kv| quorate_custody::account_history(kv, &account))?;
+        let history = self.replica.view(|kv| quorate_custody::account_history(kv, &account))?;
         let mut held: BTreeSet<_> = history.iter().flat_map(|h| h.hashes()).map(|h| h.0).collect();
         let mut holders = BTreeMap::<[u8; 32], Senders>::new();
         // Each peer's copy is tried, because a hash does not cover the signatures.
@@ -76,17 +77,21 @@ impl Custodian {
         for (source, statement) in &missing {
             let hash = statement.hash();
             // Checking first keeps the retries out of the log.
-            if held.contains(&hash) || self.check_account(*source, statement)?.is_err() {
+            if held.contains(&hash) || self.chains.check_account(*source, statement)?.is_err() {
                 continue;
             }
             let by = (*source, holders[&hash].clone());
-            if let Ok(Ok(_)) = self.submit_statement(Kind::Account, by, statement.clone()).await {
+            if let Ok(Ok(_)) = self
+                .chains
+                .submit_statement(&self.proposer, Kind::Account, by, statement.clone())
+                .await
+            {
                 held.insert(hash);
             }
         }
         missing.retain(|(_, statement)| !held.contains(&statement.hash()));
         if missing.is_empty() && !unanswered {
-            exchange.postponed.lock().remove(&account);
+            self.postponed.lock().remove(&account);
         } else {
             self.postpone(account);
         }
@@ -98,15 +103,14 @@ impl Custodian {
 
     /// Notes the old policy of a move. Its custodians may vouch for statements that were refused before.
     pub(crate) fn add_source(&self, policy: &Policy) {
-        let exchange = &self.0.exchange;
-        if exchange.sources.lock().insert(policy.id(), policy.clone()).is_none() {
+        if self.sources.lock().insert(policy.id(), policy.clone()).is_none() {
             let at_once = (Instant::now(), RETRY_DELAYS.0);
-            exchange.postponed.lock().values_mut().for_each(|retry| *retry = at_once);
+            self.postponed.lock().values_mut().for_each(|retry| *retry = at_once);
         }
     }
 
     fn postpone(&self, account: AccountId) {
-        let mut postponed = self.0.exchange.postponed.lock();
+        let mut postponed = self.postponed.lock();
         let (first, longest) = RETRY_DELAYS;
         let delay = postponed.remove(&account).map_or(first, |(_, last)| longest.min(2 * last));
         if postponed.len() >= POSTPONED_MAX {

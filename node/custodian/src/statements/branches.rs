@@ -2,7 +2,7 @@
 
 use super::chains::{Kind, Senders};
 use super::exchange::linked;
-use crate::custodian::Custodian;
+use crate::statements::exchange::Exchange;
 use crate::trust::PeerCustodian;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Branches of one peer that the status shows.
 const BRANCHES_MAX: usize = 64;
 
-impl Custodian {
+impl Exchange {
     /// Synchronises one chat with the peers. Returns whether this custodian is up to date.
     pub(super) async fn compare_chat(
         &self,
@@ -25,7 +25,7 @@ impl Custodian {
         others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
         let chain = ChainId::Chat(chat);
-        if self.view(|kv| quorate_custody::has_settlement(kv, &chat))? {
+        if self.replica.view(|kv| quorate_custody::has_settlement(kv, &chat))? {
             for other in others {
                 if !self.follow_settlement(other, chat, reported.get(&other.id)).await? {
                     reported.remove(&other.id);
@@ -36,10 +36,10 @@ impl Custodian {
         for other in others {
             let Some(tip) = reported.get(&other.id) else { continue };
             let branch = self.branch_of(other, chat, tip).await?;
-            if self.0.exchange.budgets.lock().is_skipped(&other.id) {
+            if self.budgets.lock().is_skipped(&other.id) {
                 continue;
             }
-            let mut all = self.0.exchange.branches.lock();
+            let mut all = self.branches.lock();
             let of_peer = all.entry(other.id.clone()).or_default();
             of_peer.remove(&chat);
             if let Some((branch, statements)) = branch.filter(|_| of_peer.len() < BRANCHES_MAX) {
@@ -62,18 +62,21 @@ impl Custodian {
         };
         let mut kept = Vec::new();
         for number in (branch.from..).take(statements.len()) {
-            kept.push(self.view(|kv| kept_statement(kv, &chat, number))?);
+            kept.push(self.replica.view(|kv| kept_statement(kv, &chat, number))?);
         }
         let same = kept.iter().zip(&branch.keep).take_while(|(k, h)| **k == Some(**h)).count();
         statements.truncate(same);
         let by = (Source::Peer, Senders::from([(other.id.clone(), other.identity)]));
         for statement in statements {
             // The next round tries again.
-            let answer = self.submit_statement(Kind::Chat, by.clone(), statement).await;
+            let answer = self
+                .chains
+                .submit_statement(&self.proposer, Kind::Chat, by.clone(), statement)
+                .await;
             if !matches!(answer, Ok(Ok(_))) {
                 break;
             }
-            self.0.exchange.disputed.lock().remove(&tip.chain);
+            self.disputed.lock().remove(&tip.chain);
         }
         Ok(kept.get(same).is_none_or(Option::is_none))
     }
@@ -85,8 +88,8 @@ impl Custodian {
         chat: ChatId,
         tip: &ChainTip,
     ) -> Result<Option<(ChatBranch, Vec<Envelope>)>, KvError> {
-        let own = |number| self.view(|kv| chat_statement_hash(kv, &chat, number));
-        let head = self.view(|kv| quorate_custody::chat(kv, &chat))?;
+        let own = |number| self.replica.view(|kv| chat_statement_hash(kv, &chat, number));
+        let head = self.replica.view(|kv| quorate_custody::chat(kv, &chat))?;
         let (Some(head), false) = (head, own(tip.number)? == Some(tip.hash)) else {
             return Ok(None);
         };
@@ -114,10 +117,10 @@ impl Custodian {
     /// Describes the peers' branches that are neither accepted nor settled here.
     pub(crate) fn branch_warnings(&self) -> Result<Vec<String>, KvError> {
         let mut warnings = Vec::new();
-        for (peer, branches) in self.0.exchange.branches.lock().iter_mut() {
+        for (peer, branches) in self.branches.lock().iter_mut() {
             for (chat, (ChatBranch { from, keep, .. }, changes)) in branches.clone() {
-                let own = self.view(|kv| chat_statement_hash(kv, &chat, from))?;
-                let kept = self.view(|kv| kept_statement(kv, &chat, from))?;
+                let own = self.replica.view(|kv| chat_statement_hash(kv, &chat, from))?;
+                let kept = self.replica.view(|kv| kept_statement(kv, &chat, from))?;
                 if own.is_some_and(|own| keep.contains(&own) || kept.is_some()) {
                     branches.remove(&chat);
                     continue;

@@ -5,8 +5,7 @@
 //! that one peer's reports cannot use up the time for another's.
 
 use super::exchange::PAYLOADS_BYTES_MAX;
-use crate::consensus::internal::Report;
-use crate::custodian::Custodian;
+use crate::statements::exchange::Exchange;
 use crate::trust::PeerCustodian;
 use crate::trust::messages::to_peer;
 use quorate_authz::chain::ChainId;
@@ -125,7 +124,7 @@ impl PeerBudgets {
     }
 }
 
-impl Custodian {
+impl Exchange {
     /// Fetches a page of statements within the peer's budget. It is empty if there is no answer.
     ///
     /// The pages of an interrupted comparison are saved, so that a long chain ends some time.
@@ -135,25 +134,26 @@ impl Custodian {
         chain: ChainId,
         from: u64,
     ) -> Vec<Envelope> {
-        let (exchange, id, began) = (&self.0.exchange, &peer.id, Instant::now());
+        let (id, began) = (&peer.id, Instant::now());
         let left = {
-            let mut budgets = exchange.budgets.lock();
+            let mut budgets = self.budgets.lock();
             let saved = budgets.saved.get(id).filter(|saved| saved.chain == chain);
             if let Some(page) = saved.and_then(|saved| saved.pages.get(&from)) {
                 return page.clone();
             }
             BUDGET.saturating_sub(*budgets.spent_on(id, chain))
         };
-        let mut leader = exchange.at.lock().get(id).and_then(|(_, leader)| *leader);
+        let mut leader = self.at.lock().get(id).and_then(|(_, leader)| *leader);
         let request = to_peer::Statements { chain, from };
         let reply = match left.is_zero() {
             true => None,
-            false => {
-                timeout(left, self.ask_leader(peer, &mut leader, request)).await.ok().flatten()
-            }
+            false => timeout(left, self.trust.ask_leader(peer, &mut leader, request))
+                .await
+                .ok()
+                .flatten(),
         };
-        exchange.at.lock().entry(id.clone()).or_default().1 = leader;
-        let mut budgets = exchange.budgets.lock();
+        self.at.lock().entry(id.clone()).or_default().1 = leader;
+        let mut budgets = self.budgets.lock();
         *budgets.spent_on(id, chain) += began.elapsed();
         budgets.turn.waited += began.elapsed();
         match reply {

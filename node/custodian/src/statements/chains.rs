@@ -3,10 +3,15 @@
 //! Signatures are verified before proposing, so forged statements leave no log entry. `apply`
 //! decides everything else.
 
+use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
-use crate::custodian::Custodian;
-use crate::options::RETRY_MS;
+use crate::log::cosigning::Cosigning;
+use crate::options::{RETRY_MS, SigningKeys};
+use crate::requests::departure::Gate;
+use crate::statements::reservations::Reservations;
+use crate::trust::approved::Trust;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountPayload, AccountState, IdentityRefusal, account_id};
@@ -24,7 +29,9 @@ use quorate_protocol::peer::{
     ALREADY_APPLIED, CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, LookupReply, LookupRequest,
     SignedTip, StatementRefused, UNCONFIRMED,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const CODE_BYTES_MAX: usize = 40;
@@ -105,10 +112,37 @@ fn code_of(reason: &str) -> &str {
     }
 }
 
-impl Custodian {
+/// Accepts statements about accounts and chats, and knows if peers have newer ones.
+pub(crate) struct Chains {
+    pub signing: Arc<SigningKeys>,
+    pub gate: Arc<Gate>,
+    pub replica: Arc<Replica>,
+    pub cosigning: Arc<Cosigning>,
+    pub reservations: Reservations,
+    /// The term in which this leader completed a round of the exchange, or 0.
+    pub term: AtomicU64,
+    /// Chains that are known to be longer elsewhere.
+    pub behind: Mutex<BTreeSet<ChainId>>,
+}
+
+impl Chains {
+    /// Returns whether this leader has completed a round of the exchange in `term`.
+    pub(crate) fn compared(&self, term: u64) -> bool {
+        self.term.load(Ordering::Acquire) == term
+    }
+
+    pub(super) fn set_behind(&self, chain: ChainId, is_behind: bool) {
+        let mut behind = self.behind.lock();
+        match is_behind {
+            true => behind.insert(chain),
+            false => behind.remove(&chain),
+        };
+    }
+
     /// Submits a statement. Returns the chain's signed tip if the statement is accepted.
     pub(crate) async fn submit_statement(
         &self,
+        proposer: &Proposer,
         kind: Kind,
         (source, senders): (Source, Senders),
         statement: Envelope,
@@ -127,7 +161,7 @@ impl Custodian {
             let term = match place.previous {
                 Some(_) => self.wait_for_comparison().await?,
                 // No missed revocation can affect a genesis.
-                None => self.require_leader()?.term,
+                None => self.replica.require_leader()?.term,
             };
             // Anybody who has seen a statement can repeat it, so that must not cause a write.
             if self.check_account(source, &statement)?.is_err_and(|e| e.is_repetition()) {
@@ -141,10 +175,10 @@ impl Custodian {
             Kind::Chat => Command::ChatStatement(chained),
         };
         if let ChainId::Account(account) = place.chain {
-            self.0.reservations.wait_for_turn(account, hash).await;
+            self.reservations.wait_for_turn(account, hash).await;
         }
-        let committed = self.submit(command).await?;
-        self.0.reservations.finish(&hash);
+        let committed = proposer.submit(command).await?;
+        self.reservations.finish(&hash);
         let term = committed.position().term;
         let applied = committed.into_value();
         let logged = applied.is_logged();
@@ -188,8 +222,9 @@ impl Custodian {
         self.count_statement(kind, answer.as_ref().map(|_| ()));
         let tip = answer?;
         // The statement may revoke access. No affected share may be sent after the reply.
-        self.0.gate.confirmed(term).await;
-        if needs_cosignatures && let Some(missing) = self.chain_cosigned(&tip.chain).await {
+        self.gate.confirmed(term).await;
+        if needs_cosignatures && let Some(missing) = self.cosigning.chain_cosigned(&tip.chain).await
+        {
             let reason = format!("it is in force here, but not confirmed yet: {missing}");
             return Err(refused(UNCONFIRMED, reason));
         }
@@ -205,7 +240,7 @@ impl Custodian {
         let ChainId::Account(account) = place.chain else {
             return self.sign_present_tip(&place.chain);
         };
-        let link = self.view(|kv| quorate_custody::account_link(kv, &account, hash))?;
+        let link = self.replica.view(|kv| quorate_custody::account_link(kv, &account, hash))?;
         let link = link.ok_or_else(|| KvError("an accepted statement is missing".into()))?;
         let entry = EntryRef { index: link.entry, time_ms: link.time_ms, leaf: [0; 32] };
         Ok(Ok(self.sign_tip(place.chain, (place.number, hash.0), &entry)))
@@ -215,16 +250,16 @@ impl Custodian {
         &self,
         chain: &ChainId,
     ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
-        let tip = self.view(|kv| quorate_custody::chain_tip(kv, chain))?;
+        let tip = self.replica.view(|kv| quorate_custody::chain_tip(kv, chain))?;
         let unknown = || refused("refused", "the chain is unknown");
         Ok(tip.map(|tip| self.sign_stored_tip(&tip)).ok_or_else(unknown))
     }
 
     /// Waits until this leader has asked its peers for revocations that it missed. Returns its term.
     async fn wait_for_comparison(&self) -> RequestResult<u64> {
-        let term = self.require_leader()?.term;
+        let term = self.replica.require_leader()?.term;
         let until = tokio::time::Instant::now() + COMPARISON_WAIT_MAX;
-        while !self.0.exchange.compared(term) && tokio::time::Instant::now() < until {
+        while !self.compared(term) && tokio::time::Instant::now() < until {
             tokio::time::sleep(COMPARISON_POLL).await;
         }
         self.require_current([], None)?;
@@ -237,8 +272,8 @@ impl Custodian {
         source: Source,
         statement: &Envelope,
     ) -> Result<Result<(), IdentityRefusal>, KvError> {
-        let (deployment, now_ms) = (&self.0.place.deployment, self.now());
-        self.view(|kv| {
+        let (deployment, now_ms) = (&self.replica.place.deployment, self.replica.now());
+        self.replica.view(|kv| {
             let now_ms = quorate_log::Log::load(kv)?.time_for(now_ms);
             let checked =
                 quorate_custody::check_account_statement(kv, deployment, now_ms, source, statement);
@@ -257,9 +292,9 @@ impl Custodian {
         self.wait_for_comparison().await?;
         let chain = position_of(Kind::Account, statement).map_err(invalid)?.chain;
         let ChainId::Account(account) = &chain else { return Err(invalid("not about an account")) };
-        let checked = self.view(|kv| {
-            let now_ms = quorate_log::Log::load(kv)?.time_for(self.now());
-            let deployment = &self.0.place.deployment;
+        let checked = self.replica.view(|kv| {
+            let now_ms = quorate_log::Log::load(kv)?.time_for(self.replica.now());
+            let deployment = &self.replica.place.deployment;
             quorate_custody::check_unsigned_account_statement(
                 kv, deployment, now_ms, account, statement,
             )
@@ -272,41 +307,6 @@ impl Custodian {
         Ok(self.sign_present_tip(&chain)?)
     }
 
-    /// Submits a revocation or veto that bypasses the home. Other changes get their number there.
-    pub(crate) async fn submit_restriction(
-        &self,
-        statement: Envelope,
-    ) -> RegistryResult<AccountTip> {
-        let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
-            return Err(registry_error(refused(
-                "malformed",
-                "not a later statement of an account",
-            )));
-        };
-        // Anybody can call this, and the check below says something about the account.
-        if let Err(why) = statement.signers(SIGN_ACCOUNT, &self.0.place.deployment) {
-            return Err(registry_error(StatementRefused::from(&IdentityRefusal::from(why))));
-        }
-        match self.check_unsigned(&statement).await? {
-            Err(why) if why.code != ALREADY_APPLIED => Err(registry_error(why)),
-            _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
-            _ => {
-                let reason = "only revocations and vetoes may bypass the home; submit it there";
-                Err(registry_error(refused("through_home", reason)))
-            }
-        }
-    }
-
-    async fn submit_directly(
-        &self,
-        account: AccountId,
-        statement: Envelope,
-    ) -> RegistryResult<AccountTip> {
-        let answer = self.submit_statement(Kind::Account, by_client(), statement).await?;
-        let head = answer.map_err(registry_error)?;
-        Ok(AccountTip { account: account.to_string(), tip: (&head).into() })
-    }
-
     /// Runs the checks that need no state: syntax and signatures.
     fn verify_statement(
         &self,
@@ -314,18 +314,18 @@ impl Custodian {
         statement: &Envelope,
     ) -> Result<ChainPosition, StatementRefused> {
         let place = position_of(kind, statement).map_err(|e| refused("malformed", e))?;
-        let signed = statement.signers(kind.label(), &self.0.place.deployment);
+        let signed = statement.signers(kind.label(), &self.replica.place.deployment);
         signed.map_err(|e| refused("envelope", e.to_string()))?;
         Ok(place)
     }
 
     fn count_statement(&self, kind: Kind, answer: Result<(), &StatementRefused>) {
         let code = answer.map_or_else(|r| r.code.clone(), |()| "stands".into());
-        self.0.metrics.statement(kind.as_str(), code);
+        self.replica.metrics.statement(kind.as_str(), code);
     }
 
     fn sign_tip(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedTip {
-        let (place, key) = (&self.0.place, &self.0.signing.log);
+        let (place, key) = (&self.replica.place, &self.signing.log);
         SignedTip::sign(&place.deployment, place.custodian.clone(), chain, head, entry, key)
     }
 
@@ -341,12 +341,12 @@ impl Custodian {
             let n = r.chats.len();
             return Err(invalid(format!("{n} chats, a lookup has at most {CHATS_PER_LOOKUP_MAX}")));
         }
-        self.0.consensus.read_index().await?;
+        self.replica.consensus.read_index().await?;
         if let Some(statement) = r.reserve {
-            self.0.reservations.reserve(r.account, statement)?;
+            self.reservations.reserve(r.account, statement)?;
         }
-        let now = self.now();
-        let reply = self.view(|kv| {
+        let now = self.replica.now();
+        let reply = self.replica.view(|kv| {
             let chats = r.chats.iter().map(|c| quorate_custody::member(kv, c, &r.account));
             let account = quorate_custody::account(kv, &r.account)?;
             let record = account.as_ref().and_then(|state| state.devices.get(&r.device));
@@ -365,9 +365,9 @@ impl Custodian {
         &self,
         r: &ChainRequest,
     ) -> RequestResult<Option<ChainReply>> {
-        self.0.consensus.read_index().await?;
+        self.replica.consensus.read_index().await?;
         let chain = ChainId::Account(r.account);
-        let reply = self.view(|kv| {
+        let reply = self.replica.view(|kv| {
             let history = quorate_custody::account_history(kv, &r.account)?;
             let Some((history, tip)) = history.zip(quorate_custody::chain_tip(kv, &chain)?) else {
                 return Ok(None);
@@ -381,27 +381,16 @@ impl Custodian {
         Ok(reply)
     }
 
-    pub(crate) async fn account_for(
-        &self,
-        by: &CallingAuthority,
-        id: AccountId,
-    ) -> RegistryResult<AccountState> {
-        self.0.consensus.read_index().await?;
-        let found = self.view(|kv| quorate_custody::account(kv, &id)).map_err(SubmitError::from)?;
-        // Other authorities must not learn that the account exists.
-        found.filter(|s| s.authorities.contains(&by.authority)).ok_or(RegistryError::NotFound(id))
-    }
-
     /// Fails if peers may have newer statements about these chats or this account.
     pub(crate) fn require_current(
         &self,
         chats: impl IntoIterator<Item = ChatId>,
         account: Option<AccountId>,
     ) -> RequestResult<()> {
-        if !self.0.exchange.compared(self.0.consensus.lead().term) {
+        if !self.compared(self.replica.consensus.lead().term) {
             return Err(busy("the new leader is comparing its chains with other custodians"));
         }
-        let behind = self.0.exchange.behind.lock();
+        let behind = self.behind.lock();
         let mut all = chats.into_iter().map(ChainId::Chat).chain(account.map(ChainId::Account));
         let chain = match all.find(|chain| behind.contains(chain)) {
             None => return Ok(()),
@@ -409,6 +398,66 @@ impl Custodian {
             Some(ChainId::Account(id)) => format!("account {id}"),
         };
         Err(busy(format!("other custodians have newer statements of {chain}")))
+    }
+}
+
+/// Accepts the account statements that do not come through a home.
+pub struct Registry {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) trust: Arc<Trust>,
+    pub(crate) chains: Arc<Chains>,
+}
+
+impl Registry {
+    /// Submits a revocation or veto that bypasses the home. Other changes get their number there.
+    pub(crate) async fn submit_restriction(
+        &self,
+        statement: Envelope,
+    ) -> RegistryResult<AccountTip> {
+        let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
+            return Err(registry_error(refused(
+                "malformed",
+                "not a later statement of an account",
+            )));
+        };
+        // Anybody can call this, and the check below says something about the account.
+        if let Err(why) = statement.signers(SIGN_ACCOUNT, &self.replica.place.deployment) {
+            return Err(registry_error(StatementRefused::from(&IdentityRefusal::from(why))));
+        }
+        match self.chains.check_unsigned(&statement).await? {
+            Err(why) if why.code != ALREADY_APPLIED => Err(registry_error(why)),
+            _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
+            _ => {
+                let reason = "only revocations and vetoes may bypass the home; submit it there";
+                Err(registry_error(refused("through_home", reason)))
+            }
+        }
+    }
+
+    async fn submit_directly(
+        &self,
+        account: AccountId,
+        statement: Envelope,
+    ) -> RegistryResult<AccountTip> {
+        let answer = self
+            .chains
+            .submit_statement(&self.proposer, Kind::Account, by_client(), statement)
+            .await?;
+        let head = answer.map_err(registry_error)?;
+        Ok(AccountTip { account: account.to_string(), tip: (&head).into() })
+    }
+
+    pub(crate) async fn account_for(
+        &self,
+        by: &CallingAuthority,
+        id: AccountId,
+    ) -> RegistryResult<AccountState> {
+        self.replica.consensus.read_index().await?;
+        let found =
+            self.replica.view(|kv| quorate_custody::account(kv, &id)).map_err(SubmitError::from)?;
+        // Other authorities must not learn that the account exists.
+        found.filter(|s| s.authorities.contains(&by.authority)).ok_or(RegistryError::NotFound(id))
     }
 }
 
@@ -428,7 +477,7 @@ impl From<SubmitError> for RegistryError {
     }
 }
 
-impl RegistryApi for Custodian {
+impl RegistryApi for Registry {
     fn statement(
         &self,
         by: CallingAuthority,
@@ -465,7 +514,7 @@ impl RegistryApi for Custodian {
         account: AccountId,
     ) -> BoxFuture<'_, RegistryResult<Account>> {
         Box::pin(async move {
-            self.approved_authority(&by)?;
+            self.trust.approved_authority(&by)?;
             Ok(Account::from(&self.account_for(&by, account).await?))
         })
     }

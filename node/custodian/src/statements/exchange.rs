@@ -7,11 +7,13 @@
 //! A peer may lie. So the leader stops a chat's releases only while it lacks a statement that a
 //! blocking set of peers has. A peer may also be slow, so `budget.rs` limits the time for each.
 
-use crate::custodian::Custodian;
+use crate::consensus::submit::{Proposer, Replica};
 use crate::metrics::{BEHIND, FORKED};
 use crate::statements::budget::PeerBudgets;
-use crate::statements::chains::{Kind, Senders, position_of};
+use crate::statements::chains::{Chains, Kind, Senders, position_of};
+use crate::statements::inherited_freezes::InheritedFreezes;
 use crate::trust::PeerCustodian;
+use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -27,8 +29,9 @@ use quorate_custody::ChainTip;
 use quorate_net::workers::{Next, Signal, WorkResult, Workers};
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::watch;
 
 pub const EXCHANGE_EVERY: Duration = Duration::from_secs(2);
@@ -48,21 +51,22 @@ pub(super) const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
 
-/// The leader's state between rounds.
-#[derive(Default)]
+/// The tips that each peer reported, by chain.
+pub(crate) type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
+
+/// Compares the chains with those of peer custodians, in rounds on the leader.
 pub(crate) struct Exchange {
-    /// The term in which this leader completed a round, or 0.
-    pub term: AtomicU64,
-    /// Chains that are known to be longer elsewhere.
-    pub behind: Mutex<BTreeSet<ChainId>>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub trust: Arc<Trust>,
+    pub chains: Arc<Chains>,
+    pub freezes: Arc<InheritedFreezes>,
     /// Statements that a peer accepted and this custodian refused, with the time of the next try.
     pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
     /// Accounts with statements that only peers have: when to compare again, and the last delay.
     pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, Duration)>>,
     /// Chat statements that only a peer has, with a description of each.
     pub branches: Mutex<BTreeMap<CustodianId, BTreeMap<ChatId, (ChatBranch, Vec<String>)>>>,
-    /// Items of the trust directory that were refused.
-    pub refused: Mutex<BTreeSet<String>>,
     /// For each peer, the next log entry to ask for and its last known leader.
     pub at: Mutex<BTreeMap<CustodianId, (u64, Option<NodeId>)>>,
     /// The tips of skipped peers. Locked during a round.
@@ -74,30 +78,9 @@ pub(crate) struct Exchange {
     pub wanted: Signal,
     /// The old policies of approved moves. The approvals have only their ids.
     pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
-    /// When each peer was last asked for takeovers and answered, and its leader.
-    pub takeover_reports: Mutex<BTreeMap<CustodianId, (tokio::time::Instant, Option<NodeId>)>>,
-    /// Asks the peers for takeovers early.
-    pub takeovers_wanted: Signal,
-    /// When each peer last told of a freeze. Locked while a report and its effects are committed.
-    pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
 }
 
-/// The tips that each peer reported, by chain.
-pub(crate) type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
-
 impl Exchange {
-    pub(crate) fn compared(&self, term: u64) -> bool {
-        self.term.load(Ordering::Acquire) == term
-    }
-
-    pub(crate) fn was_refused(&self, what: &str) -> bool {
-        self.refused.lock().contains(what)
-    }
-
-    pub(crate) fn refuse(&self, what: String) {
-        self.refused.lock().insert(what);
-    }
-
     /// Returns whether this statement was refused and is not due for a retry.
     fn disputes(&self, chain: &ChainId, hash: &[u8; 32]) -> bool {
         let disputed = self.disputed.lock();
@@ -116,49 +99,41 @@ impl Exchange {
 
     /// Returns the chains to check in the next round, even if no peer reports a change.
     pub(crate) fn open(&self) -> BTreeSet<ChainId> {
-        let mut open = self.behind.lock().clone();
+        let mut open = self.chains.behind.lock().clone();
         open.extend(self.disputed.lock().keys());
         let (postponed, now) = (self.postponed.lock(), tokio::time::Instant::now());
         let due = postponed.iter().filter(|(_, (at, _))| *at <= now);
         open.extend(due.map(|(account, _)| ChainId::Account(*account)));
         open
     }
-
-    pub(super) fn behind(&self, chain: ChainId, is: bool) {
-        let mut behind = self.behind.lock();
-        match is {
-            true => behind.insert(chain),
-            false => behind.remove(&chain),
-        };
-    }
 }
 
 /// Whether a blocking set vouches for a statement, and the peers that have it.
 type Origin = (Source, Senders);
 
-pub(crate) fn start(custodian: &Custodian, workers: &Workers) {
-    let leadership = custodian.0.consensus.signals().leadership.wakeup(0);
-    let wanted = custodian.0.exchange.wanted.wakeup(WANTED_MS);
+pub(crate) fn start(exchange: &Arc<Exchange>, workers: &Workers) {
+    let leadership = exchange.replica.consensus.signals().leadership.wakeup(0);
+    let wanted = exchange.wanted.wakeup(WANTED_MS);
     let worker = workers.add("exchange-statements").woken_by([leadership, wanted]);
-    worker.backoff_max(EXCHANGE_EVERY).spawn_fn(custodian, |custodian| async move {
-        let lead = custodian.0.consensus.lead();
+    worker.backoff_max(EXCHANGE_EVERY).spawn_fn(exchange, |exchange| async move {
+        let lead = exchange.replica.consensus.lead();
         if !lead.is_leader {
             return Ok(Next::Idle);
         }
-        let result = custodian.exchange_round().await;
-        custodian.0.exchange.term.store(lead.term, Ordering::Release);
+        let result = exchange.exchange_round().await;
+        exchange.chains.term.store(lead.term, Ordering::Release);
         result.map(|()| Next::Within(EXCHANGE_EVERY))
     });
 }
 
-impl Custodian {
+impl Exchange {
     /// Returns the accounts that this custodian agrees to close.
     pub(crate) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
         // An unchecked clock must not count anybody as absent.
-        let (now, mut due) = (self.0.clock.checked().unwrap_or(0), Vec::new());
+        let (now, mut due) = (self.replica.clock.checked().unwrap_or(0), Vec::new());
         for account in accounts.into_iter().take(ACCOUNTS_PER_PAGE) {
-            if self.require_current([], Some(account)).is_ok()
-                && self.view(|kv| quorate_custody::is_due_to_close(kv, &account, now))?
+            if self.chains.require_current([], Some(account)).is_ok()
+                && self.replica.view(|kv| quorate_custody::is_due_to_close(kv, &account, now))?
             {
                 due.push(account);
             }
@@ -168,9 +143,9 @@ impl Custodian {
 
     /// Polls every peer once and catches up with the reported tips.
     pub(crate) async fn exchange_round(&self) -> WorkResult<()> {
-        let (exchange, others) = (&self.0.exchange, self.approved_peers());
-        let mut unfinished = exchange.unfinished.lock().await;
-        exchange.budgets.lock().begin_round();
+        let others = self.trust.approved_peers();
+        let mut unfinished = self.unfinished.lock().await;
+        self.budgets.lock().begin_round();
         let mut tips = std::mem::take(&mut *unfinished);
         for reported in tips.values_mut() {
             reported.retain(|id, _| others.iter().any(|peer| peer.id == *id));
@@ -179,15 +154,15 @@ impl Custodian {
         let busy = BTreeSet::from_iter(tips.values().flat_map(BTreeMap::keys));
         let polled = Vec::from_iter(others.iter().filter(|peer| !busy.contains(&peer.id)));
         let asked = join_all(polled.iter().map(|peer| self.changed(peer)));
-        let (asked, freezes) = tokio::join!(asked, self.poll_freezes(&others));
+        let (asked, freezes) = tokio::join!(asked, self.freezes.poll_freezes(&others));
         let mut result = freezes.map_err(|e| format!("cannot update the inherited freezes: {e}"));
         for (other, reported) in polled.iter().zip(asked) {
             for head in reported {
                 tips.entry(head.chain).or_default().insert(other.id.clone(), head);
             }
         }
-        let mut open = exchange.open();
-        match self.view(quorate_custody::settling_chats) {
+        let mut open = self.open();
+        match self.replica.view(quorate_custody::settling_chats) {
             Ok(settling) => open.extend(settling.into_iter().map(ChainId::Chat)),
             Err(e) => result = Err(e.to_string()),
         }
@@ -196,7 +171,7 @@ impl Custodian {
         // asked have no fixed order, or the same ones would always exceed the budget.
         let mut tips = Vec::from_iter(tips);
         tips.sort_by_cached_key(|(chain, _)| {
-            let is_postponed = |id| exchange.postponed.lock().contains_key(id);
+            let is_postponed = |id| self.postponed.lock().contains_key(id);
             let asks_all =
                 open.contains(chain) || matches!(chain, ChainId::Account(id) if is_postponed(id));
             (matches!(chain, ChainId::Chat(_)), asks_all.then(rand::random::<u64>))
@@ -214,15 +189,15 @@ impl Custodian {
             unfinished.extend((!reported.is_empty()).then_some((chain, reported)));
         }
         let mut ends =
-            BTreeMap::from_iter(exchange.at.lock().iter().map(|(id, at)| (id.clone(), at.0)));
+            BTreeMap::from_iter(self.at.lock().iter().map(|(id, at)| (id.clone(), at.0)));
         for (id, tip) in unfinished.values().flatten() {
             ends.entry(id.clone()).and_modify(|end| *end = tip.entry.min(*end));
         }
-        exchange.compared_to.send_replace(ends);
-        self.0.metrics.set(BEHIND, self.0.exchange.behind.lock().len() as f64);
-        let chats = self.view(quorate_custody::forks)?.len();
-        let accounts = self.view(quorate_custody::disputed_accounts)?.len();
-        self.0.metrics.set(FORKED, (chats + accounts) as f64);
+        self.compared_to.send_replace(ends);
+        self.replica.metrics.set(BEHIND, self.chains.behind.lock().len() as f64);
+        let chats = self.replica.view(quorate_custody::forks)?.len();
+        let accounts = self.replica.view(quorate_custody::disputed_accounts)?.len();
+        self.replica.metrics.set(FORKED, (chats + accounts) as f64);
         Ok(result?)
     }
 
@@ -234,13 +209,13 @@ impl Custodian {
         is_open: bool,
         others: &[PeerCustodian],
     ) -> Result<BTreeSet<CustodianId>, KvError> {
-        let (exchange, began) = (&self.0.exchange, tokio::time::Instant::now());
-        let (mut tips, was_behind) = (reported.clone(), exchange.behind.lock().contains(&chain));
+        let began = tokio::time::Instant::now();
+        let (mut tips, was_behind) = (reported.clone(), self.chains.behind.lock().contains(&chain));
         // One peer is enough to put an account behind whose genesis is missing here.
         let was_vouched = was_behind
             && (matches!(chain, ChainId::Chat(_))
-                || self.view(|kv| quorate_custody::chain_tip(kv, &chain))?.is_some());
-        exchange.budgets.lock().begin_chain(reported.keys().cloned(), was_vouched);
+                || self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?.is_some());
+        self.budgets.lock().begin_chain(reported.keys().cloned(), was_vouched);
         let compared = match chain {
             ChainId::Account(account) => self.merge_account(account, &tips, others).await,
             ChainId::Chat(chat) => {
@@ -249,20 +224,20 @@ impl Custodian {
                 let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
                 tips.extend(asked.into_iter().flatten());
                 self.compare_chat(chat, tips.clone(), others).await.and_then(|is_current| {
-                    let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+                    let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
                     let ahead = tips.iter().filter(|(_, tip)| is_ahead(chain, tip, own));
                     Ok((is_current, ahead.map(|(id, _)| id.clone()).collect()))
                 })
             }
         };
-        let skipped = exchange.budgets.lock().end_chain(chain, began.elapsed());
+        let skipped = self.budgets.lock().end_chain(chain, began.elapsed());
         let (is_current, ahead) = compared?;
         // Lack of time must not end a wait for a blocking set: a skipped peer may have the same
         // statements as the peers that are ahead. One slow peer is not such a set.
         let is_unfinished = !skipped.is_empty()
             && (self.is_ahead_elsewhere(chain, &tips, others)?
                 || (was_behind && self.can_vouch_for(chain, &(&skipped | &ahead))?));
-        exchange.behind(chain, !is_current || is_unfinished);
+        self.chains.set_behind(chain, !is_current || is_unfinished);
         Ok(skipped)
     }
 
@@ -284,7 +259,7 @@ impl Custodian {
         reported: &BTreeMap<CustodianId, ChainTip>,
         others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
-        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+        let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         Ok(self.blocking_set(reported, others, |tip| is_ahead(chain, tip, own))?.is_some())
     }
 
@@ -294,12 +269,12 @@ impl Custodian {
     async fn changed(&self, other: &PeerCustodian) -> Vec<ChainTip> {
         let until = tokio::time::Instant::now() + TIPS_WAIT_MAX;
         let mut out = Vec::new();
-        let (mut since, mut leader) =
-            self.0.exchange.at.lock().get(&other.id).copied().unwrap_or_default();
+        let (mut since, mut leader) = self.at.lock().get(&other.id).copied().unwrap_or_default();
         for _ in 0..PAGES_MAX {
             let ask = to_peer::Changed { since };
             let Ok(Some(mut page)) =
-                tokio::time::timeout_at(until, self.ask_leader(other, &mut leader, ask)).await
+                tokio::time::timeout_at(until, self.trust.ask_leader(other, &mut leader, ask))
+                    .await
             else {
                 break;
             };
@@ -309,7 +284,7 @@ impl Custodian {
             since = last.entry.saturating_add(1);
             out.extend(page);
         }
-        self.0.exchange.at.lock().insert(other.id.clone(), (since, leader));
+        self.at.lock().insert(other.id.clone(), (since, leader));
         out
     }
 
@@ -319,7 +294,7 @@ impl Custodian {
         other: &PeerCustodian,
         chain: ChainId,
     ) -> Option<(CustodianId, ChainTip)> {
-        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain)).ok()?;
+        let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain)).ok()?;
         let from = own.map_or(0, |h| h.number);
         let statements = self.fetch_statements(other, chain, from).await;
         let last = statements.last()?;
@@ -356,7 +331,7 @@ impl Custodian {
         reported: &BTreeMap<CustodianId, ChainTip>,
         others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
-        let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+        let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         if own.is_some_and(|h| h.forked) {
             return Ok(true); // Nobody can read it until officers settle it.
         }
@@ -369,19 +344,19 @@ impl Custodian {
         let mut current = true;
         for (id, head) in by_length {
             let Some(other) = others.iter().find(|n| n.id == *id) else { continue };
-            let own = self.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
+            let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
             let have = own.map(|h| h.number);
             if have.is_none_or(|n| n < head.number) {
                 let same = |tip: &ChainTip| (tip.number, tip.hash) == (head.number, head.hash);
                 let is_vouched = self.blocking_set(reported, others, same)?.is_some();
                 if is_vouched {
-                    self.0.exchange.behind(chain, true);
+                    self.chains.set_behind(chain, true);
                 }
                 let from = have.map_or(0, |n| n + 1);
                 let shown = self.fetch_statements(other, chain, from).await;
                 match linked(&chain, own.map(|h| (h.number, h.hash.0)), shown.clone()) {
                     Ok(statements) if statements.is_empty() => {
-                        if !self.0.exchange.budgets.lock().is_skipped(id) {
+                        if !self.budgets.lock().is_skipped(id) {
                             quorate_net::warn_throttled!(custodian = %id, "peer claims a tip but sends no statements");
                         }
                     }
@@ -434,7 +409,7 @@ impl Custodian {
 
     /// Returns whether the local statement with the tip's number differs from the tip.
     fn contradicts(&self, chain: &ChainId, head: &ChainTip) -> Result<bool, KvError> {
-        let here = self.view(|kv| quorate_custody::statements(kv, chain, head.number))?;
+        let here = self.replica.view(|kv| quorate_custody::statements(kv, chain, head.number))?;
         Ok(here.first().is_some_and(|s| s.hash() != head.hash.0))
     }
 
@@ -445,7 +420,7 @@ impl Custodian {
             Ok(ChatPayload::Statement(s)) => s.account,
             Err(_) => return false,
         };
-        self.0.exchange.behind.lock().contains(&ChainId::Account(signer))
+        self.chains.behind.lock().contains(&ChainId::Account(signer))
     }
 
     /// Pairs consecutive statements from `sender` with their origins.
@@ -494,9 +469,9 @@ impl Custodian {
 
     /// Returns whether a set of peers `decides` every policy here, or one whose keys move here.
     pub(super) fn can_vouch(&self, decides: impl Fn(&Policy) -> bool) -> Result<bool, KvError> {
-        let (policies, sources) = (self.parsed_policies()?, self.0.exchange.sources.lock().clone());
+        let (policies, sources) = (self.trust.parsed_policies()?, self.sources.lock().clone());
         for (id, _) in sources.iter().filter(|(_, policy)| decides(policy)) {
-            if self.view(|kv| quorate_custody::is_source(kv, id, self.now()))? {
+            if self.replica.view(|kv| quorate_custody::is_source(kv, id, self.replica.now()))? {
                 return Ok(true);
             }
         }
@@ -509,34 +484,34 @@ impl Custodian {
     /// counts as a mistake or an attack: it is retried later and blocks nothing. Once a blocking
     /// set has it, it blocks releases until accepted.
     async fn propose_all(&self, chain: &ChainId, statements: Vec<(Envelope, Origin)>) -> bool {
-        let (kind, exchange) = (Kind::of(chain), &self.0.exchange);
+        let kind = Kind::of(chain);
         for (statement, by) in statements {
             let (hash, vouched) = (statement.hash(), by.0 == Source::Vouched);
-            if !vouched && exchange.disputes(chain, &hash) {
+            if !vouched && self.disputes(chain, &hash) {
                 return true;
             }
             if !vouched && self.waits_for_signer(&statement) {
-                exchange.dispute(*chain, hash, Duration::ZERO);
+                self.dispute(*chain, hash, Duration::ZERO);
                 return true;
             }
-            match self.submit_statement(kind, by, statement).await {
-                Ok(Ok(_)) => _ = exchange.disputed.lock().remove(chain),
+            match self.chains.submit_statement(&self.proposer, kind, by, statement).await {
+                Ok(Ok(_)) => _ = self.disputed.lock().remove(chain),
                 Ok(Err(refusal)) if matches!(refusal.code.as_str(), "fork" | "forked") => {
-                    exchange.disputed.lock().remove(chain);
+                    self.disputed.lock().remove(chain);
                     return true;
                 }
                 Ok(Err(_)) if vouched => return false,
                 Ok(Err(refusal)) => {
                     let (code, reason) = (refusal.code, refusal.reason);
                     tracing::warn!(code, "refused a statement that a peer accepted: {reason}");
-                    exchange.dispute(*chain, hash, DISPUTED_AGAIN);
+                    self.dispute(*chain, hash, DISPUTED_AGAIN);
                     return true;
                 }
                 Err(e) => {
                     quorate_net::warn_throttled!(
                         "a statement of another custodian was not proposed: {e}"
                     );
-                    exchange.dispute(*chain, hash, Duration::ZERO);
+                    self.dispute(*chain, hash, Duration::ZERO);
                     return !vouched;
                 }
             }

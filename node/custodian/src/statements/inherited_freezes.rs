@@ -4,14 +4,17 @@
 //! the exchange, which covers thaws and lost messages.
 
 use crate::consensus::RequestResult;
-use crate::custodian::Custodian;
+use crate::consensus::submit::{Proposer, Replica};
+use crate::requests::departure::Gate;
 use crate::trust::PeerCustodian;
+use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, PolicyId};
 use quorate_custody::{COMMANDS_PER_PROPOSAL_MAX, Command, FreezeReport};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -20,19 +23,30 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
 const TELL_WAIT_MAX: Duration = Duration::from_secs(3);
 const TELL_AGAIN: Duration = Duration::from_millis(200);
 
-impl Custodian {
+/// Passes freezes from the old custodians of a move to the new ones.
+pub(crate) struct InheritedFreezes {
+    pub gate: Arc<Gate>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub trust: Arc<Trust>,
+    /// When each peer last told of a freeze. Locked while a report and its effects are committed.
+    pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
+}
+
+impl InheritedFreezes {
     /// Tells the new custodians of this custodian's freezes. Describes those that did not confirm.
     pub(crate) async fn tell_receivers(&self) -> RequestResult<Option<String>> {
-        let receivers = self.view(|kv| quorate_custody::move_receivers(kv, self.now()))?;
+        let receivers =
+            self.replica.view(|kv| quorate_custody::move_receivers(kv, self.replica.now()))?;
         // Officers may have approved the move, but not its custodians as peers.
-        let mut peers = self.0.trust_directory.custodians();
+        let mut peers = self.trust.directory.custodians();
         peers.retain(|peer| receivers.contains(&peer.id));
         if peers.is_empty() {
             return Ok(None);
         }
-        let request = &to_peer::Froze(self.view(quorate_custody::freeze_report)?);
+        let request = &to_peer::Froze(self.replica.view(quorate_custody::freeze_report)?);
         let tell = |peer| async move {
-            while self.ask_leader(peer, &mut None, request.clone()).await.is_none() {
+            while self.trust.ask_leader(peer, &mut None, request.clone()).await.is_none() {
                 sleep(TELL_AGAIN).await;
             }
         };
@@ -49,12 +63,12 @@ impl Custodian {
         from: CustodianId,
         report: FreezeReport,
     ) -> RequestResult<()> {
-        let term = self.require_leader()?.term;
-        let mut told = self.0.exchange.freeze_told.lock().await;
+        let term = self.replica.require_leader()?.term;
+        let mut told = self.freeze_told.lock().await;
         told.insert(from.clone(), Instant::now());
         self.inherit_freezes(vec![(from, report)], false).await?;
         drop(told);
-        self.0.gate.confirmed(term).await;
+        self.gate.confirmed(term).await;
         Ok(())
     }
 
@@ -64,9 +78,10 @@ impl Custodian {
             return Ok(());
         }
         let asked = Instant::now();
-        let ask = |peer| async move { self.ask_leader(peer, &mut None, to_peer::Freezes).await };
+        let ask =
+            |peer| async move { self.trust.ask_leader(peer, &mut None, to_peer::Freezes).await };
         let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
-        let (told, mut reports) = (self.0.exchange.freeze_told.lock().await, Vec::new());
+        let (told, mut reports) = (self.freeze_told.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
             // A reply may be older than a freeze that the peer has told of meanwhile.
             if let Ok(Some(report)) = reply
@@ -79,7 +94,9 @@ impl Custodian {
     }
 
     fn watched_policies(&self) -> Result<BTreeSet<PolicyId>, KvError> {
-        self.view(|kv| quorate_custody::watched_policies(kv, &self.0.place.custodian, self.now()))
+        self.replica.view(|kv| {
+            quorate_custody::watched_policies(kv, &self.replica.place.custodian, self.replica.now())
+        })
     }
 
     /// Stores reports, and acts on them.
@@ -88,20 +105,23 @@ impl Custodian {
         reports: Vec<(CustodianId, FreezeReport)>,
         may_thaw: bool,
     ) -> RequestResult<()> {
-        self.0.consensus.read_index().await?;
+        self.replica.consensus.read_index().await?;
         let watched = self.watched_policies()?;
         for (peer, report) in &reports {
-            let change = self.view(|kv| {
+            let change = self.replica.view(|kv| {
                 quorate_custody::report_change(kv, &watched, (peer, report), may_thaw)
             })?;
             if let Some(change) = change {
-                self.submit(Command::PeerFreezes(change)).await?;
+                self.proposer.submit(Command::PeerFreezes(change)).await?;
             }
         }
-        let own = &self.0.place.custodian;
-        let changes = self.view(|kv| quorate_custody::inherit_freezes(kv, own, self.now()))?;
+        let own = &self.replica.place.custodian;
+        let changes = self
+            .replica
+            .view(|kv| quorate_custody::inherit_freezes(kv, own, self.replica.now()))?;
         for some in changes.chunks(COMMANDS_PER_PROPOSAL_MAX) {
-            let commands = some.iter().map(|c| self.submit(Command::InheritFreeze(c.clone())));
+            let commands =
+                some.iter().map(|c| self.proposer.submit(Command::InheritFreeze(c.clone())));
             join_all(commands).await.into_iter().try_for_each(|result| result.map(drop))?;
         }
         Ok(())

@@ -83,13 +83,13 @@ impl Site {
         world.sites.write().unwrap().insert(id, c.clone());
         let site = Self { bench, c };
         let known = |kv: &dyn KvRead| Ok(quorate_custody::authorities(kv)?.len() == 1);
-        site.bench.until(|| consensus::view(&*site.c.0.consensus, known).unwrap()).await;
+        site.bench.until(|| consensus::view(&*site.c.replica.consensus, known).unwrap()).await;
         site
     }
 
     pub(super) fn head(&self, chain: ChainId) -> Option<(u64, bool)> {
         let read = |kv: &dyn KvRead| quorate_custody::chain_tip(kv, &chain);
-        let head = consensus::view(&*self.c.0.consensus, read).unwrap();
+        let head = consensus::view(&*self.c.replica.consensus, read).unwrap();
         head.map(|h| (h.number, h.forked))
     }
 
@@ -142,20 +142,20 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let ch = Site::start(&world, "ch", T0).await;
     let genesis = founded(1);
     let account = account_id(&genesis);
-    let head = ch.c.statement(by("bank"), None, genesis.clone()).await;
+    let head = ch.c.registry.statement(by("bank"), None, genesis.clone()).await;
     let head = head.unwrap();
     assert_eq!((head.tip.number, head.account), (0, account.to_string()));
     assert_eq!(head.tip.hash, hex::encode(genesis.hash()));
     // A retry changes nothing and also succeeds.
-    let again = ch.c.statement(by("bank"), None, genesis.clone()).await;
+    let again = ch.c.registry.statement(by("bank"), None, genesis.clone()).await;
     assert_eq!(again.unwrap().tip.entry, head.tip.entry);
 
-    let shown = ch.c.account(by("bank"), account).await.unwrap();
+    let shown = ch.c.registry.account(by("bank"), account).await.unwrap();
     assert_eq!(shown.devices[0].id, device_id(&public(1)).to_string(), "{shown:?}");
-    let unapproved = ch.c.account(by("post"), account).await;
+    let unapproved = ch.c.registry.account(by("post"), account).await;
     assert!(matches!(unapproved, Err(RegistryError::Refused { .. })), "{unapproved:?}");
     // Even with the officers' approval, another authority would not find the account.
-    let other = ch.c.account_for(&by("post"), account).await;
+    let other = ch.c.registry.account_for(&by("post"), account).await;
     assert!(matches!(other, Err(RegistryError::NotFound(_))));
 
     // An authority alone cannot add a device; unsigned statements leave no log entry.
@@ -165,20 +165,20 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
         other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountTip| ())),
     };
     let alone = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7]);
-    let told = ch.c.statement(by("bank"), Some(account), alone).await;
+    let told = ch.c.registry.statement(by("bank"), Some(account), alone).await;
     assert_eq!(code(told), "unsigned");
     let before = ch.bench.log_size();
     let mut forged = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7, 1]);
     forged.payload = forged.payload.replace(&public(7).to_string(), &public(8).to_string());
-    let told = ch.c.statement(by("bank"), Some(account), forged).await;
+    let told = ch.c.registry.statement(by("bank"), Some(account), forged).await;
     assert_eq!(code(told), "envelope");
     let elsewhere = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7, 1]);
-    let told = ch.c.statement(by("bank"), None, elsewhere.clone()).await;
+    let told = ch.c.registry.statement(by("bank"), None, elsewhere.clone()).await;
     assert_eq!(code(told), "wrong_kind");
     let wrong = AccountId([3; 32]);
-    let told = ch.c.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
+    let told = ch.c.registry.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
     assert_eq!(code(told), "other_account");
-    let told = ch.c.statement(by("bank"), Some(account), elsewhere.clone()).await;
+    let told = ch.c.registry.statement(by("bank"), Some(account), elsewhere.clone()).await;
     assert_eq!(code(told), "through_home");
     assert_eq!(ch.bench.log_size(), before);
     // Control: with the device's signature it is accepted through the home.
@@ -195,11 +195,11 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
 #[tokio::test]
 async fn a_repeated_genesis_causes_no_write() {
     let ch = Site::start(&Arc::new(World::default()), "ch", T0).await;
-    let first = ch.c.statement(by("bank"), None, founded(1)).await.unwrap();
+    let first = ch.c.registry.statement(by("bank"), None, founded(1)).await.unwrap();
     let proposals = || ch.bench.shared.proposals.load(Ordering::SeqCst);
     let before = proposals();
     for _ in 0..20 {
-        let again = ch.c.statement(by("bank"), None, founded(1)).await.unwrap();
+        let again = ch.c.registry.statement(by("bank"), None, founded(1)).await.unwrap();
         assert_eq!((again.tip.entry, &again.tip.hash), (first.tip.entry, &first.tip.hash));
     }
     // Background maintenance also proposes commands.
@@ -212,7 +212,7 @@ async fn a_new_statement_key_is_taken_on_the_identity_keys_word() {
     let ch = Site::start(&world, "ch", T0).await;
     let newest = || {
         let read = |kv: &dyn KvRead| quorate_custody::authorities(kv);
-        let all = consensus::view(&*ch.c.0.consensus, read).unwrap();
+        let all = consensus::view(&*ch.c.replica.consensus, read).unwrap();
         all[&bank().id].keys.last().unwrap().version
     };
     let rotation = |by: u8| {
@@ -245,8 +245,8 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     // The first round of a new custodian runs before its officers have approved any peer.
-    ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
-    ch.c.exchange_round().await.unwrap();
+    ch.bench.until(|| ch.c.trust.approved_peers().len() == 2).await;
+    ch.c.exchange.exchange_round().await.unwrap();
     assert_eq!(ch.head(ChainId::Chat(chat)), None);
     assert_eq!(ch.c.why_behind([chat], None), None);
     let release = ReleaseRequest {
@@ -259,11 +259,11 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     let reply = ask().await;
     assert!(matches!(reply, CustodianReply::Busy { .. }), "{reply:?}");
     let before = ch.bench.log_size();
-    ch.c.exchange_round().await.unwrap();
+    ch.c.exchange.exchange_round().await.unwrap();
     assert_eq!(ch.bench.log_size(), before, "not proposed round after round");
 
     world.cut.write().unwrap().clear();
-    ch.c.exchange_round().await.unwrap();
+    ch.c.exchange.exchange_round().await.unwrap();
     assert_eq!(ch.head(ChainId::Chat(chat)), Some((1, false)));
     assert_eq!(ch.c.why_behind([chat], None), None);
     let reply = ask().await;
@@ -292,7 +292,7 @@ fn delivery(from: &Policy, to: &Custodian) -> Delivery {
         generation: 1,
         keys,
     };
-    let sealing = to.view(quorate_custody::sealing_statement).unwrap().unwrap();
+    let sealing = to.replica.view(quorate_custody::sealing_statement).unwrap().unwrap();
     let deal = |dealer: CustodianId| {
         let (rng, info) = (&mut rand::rng(), parts_info(&batch.hash(), &dealer, &me));
         let all = quorate_core::sharing::reshare::deal(
@@ -306,7 +306,7 @@ fn delivery(from: &Policy, to: &Custodian) -> Delivery {
         let own = SealedParts { version: sealing.version, encapsulated, sealed };
         let mut dealing = Dealing {
             entry: 0,
-            time_ms: to.now(),
+            time_ms: to.replica.now(),
             chains_end: 1,
             stored_ms: vec![T0],
             sources: [0; 32],
@@ -331,7 +331,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     }
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
-    ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
+    ch.bench.until(|| ch.c.trust.approved_peers().len() == 2).await;
     let mut identities = policy().identities().clone();
     identities.remove(&custodian_id("ch"));
     let children = identities.keys().cloned().map(Structure::Leaf).collect();
@@ -340,7 +340,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     let check = || ch.c.answer(&home, CustodianRequest::Reshare(request.clone()));
     let refused = ReshareReply::Refused(MoveRefusal::NotApproved);
     assert_eq!(check().await, CustodianReply::Reshare(refused.into()));
-    ch.c.exchange_round().await.unwrap();
+    ch.c.exchange.exchange_round().await.unwrap();
     let chain = ChainId::Chat(chat_id(&chat_of(1)));
     assert_eq!(ch.head(chain), None);
 
@@ -351,7 +351,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     );
     ch.bench.until(|| ch.head(chain).is_some()).await;
     world.cut.write().unwrap().clear();
-    ch.bench.until(|| ch.c.0.exchange.compared_to.borrow().values().all(|end| *end > 0)).await;
+    ch.bench.until(|| ch.c.exchange.compared_to.borrow().values().all(|end| *end > 0)).await;
     let reply = check().await;
     assert!(
         matches!(&reply, CustodianReply::Reshare(r) if matches!(**r, ReshareReply::Checked(_))),
@@ -388,7 +388,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     is.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().remove(&custodian_id("is"));
     let refused = || {
-        let disputed = ch.c.0.exchange.open();
+        let disputed = ch.c.exchange.open();
         disputed.contains(&chain) && ch.c.why_behind([chat], None).is_none()
     };
     ch.bench.until(refused).await;
@@ -396,7 +396,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
     for _ in 0..3 {
-        ch.c.exchange_round().await.unwrap();
+        ch.c.exchange.exchange_round().await.unwrap();
         assert_eq!(ch.c.why_behind([chat], None), None);
     }
     assert_eq!(ch.bench.log_size(), before);
@@ -406,7 +406,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     world.cut.write().unwrap().clear();
     ch.bench.until(|| ch.head(chain) == Some((1, false))).await;
     assert_eq!(ch.c.why_behind([chat], None), None);
-    assert!(!ch.c.0.exchange.open().contains(&chain));
+    assert!(!ch.c.exchange.open().contains(&chain));
 }
 
 #[tokio::test]
@@ -533,7 +533,7 @@ async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
     let bench = Bench::of(place().custodian, 1, Arc::new(Liar));
     bench.start(1);
     bench.elect(1).await;
-    bench.node(1).exchange_round().await.unwrap();
+    bench.node(1).exchange.exchange_round().await.unwrap();
     assert_eq!(bench.node(1).why_behind([ChatId([5; 32])], None), None);
 }
 
@@ -547,7 +547,10 @@ async fn a_revocation_waits_for_a_reserved_statement_and_for_no_later_one() {
         let reserve = async |statement: Envelope| {
             let (home, deployment) = (HomeId::new("ae").unwrap(), place().deployment);
             let (chats, reserve) = (Vec::new(), Some(StatementHash(statement.hash())));
-            ch.c.lookup(&LookupRequest { home, deployment, account, device, chats, reserve }).await
+            ch.c.exchange
+                .chains
+                .lookup(&LookupRequest { home, deployment, account, device, chats, reserve })
+                .await
         };
         let (previous, change) =
             (StatementHash(founded(1).hash()), AccountChange::Revoke { device });
@@ -577,6 +580,6 @@ impl Custodian {
         chats: [ChatId; N],
         account: Option<AccountId>,
     ) -> Option<String> {
-        self.require_current(chats, account).err().map(|e| e.to_string())
+        self.exchange.chains.require_current(chats, account).err().map(|e| e.to_string())
     }
 }

@@ -92,7 +92,8 @@ async fn only_the_certificate_marks_a_release_as_a_drill_and_a_freeze_stops_it()
 
     let reply = release(c, home.release(1, &[1])).await;
     assert_eq!(home.open(&[1], &reply), [Ok(true)]);
-    let entry = c.view(|kv| quorate_log::entry_bytes(kv, reply.receipt.entry)).unwrap().unwrap();
+    let entry =
+        c.replica.view(|kv| quorate_log::entry_bytes(kv, reply.receipt.entry)).unwrap().unwrap();
     assert_eq!(Entry::from_json(&entry).unwrap().reason.as_deref(), Some(RESTORE_DRILL));
 
     let marked = ReleaseRequest { reason: Reason::RestoreDrill, ..home.release(2, &[1]) };
@@ -115,7 +116,10 @@ async fn a_flood_from_a_drill_leaves_the_home_its_places() {
     let flood = futures::future::join_all((0..crate::options::REQUESTS_MAX).map(|_| ask(c, &held)));
     let (replies, own) = futures::future::join(flood, async {
         tokio::time::sleep(Duration::from_millis(FEED_HOLD_MS / 10)).await;
-        (c.0.requests.available_permits(), c.0.feeds_held.available_permits())
+        (
+            c.home_service.limits.requests.available_permits(),
+            c.home_service.limits.feeds_held.available_permits(),
+        )
     })
     .await;
     assert!(replies.iter().any(|reply| matches!(reply, CustodianReply::Busy { .. })));

@@ -251,7 +251,7 @@ async fn a_leader_with_a_wrong_clock_proposes_no_timed_command() {
     let home = Home::meet(&c).await;
     stored(&c, home.store(&[1], None)).await;
     bench.clocks[&1].store(T0 + 6_000, Ordering::SeqCst);
-    assert!(c.compare_clocks().await.out());
+    assert!(c.replica.compare_clocks().await.out());
     let ask = CustodianRequest::Release(home.release(1, &[1]));
     let reply = c.answer(&home_node(), ask).await;
     assert!(matches!(&reply, CustodianReply::Busy { reason, .. } if reason.contains("6000 ms")));
@@ -259,7 +259,7 @@ async fn a_leader_with_a_wrong_clock_proposes_no_timed_command() {
     assert!(frozen.unwrap().changed);
     assert_eq!(c.status().unwrap().overview.log_time_ms, T0);
     bench.set_clocks(T0 + 6_000);
-    assert!(!c.compare_clocks().await.out());
+    assert!(!c.replica.compare_clocks().await.out());
     assert_eq!(released(&c, &home, 1, &[1]).await, [Err(Refusal::Frozen)]);
 }
 
@@ -289,7 +289,7 @@ async fn sealing_keys_rotate_and_are_destroyed() {
     // The old one still opens what was sealed before.
     assert_eq!(stored(&c, old.store(&[1], None)).await, [StoreOutcome::Stored]);
     let digest = session_digest(&old.session);
-    let remembered = c.0.cache.session(&digest).unwrap();
+    let remembered = c.unlocking.cache.session(&digest).unwrap();
     bench.set_clocks(T0 + 6 * DAY + 60_000);
     for n in 1..=3 {
         let node = bench.node(n);
@@ -299,7 +299,7 @@ async fn sealing_keys_rotate_and_are_destroyed() {
         assert!(vault.get(KeyKind::Wrapping, 1).is_some());
     }
     // Also when a store that began before the destruction remembers the session after it.
-    c.0.cache.put_session(digest, 1, remembered);
+    c.unlocking.cache.put_session(digest, 1, remembered);
     let mut claims_more = old.session.clone();
     claims_more.expires_ms = u64::MAX;
     for session in [old.session.clone(), claims_more] {

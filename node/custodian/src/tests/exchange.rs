@@ -89,7 +89,7 @@ impl Scene {
         bench.start(1);
         bench.elect(1).await;
         let ch = Site { c: bench.node(1), bench };
-        ch.bench.until(|| ch.c.approved_peers().len() == 2).await;
+        ch.bench.until(|| ch.c.trust.approved_peers().len() == 2).await;
         for n in [1, 2, 3] {
             ch.tell("account", &founded(n)).await.unwrap();
         }
@@ -112,7 +112,7 @@ impl Scene {
     /// Lets `peer` report a chain, and waits until the custodian has compared it.
     async fn report(&self, peer: &str, kind: Kind, statements: &[&Envelope]) {
         let (entry, peer) = (self.announce(peer, kind, statements), custodian_id(peer));
-        let exchange = &self.ch.c.0.exchange;
+        let exchange = &self.ch.c.exchange;
         exchange.wanted.raise();
         self.ch.bench.until(|| exchange.compared_to.borrow().get(&peer) > Some(&entry)).await;
     }
@@ -123,7 +123,7 @@ impl Scene {
     }
 
     fn is_behind(&self) -> bool {
-        self.ch.c.require_current([chat()], None).is_err()
+        self.ch.c.exchange.chains.require_current([chat()], None).is_err()
     }
 }
 
@@ -149,16 +149,16 @@ async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
     s.announce("is", Kind::Account, &[&founded(2), &founded(1)]);
     s.peers.0.write().unwrap()[0].1.digest = [9; 32];
     s.announce("br", Kind::Chat, &[&genesis, &added(2)]);
-    s.ch.c.0.exchange.wanted.raise();
+    s.ch.c.exchange.wanted.raise();
     let has_learnt = || {
-        assert!(!s.ch.c.0.exchange.behind.lock().contains(&ChainId::Account(account)));
+        assert!(!s.ch.c.exchange.chains.behind.lock().contains(&ChainId::Account(account)));
         s.tip() == (1, false)
     };
     s.ch.bench.until(has_learnt).await;
 
     s.ch.bench.elect(1).await;
-    assert!(s.ch.c.require_current([chat()], Some(account)).is_ok());
-    let compared_to = s.ch.c.0.exchange.compared_to.borrow()[&custodian_id("is")];
+    assert!(s.ch.c.exchange.chains.require_current([chat()], Some(account)).is_ok());
+    let compared_to = s.ch.c.exchange.compared_to.borrow()[&custodian_id("is")];
     assert_eq!(compared_to, 0, "its report is still unfinished");
 }
 
@@ -169,17 +169,17 @@ async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_th
     s.peers.1.write().unwrap().peers = ["br", "is"].map(custodian_id).into();
     // Fetching this account takes more than one budget, so the chat has to wait for its turn.
     let account = founded(4);
-    let round = s.ch.c.0.exchange.unfinished.lock().await;
+    let round = s.ch.c.exchange.unfinished.lock().await;
     for peer in ["br", "is"] {
         s.announce(peer, Kind::Account, &[&founded(1), &founded(2), &account]);
         s.announce(peer, Kind::Chat, &[&genesis, &first, &second]);
     }
     drop(round);
-    let mut rounds = s.ch.c.0.exchange.compared_to.subscribe();
+    let mut rounds = s.ch.c.exchange.compared_to.subscribe();
     rounds.changed().await.unwrap();
     assert_eq!((s.tip(), s.is_behind()), ((0, false), true));
     while !rounds.borrow_and_update().values().all(|end| *end > 1) {
-        s.ch.c.0.exchange.wanted.raise();
+        s.ch.c.exchange.wanted.raise();
         rounds.changed().await.unwrap();
     }
     assert_eq!((s.tip(), s.is_behind()), ((2, false), false));
@@ -189,7 +189,7 @@ async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_th
 #[tokio::test]
 async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     let s = Scene::start().await;
-    let exchange = &s.ch.c.0.exchange;
+    let exchange = &s.ch.c.exchange;
     let round = exchange.unfinished.lock().await;
     *s.peers.1.write().unwrap() = Slowness {
         peers: ["br", "is"].map(custodian_id).into(),
@@ -203,7 +203,7 @@ async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
         exchange.postponed.lock().insert(account_of(n), retry);
     }
     s.announce("is", Kind::Chat, &[&chat_of(1), &added(2)]);
-    exchange.behind.lock().insert(ChainId::Chat(chat()));
+    exchange.chains.behind.lock().insert(ChainId::Chat(chat()));
     let mut rounds = exchange.compared_to.subscribe();
     drop(round);
     exchange.wanted.raise();
@@ -219,7 +219,7 @@ async fn check_that_a_skipped_holder_counts(
     is_refusing: bool,
 ) {
     let (s, chain) = (Scene::start().await, position_of(kind, &genesis).unwrap().chain);
-    let exchange = &s.ch.c.0.exchange;
+    let exchange = &s.ch.c.exchange;
     let is_behind_after = async |peer: &str, statements: Vec<Envelope>| {
         let round = exchange.unfinished.lock().await;
         for report in s.peers.0.write().unwrap().iter_mut().filter(|r| r.0 == custodian_id(peer)) {
@@ -232,15 +232,15 @@ async fn check_that_a_skipped_holder_counts(
         drop(round);
         exchange.wanted.raise();
         rounds.changed().await.unwrap();
-        exchange.behind.lock().contains(&chain)
+        exchange.chains.behind.lock().contains(&chain)
     };
     let round = exchange.unfinished.lock().await;
     for peer in ["br", "is"] {
         s.announce(peer, kind, &[&genesis, &missing]);
     }
     drop(round);
-    s.ch.c.exchange_round().await.unwrap();
-    assert!(exchange.behind.lock().contains(&chain));
+    s.ch.c.exchange.exchange_round().await.unwrap();
+    assert!(exchange.chains.behind.lock().contains(&chain));
     assert!(is_behind_after("br", vec![founded(2), founded(3)]).await);
     assert!(!is_behind_after("is", vec![genesis]).await, "one slow peer is no blocking set");
 }

@@ -56,7 +56,7 @@ impl Stage {
     }
 
     fn good(&self) -> Claims {
-        claims(account_of(1), chat(), self.c.now())
+        claims(account_of(1), chat(), self.c.replica.now())
     }
 
     fn request(&mut self, grant: &str, chat: ChatId, keys: &[u8]) -> ReleaseRequest {
@@ -321,7 +321,7 @@ async fn chats(s: &mut Stage) {
     let reply = s.ask(request).await;
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
     let other = of_chat(&genesis, &genesis, 1, adds(3, 0));
-    let told = s.c.submit(of_chat_chain(Source::Vouched, other)).await;
+    let told = s.c.proposer.submit(of_chat_chain(Source::Vouched, other)).await;
     let effect = told.unwrap().into_value().effect;
     assert_eq!(effect, quorate_custody::Effect::Forked { marked: true });
     let request = s.request(&grant, forked(), &[OF_FORKED]);

@@ -20,7 +20,7 @@ async fn with_a_share() -> Bench {
 }
 
 fn keys_of(bench: &Bench, node: NodeId) -> usize {
-    bench.node(node).0.vault.lock().keys().count()
+    bench.node(node).keys.vault.lock().keys().count()
 }
 
 async fn call<R: Request<NodeRequest>>(
@@ -63,7 +63,7 @@ async fn installs(node: &Custodian, secret: u8) -> bool {
     let request =
         RekeyRequest { slot: None, reason: "test".into(), holders: None, public, own: false };
     node.keys_step(operator(), KeysStep::Rekey(request)).await.unwrap();
-    node.0.vault.lock().check("main", &Secret::take(&mut [secret; 32])).is_ok()
+    node.keys.vault.lock().check("main", &Secret::take(&mut [secret; 32])).is_ok()
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn a_new_node_gets_keys_only_after_officers_approved_its_transfer_key() {
     // The approval is used up, so that a later copy of the node's disk cannot use it.
     let key = bench.node(4).keys_view().transfer_key.unwrap().parse().unwrap();
     let access = quorate_custody::KeyAccess::Node { node: 4, key };
-    bench.until(|| !bench.node(1).view(|kv| access.is_allowed(kv, T0)).unwrap()).await;
+    bench.until(|| !bench.node(1).replica.view(|kv| access.is_allowed(kv, T0)).unwrap()).await;
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn the_certificate_of_a_node_that_has_keys_gets_none() {
     let Ok(Some(sealed)) = call(&bench, 2, 1, FETCH).await else {
         panic!("the key was refused");
     };
-    assert!(bench.node(2).unseal_keys(1, &sealed).is_ok());
+    assert!(bench.node(2).unlocking.transfers.unseal_keys(1, &sealed).is_ok());
     let handed = call(&bench, 2, 1, to_node::HandOver).await;
     assert!(handed.is_err_and(|e| e.contains("still has its keys")));
 
@@ -99,7 +99,7 @@ async fn the_certificate_of_a_node_that_has_keys_gets_none() {
     bench.kill(2);
     std::fs::rename(bench.vault_dir(2), bench.vault_dir(9)).unwrap();
     bench.start(2);
-    assert!(bench.node(2).unseal_keys(1, &sealed).is_err());
+    assert!(bench.node(2).unlocking.transfers.unseal_keys(1, &sealed).is_err());
     assert_gets_no_key(&bench, 2).await;
 
     approve_node(&bench, 2, 2).await;
@@ -118,14 +118,24 @@ async fn a_node_takes_no_key_and_no_slot_from_one_that_has_only_a_certificate() 
     for (sender, is_genuine) in [(4, false), (2, true)] {
         // The leader would use this key at the next rotation.
         let (node, key) = (bench.node(sender), Secret::take(&mut [7; 32]));
-        node.with_vault(move |vault| vault.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
-        let one = node.seal_keys(&node.challenge(1).await.unwrap(), Some((KeyKind::Wrapping, 2)));
+        node.keys.with_vault(move |vault| vault.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
+        let one = node.unlocking.transfers.seal_keys(
+            &node.unlocking.transfers.challenge(1).await.unwrap(),
+            Some((KeyKind::Wrapping, 2)),
+        );
         let kept = call(&bench, sender, 1, to_node::Keep(one.unwrap())).await;
         assert_eq!((kept.is_ok(), keys_of(&bench, 1) == 3), (is_genuine, is_genuine));
 
         // A handover would install the sender's slots.
-        let all = node.seal_keys(&node.challenge(3).await.unwrap(), None).unwrap();
-        assert_eq!(bench.node(3).accept_handover(sender, &all).await.is_ok(), is_genuine);
+        let all = node
+            .unlocking
+            .transfers
+            .seal_keys(&node.unlocking.transfers.challenge(3).await.unwrap(), None)
+            .unwrap();
+        assert_eq!(
+            bench.node(3).unlocking.transfers.accept_handover(sender, &all).await.is_ok(),
+            is_genuine
+        );
         assert_eq!(bench.node(3).unlocked(), is_genuine);
     }
 }
@@ -161,7 +171,7 @@ async fn an_approved_node_stores_no_key_under_a_first_slot_that_nobody_approved(
     let Ok(Some(sealed)) = call(&bench, 4, 1, FETCH).await else {
         panic!("the key was refused");
     };
-    let accepted = bench.node(4).accept_key(1, &sealed).await;
+    let accepted = bench.node(4).unlocking.transfers.accept_key(1, &sealed).await;
     assert!(accepted.is_err_and(|e| e.to_string().contains("approve-slot main")));
     assert_eq!(keys_of(&bench, 4), 0);
 
@@ -173,7 +183,7 @@ async fn an_approved_node_stores_no_key_under_a_first_slot_that_nobody_approved(
 async fn a_certificate_attests_only_keys_that_its_node_proves() {
     let bench = with_a_share().await;
     bench.start(4);
-    let real = bench.node(1).ring().fingerprint(KeyKind::Sealing, 1).unwrap();
+    let real = bench.node(1).keys.ring().fingerprint(KeyKind::Sealing, 1).unwrap();
     for (node, version, is_true) in [(2, u32::MAX, false), (4, 1, false), (2, 1, true)] {
         let (kind, fingerprint) = (KeyKind::Sealing, real);
         let attestation = quorate_custody::AttestKey { kind, version, fingerprint, node };

@@ -235,7 +235,7 @@ impl Bench {
     fn start_with(&self, node: NodeId, vault: Vault) {
         let clock = self.clocks[&node].clone();
         let believed = self.around.clone();
-        let parts = Parts {
+        let given = Dependencies {
             place: self.place.clone(),
             signing: signing(),
             consensus: Arc::new(OneLog(node, self.shared.clone())),
@@ -261,7 +261,7 @@ impl Bench {
         };
         let stop = self.stop.child_token();
         self.stops.lock().unwrap().insert(node, stop.clone());
-        let custodian = Custodian::start(parts, &Workers::new(stop));
+        let custodian = Custodian::start(given, &Workers::new(stop));
         self.wire.nodes.write().unwrap().insert(node, custodian);
     }
 
@@ -392,8 +392,8 @@ impl Home {
         let CustodianReply::SealingKey(s) = reply else { panic!("{reply:?}") };
         let identity = signing().log.public();
         let Place { deployment, custodian } = place();
-        s.verify(&deployment, &custodian, &identity, c.now()).unwrap();
-        let grant = sign(1, claims(account_of(1), chat(), c.now()));
+        s.verify(&deployment, &custodian, &identity, c.replica.now()).unwrap();
+        let grant = sign(1, claims(account_of(1), chat(), c.replica.now()));
         Self::of(s, policy().id(), signing().log.public(), chat(), grant)
     }
 

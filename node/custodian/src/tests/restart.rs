@@ -64,7 +64,7 @@ async fn after_the_window_nothing_is_handed_over() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
-        let told = bench.node(giver).hand_keys_to(2).await;
+        let told = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
         assert!(told.is_err_and(|e| e.to_string().contains("within the window")));
     }
     assert!(handovers(&bench).is_empty(), "nothing was to be recorded");
@@ -81,13 +81,13 @@ async fn locking_drops_the_keys_at_once_and_closes_the_window() {
     let status = node.status().unwrap();
     assert!(!node.unlocked() && !status.serves);
     assert!(status.wrapping_loaded.is_empty() && status.sealing_loaded.is_empty());
-    assert_eq!(node.0.vault.lock().keys().count(), 0);
+    assert_eq!(node.keys.vault.lock().keys().count(), 0);
     // The node stays locked after a restart, and peers send no keys to an impersonator.
     bench.start_locked(2);
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
-        let told = bench.node(giver).hand_keys_to(2).await;
+        let told = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
         assert!(told.is_err());
     }
     assert!(handovers(&bench).is_empty());

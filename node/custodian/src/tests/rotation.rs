@@ -114,7 +114,7 @@ async fn a_leader_that_dies_between_drawing_a_version_and_handing_it_over_loses_
             assert!(matches!(&e, Err(OperatorProblem::Refused(why)) if why.contains("majority")));
         } else {
             let key = draw().unwrap();
-            c.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
+            c.keys.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
         }
         assert_eq!(wrapping_on_disk(&bench, 1), [1, 2]);
         stored(&c, home.store(&[21], None)).await;
@@ -157,7 +157,7 @@ async fn a_version_that_was_handed_over_and_not_attested_is_gone_on_with() {
     for n in [1, 2] {
         let key = key.duplicate();
         let node = bench.node(n);
-        node.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
+        node.keys.with_vault(move |v| v.keep(KeyKind::Wrapping, 2, key)).await.unwrap();
     }
     bench.kill(1);
     bench.elect(2).await;

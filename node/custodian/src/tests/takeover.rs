@@ -2,6 +2,7 @@
 
 use super::chains::{Site, World, custodian_id};
 use super::*;
+use crate::consensus::submit::Proposer;
 use quorate_protocol::takeover::{ClusterToken, SignedTakeover, Takeover};
 
 pub(super) fn identity_key() -> SigningKey {
@@ -79,13 +80,13 @@ async fn a_command_that_is_committed_after_a_takeover_does_nothing() {
     let ch = &Site::start(&Arc::new(World::default()), "ch", T0).await;
     let as_cluster = |id| {
         let caller = quorate_custody::HomeCluster { home: ae(), id };
-        Custodian(ch.c.0.clone(), Some(Arc::new(caller)))
+        Proposer { replica: ch.c.replica.clone(), cluster: Some(caller) }
     };
     let keys = vec![KeyRef { chat: chat(), key_id: key(1) }];
     let command = quorate_custody::Abandon { home: ae(), ca: HOME_CA, keys };
     let command = quorate_custody::Command::Abandon(command);
     let is_destroyed = || {
-        let held = ch.c.view(|kv| quorate_custody::share(kv, &key(1))).unwrap();
+        let held = ch.c.replica.view(|kv| quorate_custody::share(kv, &key(1))).unwrap();
         matches!(held, quorate_custody::Held::Tombstone(_))
     };
     submit(ch, 1, step(1, 1, false)).await;

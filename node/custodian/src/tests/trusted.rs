@@ -92,7 +92,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
     let registered = || {
         let all = c.trusted().unwrap();
         let custodians = |kv: &dyn KvRead| quorate_custody::custodians(kv);
-        let known = consensus::view(&*c.0.consensus, custodians).unwrap();
+        let known = consensus::view(&*c.replica.consensus, custodians).unwrap();
         known.is_some() && all.iter().all(|t| t.state == TrustedState::InEffect)
     };
     bench.until(registered).await;
@@ -112,7 +112,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
     assert_eq!(standing(&c, Other, "xx"), Some(TrustedState::Waits));
     let warnings = c.status().unwrap().warnings.join("\n");
     assert!(warnings.contains("home zz of zz LLC is in the trust directory and not approved"));
-    let heard: Vec<String> = c.approved_peers().iter().map(|n| n.id.to_string()).collect();
+    let heard: Vec<String> = c.trust.approved_peers().iter().map(|n| n.id.to_string()).collect();
     assert_eq!(heard, ["is"]);
     match looks_up(&c, "zz").await {
         CustodianReply::Invalid { reason } => {

@@ -63,7 +63,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     // With ch's own key: another log of the same size, a longer one, and the log as it was.
     let submit = async |old, proof, note| {
         let asked = Submission { old, proof, note }.to_string();
-        is.c.add_checkpoint(asked.as_bytes()).await.unwrap()
+        is.c.witness.add_checkpoint(asked.as_bytes()).await.unwrap()
     };
     let n = head.size;
     let told = submit(n, vec![], made_up(n)).await;
@@ -186,7 +186,7 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
     let note = signed(&own, &Checkpoint::new(&own, 1, [1; 32]));
     let (old, proof) = (0, vec![]);
     let asked = Submission { old, proof, note }.to_string();
-    assert!(ch.c.add_checkpoint(asked.as_bytes()).await.is_err());
+    assert!(ch.c.witness.add_checkpoint(asked.as_bytes()).await.is_err());
     assert!(served(&ch).await.0.size > 0 && lost.size > 0);
 
     let head = |site: &Site| {
@@ -274,12 +274,12 @@ async fn checkpoints_of_an_accepted_loss_do_not_close_a_custodian_again() {
         ch.status().unwrap().closed.is_some()
     };
     assert!(is_closed_by(1_000, None).await);
-    let Checkpoint { size, root, .. } = ch.publish().unwrap().checkpoint;
+    let Checkpoint { size, root, .. } = ch.publisher.publish().unwrap().checkpoint;
     let head = CheckpointRef { log: custodian_id("ch"), size, root: LogRoot(root) };
     assert!(decide(&ch, Action::AcceptCheckpoint { head }).await.unwrap().changed);
     assert!(!is_closed_by(1_001, None).await);
     // Control: a second rollback loses checkpoints that were signed after the reopening.
-    let reopened_ms = ch.publish().unwrap().checkpoint.reopened_ms();
+    let reopened_ms = ch.publisher.publish().unwrap().checkpoint.reopened_ms();
     assert!(reopened_ms.is_some());
     assert!(is_closed_by(1_002, reopened_ms).await);
 }

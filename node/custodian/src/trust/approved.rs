@@ -2,10 +2,10 @@
 //!
 //! A descriptor supplies only addresses and CAs. It has no other effect until it is approved.
 
+use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy, invalid};
-use crate::custodian::Custodian;
-use crate::trust::PeerCustodian;
 use crate::trust::messages::{ExchangeReply, ExchangeRequest, FORMAT};
+use crate::trust::{PeerCustodian, TrustDirectory};
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::policy::Policy;
@@ -16,6 +16,7 @@ use quorate_http::registry::{CallingAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
 use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Legal entity and key (or hash of the key or CA) of each party.
@@ -27,9 +28,15 @@ fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
     (Party::Authority(record.id), (record.entity, record.identity_key.0))
 }
 
-impl Custodian {
+/// The parties that the officers approved, and access to the custodians among them.
+pub(crate) struct Trust {
+    pub replica: Arc<Replica>,
+    pub directory: Arc<dyn TrustDirectory>,
+}
+
+impl Trust {
     fn approved_parties(&self) -> Result<Parties, KvError> {
-        self.view(|kv| {
+        self.replica.view(|kv| {
             let mut all: Parties =
                 quorate_custody::authorities(kv)?.into_values().map(authority).collect();
             for (id, entity) in quorate_custody::homes(kv)? {
@@ -44,7 +51,7 @@ impl Custodian {
 
     /// Lists the parties that are in the trust directory or approved.
     fn parties(&self) -> Result<BTreeMap<Party, TrustedView>, String> {
-        let directory = &self.0.trust_directory;
+        let directory = &self.directory;
         let mut described: Parties =
             directory.authorities().into_iter().map(|(record, _)| authority(record)).collect();
         described.extend(
@@ -73,10 +80,10 @@ impl Custodian {
 
     /// Returns the other custodians whose descriptors match the officers' approval.
     pub(crate) fn approved_peers(&self) -> Vec<PeerCustodian> {
-        let row = self.view(quorate_custody::custodians);
+        let row = self.replica.view(quorate_custody::custodians);
         let row = row.inspect_err(|e| tracing::warn!("cannot read the approved custodians: {e}"));
         let approved = row.ok().flatten().map(|row| row.others).unwrap_or_default();
-        let mut all = self.0.trust_directory.custodians();
+        let mut all = self.directory.custodians();
         all.retain(|n| approved.get(&n.id).is_some_and(|c| c.identity.0 == n.identity));
         all
     }
@@ -89,7 +96,7 @@ impl Custodian {
     /// Refuses a read by an unapproved home. The state machine checks all other requests.
     pub(crate) fn approved(&self, who: &AuthorisedPeer) -> RequestResult<()> {
         let home = who.home();
-        let row = self.view(|kv| quorate_custody::home_row(kv, home));
+        let row = self.replica.view(|kv| quorate_custody::home_row(kv, home));
         match row.map_err(|e| busy(e.0))? {
             Some(row) if row.ca == *who.ca() => Ok(()),
             _ => Err(invalid(format!(
@@ -118,7 +125,7 @@ impl Custodian {
     }
 
     /// Lists homes, authorities and other custodians, and whether each is approved.
-    pub fn trusted(&self) -> Result<Vec<TrustedView>, String> {
+    pub(crate) fn trusted(&self) -> Result<Vec<TrustedView>, String> {
         Ok(self.parties()?.into_values().collect())
     }
 
@@ -153,14 +160,13 @@ impl Custodian {
             if !asked.insert(node) {
                 continue;
             }
-            let call = self.0.trust_directory.call(&other.id, node, body.clone());
+            let call = self.directory.call(&other.id, node, body.clone());
             let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, call).await else {
                 continue;
             };
             // If the descriptor was replaced meanwhile, another entity may have answered.
             if !self
-                .0
-                .trust_directory
+                .directory
                 .custodians()
                 .iter()
                 .any(|now| (&now.id, now.identity) == (&other.id, other.identity))
@@ -182,10 +188,10 @@ impl Custodian {
 
     /// Returns the policies that the officers approved, without those that a move has replaced.
     pub(crate) fn parsed_policies(&self) -> Result<Vec<Policy>, KvError> {
-        self.view(|kv| {
+        self.replica.view(|kv| {
             let others = quorate_custody::custodians(kv)?.map(|row| row.others).unwrap_or_default();
             let remains =
-                |id: &CustodianId| *id == self.0.place.custodian || others.contains_key(id);
+                |id: &CustodianId| *id == self.replica.place.custodian || others.contains_key(id);
             let mut policies = Vec::new();
             for id in quorate_custody::approved_policies(kv)? {
                 let row = quorate_custody::approved_policy(kv, &id)?;

@@ -1,21 +1,37 @@
 //! Submits what this node's files contain and the log lacks, such as unapproved descriptors.
 
-use crate::custodian::Custodian;
+use crate::consensus::submit::{Proposer, Replica};
+use crate::options::CustodianOptions;
+use crate::trust::approved::Trust;
+use parking_lot::Mutex;
 use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::officers::{ProposalId, Statement};
 use quorate_custody::{Command, Effect, Officers, Operator, Unapproved};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-impl Custodian {
+/// Submits commands that follow from the trust directory and `officers.json`.
+pub(crate) struct Registrar {
+    pub options: Arc<CustodianOptions>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub trust: Arc<Trust>,
+    /// The descriptions of the commands that were refused.
+    pub refused: Mutex<BTreeSet<String>>,
+}
+
+impl Registrar {
     /// Logs unapproved descriptors for auditors, and submits key rotations of approved authorities.
     pub(crate) async fn register_trusted(&self) -> Result<(), String> {
         self.submit_first_statements().await?;
         let (policies, authorities) = self
+            .replica
             .view(|kv| {
                 Ok((quorate_custody::approved_policies(kv)?, quorate_custody::authorities(kv)?))
             })
             .map_err(|e| e.0)?;
-        let unapproved = self.unapproved()?;
-        self.0.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
+        let unapproved = self.trust.unapproved()?;
+        self.replica.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
         // During set-up, before the first policy, unapproved descriptors are normal.
         for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
             let what = format!("descriptor of {} with key {}", t.id, t.key);
@@ -26,7 +42,7 @@ impl Custodian {
             )
             .await?;
         }
-        for (record, rotations) in self.0.trust_directory.authorities() {
+        for (record, rotations) in self.trust.directory.authorities() {
             let known = authorities.get(&record.id);
             let Some(known) = known.filter(|k| k.identity_key == record.identity_key) else {
                 continue;
@@ -50,13 +66,13 @@ impl Custodian {
 
     /// Submits a command unless this process saw it refused: every refusal adds a log entry.
     pub(crate) async fn submit_once(&self, what: String, command: Command) -> Result<(), String> {
-        if self.0.exchange.was_refused(&what) {
+        if self.refused.lock().contains(&what) {
             return Ok(());
         }
-        match self.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
+        match self.proposer.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
             Effect::Refused { reason } => {
                 tracing::error!("refused {what}: {reason}");
-                self.0.exchange.refuse(what);
+                self.refused.lock().insert(what);
             }
             _ => tracing::info!("accepted {what}"),
         }
@@ -67,16 +83,22 @@ impl Custodian {
     ///
     /// The file grants nothing: its statements are checked like any others.
     pub(crate) async fn submit_first_statements(&self) -> Result<(), String> {
-        let statements = &self.0.options.first_statements;
+        let statements = &self.options.first_statements;
         let Some(last) = statements.last() else { return Ok(()) };
-        if self.proposal(&ProposalId(last.hash()))?.is_some() {
+        let is_proposed = |id| {
+            let state = self.replica.view(|kv| quorate_custody::proposal(kv, &id));
+            state.map(|state| state.is_some()).map_err(|e| e.to_string())
+        };
+        if is_proposed(ProposalId(last.hash()))? {
             return Ok(());
         }
         for statement in statements.iter().cloned() {
             let id = ProposalId(statement.hash());
             let known = match Statement::read(&statement) {
-                Ok(Statement::Bootstrap(_)) => self.officers()?.value.0.is_some(),
-                _ => self.proposal(&id)?.is_some(),
+                Ok(Statement::Bootstrap(_)) => {
+                    self.replica.view(quorate_custody::roster).map_err(|e| e.to_string())?.is_some()
+                }
+                _ => is_proposed(id)?,
             };
             if !known {
                 let operator = Operator { name: "configuration".into(), certificate: [0; 32] };

@@ -10,9 +10,14 @@
 //! Once shares are stored, a change of the slots needs the officers' approval of its fingerprint.
 
 use crate::consensus::internal::{Report, to_node};
-use crate::custodian::Custodian;
+use crate::consensus::submit::{Proposer, Replica};
+use crate::key_versions::loaded::LoadedKeys;
+use crate::key_versions::rotation::Rotation;
 use crate::key_versions::vault::{VaultProblem, seeded};
 use crate::problem::OperatorProblem;
+use crate::requests::cache::Cache;
+use crate::unlock::transfer::Transfers;
+use parking_lot::Mutex;
 use quorate_core::types::{CustodianId, Secret, WallMs};
 use quorate_custody::unlock::{
     Gathered, Gathering, HeldShare, HolderTree, Provider, REKEY_MS_MAX, Rekey, SLOTS_MAX,
@@ -69,13 +74,24 @@ fn names<'a>(all: impl IntoIterator<Item = &'a CustodianId>) -> Vec<String> {
     all.into_iter().map(ToString::to_string).collect()
 }
 
-impl Custodian {
+/// Runs the operators' ceremonies, such as unlocking this node.
+pub(crate) struct Unlocking {
+    pub cache: Arc<Cache>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub keys: Arc<LoadedKeys>,
+    pub transfers: Arc<Transfers>,
+    pub rotation: Arc<Rotation>,
+    pub ceremonies: Mutex<Ceremonies>,
+}
+
+impl Unlocking {
     fn queue_event(&self, by: Operator, what: KeyEventKind, mut reason: String) {
         // The log would refuse a longer one, and this event would block the queue for ever.
         reason.truncate(reason.floor_char_boundary(quorate_custody::REASON_BYTES_MAX));
-        let node = self.0.consensus.node();
+        let node = self.replica.consensus.node();
         tracing::warn!(node, "keys: {reason}");
-        let mut c = self.0.ceremonies.lock();
+        let mut c = self.ceremonies.lock();
         if c.events.len() == EVENTS_MAX {
             tracing::error!("too many key events wait for a leader; dropped the oldest");
             c.events.pop_front();
@@ -86,33 +102,33 @@ impl Custodian {
     /// Logs the queued events, oldest first, until one fails.
     pub(crate) async fn record_events(&self) {
         loop {
-            let Some(event) = self.0.ceremonies.lock().events.front().cloned() else { return };
-            if let Err(e) = self.report(Report::Event(event)).await {
+            let Some(event) = self.ceremonies.lock().events.front().cloned() else { return };
+            if let Err(e) = self.proposer.report(Report::Event(event)).await {
                 return quorate_net::warn_throttled!("a key event was not recorded yet: {e}");
             }
-            self.0.ceremonies.lock().events.pop_front();
+            self.ceremonies.lock().events.pop_front();
         }
     }
 
     /// Transfers leadership to an unlocked voter, if there is one.
     pub(crate) async fn transfer_to_unlocked(&self) {
-        let own = self.0.consensus.node();
-        for node in self.0.consensus.voters().into_iter().filter(|node| *node != own) {
-            let reply = self.ask_node(node, to_node::IsUnlocked, PEER_WAIT_MAX).await;
+        let own = self.replica.consensus.node();
+        for node in self.replica.consensus.voters().into_iter().filter(|node| *node != own) {
+            let reply = self.replica.ask_node(node, to_node::IsUnlocked, PEER_WAIT_MAX).await;
             if let Ok(true) = reply {
-                return self.0.consensus.hand_over_to(node).await;
+                return self.replica.consensus.hand_over_to(node).await;
             }
         }
     }
 
     pub(crate) fn key_warnings(&self) -> Vec<String> {
-        let mut vault = self.0.vault.lock();
+        let mut vault = self.keys.vault.lock();
         let mut out = Vec::new();
         let has_no_keys = vault.is_open() && vault.keys().next().is_none();
         if has_no_keys && let Ok(key) = vault.node_fingerprint() {
-            let node = self.0.consensus.node();
+            let node = self.replica.consensus.node();
             let propose = propose_command(
-                self.place().custodian.as_str(),
+                self.replica.place.custodian.as_str(),
                 &format!("approve-node {node} {key}"),
             );
             out.push(format!("this node has no keys; if it is new, the officers decide {propose}"));
@@ -132,9 +148,9 @@ impl Custodian {
     }
 
     /// Returns this node's key slots and ceremonies, after discarding expired ceremonies.
-    pub fn keys_view(&self) -> KeysView {
-        let now = self.now();
-        let mut c = self.0.ceremonies.lock();
+    pub(crate) fn keys_view(&self) -> KeysView {
+        let now = self.replica.now();
+        let mut c = self.ceremonies.lock();
         c.gathering = c.gathering.take().filter(|(_, g)| !g.idle(now));
         c.rekey = c.rekey.take().filter(|r| !r.expired(now));
         let gathering = c.gathering.as_ref().map(|(purpose, g)| GatheringView {
@@ -168,13 +184,13 @@ impl Custodian {
                 fingerprint: s.fingerprint().to_string(),
             }
         };
-        let mut vault = self.0.vault.lock();
+        let mut vault = self.keys.vault.lock();
         let transfer_key = vault.node_fingerprint().ok();
         KeysView {
-            node: self.0.consensus.node(),
+            node: self.replica.consensus.node(),
             open: vault.is_open(),
             new: vault.is_new(),
-            provider: self.0.provider.as_ref().map_or("people", |own| own.slot_name()).into(),
+            provider: self.keys.provider.as_ref().map_or("people", |own| own.slot_name()).into(),
             memory_locked: vault.memory_locked(),
             slots: vault.slots().map(slot).collect(),
             waiting: waiting.iter().map(slot).collect(),
@@ -185,7 +201,7 @@ impl Custodian {
     }
 
     /// Runs an operator's command. A refused command changes nothing.
-    pub async fn keys_step(&self, by: Operator, step: KeysStep) -> Step<KeysReply> {
+    pub(crate) async fn keys_step(&self, by: Operator, step: KeysStep) -> Step<KeysReply> {
         // Discard expired ceremonies, so that nobody can join them.
         let _ = self.keys_view();
         let mut share = None;
@@ -214,18 +230,23 @@ impl Custodian {
             }
             KeysStep::Remove(r) => {
                 let slot = r.name.clone();
-                let name = self.0.vault.lock().slot(&slot).map_err(refused)?.name.clone();
-                if !self.allows(KeyAccess::Slot { name, key: None }).await.map_err(refused)? {
+                let name = self.keys.vault.lock().slot(&slot).map_err(refused)?.name.clone();
+                if !self
+                    .transfers
+                    .allows(KeyAccess::Slot { name, key: None })
+                    .await
+                    .map_err(refused)?
+                {
                     let propose = propose_command(
-                        self.place().custodian.as_str(),
+                        self.replica.place.custodian.as_str(),
                         &format!("approve-slot-removal {slot}"),
                     );
                     return Err(refused(format!(
                         "slot {slot} stays until the officers decide {propose}"
                     )));
                 }
-                self.with_vault(move |v| v.remove_slot(&slot)).await.map_err(refused)?;
-                self.0.ceremonies.lock().gathering = None;
+                self.keys.with_vault(move |v| v.remove_slot(&slot)).await.map_err(refused)?;
+                self.ceremonies.lock().gathering = None;
                 let message = format!("slot {} was removed: {}", r.name, r.reason);
                 self.queue_event(by, KeyEventKind::Slots, message);
                 format!("slot {} was removed; a new root key is in use", r.name)
@@ -237,20 +258,20 @@ impl Custodian {
     /// Rotates a key, unless the request looks like a retry.
     async fn rotate_for(&self, by: Operator, kind: KeyKind, reason: &str) -> Step<String> {
         let name = kind.as_str();
-        if let Some((version, age_ms)) = self.version_age(kind).map_err(refused)?
+        if let Some((version, age_ms)) = self.rotation.version_age(kind).map_err(refused)?
             && age_ms < ROTATED_AGAIN_MS_MIN
         {
             let s = age_ms / 1_000;
             return Ok(format!("{name} version {version} came into use {s} s ago; nothing to do"));
         }
-        let version = self.rotate_key(kind).await?;
+        let version = self.rotation.rotate_key(kind).await?;
         let message = format!("{name} version {version} is in use: {reason}");
         self.queue_event(by, KeyEventKind::Rotation, message);
         Ok(format!("{name} version {version} is in use"))
     }
 
     async fn open_slot(&self, by: Operator, r: OpenRequest) -> Step<String> {
-        if r.purpose == Purpose::Unlock && self.unlocked() {
+        if r.purpose == Purpose::Unlock && self.keys.unlocked() {
             return Ok("this node is unlocked already".into());
         }
         let (slot, key) = match (r.share, r.unlock_key) {
@@ -266,7 +287,7 @@ impl Custodian {
             (Some(_), Some(_)) => return Err(refused("give a share or an unlock key, not both")),
         };
         let (name, purpose) = (slot.clone(), r.purpose);
-        let opened = self.with_vault(move |vault| match purpose {
+        let opened = self.keys.with_vault(move |vault| match purpose {
             Purpose::Unlock => vault.unlock(&name, &key).map(|()| 0),
             Purpose::Check => vault.check(&name, &key),
         });
@@ -274,7 +295,7 @@ impl Custodian {
         if r.purpose == Purpose::Check {
             return Ok(format!("slot {slot} would open: {keys} key versions"));
         }
-        self.0.consensus.may_lead(true);
+        self.replica.consensus.may_lead(true);
         let message = format!("unlocked through slot {slot}: {}", r.reason);
         self.queue_event(by, KeyEventKind::Unlocked, message);
         Ok(format!("this node is unlocked, through slot {slot}"))
@@ -282,11 +303,11 @@ impl Custodian {
 
     /// Returns the slot name and unlock key from the configured provider.
     async fn own_key(&self, slot: Option<String>) -> Step<(String, Secret<32>)> {
-        let own = self.0.provider.clone().ok_or_else(no_provider)?;
+        let own = self.keys.provider.clone().ok_or_else(no_provider)?;
         let fits = |s: &&SlotPublic| {
             own.opens(&s.provider) && slot.as_ref().is_none_or(|n| s.name.as_str() == n)
         };
-        let found = self.0.vault.lock().slots().find(fits).cloned();
+        let found = self.keys.vault.lock().slots().find(fits).cloned();
         let found = found.ok_or_else(|| refused("this node's provider opens no such slot"))?;
         let name = found.name.to_string();
         let asked = quorate_net::platform::spawn_blocking(move || own.unlock_key(&found)).await;
@@ -303,9 +324,9 @@ impl Custodian {
     ) -> Step<Result<(String, Secret<32>), String>> {
         let held = HeldShare::parse(&share.0).map_err(refused)?;
         let holder = held.holder.clone();
-        let now = self.now();
-        let slot = self.0.vault.lock().slot(held.slot.as_str()).cloned().map_err(refused)?;
-        let mut c = self.0.ceremonies.lock();
+        let now = self.replica.now();
+        let slot = self.keys.vault.lock().slot(held.slot.as_str()).cloned().map_err(refused)?;
+        let mut c = self.ceremonies.lock();
         let nonce = match (&c.gathering, ceremony) {
             (Some((p, g)), _) if *p != purpose || *g.slot() != slot => {
                 return Err(refused(format!(
@@ -326,7 +347,7 @@ impl Custodian {
         let Some((_, g)) = &mut c.gathering else {
             return Err(refused("the ceremony has ended; begin a new one"));
         };
-        let added = g.add(&self.0.place, &nonce, held, now);
+        let added = g.add(&self.replica.place, &nonce, held, now);
         let have = names(g.have()).join(", ");
         match added {
             Ok(Gathered::Complete(key)) => {
@@ -349,24 +370,24 @@ impl Custodian {
     /// Removes the root key and all key versions from memory immediately.
     pub(crate) async fn lock(&self, by: Operator, reason: &str) -> String {
         // Refuse new requests first.
-        self.0.open.store(false, Ordering::Release);
-        self.0.ready_term.store(0, Ordering::Release);
-        self.0.consensus.may_lead(false);
+        self.keys.open.store(false, Ordering::Release);
+        self.keys.ready_term.store(0, Ordering::Release);
+        self.replica.consensus.may_lead(false);
         let old = {
-            let mut vault = self.0.vault.lock();
+            let mut vault = self.keys.vault.lock();
             vault.lock();
             // Without the marker, a peer could hand the keys back after a restart.
             if let Err(e) = vault.mark_locked(true) {
                 tracing::error!("the lock will not survive a restart: {e}");
             }
-            let mut ring = self.0.ring.write();
-            self.0.open.store(false, Ordering::Release);
+            let mut ring = self.keys.ring.write();
+            self.keys.open.store(false, Ordering::Release);
             std::mem::take(&mut *ring)
         };
-        self.0.cache.forget_all();
-        self.0.ceremonies.lock().gathering = None;
-        self.0.ceremonies.lock().rekey = None;
-        self.stay_locked().await;
+        self.cache.forget_all();
+        self.ceremonies.lock().gathering = None;
+        self.ceremonies.lock().rekey = None;
+        self.transfers.stay_locked().await;
         // Requests in progress still hold the ring.
         let until = Instant::now() + DROP_WAIT_MAX;
         while Arc::strong_count(&old) > 1 && Instant::now() < until {
@@ -378,7 +399,7 @@ impl Custodian {
     }
 
     async fn rekey(&self, by: Operator, r: RekeyRequest) -> Step<String> {
-        if !self.unlocked() && !self.0.vault.lock().is_new() {
+        if !self.keys.unlocked() && !self.keys.vault.lock().is_new() {
             return Err(refused(VaultProblem::Locked));
         }
         let slot = |given: Option<String>| name("slot", &given.ok_or_else(no_slot)?);
@@ -395,7 +416,7 @@ impl Custodian {
             }
             (None, None, true) => {
                 let slot = slot(r.slot)?;
-                let own = self.0.provider.clone().ok_or_else(no_provider)?;
+                let own = self.keys.provider.clone().ok_or_else(no_provider)?;
                 let made = quorate_net::platform::spawn_blocking(move || own.new_slot(slot)).await;
                 made.map_err(refused)?.map_err(refused)?
             }
@@ -415,12 +436,12 @@ impl Custodian {
         let describe = |r: &Rekey| {
             format!("ceremony {} for slot {} ({})", hex::encode(r.ceremony()), r.slot(), r.tree())
         };
-        let mut c = self.0.ceremonies.lock();
+        let mut c = self.ceremonies.lock();
         if let Some(other) = c.rekey.as_ref().map(describe) {
             let why = format!("{other} is under way and cannot be changed; cancel it first");
             return Err(refused(why));
         }
-        let rekey = Rekey::begin(slot, tree, self.now(), &mut rng).map_err(refused)?;
+        let rekey = Rekey::begin(slot, tree, self.replica.now(), &mut rng).map_err(refused)?;
         let ceremony = describe(c.rekey.insert(rekey));
         drop(c);
         self.queue_event(by, KeyEventKind::Slots, format!("began {ceremony}: {reason}"));
@@ -429,16 +450,16 @@ impl Custodian {
 
     fn collect(&self, r: &CollectRequest) -> Step<HeldShare> {
         let (ceremony, holder) = (bytes("ceremony", &r.ceremony)?, name("holder", &r.holder)?);
-        let mut c = self.0.ceremonies.lock();
+        let mut c = self.ceremonies.lock();
         let rekey = c.rekey.as_mut().ok_or_else(no_rekey)?;
-        rekey.collect(&self.0.place, &ceremony, &holder).map_err(refused)
+        rekey.collect(&self.replica.place, &ceremony, &holder).map_err(refused)
     }
 
     async fn confirm(&self, by: Operator, r: &ConfirmRequest) -> Step<String> {
         let (ceremony, holder) = (bytes("ceremony", &r.ceremony)?, name("holder", &r.holder)?);
         let proof = bytes("proof", &r.proof)?;
         let slot = {
-            let mut c = self.0.ceremonies.lock();
+            let mut c = self.ceremonies.lock();
             let rekey = c.rekey.as_mut().ok_or_else(no_rekey)?;
             let all = rekey.confirm(&ceremony, &holder, &proof).map_err(refused)?;
             if !all {
@@ -448,14 +469,14 @@ impl Custodian {
             rekey.finished().map_err(refused)?
         };
         let done = self.install(by, slot, &format!("ceremony {}", r.ceremony)).await?;
-        self.0.ceremonies.lock().rekey = None;
+        self.ceremonies.lock().rekey = None;
         Ok(done)
     }
 
     fn cancel(&self, by: Operator, r: &NamedRequest) -> Step<String> {
         let ceremony: [u8; 16] = bytes("ceremony", &r.name)?;
         {
-            let mut c = self.0.ceremonies.lock();
+            let mut c = self.ceremonies.lock();
             if c.gathering.as_ref().is_some_and(|(_, g)| *g.nonce() == ceremony) {
                 c.gathering = None;
             } else if c.rekey.as_ref().is_some_and(|k| *k.ceremony() == ceremony) {
@@ -474,34 +495,34 @@ impl Custodian {
     /// A slot that needs the officers' approval only waits. A node's first slot protects no key yet.
     async fn install(&self, by: Operator, slot: SlotPublic, reason: &str) -> Step<String> {
         let message = format!("slot {} ({})", slot.name, slot.provider.as_str());
-        if self.0.vault.lock().slot(slot.name.as_str()).is_ok_and(|s| *s == slot) {
+        if self.keys.vault.lock().slot(slot.name.as_str()).is_ok_and(|s| *s == slot) {
             return Ok(format!("{message} is in use already"));
         }
         let (name, fingerprint) = (slot.name.clone(), slot.fingerprint());
         let access = KeyAccess::Slot { name: name.clone(), key: Some(fingerprint) };
-        let is_first = self.0.vault.lock().is_new();
-        if !is_first && !self.allows(access).await.map_err(refused)? {
+        let is_first = self.keys.vault.lock().is_new();
+        if !is_first && !self.transfers.allows(access).await.map_err(refused)? {
             self.keep_waiting(slot);
             let event = format!("{message} {fingerprint} waits for the officers: {reason}");
             self.queue_event(by, KeyEventKind::Slots, event);
             let steps = approval_steps(
-                self.place().custodian.as_str(),
+                self.replica.place.custodian.as_str(),
                 name.as_str(),
                 &fingerprint.to_string(),
             );
             return Ok(format!("{message} is NOT in use yet: {steps}"));
         }
-        self.with_vault(move |vault| vault.put_slot(slot)).await.map_err(refused)?;
-        self.0.ceremonies.lock().waiting.retain(|(other, _)| other.name != name);
-        self.0.consensus.may_lead(true);
-        self.0.ceremonies.lock().gathering = None;
+        self.keys.with_vault(move |vault| vault.put_slot(slot)).await.map_err(refused)?;
+        self.ceremonies.lock().waiting.retain(|(other, _)| other.name != name);
+        self.replica.consensus.may_lead(true);
+        self.ceremonies.lock().gathering = None;
         let message = format!("{message} is in use, under a new root key");
         self.queue_event(by, KeyEventKind::Slots, format!("{message}: {reason}"));
         Ok(format!("{message}; its previous secret no longer works"))
     }
 
     fn keep_waiting(&self, slot: SlotPublic) {
-        let (now, mut c) = (self.now(), self.0.ceremonies.lock());
+        let (now, mut c) = (self.replica.now(), self.ceremonies.lock());
         c.waiting.retain(|(other, _)| other.name != slot.name);
         if c.waiting.len() == SLOTS_MAX {
             c.waiting.remove(0);

@@ -9,10 +9,9 @@
 //! running node's disk and replaces it within that window gets them; the threat model lists this.
 
 use crate::consensus::internal::{Report, to_node};
-use crate::custodian::Custodian;
 use crate::key_versions::ring::fingerprint_of;
 use crate::options::TaskResult;
-use crate::unlock::transfer::{Recipient, SealedKeys, SentKeys};
+use crate::unlock::transfer::{Recipient, SealedKeys, SentKeys, Transfers};
 use quorate_core::types::NodeId;
 use quorate_custody::is_key_in_use;
 use std::collections::BTreeMap;
@@ -34,23 +33,29 @@ pub(crate) struct Restart {
     pub may_ask: bool,
 }
 
-impl Custodian {
+impl Restart {
+    pub(crate) fn new(is_locked: bool) -> Self {
+        Self { may_ask: is_locked, ..Self::default() }
+    }
+}
+
+impl Transfers {
     /// Logs a handover, if this node saw a proof for the same transfer key within the window.
     pub(crate) async fn handover(&self, to: &Recipient) -> TaskResult {
-        if !self.unlocked() {
+        if !self.keys.unlocked() {
             return Err("this node is also locked".into());
         }
         let proof = {
-            let mut r = self.0.restart.lock();
+            let mut r = self.restart.lock();
             let is_valid = r.proved.get(&to.node).is_some_and(|(at, key)| {
-                at.elapsed() < self.0.options.handover_max && *key == to.transfer_key.hash()
+                at.elapsed() < self.options.handover_max && *key == to.transfer_key.hash()
             });
             if is_valid { r.proved.remove(&to.node) } else { None }
         };
         let proof = proof.ok_or("it did not prove its keys here within the window")?;
-        self.report(Report::HandingOver(to.node)).await.inspect_err(|_| {
+        self.proposer.report(Report::HandingOver(to.node)).await.inspect_err(|_| {
             // No keys were sent, so the proof stays valid until its original deadline.
-            self.0.restart.lock().proved.entry(to.node).or_insert(proof);
+            self.restart.lock().proved.entry(to.node).or_insert(proof);
         })
     }
 
@@ -68,36 +73,41 @@ impl Custodian {
         let SentKeys { keys, slots } = self.unseal_keys(from, sealed)?;
         let keys = BTreeMap::from_iter(keys.into_iter().map(|(id, key)| (id, key.take())));
         let is_ours = keys.iter().any(|(id, key)| {
-            self.view(|kv| is_key_in_use(kv, *id, &fingerprint_of(id.0, key))).unwrap_or(false)
+            self.replica
+                .view(|kv| is_key_in_use(kv, *id, &fingerprint_of(id.0, key)))
+                .unwrap_or(false)
         });
         if !is_ours {
             return Err("none of them is in use here".into());
         }
-        self.with_vault(move |vault| vault.restore(&slots, keys)).await
+        self.keys.with_vault(move |vault| vault.restore(&slots, keys)).await
     }
 
     /// Challenges all peers, at most once in [`PROVE_EVERY`].
     pub(crate) async fn challenge_peers(&self) {
-        if !self.unlocked() {
+        if !self.keys.unlocked() {
             return;
         }
         {
-            let mut r = self.0.restart.lock();
+            let mut r = self.restart.lock();
             if r.challenged.is_some_and(|at| at.elapsed() < PROVE_EVERY) {
                 return;
             }
             r.challenged = Some(Instant::now());
-            let max = self.0.options.handover_max;
+            let max = self.options.handover_max;
             r.proved.retain(|_, (at, _)| at.elapsed() < max);
         }
-        futures::future::join_all(self.other_nodes().into_iter().map(|n| self.challenge(n))).await;
+        futures::future::join_all(
+            self.replica.other_nodes().into_iter().map(|n| self.challenge(n)),
+        )
+        .await;
     }
 
     /// Asks the peers for this node's keys. Returns whether the node is now unlocked.
     pub(crate) async fn request_handover(&self) -> bool {
         {
-            let mut r = self.0.restart.lock();
-            let max = self.0.options.handover_max;
+            let mut r = self.restart.lock();
+            let max = self.options.handover_max;
             let until = *r.asks_until.get_or_insert_with(|| Instant::now() + max);
             let early = r.asked.is_some_and(|at| at.elapsed() < ASK_EVERY);
             if !r.may_ask || early || Instant::now() > until {
@@ -106,26 +116,27 @@ impl Custodian {
             r.asked = Some(Instant::now());
         }
         {
-            let vault = self.0.vault.lock();
+            let vault = self.keys.vault.lock();
             if vault.is_new() || vault.is_locked_by_operator() {
                 return false;
             }
         }
         // A handover works once, so first apply enough of the log to check the keys.
-        if !self.view(quorate_custody::overview).is_ok_and(|state| state.wrapping.is_some()) {
+        if !self.replica.view(quorate_custody::overview).is_ok_and(|state| state.wrapping.is_some())
+        {
             return false;
         }
-        for node in self.other_nodes() {
-            let reply = self.ask_node(node, to_node::HandOver, PEER_WAIT_MAX * 2).await;
+        for node in self.replica.other_nodes() {
+            let reply = self.replica.ask_node(node, to_node::HandOver, PEER_WAIT_MAX * 2).await;
             let Ok(sealed) = reply else { continue };
             // An operator may have locked the node in the meantime.
-            if !self.0.restart.lock().may_ask {
+            if !self.restart.lock().may_ask {
                 return false;
             }
             match self.accept_handover(node, &sealed).await {
                 Ok(()) => {
-                    self.0.restart.lock().may_ask = false;
-                    self.0.consensus.may_lead(true);
+                    self.restart.lock().may_ask = false;
+                    self.replica.consensus.may_lead(true);
                     tracing::warn!("keys: node {node} handed them over; this node is unlocked");
                     return true;
                 }
@@ -137,14 +148,14 @@ impl Custodian {
 
     /// After an operator's lock, stops asking for keys and tells the peers to forget the proof.
     pub(crate) async fn stay_locked(&self) {
-        self.0.restart.lock().may_ask = false;
-        self.0.restart.lock().proved.clear();
+        self.restart.lock().may_ask = false;
+        self.restart.lock().proved.clear();
         // The proof at an unreachable peer expires with the window.
-        let forget = |node| self.ask_node(node, to_node::Forget, PEER_WAIT_MAX);
-        futures::future::join_all(self.other_nodes().into_iter().map(forget)).await;
+        let forget = |node| self.replica.ask_node(node, to_node::Forget, PEER_WAIT_MAX);
+        futures::future::join_all(self.replica.other_nodes().into_iter().map(forget)).await;
     }
 
     pub(crate) fn forget_proof(&self, node: NodeId) {
-        self.0.restart.lock().proved.remove(&node);
+        self.restart.lock().proved.remove(&node);
     }
 }

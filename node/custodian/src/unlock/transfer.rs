@@ -6,10 +6,13 @@
 //! and compares what it gets with the fingerprints in the log.
 
 use crate::consensus::internal::{KeyBytes, to_node};
-use crate::custodian::Custodian;
+use crate::consensus::submit::{Proposer, Replica};
+use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::{draw, seeded};
-use crate::options::TaskResult;
+use crate::options::{CustodianOptions, TaskResult};
+use crate::unlock::handover::Restart;
+use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::keyslot::{key_held, transfer_info};
 use quorate_core::crypto::node_key::{NodeKey, NodePublic};
@@ -18,6 +21,7 @@ use quorate_core::types::{NodeId, Secret, codec};
 use quorate_custody::unlock::{SlotPublic, propose_command};
 use quorate_custody::{AttestKey, KeyAccess, KeyKind, accepts_unproven_key, is_key_in_use};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
@@ -71,7 +75,16 @@ fn bind(challenge: &[u8; 32], transfer_key: &RecipientPublic) -> [u8; 32] {
     *blake3::keyed_hash(challenge, &transfer_key.0).as_bytes()
 }
 
-impl Custodian {
+/// Sends keys to the other nodes of this custodian, and receives theirs.
+pub(crate) struct Transfers {
+    pub options: Arc<CustodianOptions>,
+    pub replica: Arc<Replica>,
+    pub proposer: Arc<Proposer>,
+    pub keys: Arc<LoadedKeys>,
+    pub restart: Mutex<Restart>,
+}
+
+impl Transfers {
     /// Answers the challenge of `verifier` for one key version, or for the newest ones.
     pub(crate) fn prove_keys(
         &self,
@@ -79,7 +92,7 @@ impl Custodian {
         challenge: &[u8; 32],
         only: Option<Version>,
     ) -> TaskResult<Proofs> {
-        let (own, mut vault) = (self.0.consensus.node(), self.0.vault.lock());
+        let (own, mut vault) = (self.replica.consensus.node(), self.keys.vault.lock());
         let key = vault.transfer_key()?;
         let (transfer_key, node_key) = (key.public(), NodeKey::of(&key).public().signing);
         let bound = bind(challenge, &transfer_key);
@@ -94,9 +107,12 @@ impl Custodian {
 
     /// Returns this node's copy of a key version, if the log says that it is in use.
     fn key_in_use(&self, (kind, version): Version) -> Option<Secret<32>> {
-        let fingerprint = self.ring().fingerprint(kind, version)?;
-        self.view(|kv| is_key_in_use(kv, (kind, version), &fingerprint)).ok()?.then_some(())?;
-        self.0.vault.lock().get(kind, version).map(Secret::duplicate)
+        let fingerprint = self.keys.ring().fingerprint(kind, version)?;
+        self.replica
+            .view(|kv| is_key_in_use(kv, (kind, version), &fingerprint))
+            .ok()?
+            .then_some(())?;
+        self.keys.vault.lock().get(kind, version).map(Secret::duplicate)
     }
 
     /// Challenges `node`, and accepts its proof for any version that `own_copy` returns.
@@ -106,9 +122,9 @@ impl Custodian {
         only: Option<Version>,
         own_copy: impl Fn(Version) -> Option<Secret<32>>,
     ) -> TaskResult<Recipient> {
-        let (own, challenge) = (self.0.consensus.node(), *draw()?.expose());
+        let (own, challenge) = (self.replica.consensus.node(), *draw()?.expose());
         let Proofs { transfer_key, node_key, proofs } =
-            self.ask_node(node, to_node::Prove { challenge, only }, PEER_WAIT_MAX).await?;
+            self.replica.ask_node(node, to_node::Prove { challenge, only }, PEER_WAIT_MAX).await?;
         let bound = bind(&challenge, &transfer_key);
         let shared = proofs.into_iter().take(PROOFS_MAX).find_map(|((kind, version), proof)| {
             let key = own_copy((kind, version))?;
@@ -123,7 +139,7 @@ impl Custodian {
     pub(crate) async fn challenge(&self, node: NodeId) -> TaskResult<Recipient> {
         let to = self.verify_proofs(node, None, |version| self.key_in_use(version)).await?;
         if to.shared.is_some() {
-            self.0.restart.lock().proved.insert(node, (Instant::now(), to.transfer_key.hash()));
+            self.restart.lock().proved.insert(node, (Instant::now(), to.transfer_key.hash()));
         }
         Ok(to)
     }
@@ -134,7 +150,7 @@ impl Custodian {
     pub(crate) async fn verify_attestation(&self, c: &AttestKey) -> TaskResult {
         let attested = (c.kind, c.version);
         let own_copy = |version| {
-            let key = self.0.vault.lock().get(c.kind, c.version).map(Secret::duplicate);
+            let key = self.keys.vault.lock().get(c.kind, c.version).map(Secret::duplicate);
             key.filter(|key| version == attested && fingerprint_of(c.kind, key) == c.fingerprint)
         };
         match self.verify_proofs(c.node, Some(attested), own_copy).await?.shared {
@@ -145,24 +161,24 @@ impl Custodian {
 
     /// Decides on the newest committed state. Fails unless this node is the leader.
     pub(crate) async fn leader_allows(&self, access: &KeyAccess) -> TaskResult<bool> {
-        self.0.consensus.read_index().await?;
-        Ok(self.view(|kv| access.is_allowed(kv, self.now()))?)
+        self.replica.consensus.read_index().await?;
+        Ok(self.replica.view(|kv| access.is_allowed(kv, self.replica.now()))?)
     }
 
     /// Returns whether both the leader's state and this node's own allow `access`.
     ///
     /// This node's state may be from before the first share.
     pub(crate) async fn allows(&self, access: KeyAccess) -> TaskResult<bool> {
-        let lead = self.0.consensus.lead();
+        let lead = self.replica.consensus.lead();
         if lead.is_leader {
             return self.leader_allows(&access).await;
         }
         let leader = lead.leader.ok_or("no leader is known, so no approval can be checked")?;
         let request = to_node::Allows(access.clone());
-        let is_allowed = self.ask_node(leader, request, PEER_WAIT_MAX).await?;
+        let is_allowed = self.replica.ask_node(leader, request, PEER_WAIT_MAX).await?;
         let until = Instant::now() + APPLY_WAIT_MAX;
         while is_allowed && Instant::now() < until {
-            if self.view(|kv| access.is_allowed(kv, self.now()))? {
+            if self.replica.view(|kv| access.is_allowed(kv, self.replica.now()))? {
                 return Ok(true);
             }
             tokio::time::sleep(APPLY_POLL).await;
@@ -196,14 +212,14 @@ impl Custodian {
         to: &Recipient,
         only: Option<Version>,
     ) -> TaskResult<SealedKeys> {
-        let vault = self.0.vault.lock();
+        let vault = self.keys.vault.lock();
         let all = vault.keys().map(|(kind, version, key)| ((kind, version), KeyBytes::of(key)));
         let keys = Vec::from_iter(all.filter(|(id, _)| only.is_none_or(|only| only == *id)));
         let shared = to.shared.and_then(|(kind, version)| vault.get(kind, version));
         if keys.is_empty() || shared.is_some() != to.shared.is_some() {
             return Err("the key is not loaded here".into());
         }
-        let info = transfer_info(self.0.consensus.node(), to.node, shared);
+        let info = transfer_info(self.replica.consensus.node(), to.node, shared);
         let sent = SentKeys { keys, slots: vault.slots().cloned().collect() };
         let plain = Zeroizing::new(codec::encode(FORMAT, &sent));
         let (encapsulated, sealed) = seal_parts(&to.transfer_key, &info, &plain, &mut seeded()?)?;
@@ -212,11 +228,11 @@ impl Custodian {
 
     /// Decrypts keys from node `from`. The caller must check that they are the custodian's.
     pub(crate) fn unseal_keys(&self, from: NodeId, keys: &SealedKeys) -> TaskResult<SentKeys> {
-        let mut vault = self.0.vault.lock();
+        let mut vault = self.keys.vault.lock();
         let transfer_key = vault.transfer_key()?;
         let shared = keys.shared.map(|(kind, version)| vault.get(kind, version));
         let shared = shared.map(|key| key.ok_or("the shared key is not loaded")).transpose()?;
-        let info = transfer_info(from, self.0.consensus.node(), shared);
+        let info = transfer_info(from, self.replica.consensus.node(), shared);
         let plain = open_parts(&transfer_key, &keys.encapsulated, &info, &keys.sealed)?;
         Ok(codec::decode("keys of another node", FORMAT, &plain)?)
     }
@@ -233,17 +249,20 @@ impl Custodian {
         if sealed.shared.is_some_and(|shared| self.key_in_use(shared).is_some()) {
             return Ok((version, key));
         }
-        if !self.view(|kv| accepts_unproven_key(kv, version, &fingerprint_of(version.0, &key)))? {
+        if !self
+            .replica
+            .view(|kv| accepts_unproven_key(kv, version, &fingerprint_of(version.0, &key)))?
+        {
             return Err(format!("node {from} has not proved that this key is ours").into());
         }
         // Without a provider of its own, the node got its first slot from any operator.
-        let own = Vec::from_iter(self.0.vault.lock().slots().cloned());
-        for slot in own.iter().filter(|s| self.0.provider.is_none() && !slots.contains(s)) {
+        let own = Vec::from_iter(self.keys.vault.lock().slots().cloned());
+        for slot in own.iter().filter(|s| self.keys.provider.is_none() && !slots.contains(s)) {
             let (name, fingerprint) = (&slot.name, slot.fingerprint());
             let access = KeyAccess::Slot { name: name.clone(), key: Some(fingerprint) };
             if !self.allows(access).await? {
                 let propose = propose_command(
-                    self.place().custodian.as_str(),
+                    self.replica.place.custodian.as_str(),
                     &format!("approve-slot {name} {fingerprint}"),
                 );
                 return Err(format!(

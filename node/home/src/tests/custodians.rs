@@ -13,7 +13,7 @@ use quorate_core::types::{
     AccountId, ChatId, CustodianId, HomeId, KeyId, KeyPurpose, NodeId, Secret, Share,
 };
 use quorate_custodian_node::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
-use quorate_custodian_node::{Custodian, CustodianOptions, Parts, SigningKeys, Vault};
+use quorate_custodian_node::{Custodian, CustodianOptions, Dependencies, SigningKeys, Vault};
 use quorate_custody::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Held, Place, ReleaseBudget};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::ClusterRole;
@@ -86,7 +86,7 @@ impl TestCustodian {
             officers::approve_policy(&policy()),
         ];
         let first_statements = officers::keyring(DEPLOYMENT, &id).set_up(approvals, wall());
-        let parts = Parts {
+        let given = Dependencies {
             vault: Vault::open(&dir, &place, LEADER, Secret::take(&mut [9; 32])).unwrap(),
             place,
             signing: SigningKeys { log: SigningKey::from_seed(&log_key.seed()), witness: key() },
@@ -100,7 +100,7 @@ impl TestCustodian {
             config: None,
         };
         let this = Self {
-            node: Custodian::start(parts, &Workers::new(stop.clone())),
+            node: Custodian::start(given, &Workers::new(stop.clone())),
             descriptor: Arc::new(descriptor(&id, PublicKey(log_key.public()))),
             log,
             log_key,

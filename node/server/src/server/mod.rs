@@ -408,7 +408,7 @@ async fn start_planes(
         ("operator", listen.operator, Some(tls::operator_server(trust, certs)), operator),
     ];
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.registry) {
-        let router = registry::router(Arc::new(custodian.clone()), config.deployment);
+        let router = registry::router(custodian.registry(), config.deployment);
         planes.push(("registry", address, Some(tls::registry_server(trust, certs)), router));
     }
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.audit) {

@@ -108,7 +108,7 @@ async fn a_certificate_alone_neither_leads_nor_follows() {
             assert!(refusal.contains("node key") || refusal.contains("approval"), "{refusal}");
         }
     }
-    let term = |node: &Node| node.custodian.0.consensus.lead().term;
+    let term = |node: &Node| node.custodian.replica.consensus.lead().term;
     assert!(world.nodes.values().all(|node| term(node) < FORGED_TERM));
 
     // Control: the same message from the approved machine deposes the leader.
