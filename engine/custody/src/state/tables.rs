@@ -34,6 +34,7 @@ use quorate_authz::identity::{AccountHistory, AuthorityRecord};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};
 use quorate_authz::orders::OrderState;
+use quorate_core::migration::{self, Progress};
 use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
@@ -52,6 +53,10 @@ pub const CLOSURES: ClosureTables =
 quorate_core::tables! {
     /// Every table of a custodian.
     pub const TABLES: [TableRules] from Rules;
+
+    /// The feature level, and the cursor of a migration.
+    MIGRATION: Table<(), Progress> = migration::PROGRESS,
+        { about: About::Custodian, kept: until("the next one replaces it") };
 
     // The log
 
@@ -93,7 +98,7 @@ quorate_core::tables! {
     // Shares
 
     /// This custodian's share of each key.
-    pub SHARE: Table<KeyId, ShareRow> = Table::new(0x10, "share"),
+    pub SHARE: Table<KeyId, ShareRow> = Table::new(0x10, "share").migrated_by_simulated_version(),
         { about: About::Chat, kept: until("the share is destroyed") };
     /// The keys that were destroyed or moved away.
     pub TOMBSTONE: Table<KeyId, Tombstone> = Table::new(0x11, "tombstone"),

@@ -248,6 +248,25 @@ fn erased_openings_leave_the_log_as_it_was() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn shares_are_released_after_each_step_of_a_migration() {
+    use quorate_core::migration::{MigrationStep, apply_command};
+    use quorate_core::version::{NEWEST_LEVEL, simulate_later};
+
+    // Other tests stay at the old level, where the next version writes the same rows.
+    simulate_later(1);
+    let mut b = Bench::ready();
+    b.effect(store(1, vec![item(1, 1, 7), item(2, 2, 8)]));
+    let step = MigrationStep { level: NEWEST_LEVEL + 1, rows_max: 1, bytes_max: 1 }.encode();
+    for (request, versions) in (1..).zip([[1, 1], [2, 1], [2, 2]]) {
+        assert_eq!([1, 2].map(|n| b.kv.0[&tables::SHARE.key(key(n))][0]), versions);
+        let released = b.effect(release(request, vec![key_ref(1, 1), key_ref(2, 2)]));
+        assert_eq!(results(&released), [Ok(7), Ok(8)]);
+        apply_command(&b.machine, &mut b.kv, Position::default(), &step).unwrap();
+    }
+}
+
+#[test]
 fn the_format_page_describes_every_table() {
     let page = include_str!("../../../../docs/format.md");
     let section = page.split("\n## ").find(|text| text.starts_with("Custodian\n")).unwrap();

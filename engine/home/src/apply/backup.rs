@@ -21,6 +21,8 @@ use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::migration;
+use quorate_core::types::table::Declared;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
 use quorate_protocol::backup::{
     BACKUP_VERSION, Binary, ChatLoss, ChunkName, PartRows, REMOVED_ROW,
@@ -163,6 +165,7 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
             ..saved
         };
     }
+    let level = migration::level(cx.kv)?;
     for (Binary(mut key), Binary(value)) in part {
         let is_removed = key.first() == Some(&REMOVED_ROW);
         key.drain(..usize::from(is_removed));
@@ -172,6 +175,9 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
         {
             index.fill(0);
         }
+        // The shard's migration may have ended, so no later step would find an old row.
+        let versions = Declared::find(table::TABLES, &key).and_then(|table| table.id.versions());
+        let value = versions.and_then(|versions| versions.upgrade(&value, level)).unwrap_or(value);
         // The backup has the timers of its rows.
         let kv = cx.kv.without_expiry();
         match is_removed {

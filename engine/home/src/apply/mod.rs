@@ -32,6 +32,7 @@ use crate::rows::{KvResult, Meta, table};
 use context::Context;
 use expiry::ExpiringKv;
 use quorate_core::types::kv::{Kv, Machine, Position};
+use quorate_core::types::table::TableId;
 use quorate_protocol::peer::SealSession;
 
 /// An X-Wing encapsulation has 1,120 bytes.
@@ -54,6 +55,10 @@ impl Machine for HomeMachine {
             Err(e) => return Ok(Reply::invalid(e.to_string()).encode()),
         };
         Ok(apply(kv, at, proposal)?.encode())
+    }
+
+    fn tables(&self) -> Vec<TableId> {
+        table::TABLES.iter().map(|table| table.id).collect()
     }
 }
 

@@ -28,6 +28,7 @@ use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::migration::{self, Progress};
 use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
@@ -68,6 +69,12 @@ quorate_core::tables! {
     pub META: Table<(), Meta> = Table::new(0x01, "meta"), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The feature level, and the cursor of a migration.
+    pub MIGRATION: Table<(), Progress> = migration::PROGRESS, {
+        owner: Owner::shard("its cursor names a key only until the next step"),
+        backup: Backup::omitted(),
         expiry: Expiry::never(),
     };
     /// Every policy that was ever set.
@@ -173,7 +180,8 @@ quorate_core::tables! {
     // ---- Records
 
     /// Messages and profiles.
-    pub RECORD: Table<(ChatId, MessageId), RecordRow> = Table::new(0x04, "record"), {
+    pub RECORD: Table<(ChatId, MessageId), RecordRow> =
+        Table::new(0x04, "record").migrated_by_simulated_version(), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// Describes each large record, so that its ciphertext need not be loaded.

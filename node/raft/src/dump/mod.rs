@@ -8,7 +8,6 @@ mod names;
 use crate::storage::{self, VAULT_FILE, group_dir, snapshot};
 use crate::store::{redb, walk};
 use crate::wal;
-use quorate_core::migration::PROGRESS;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::table::TableId;
 use serde_json::json;
@@ -38,11 +37,10 @@ struct TableSize {
 
 /// Returns the tables of the state machine that the directory `data` belongs to.
 fn declared_tables(data: &Path) -> Vec<TableId> {
-    let own = match is_custodian(data) {
+    match is_custodian(data) {
         true => Vec::from_iter(quorate_custody::TABLES.iter().map(|table| table.id)),
         false => Vec::from_iter(quorate_home::rows::table::TABLES.iter().map(|table| table.id)),
-    };
-    [own, vec![PROGRESS.id]].concat()
+    }
 }
 
 /// Only a custodian has a vault.

@@ -82,6 +82,52 @@ fn an_old_key_waits_for_a_backup_with_the_switch_but_at_most_a_day() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn a_shard_serves_and_its_backup_restores_after_each_step_of_a_migration() {
+    use quorate_core::migration::{MigrationStep, Progress, apply_command};
+    use quorate_core::version::{NEWEST_LEVEL, simulate_later};
+
+    // Other tests stay at the old level, where the next version writes the same rows.
+    simulate_later(1);
+    let step = |s: &mut Scene| {
+        let step = MigrationStep { level: NEWEST_LEVEL + 1, rows_max: 1, bytes_max: 1 };
+        let machine = crate::apply::HomeMachine;
+        apply_command(&machine, &mut s.shard.kv, Default::default(), &step.encode()).unwrap();
+        Progress::read(&s.shard.kv).unwrap().has_reached(step.level)
+    };
+    let versions = |s: &Scene| {
+        let records = table::RECORD.all().raw(&s.shard.kv, 99).unwrap();
+        Vec::from_iter(records.iter().map(|(_, value)| value[0]))
+    };
+    let mut s = backed_up();
+    let (texts, count) = (s.texts(1), versions(&s).len());
+    for done in 0..=count {
+        assert_eq!(versions(&s), [vec![2; done], vec![1; count - done]].concat());
+        assert_eq!(s.texts(1), texts);
+
+        let mut restored = s.clone();
+        restored.shard = Shard::new(MARGINS);
+        assert!(step(&mut restored));
+        assert_eq!(restore(&mut restored, RestoreStep::Begin), Reply::Done);
+        load(&mut restored, &s.shard.kv);
+        assert_eq!(restore(&mut restored, RestoreStep::Finish), Reply::Done);
+        assert_eq!((versions(&restored), restored.texts(1)), (vec![2; count], texts.clone()));
+        assert_eq!(Progress::read(&restored.shard.kv).unwrap().rows, 0);
+
+        let mut changed = s.clone();
+        changed.write(1, "new");
+        changed.delete(1, Anyone, &[1]);
+        changed.finish();
+        while !step(&mut changed) {}
+        assert_eq!(versions(&changed), vec![2; count]);
+        assert!(changed.texts(1).ends_with(&["stays".into(), "new".into()]));
+
+        s.crash();
+        assert_eq!(step(&mut s), done + 1 >= count);
+    }
+}
+
+#[test]
 fn a_deleted_chat_waits_for_no_backup() {
     let mut s = backed_up();
     let id = s.delete(1, Chat, &[]);
