@@ -1,6 +1,7 @@
 //! Runs `docs/operations/upgrade.md`. Debug builds simulate the later versions.
 
 use super::guide::Shell;
+use super::restore::{assert_fails, lose_home, own_chat, restore, texts};
 use crate::world::{HOME, World, eventually, node, topology};
 use anyhow::ensure;
 use quorate_core::types::codec;
@@ -72,6 +73,30 @@ fn wait_for_error(world: &World, args: &[&str], error: &str) {
     failed.unwrap();
 }
 
+/// Whether the state of a stopped node has rows of the simulated next version.
+fn has_new_rows(shell: &Shell, (cluster, id): &NodeName) -> bool {
+    let grep = format!("grep -rq 'simulated format' {cluster}/node-{id}/data/group-*");
+    shell.execute(&grep).code == Some(0)
+}
+
+/// Waits until a node that runs the next version has rewritten its rows, and restarts it.
+fn assert_migrates(world: &mut World, shell: &Shell, name: &NodeName) {
+    let migrated = eventually(WAIT, || {
+        let metric = |metric| world.metric(name, metric);
+        let (running, rows) =
+            (metric("quorate_migration_running"), metric("quorate_migration_rows"));
+        ensure!(running == 0.0 && rows > 0.0, "{running} groups migrate, {rows} rows are done");
+        let shown = world.quorate(&["cluster", "show", &name.0]);
+        ensure!(shown.out.contains(", migrated ") && !shown.out.contains("migrating"), "{shown:?}");
+        Ok(())
+    });
+    migrated.unwrap();
+    world.d.stop(name).unwrap();
+    assert!(has_new_rows(shell, name));
+    start(world, name, 1);
+    world.wait_ready();
+}
+
 /// Checks that a custodian refuses a later version's requests as not done, and answers the next one.
 async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
     let trust = TrustStore::load(&home.trust.own, &home.trust.dir)?;
@@ -106,8 +131,6 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     };
     let shell = &Shell::of(world);
     assert_eq!(shell.execute(SET_UP).code, Some(0));
-    let has_new_format =
-        || shell.execute("grep -rq 'simulated format' ae/node-2/data/wal").code == Some(0);
     let (old, new, third) = (NEWEST_LEVEL, NEWEST_LEVEL + 1, node(HOME, 3));
     let finalize = ["cluster", "finalize-upgrade", HOME];
     for cluster in ["ch", "is", "sg", HOME] {
@@ -132,7 +155,7 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     world.d.stop(&third).unwrap();
     assert_refuses(world, &third, 2, "too new");
     wait_for_error(world, &finalize, "node 3 does not answer");
-    assert!(!has_new_format());
+    assert!(!has_new_rows(shell, &third));
 
     assert_eq!(shell.execute("cp -a --sparse=always ae/node-3/data old-data").code, Some(0));
     start(world, &third, 1);
@@ -140,8 +163,10 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
         shell.set("CLUSTER", cluster).run_until("upgrade#finalize", "feature level");
     }
     write_and_read(world);
+    assert_migrates(world, shell, &node("ch", 1));
+    assert_migrates(world, shell, &node(HOME, 2));
+    write_and_read(world);
     world.wait_equal_states(HOME, WAIT);
-    assert!(has_new_format());
     shell.run_until("upgrade#before-you-begin", &format!("ae {new}, ch {new}, is {old}, sg {old}"));
     let config = Config::load(&world.d.node(&third).config).unwrap();
     eventually(WAIT, || world.wait(send_unknown_requests(&config))).unwrap();
@@ -164,6 +189,37 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
         "too old",
     );
     write_and_read(world);
+}
+
+#[test]
+fn the_next_version_restores_backups_of_both_levels_once_it_is_finalized() {
+    let world = &mut World::start(&topology(1, [1, 1, 1], ""));
+    let (chat, home, shell) = (own_chat(world), node(HOME, 1), &Shell::of(world));
+    let target = &world.scratch().join("backup").display().to_string();
+    let replace_home = |world: &mut World| {
+        world.quorate_ok(&["home", "backup", target]);
+        lose_home(world);
+        start(world, &home, 1);
+        world.wait_ready();
+    };
+    let finalize_and_restore = |world: &World| {
+        shell.set("CLUSTER", HOME).run_until("upgrade#finalize", "feature level");
+        let ran = restore(world, target, &[]);
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert_eq!(texts(world, &chat), ["a", "b"]);
+    };
+
+    replace_home(world);
+    finalize_and_restore(world);
+    world.d.stop(&home).unwrap();
+    assert!(has_new_rows(shell, &home));
+    start(world, &home, 1);
+    world.wait_ready();
+
+    replace_home(world);
+    let needs = format!("the backup needs feature level {}", NEWEST_LEVEL + 1);
+    assert_fails(&restore(world, target, &[]), &needs);
+    finalize_and_restore(world);
 }
 
 #[test]
