@@ -27,6 +27,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use commands::{Cli, Context};
 use quorate_client::exit;
 use quorate_net::logging::{self, LogWriter};
+use quorate_protocol::code::ErrorCode;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -76,7 +77,7 @@ fn protect_keys(arguments: &ArgMatches) -> Result<(), exit::Failure> {
             format!("cannot write {}: it exists, and a key is never overwritten", key.display());
         return Err(exit::Failure::new(
             exit::Exit::Failed,
-            "file",
+            ErrorCode::File,
             what,
             "name another file, or move that one away",
         ));

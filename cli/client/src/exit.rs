@@ -4,6 +4,8 @@
 //! and what to do next.
 
 use quorate_net::pki::files::FileError;
+use quorate_protocol::api::QuorumProblem;
+use quorate_protocol::code::ErrorCode;
 use serde_json::{Value, json};
 use std::fmt::{self, Display};
 
@@ -46,17 +48,24 @@ pub struct Failure {
     /// Exit code.
     pub exit: Exit,
     /// Stable code for programs.
-    pub code: String,
+    pub code: ErrorCode,
     /// What failed, and why.
     pub what: String,
     /// What to do next.
     pub next: String,
+    /// How each custodian answered, if too few released their shares.
+    pub quorum: Option<Box<QuorumProblem>>,
 }
 
 impl Failure {
     /// Makes an error with any exit code.
-    pub fn new(exit: Exit, code: &str, what: impl Display, next: impl Into<String>) -> Self {
-        Self { exit, code: code.to_owned(), what: what.to_string(), next: next.into() }
+    pub fn new(
+        exit: Exit,
+        code: impl Into<ErrorCode>,
+        what: impl Display,
+        next: impl Into<String>,
+    ) -> Self {
+        Self { exit, code: code.into(), what: what.to_string(), next: next.into(), quorum: None }
     }
     /// Makes an error about a wrong argument, file or configuration.
     pub fn usage(what: impl Display, next: impl Into<String>) -> Self {
@@ -84,18 +93,18 @@ impl Failure {
             _ => "check the file and the disk it is on",
         };
         let what = format!("cannot {doing} {}: {error}", path.display());
-        Self::new(Exit::Failed, "file", what, next)
+        Self::new(Exit::Failed, ErrorCode::File, what, next)
     }
     /// Returns the JSON object that `--json` prints.
     pub fn to_json(&self) -> Value {
-        let Self { exit, code, what, next } = self;
+        let Self { exit, code, what, next, quorum: _ } = self;
         json!({"error": {"code": code, "exit": *exit as u8, "detail": what, "next_step": next}})
     }
 }
 
 impl From<FileError> for Failure {
     fn from(e: FileError) -> Self {
-        Self::new(Exit::Failed, "file", e, "check the file and the disk it is on")
+        Self::new(Exit::Failed, ErrorCode::File, e, "check the file and the disk it is on")
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_core::types::Secret;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, NAME_CHARS_MAX, Object};
+use quorate_protocol::code::ErrorCode;
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -167,7 +168,7 @@ pub async fn put_open(
     let mut copies = (1..=DELETED_COPIES_MAX).filter(|_| source.is_key_derived);
     let upload = loop {
         match (client.begin_upload(chat, &request).await, copies.next()) {
-            (Err(ClientError::Problem(p)), Some(n)) if p.code == "upload_deleted" => {
+            (Err(ClientError::Problem(p)), Some(n)) if p.code == ErrorCode::UploadDeleted => {
                 request.idempotency_key = format!("{}-{n}", source.key);
             }
             (result, _) => break result?,
@@ -202,12 +203,12 @@ pub async fn put_open(
 /// Explains the failure of an upload that has begun. Its id came from the home, so it was right.
 fn ended(e: ClientError) -> Failure {
     let failure = Failure::from(e);
-    if failure.code != "not_found" {
+    if failure.code != ErrorCode::NotFound {
         return failure;
     }
     let what = "the upload ended before it was complete: the chat's timer ran out, the chat was cleared or deleted, or a day has passed";
     let next = "check the chat and its timer with `quorate chat show`, and send the file again";
-    Failure::new(failure.exit, &failure.code, what, next)
+    Failure::new(failure.exit, failure.code, what, next)
 }
 
 async fn read_at(file: Arc<OpenFile>, at: u64, length: u64) -> io::Result<Bytes> {
@@ -288,7 +289,12 @@ pub async fn write_rest(
     while let Some(piece) = pieces.try_next().await.map_err(Failure::from)? {
         out.write_all(&piece).map_err(|e| {
             let what = format!("cannot write object {}: {e}", object.id);
-            Failure::new(Exit::Failed, "file", what, "free disk space, and run the command again")
+            Failure::new(
+                Exit::Failed,
+                ErrorCode::File,
+                what,
+                "free disk space, and run the command again",
+            )
         })?;
         progress(piece.len() as u64);
     }

@@ -3,6 +3,7 @@
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Secret;
 use quorate_net::pki::files::{self, Access, FileError};
+use quorate_protocol::code::ErrorCode;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -33,7 +34,12 @@ fn failure(e: &FileError, doing: &str, path: &Path) -> Failure {
         ),
         FileError::Exists { .. } => {
             let next = "name another file, or move that one away";
-            Failure::new(Exit::Failed, "file", format!("cannot {doing} {name}: it exists"), next)
+            Failure::new(
+                Exit::Failed,
+                ErrorCode::File,
+                format!("cannot {doing} {name}: it exists"),
+                next,
+            )
         }
         FileError::Content { .. } => Failure::usage(e, "check the file"),
     }

@@ -6,6 +6,7 @@ use quorate_core::policy::Policy;
 use quorate_log::publish::TlogPolicy;
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, TrustStore, ca};
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{
     ABOUT, Audit, AuditInfo, AuditRequest, Check, Code, DESCRIPTOR_NEXT, Files, Finding,
     HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file, examine,
@@ -41,7 +42,7 @@ impl Files for Case {
 
 fn unusable(what: impl std::fmt::Display) -> Failure {
     let next = "create them with `quorate audit export`";
-    Failure::new(Exit::Failed, "bundle", format!("invalid audit files: {what}"), next)
+    Failure::new(Exit::Failed, ErrorCode::Bundle, format!("invalid audit files: {what}"), next)
 }
 
 pub fn party(d: &Descriptor) -> Result<Party, Failure> {

@@ -15,6 +15,7 @@ use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
+use quorate_protocol::code::ErrorCode;
 use quorate_review::entry_tiles;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ const CONNECTIONS_MAX: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub fn is_pruned(e: &Failure) -> bool {
-    e.code == "entries_pruned"
+    e.code == ErrorCode::EntriesPruned
 }
 
 pub struct LogClient {
@@ -64,7 +65,7 @@ impl LogClient {
     fn failure(&self, what: impl std::fmt::Display) -> Failure {
         let next = "check that its nodes are running; any of them can serve the log";
         let what = format!("log of {}: {what}", self.place.custodian);
-        Failure::new(Exit::Unavailable, "unavailable", what, next)
+        Failure::new(Exit::Unavailable, ErrorCode::Unavailable, what, next)
     }
 
     /// Sends an idempotent request to one node, and retries if the connection fails.
@@ -112,7 +113,7 @@ impl LogClient {
             404 | 409 | 410 => Exit::Conflict,
             _ => Exit::Unavailable,
         };
-        Failure::new(exit, &text("code"), what, text("next_step"))
+        Failure::new(exit, text("code").as_str(), what, text("next_step"))
     }
 
     async fn send_once(

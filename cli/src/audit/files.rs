@@ -3,6 +3,7 @@
 use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_log::publish::{PublishedLog, Tile};
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{
     ABOUT, Bundle, BundleError, Bytes, FILE_BYTES_MAX, Files, ManifestEntry, Packer,
 };
@@ -188,7 +189,7 @@ pub fn open(path: &Path) -> Result<(Box<dyn Files + Send + Sync>, Option<String>
     let bundle = Bundle::open(file.map_err(|e| Failure::file("read", path, &e))?).map_err(|e| {
         let exit = if matches!(e, BundleError::Read(_)) { Exit::Usage } else { Exit::Failed };
         let next = "do not trust it; ask its author for the bundle's hash, and compare";
-        Failure::new(exit, "bundle", format!("{}: {e}", path.display()), next)
+        Failure::new(exit, ErrorCode::Bundle, format!("{}: {e}", path.display()), next)
     })?;
     let id = hex::encode(bundle.id());
     Ok((Box::new(bundle), Some(id)))
@@ -196,7 +197,8 @@ pub fn open(path: &Path) -> Result<(Box<dyn Files + Send + Sync>, Option<String>
 
 /// Packs the named files into a new bundle and returns its hash. Missing files are skipped.
 pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure> {
-    let unread = |what: String| Failure::new(Exit::Failed, "file", what, "run the export again");
+    let unread =
+        |what: String| Failure::new(Exit::Failed, ErrorCode::File, what, "run the export again");
     let mut listed = Vec::new();
     for name in names {
         if let Some(bytes) = dir.read(&name).map_err(unread)? {

@@ -9,6 +9,7 @@ use quorate_net::pki::attest::{Attestation, attested_by};
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{Files, REGISTER, RegisterLine, ResultPart, Volume, read_json};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -30,7 +31,7 @@ pub(super) fn name(n: usize) -> String {
 fn wrong(n: usize, why: impl std::fmt::Display) -> Failure {
     let what = format!("part {n} of the orders' results is invalid: {why}");
     let next = "use the unchanged directory that `quorate order execute` wrote";
-    Failure::new(Exit::Failed, "result", what, next)
+    Failure::new(Exit::Failed, ErrorCode::Result, what, next)
 }
 
 fn manifests(files: &dyn Files) -> Result<Vec<SignedManifest>, Failure> {
@@ -106,8 +107,8 @@ pub fn register(
     home: &Descriptor,
 ) -> Result<Option<Vec<RegisterLine>>, Failure> {
     let next = "ask the home's operator for a new copy of the journal";
-    let all: Option<Vec<SignedDisclosure>> =
-        read_json(files, REGISTER).map_err(|e| Failure::new(Exit::Failed, "bundle", e, next))?;
+    let all: Option<Vec<SignedDisclosure>> = read_json(files, REGISTER)
+        .map_err(|e| Failure::new(Exit::Failed, ErrorCode::Bundle, e, next))?;
     let line = |signed: SignedDisclosure| {
         let checked = signed.read().and_then(|d| {
             let bytes = SignedDisclosure::signed_bytes(&home.deployment, &signed.payload);

@@ -9,6 +9,7 @@ use quorate_client::api::{
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{ChatKind, Client, DeletionScope, NewChat, idempotency_key};
 use quorate_core::types::ChatId;
+use quorate_protocol::code::ErrorCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -92,7 +93,12 @@ impl DeletionBench {
                 if started.elapsed() > UNREADABLE_WAIT {
                     let what =
                         format!("a deletion still waits for {}", status.waits_for.join("; "));
-                    return Err(Failure::new(Exit::Unavailable, "level_not_reached", what, ""));
+                    return Err(Failure::new(
+                        Exit::Unavailable,
+                        ErrorCode::LevelNotReached,
+                        what,
+                        "",
+                    ));
                 }
                 tokio::time::sleep(POLL).await;
             }

@@ -15,6 +15,7 @@ use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::BlobId;
 use quorate_protocol::api::{Content, Message};
+use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -351,7 +352,7 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
     while next <= to {
         let page = match client.page(chat, next, limit.min(to - next + 1) as usize).await {
             // One damaged record fails its whole page, so continue one by one.
-            Err(ClientError::Problem(p)) if p.code == "corrupt" => {
+            Err(ClientError::Problem(p)) if p.code == ErrorCode::Corrupt => {
                 if std::mem::replace(&mut limit, 1) == 1 {
                     skipped.push(Skipped::new(format!("message {next} of chat {chat}"), p.detail));
                     next += 1;

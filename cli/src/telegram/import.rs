@@ -25,6 +25,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::Secret;
 use quorate_net::platform::spawn_blocking;
 use quorate_protocol::api::{Append, Chat, Content, Written};
+use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -378,7 +379,9 @@ impl Importer {
 
     /// Returns a chat, unless the home has lost it or its records up to `last`.
     async fn find(&self, chat: &str, last: Option<Receipt>) -> Result<Option<Chat>, Failure> {
-        let is_gone = |e: &Failure| matches!(&*e.code, "not_found" | "not_member" | "chat_unknown");
+        let is_gone = |e: &Failure| {
+            matches!(e.code, ErrorCode::NotFound | ErrorCode::NotMember | ErrorCode::ChatUnknown)
+        };
         let found = match self.client.chat(chat, false).await.map_err(|e| self.stopped(e)) {
             Err(e) if is_gone(&e) => return Ok(None),
             found => found?,
@@ -635,7 +638,7 @@ impl Importer {
 
     /// Appends records. `None` stands for one that an earlier run stored with other files.
     async fn append(&self, chat: &str, body: Bytes) -> Result<Vec<Option<Written>>, Failure> {
-        let differs = |e: &ClientError| matches!(e, ClientError::Problem(p) if p.code == "idempotency_mismatch");
+        let differs = |e: &ClientError| matches!(e, ClientError::Problem(p) if p.code == ErrorCode::IdempotencyMismatch);
         match self.client.append_raw(chat, body.clone()).await {
             Err(e) if differs(&e) => {}
             answer => return Ok(answer?.messages.into_iter().map(Some).collect()),

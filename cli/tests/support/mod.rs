@@ -238,7 +238,7 @@ fn problem(
         kind: format!("urn:quorate:problem:{code}"),
         title: code.replace('_', " "),
         status,
-        code: code.to_owned(),
+        code: code.into(),
         detail: detail.into(),
         next_step: "do as the test says".into(),
         retry_ms,

@@ -21,6 +21,7 @@ use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
 use quorate_protocol::api::register::SignedDisclosure;
 use quorate_protocol::backup::{Binary, ChunkName, DeletionCursor};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
     DisclosureSeen, KeyRef, Receipt, SealSession, StatementRefused, StoreOutcome,
@@ -566,8 +567,12 @@ impl Reply {
         codec::decode("home reply", COMMAND_VERSION, bytes)
     }
 
-    pub(crate) fn refused(code: &str, reason: impl Into<String>, have: Option<u64>) -> Self {
-        Reply::Refused(StatementRefused { code: code.into(), reason: reason.into(), have })
+    pub(crate) fn refused(
+        code: StatementCode,
+        reason: impl Into<String>,
+        have: Option<u64>,
+    ) -> Self {
+        Reply::Refused(StatementRefused { code, reason: reason.into(), have })
     }
 
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {

@@ -8,6 +8,7 @@
 pub mod operation;
 pub mod api;
 pub mod backup;
+pub mod code;
 pub mod erasure;
 pub mod peer;
 pub mod program;

@@ -4,6 +4,7 @@
 //! Declare one with `operation!` in `api/client`, and implement it in `node/home/src/operations`.
 //! CONTRIBUTING.md has an example.
 
+use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{AccountId, BlobId, ChatId, Revision, StatementHash};
 use serde::de::{DeserializeOwned, Error as _};
@@ -125,7 +126,7 @@ impl<O: Operation> Parts<O> {
     pub fn segment<T: PathValue>(&self, name: &str) -> Result<T, InvalidRequest> {
         let text = self.path.get(name).map_or("", String::as_str);
         text.parse().map_err(|e: T::Err| InvalidRequest {
-            code: "path_invalid",
+            code: ErrorCode::PathInvalid,
             detail: format!("{name} \"{text:.80}\" in the path: {e}"),
             next_step: "a chat id is 64 hex characters, a message id a decimal number",
         })
@@ -151,7 +152,7 @@ impl PathValue for u64 {
 #[error("{detail}")]
 pub struct InvalidRequest {
     /// Stable code, as in [`Problem`](crate::api::Problem).
-    pub code: &'static str,
+    pub code: ErrorCode,
     pub detail: String,
     pub next_step: &'static str,
 }
@@ -159,7 +160,7 @@ pub struct InvalidRequest {
 impl InvalidRequest {
     /// Reports a well-formed body with an invalid value.
     pub fn body(detail: impl Into<String>, next_step: &'static str) -> Self {
-        Self { code: "body_invalid", detail: detail.into(), next_step }
+        Self { code: ErrorCode::BodyInvalid, detail: detail.into(), next_step }
     }
 }
 
@@ -220,7 +221,7 @@ pub fn check_idempotency_key(place: &str, key: &str) -> Result<(), InvalidReques
         return Ok(());
     }
     Err(InvalidRequest {
-        code: "idempotency_key_invalid",
+        code: ErrorCode::IdempotencyKeyInvalid,
         detail: format!(
             "{place} must be 1 to {IDEMPOTENCY_KEY_CHARS_MAX} printable characters, it has {chars}"
         ),

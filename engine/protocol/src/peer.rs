@@ -5,6 +5,7 @@
 //! certificate of the connection.
 
 use crate::backup::{DeletionCursor, HeldChats, Inventory, InventoryRequest};
+use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
@@ -33,10 +34,7 @@ use std::collections::BTreeSet;
 
 /// Format version of requests and replies.
 pub const PROTOCOL_VERSION: u8 = 1;
-/// Reply code for a statement that is accepted, but whose restriction lacks cosignatures.
-pub const UNCONFIRMED: &str = "unconfirmed";
-/// Reply code for a check of a statement that was accepted before.
-pub const ALREADY_APPLIED: &str = "already_applied";
+
 /// Most accounts in one message about closings.
 pub const ACCOUNTS_PER_PAGE: usize = 256;
 /// Most chats in one lookup.
@@ -510,7 +508,7 @@ pub struct ChainReply {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason}")]
 pub struct StatementRefused {
-    pub code: String,
+    pub code: StatementCode,
     pub reason: String,
     /// The number of this custodian's tip, if the statement does not follow it.
     pub have: Option<u64>,

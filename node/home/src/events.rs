@@ -19,6 +19,7 @@ use quorate_net::workers::{
     ChangedRows, Next, Signal, Step, TICK, Wakeup, WorkResult, Worker, Workers,
 };
 use quorate_protocol::api::events::{EVENT_ID_BYTES_MAX, Event, StreamRenewed};
+use quorate_protocol::code::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -297,9 +298,9 @@ struct ChatCursor {
 }
 
 /// Builds the last event of a stream that the client can resume.
-fn end(code: &str, detail: impl ToString) -> Event {
+fn end(code: ErrorCode, detail: impl ToString) -> Event {
     let next_step = "open a new stream on any node, with the last event id that you received";
-    Event::End { code: code.into(), detail: detail.to_string(), next_step: next_step.into() }
+    Event::End { code, detail: detail.to_string(), next_step: next_step.into() }
 }
 
 /// Builds the last event of a stream whose reader lost permission.
@@ -381,20 +382,20 @@ impl Stream {
     async fn ended(&mut self) -> Option<Event> {
         let (events, cx) = (&self.events, &self.events.cx);
         if events.closing.load(Ordering::Relaxed) {
-            return Some(end("closing", "this node is shutting down"));
+            return Some(end(ErrorCode::Closing, "this node is shutting down"));
         }
         if events.is_cut_off_from(&self.subscription.chats) {
-            return Some(end("unavailable", cx.cut_off_reason()));
+            return Some(end(ErrorCode::Unavailable, cx.cut_off_reason()));
         }
         if self.subscription.timed_out.load(Ordering::Relaxed) {
             return Some(end(
-                "unread",
+                ErrorCode::Unread,
                 format!("the client read nothing for {} s", UNREAD_MS_MAX / 1_000),
             ));
         }
         let (caller, ends_ms) = self.subscription.grant.lock().clone();
         if cx.clock.wall() >= ends_ms {
-            return Some(end("grant_expired", "the grant expired and was not renewed"));
+            return Some(end(ErrorCode::GrantExpired, "the grant expired and was not renewed"));
         }
         let account = self.subscription.account;
         for (chat, state) in &mut self.chats {
@@ -620,7 +621,7 @@ mod tests {
         let mut notification = all.remove(0);
         notification.next().await.unwrap();
         let last = notification.next().await.unwrap().event;
-        assert!(matches!(last, Event::End { code, .. } if code == "unread"));
+        assert!(matches!(last, Event::End { code, .. } if code == ErrorCode::Unread));
         assert!(notification.next().await.is_none());
     }
 

@@ -11,6 +11,7 @@ use quorate_core::types::{BlobId, ChatId, MessageId, Outcome, RequestId, Revisio
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::GetObject;
 use quorate_protocol::api::{POSITION_HEADER, QuorumProblem};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::operation::Operation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -66,7 +67,7 @@ pub enum HomeError {
     Service { why: ServiceRefusal, detail: String },
     /// The home or all custodians refused a signed statement. `code` comes from `quorate-authz`.
     #[error("{reason}")]
-    Statement { code: String, reason: String },
+    Statement { code: StatementCode, reason: String },
     /// A release budget is exhausted: the account's if `account`, else the home's or a custodian's.
     #[error("{detail}")]
     Spent { detail: String, retry_ms: u64, account: bool },

@@ -138,13 +138,19 @@ mod tests {
         let stalls = Body::from_stream(first.chain(futures::stream::pending()));
         let failure =
             collect(&HeaderMap::new(), stalls, 100, 50).await.expect_err("a body that never ends");
-        assert_eq!((failure.problem.status, &*failure.problem.code), (408, "body_timeout"));
+        assert_eq!(
+            (failure.problem.status, &*failure.problem.code.to_string()),
+            (408, "body_timeout")
+        );
         let breaks = Body::from_stream(futures::stream::iter([
             Ok(Bytes::from_static(b"{")),
             Err(std::io::Error::other("reset")),
         ]));
         let failure =
             collect(&HeaderMap::new(), breaks, 100, 50).await.expect_err("a body that breaks off");
-        assert_eq!((failure.problem.status, &*failure.problem.code), (400, "body_cut_short"));
+        assert_eq!(
+            (failure.problem.status, &*failure.problem.code.to_string()),
+            (400, "body_cut_short")
+        );
     }
 }

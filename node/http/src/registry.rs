@@ -17,7 +17,7 @@ use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome,
 use quorate_net::pki::CertRole;
 use quorate_protocol::api;
 use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX, Statement};
-use quorate_protocol::peer::UNCONFIRMED;
+use quorate_protocol::code::StatementCode;
 use std::sync::Arc;
 use utoipa::OpenApi;
 
@@ -32,7 +32,7 @@ pub struct CallingAuthority {
 pub enum RegistryError {
     /// The custodian refused the statement.
     #[error("{reason}")]
-    Refused { code: String, reason: String },
+    Refused { code: StatementCode, reason: String },
     #[error("no account {0} that relies on this authority")]
     NotFound(AccountId),
     #[error("this node does not lead")]
@@ -91,14 +91,20 @@ impl FromRequestParts<Registry> for CallingAuthority {
 impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Self {
         match error {
-            RegistryError::Refused { code, reason } => match code.as_str() {
-                "fork" | "behind" => problem::STATEMENT_CONFLICT.because(reason).code(code),
-                // Without `retry_ms`, so that a client reports it instead of retrying silently.
-                UNCONFIRMED => {
-                    problem::UNAVAILABLE.because(reason).code(code).outcome(Outcome::Unknown)
-                }
-                _ => problem::STATEMENT_INVALID.because(reason).code(code),
-            },
+            RegistryError::Refused { code, reason } => {
+                let failure = match code {
+                    StatementCode::Fork | StatementCode::Behind => {
+                        problem::STATEMENT_CONFLICT.because(reason)
+                    }
+                    // Without `retry_ms`, so that a client reports it instead of retrying silently.
+                    StatementCode::Unconfirmed => {
+                        problem::UNAVAILABLE.because(reason).outcome(Outcome::Unknown)
+                    }
+                    _ => problem::STATEMENT_INVALID.because(reason),
+                };
+                // Unlike a home, a custodian puts no prefix before the code.
+                failure.code(code.to_string().as_str())
+            }
             RegistryError::NotFound(_) => problem::ACCOUNT_UNKNOWN.because(error),
             RegistryError::NotLeader { leader } => Self::not_leader(error, leader),
             RegistryError::Unavailable { retry_ms, outcome, .. } => {

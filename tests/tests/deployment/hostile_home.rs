@@ -378,7 +378,7 @@ fn statements(scene: &Scene<'_>) {
     // Membership that mallory signed for herself, and one in alice's name.
     let own = h.adds(genesis, mallory, &mallory.device, mallory.account);
     let told = h.chat_statement("ch", &own).unwrap_err();
-    assert!(!told.code.is_empty() && told.code != "stands", "{told:?}");
+    assert!(!told.code.to_string().is_empty() && told.code.to_string() != "stands", "{told:?}");
     let in_her_name = h.adds(genesis, alice, &mallory.device, mallory.account);
     h.chat_statement("ch", &in_her_name).unwrap_err();
     // A genesis in alice's name, signed by another's device.
@@ -403,12 +403,12 @@ fn statements(scene: &Scene<'_>) {
     let by = [&invented, &h.authority];
     let compelled = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &by);
     let told = h.account_statement("ch", &compelled).unwrap_err();
-    assert_eq!(told.code, "unsigned", "{told:?}");
+    assert_eq!(told.code.to_string(), "unsigned", "{told:?}");
     // A statement modified after signing.
     let mut changed = alice.genesis.clone();
     changed.payload = changed.payload.replace("id-ee", "id-jp");
     let told = h.account_statement("ch", &changed).unwrap_err();
-    assert_eq!(told.code, "envelope", "{told:?}");
+    assert_eq!(told.code.to_string(), "envelope", "{told:?}");
     // None of the forgeries gave mallory access.
     let grant = h.grant(mallory, h.claims(mallory, chat));
     let told = ch.release(h, &grant, chat, first).map(|_| ());
@@ -528,7 +528,7 @@ fn forked_chain(scene: &Scene<'_>) {
         let told = eventually(EXCHANGE_MAX, || {
             let told = h.chat_statement(custodian, &adds(AccountId([7; 32])));
             anyhow::ensure!(
-                told.as_ref().is_err_and(|t| t.code == "forked"),
+                told.as_ref().is_err_and(|t| t.code.to_string() == "forked"),
                 "{custodian}: {told:?}"
             );
             Ok(())

@@ -22,6 +22,7 @@ use quorate_custody::unlock::Passphrase;
 use quorate_net::layout::Layout;
 use quorate_net::pki::Entity;
 use quorate_protocol::api::StatementAck;
+use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -79,7 +80,7 @@ pub fn sign_statement(
 pub fn not_linked(why: impl std::fmt::Display) -> Failure {
     let what = format!("the account's statements do not link: {why}");
     let next = "try again; if it still fails, ask an authority for `quorate identity card`";
-    Failure::new(Exit::Conflict, "chain", what, next)
+    Failure::new(Exit::Conflict, ErrorCode::Chain, what, next)
 }
 
 /// Checks that `statement` follows `tip` and has valid signatures. Returns the new tip.
@@ -363,7 +364,7 @@ mod tests {
         keystore.enrolled = true;
         keystore.save().unwrap();
         let e = unfinished(tmp.path(), None).unwrap_err();
-        assert_eq!(e.code, "already_logged_in");
+        assert_eq!(e.code.to_string(), "already_logged_in");
         assert!(sign_genesis(&D, BTreeSet::new(), &key(1)).is_err());
     }
 }

@@ -32,7 +32,7 @@ fn it_comes_back_as_it_was_and_only_its_owner_reads_it() {
     let dir = tmp.path().join("w");
     let mut w = keystore(&dir);
     assert!(!Keystore::exists(&dir));
-    assert_eq!(Keystore::load(&dir).unwrap_err().code, "no_keystore");
+    assert_eq!(Keystore::load(&dir).unwrap_err().code.to_string(), "no_keystore");
     w.enrolled = true;
     w.save().unwrap();
     let path = dir.join(DEVICE_FILE);
@@ -93,7 +93,7 @@ fn under_a_passphrase_the_key_is_not_in_the_file() {
     let mut again = Keystore::load(tmp.path()).unwrap();
     assert!(again.is_sealed() && again.key().is_err());
     let e = again.open(&passphrase("correct horse bat")).unwrap_err();
-    assert_eq!(e.code, "keystore_passphrase");
+    assert_eq!(e.code.to_string(), "keystore_passphrase");
     again.open(&passphrase("correct horse battery")).unwrap();
     assert_eq!(again.key().unwrap().public(), key().public());
 }

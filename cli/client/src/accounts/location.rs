@@ -116,7 +116,7 @@ mod tests {
         };
         let nobody = KeystoreChoice::default();
         let e = find(&nobody, Some(&d)).unwrap_err();
-        assert_eq!(e.code, "no_keystore");
+        assert_eq!(e.code.to_string(), "no_keystore");
         assert!(e.next.contains("quorate login --name"), "{e}");
         let put = |name: &str| {
             let dir = of_name(&nobody, Some(&d), name).unwrap();

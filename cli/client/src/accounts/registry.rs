@@ -15,8 +15,8 @@ use quorate_core::types::{AccountId, CustodianId, DeploymentId};
 use quorate_net::layout::Layout;
 use quorate_net::pki::{CertSource, TrustStore, tls};
 use quorate_protocol::api::registry::{Account, AccountTip};
-use quorate_protocol::api::{StatementAck, StatementAcks};
-use quorate_protocol::peer::UNCONFIRMED;
+use quorate_protocol::api::{Problem, StatementAck, StatementAcks};
+use quorate_protocol::code::StatementCode;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -150,11 +150,13 @@ impl RegistryClient {
             out.unreachable.retain(|other| *other != custodian);
             match answer {
                 Ok(AccountTip { tip, .. }) => out.acks.push(StatementAck { custodian, ..tip }),
-                Err(ClientError::Problem(p)) if p.status < 500 || p.code == UNCONFIRMED => {
-                    if p.code == UNCONFIRMED && until.is_some() {
+                Err(ClientError::Problem(p))
+                    if p.status < 500 || statement_code(&p) == StatementCode::Unconfirmed =>
+                {
+                    if statement_code(&p) == StatementCode::Unconfirmed && until.is_some() {
                         asked.push(ask(id, RETRY_PAUSE));
                     }
-                    out.refused.push((custodian, p.code, p.detail));
+                    out.refused.push((custodian, statement_code(&p), p.detail));
                 }
                 Err(e) => {
                     tracing::info!(%custodian, "cannot submit a statement: {e}");
@@ -225,11 +227,17 @@ async fn submit_to(to: &Client, path: &str, body: &Envelope) -> Result<AccountTi
     loop {
         match to.post(path, body).await {
             Err(ClientError::Problem(p))
-                if p.code == "unknown_authority" && Instant::now() < until =>
+                if statement_code(&p) == StatementCode::UnknownAuthority
+                    && Instant::now() < until =>
             {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             other => return other,
         }
     }
+}
+
+/// Reads the code of a custodian's problem, which has no prefix, unlike that of a home.
+fn statement_code(problem: &Problem) -> StatementCode {
+    problem.code.to_string().as_str().into()
 }

@@ -16,7 +16,7 @@ use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
 use quorate_core::types::{AccountId, StatementHash};
 use quorate_net::pki::files;
 use quorate_protocol::api::{PostStatement, StatementAcks, SubmitAccountStatement};
-use quorate_protocol::peer::UNCONFIRMED;
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -63,7 +63,7 @@ impl Submitter {
             let answer = self.home.clone()?.call(&SubmitAccountStatement { account, body }).await;
             // A refusal has the same exit code through the home as straight from the custodians.
             let acks = answer.map_err(|e| match Failure::from(e) {
-                e if e.exit == Exit::Usage && e.code.starts_with("statement_") => {
+                e if e.exit == Exit::Usage && matches!(e.code, ErrorCode::Statement(_)) => {
                     Failure { exit: Exit::Denied, ..e }
                 }
                 e => e,
@@ -148,12 +148,14 @@ impl PendingStatement {
 }
 
 /// Returns the code with which the home, or all custodians that answered, refused a statement.
-pub fn refusal_code(result: &Result<Submitted, Failure>) -> Option<&str> {
+pub fn refusal_code(result: &Result<Submitted, Failure>) -> Option<&StatementCode> {
     let acks = match result {
         Ok(submitted) => &submitted.acks,
-        Err(failure) => return failure.code.strip_prefix("statement_"),
+        Err(Failure { code: ErrorCode::Statement(code), .. }) => return Some(code),
+        Err(_) => return None,
     };
-    let mut codes = acks.refused.iter().map(|(_, code, _)| code.as_str());
-    let stored = !acks.acks.is_empty() || codes.clone().any(|code| code == UNCONFIRMED);
-    codes.find(|code| *code != "behind").filter(|_| !stored)
+    let mut codes = acks.refused.iter().map(|(_, code, _)| code);
+    let stored =
+        !acks.acks.is_empty() || codes.clone().any(|code| *code == StatementCode::Unconfirmed);
+    codes.find(|code| **code != StatementCode::Behind).filter(|_| !stored)
 }

@@ -15,7 +15,8 @@ use quorate_net::layout::Layout;
 use quorate_net::pki::attest::{Attestation, attested_by};
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
-use quorate_protocol::peer::{SignedTip, UNCONFIRMED};
+use quorate_protocol::code::StatementCode;
+use quorate_protocol::peer::SignedTip;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub struct Acceptance {
     /// Custodians whose signed acknowledgement is valid.
     pub confirmed: Vec<String>,
     /// Custodians that refused it, with code and reason.
-    pub refused: Vec<(String, String, String)>,
+    pub refused: Vec<(String, StatementCode, String)>,
     /// Custodians that did not answer.
     pub unreachable: Vec<String>,
     /// Sets of custodians whose acknowledgement would put it in force.
@@ -128,14 +129,15 @@ impl TrustedCustodians {
         let mut confirmed = BTreeSet::new();
         let mut refused = acks.refused.clone();
         for ack in &acks.acks {
-            let mut refuse =
-                |code: &str, why| refused.push((ack.custodian.clone(), code.into(), why));
+            let mut refuse = |code, why| refused.push((ack.custodian.clone(), code, why));
             match self.verify(chain, ack) {
-                None => refuse("signature", "its signature is invalid".to_owned()),
+                None => refuse(StatementCode::Signature, "its signature is invalid".to_owned()),
                 Some(by) if ack.number == number && ack.hash == hash.to_string() => {
                     confirmed.insert(by);
                 }
-                Some(_) => refuse("other_head", format!("its chain ends at {}", ack.number)),
+                Some(_) => {
+                    refuse(StatementCode::OtherTip, format!("its chain ends at {}", ack.number))
+                }
             }
         }
         let has_policy = !self.policies.is_empty();
@@ -215,16 +217,17 @@ impl Acceptance {
         if self.done && (self.sufficient || !gives_access) {
             return Ok(());
         }
-        let state = match self.refused.iter().any(|(_, code, _)| code == UNCONFIRMED) {
-            true => "may be in force already",
-            false => "is not done",
-        };
+        let state =
+            match self.refused.iter().any(|(_, code, _)| *code == StatementCode::Unconfirmed) {
+                true => "may be in force already",
+                false => "is not done",
+            };
         let mut what = match self.confirmed.join(", ").as_str() {
             "" => format!("{name} {state}: no custodian has confirmed it"),
             some => format!("{name} {state}: only {some} confirmed it"),
         };
         for (custodian, code, reason) in &self.refused {
-            what += &match code == UNCONFIRMED {
+            what += &match *code == StatementCode::Unconfirmed {
                 true => format!("\n  {custodian} accepted it: {reason}"),
                 false => format!("\n  {custodian} refused ({code}): {reason}"),
             };
@@ -236,11 +239,16 @@ impl Acceptance {
             let sets: Vec<_> = self.missing.iter().map(|s| s.join(" + ")).collect();
             what += &format!("\n  missing, one set of these: {}", sets.join("; "));
         }
-        let conflicts = ["fork", "forked", "behind", "other_head"];
-        Err(if self.refused.iter().any(|(_, code, _)| conflicts.contains(&code.as_str())) {
+        let conflicts = [
+            StatementCode::Fork,
+            StatementCode::Forked,
+            StatementCode::Behind,
+            StatementCode::OtherTip,
+        ];
+        Err(if self.refused.iter().any(|(_, code, _)| conflicts.contains(code)) {
             let next = "another change was made concurrently; check it and try again";
             Failure::new(Exit::Conflict, "statement_conflict", what, next)
-        } else if self.refused.iter().all(|(_, code, _)| code == UNCONFIRMED) {
+        } else if self.refused.iter().all(|(_, code, _)| *code == StatementCode::Unconfirmed) {
             let next = "run the command again when the unavailable custodians are back";
             Failure::new(Exit::Unavailable, "statement_not_done", what, next)
         } else {
@@ -313,7 +321,10 @@ mod tests {
         assert!(two.done && !two.sufficient && two.missing.is_empty());
         assert!(two.require_done("it", false).is_ok());
         let e = two.require_done("it", true).unwrap_err();
-        assert_eq!((e.exit, e.code.as_str()), (Exit::Unavailable, "statement_not_done"));
+        assert_eq!(
+            (e.exit, e.code.to_string().as_str()),
+            (Exit::Unavailable, "statement_not_done")
+        );
         let three = known.judge(chain, wanted, &said(of(&[0, 1, 2])));
         assert!(three.done && three.sufficient);
         // Repeated answers from one custodian count once.

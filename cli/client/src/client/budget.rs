@@ -1,6 +1,7 @@
 //! Decides how long a request waits for an exhausted release budget.
 
 use super::ClientError;
+use quorate_protocol::code::ErrorCode;
 
 const WAIT_MS_MIN: u64 = 1_000;
 /// An hour refills more keys than the concurrent requests of an export need.
@@ -12,7 +13,7 @@ const WAIT_MS_MAX: u64 = 60 * 60 * 1000;
 /// so the wait doubles.
 pub(super) fn next_wait_ms(error: &ClientError, last_ms: u64) -> Option<u64> {
     let ClientError::Problem(p) = error else { return None };
-    matches!(p.code.as_str(), "account_budget" | "custodian_budget")
+    matches!(p.code, ErrorCode::AccountBudget | ErrorCode::CustodianBudget)
         .then(|| p.retry_ms.unwrap_or(0).max(2 * last_ms).clamp(WAIT_MS_MIN, WAIT_MS_MAX))
 }
 

@@ -7,12 +7,12 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
 use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
-use quorate_protocol::api::{CancelDeletion, ListPendingDeletions, PendingDeletion};
 use quorate_protocol::api::{
-    Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage, ListDeletions,
-    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, StatementAcks, SubmitChatStatement,
-    SubmitDeletion, Written,
+    CancelDeletion, Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage,
+    ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
+    PostStatement, RetryDeletion, StatementAcks, SubmitChatStatement, SubmitDeletion, Written,
 };
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
 /// How often a statement is signed again because its plan changed before it arrived.
@@ -34,7 +34,7 @@ pub struct Replacement {
 }
 
 fn plan_changed<T>(result: &Result<T, ClientError>) -> bool {
-    matches!(result, Err(ClientError::Problem(p)) if ["statement_epochs", "statement_pending"].contains(&p.code.as_str()))
+    matches!(result, Err(ClientError::Problem(p)) if matches!(p.code, ErrorCode::Statement(StatementCode::Epochs | StatementCode::Pending)))
 }
 
 impl Client {
@@ -140,8 +140,7 @@ impl Client {
             let statement = signer.chat_statement(chat, (tip.number, tip.hash), change, None);
             let body = PostStatement { statement: (&statement).into() };
             let result = self.call(&SubmitChatStatement { chat, body }).await;
-            let is_overtaken =
-                matches!(&result, Err(ClientError::Problem(p)) if p.code == "statement_fork");
+            let is_overtaken = matches!(&result, Err(ClientError::Problem(p)) if p.code == ErrorCode::Statement(StatementCode::Fork));
             if !(is_overtaken || plan_changed(&result)) || races.next().is_none() {
                 return Ok(((tip.number + 1, StatementHash(statement.hash())), result?));
             }
@@ -159,7 +158,11 @@ impl Client {
         let statement = self.sign_planned(chat, &target, false).await?;
         let body = PostStatement { statement: (&statement).into() };
         match self.call(&MarkSeen { chat, body }).await {
-            Err(ClientError::Problem(p)) if p.code == "statement_sender" => Ok(None),
+            Err(ClientError::Problem(p))
+                if p.code == ErrorCode::Statement(StatementCode::Sender) =>
+            {
+                Ok(None)
+            }
             other => other.map(Some),
         }
     }

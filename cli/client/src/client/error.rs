@@ -4,6 +4,7 @@ use super::transport::{REPLY_BYTES_MAX, SendError};
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Outcome;
 use quorate_protocol::api::Problem;
+use quorate_protocol::code::ErrorCode;
 use std::fmt::Write as _;
 
 /// Why a call failed.
@@ -103,9 +104,13 @@ impl From<ClientError> for Failure {
 }
 
 fn problem_failure(p: &Problem) -> Failure {
+    let lacks_quorum = matches!(
+        p.code,
+        ErrorCode::QuorumRefused | ErrorCode::QuorumUnreachable | ErrorCode::NoQuorum
+    );
     let exit = match p.status {
         401 | 403 => Exit::Denied,
-        _ if p.quorum.is_some() || p.code.contains("quorum") => Exit::NoQuorum,
+        _ if p.quorum.is_some() || lacks_quorum => Exit::NoQuorum,
         404 | 409 | 410 | 412 => Exit::Conflict,
         400 | 413 | 422 => Exit::Usage,
         429 | 502..=504 | 507 => Exit::Unavailable,
@@ -128,5 +133,6 @@ fn problem_failure(p: &Problem) -> Failure {
             let _ = write!(what, "\n  would suffice: {}", sets.join("; "));
         }
     }
-    Failure::new(exit, &p.code, what, p.next_step.clone())
+    let quorum = p.quorum.clone().map(Box::new);
+    Failure { quorum, ..Failure::new(exit, p.code.clone(), what, p.next_step.clone()) }
 }

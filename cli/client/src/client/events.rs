@@ -5,6 +5,7 @@ use super::{Client, ClientError, Request, success};
 use hyper::Method;
 use quorate_core::types::ChatId;
 use quorate_protocol::api::events::{Event, RenewStream};
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +23,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const EVENT_BYTES_MAX: usize = 64 << 10;
 
 /// Codes of [`Event::End`] after which another stream can continue.
-const CONTINUABLE: [&str; 4] = ["closing", "unread", "grant_expired", "unavailable"];
+const CONTINUABLE: [ErrorCode; 4] =
+    [ErrorCode::Closing, ErrorCode::Unread, ErrorCode::GrantExpired, ErrorCode::Unavailable];
 
 struct Open {
     stream: Stream,
@@ -81,8 +83,8 @@ impl EventStream {
                 }
                 Event::End { code, .. } => {
                     self.open = None;
-                    self.node += usize::from(code == "unavailable");
-                    if CONTINUABLE.contains(&code.as_str()) {
+                    self.node += usize::from(*code == ErrorCode::Unavailable);
+                    if CONTINUABLE.contains(code) {
                         continue;
                     }
                 }

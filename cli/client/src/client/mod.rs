@@ -25,6 +25,7 @@ use failover::NodeChoice;
 use hyper::Method;
 use quorate_core::types::{Outcome, RequestId};
 use quorate_protocol::api::Problem;
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -355,8 +356,8 @@ fn retry_after(e: &ClientError) -> Option<u64> {
 
 /// Whether the home may accept a fresh grant where it refused this one.
 fn needs_fresh_grant(e: &ClientError) -> bool {
-    const CODES: [&str; 3] = ["grant_expired", "grant_ceiling_spent", "grant_id_reused"];
-    matches!(e, ClientError::Problem(p) if CODES.contains(&p.code.as_str()))
+    use ErrorCode::{GrantCeilingSpent, GrantExpired, GrantIdReused};
+    matches!(e, ClientError::Problem(p) if matches!(p.code, GrantExpired | GrantCeilingSpent | GrantIdReused))
 }
 
 fn success(path: &str, reply: Reply) -> Result<Bytes, ClientError> {

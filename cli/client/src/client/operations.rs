@@ -13,6 +13,7 @@ use quorate_protocol::api::{
     Content, CreateChat, GetChat, GetDeployment, GetMessage, GetStatus, ListChats, ListMembers,
     ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
 };
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::{Access, PAGE_ITEMS_MAX, PageLimit};
 use std::ops::RangeInclusive;
 
@@ -56,7 +57,9 @@ impl Client {
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
             match self.call(&AddChat { body }).await {
                 // The genesis is too old: no custodian took it in time.
-                Err(ClientError::Problem(p)) if again && p.code == "statement_bad_date" => {
+                Err(ClientError::Problem(p))
+                    if again && p.code == ErrorCode::Statement(StatementCode::BadDate) =>
+                {
                     again = false;
                     signer.forget_genesis(key);
                 }

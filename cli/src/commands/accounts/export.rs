@@ -20,6 +20,7 @@ use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, PublicKey};
 use quorate_net::pki::files::make_dir;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
 use quorate_protocol::api::{ChainQuery, Chat, GetAccountChain, Member};
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -186,8 +187,9 @@ fn note_failure(
 ) -> Result<(), Failure> {
     let Err(e) = result else { return Ok(()) };
     // A custodian's refusal can be permanent, and must not keep the other chats from their owner.
-    let is_outage = e.exit == Exit::NoQuorum && !e.what.contains(" refused");
-    if is_outage || e.exit == Exit::Unavailable || e.code == "file" {
+    let is_refused = e.quorum.as_ref().is_some_and(|quorum| !quorum.refused.is_empty());
+    let is_outage = e.exit == Exit::NoQuorum && !is_refused;
+    if is_outage || e.exit == Exit::Unavailable || e.code == ErrorCode::File {
         return Err(e);
     }
     skipped.push(format!("{item}: {}", e.what));

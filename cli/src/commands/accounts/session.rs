@@ -19,6 +19,7 @@ use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::StatementHash;
 use quorate_protocol::api::{AccountChain, ChainQuery, GetAccountChain, StatementAcks};
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -145,7 +146,7 @@ impl<'a> Session<'a> {
         let (found, tip, page, restart) = match self.read_chain(Some(known)).await {
             Ok((found, tip, page)) => (found, tip, page, false),
             // After a fork, the custodians may continue another branch than this keystore.
-            Err(e) if e.code == "chain" => match self.read_chain(None).await? {
+            Err(e) if e.code == ErrorCode::Chain => match self.read_chain(None).await? {
                 (_, tip, _) if self.keystore.has_statement(&tip.1) => return Err(e),
                 (found, tip, page) => (found, tip, page, true),
             },
@@ -266,7 +267,8 @@ impl<'a> Session<'a> {
             pending.save(&statement)?;
             let result = submitter.submit(&statement, started).await;
             if races < RACES_MAX
-                && refusal_code(&result).is_some_and(|code| is_retry || code == "fork")
+                && refusal_code(&result)
+                    .is_some_and(|code| is_retry || *code == StatementCode::Fork)
             {
                 races += 1;
                 continue;

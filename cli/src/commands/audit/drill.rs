@@ -13,6 +13,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, PolicyId};
 use quorate_protocol::api::drills::{DrilledKey, PostDrill, ShareAnswer};
 use quorate_protocol::api::{Content, Message};
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{
     Check, DRILL, DrillAttempt, DrillReport, Inconclusive, drill_sets, judge_drill,
 };
@@ -80,7 +81,9 @@ struct DrillOutcome {
 pub(super) async fn for_audit(dir: &Dir, wait: Duration, context: &Context) -> Result<(), Failure> {
     let outcome = perform(None, &known_policies(context)?, wait, context).await?;
     match outcome.unavailable {
-        Some(why) => Err(Failure::new(Exit::Unavailable, "unavailable", why, Check::Drill.next())),
+        Some(why) => {
+            Err(Failure::new(Exit::Unavailable, ErrorCode::Unavailable, why, Check::Drill.next()))
+        }
         None => keep(dir, &outcome.report),
     }
 }

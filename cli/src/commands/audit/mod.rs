@@ -22,6 +22,7 @@ use crate::commands::Context;
 use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::Policy;
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, Inconclusive, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -98,7 +99,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> CommandResult {
     };
     // A damaged bundle or result is a finding of its own.
     result.map_err(|e| {
-        match e.exit == Exit::Failed && matches!(e.code.as_str(), "bundle" | "result") {
+        match e.exit == Exit::Failed && matches!(e.code, ErrorCode::Bundle | ErrorCode::Result) {
             true => e,
             false => Failure { exit: Exit::Usage, ..e },
         }

@@ -8,6 +8,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_log::publish::TlogProofError;
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError, ReceiptView};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -73,7 +74,7 @@ async fn prove(
         |r: &&ReceiptLine| r.custodian == place.custodian && entry.is_none_or(|n| n == r.entry);
     let receipt = journal.receipts.iter().rfind(own).ok_or_else(|| {
         let what = format!("the home's journal has no such receipt of {custodian}");
-        Failure::new(Exit::Conflict, "not_found", what, "homes keep receipts for 400 days")
+        Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "homes keep receipts for 400 days")
     })?;
     let policy = logs.policy(None, 0)?;
     // The policy requires no cosignatures, so their dates do not matter.

@@ -14,6 +14,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, PublicKey};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
+use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Finding, Period, admitted_auditor, log_file};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ pub struct StatementArgs {
 fn wrong(e: impl std::fmt::Display) -> Failure {
     let what = format!("the auditor's statement cannot be accepted: {e}");
     let next = "ask the auditor for it again, and compare the public key by phone";
-    Failure::new(Exit::Failed, "result", what, next)
+    Failure::new(Exit::Failed, ErrorCode::Result, what, next)
 }
 
 /// Builds the unsigned statement.

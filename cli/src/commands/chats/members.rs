@@ -23,6 +23,7 @@ use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
     GetChatHead, HeadQuery, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement,
 };
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -213,7 +214,11 @@ pub(super) async fn set_timer(
         let from_epoch = session.client.call(&GetChatTimer { chat }).await?.next_epoch;
         let change = ChatChange::SetTimer { ttl_s, from_epoch };
         match session.change(chat, &change, None, text, json!({"ttl_s": ttl_s})).await {
-            Err(e) if e.code == "statement_epochs" && races < RACES_MAX => races += 1,
+            Err(e)
+                if e.code == ErrorCode::Statement(StatementCode::Epochs) && races < RACES_MAX =>
+            {
+                races += 1
+            }
             result => return result,
         }
     }
@@ -417,8 +422,8 @@ impl<'a> MemberEditor<'a> {
     }
 }
 
-fn raced(code: &str) -> bool {
-    matches!(code, "statement_fork" | "statement_behind")
+fn raced(code: &ErrorCode) -> bool {
+    matches!(code, ErrorCode::Statement(StatementCode::Fork | StatementCode::Behind))
 }
 
 struct Link {

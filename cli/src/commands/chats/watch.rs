@@ -69,7 +69,7 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
             }
             Event::Unavailable { .. } => remark("The chat can be read again."),
             Event::End { code, detail, next_step } => {
-                return Err(Failure::new(Exit::Denied, &code, detail, next_step));
+                return Err(Failure::new(Exit::Denied, code, detail, next_step));
             }
         }
     }

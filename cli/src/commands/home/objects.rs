@@ -42,7 +42,7 @@ pub async fn run(command: ObjectsCommand, context: &Context) -> CommandResult {
         let reply = home.post("/v1/objects/move", &request).await;
         let shards: Vec<PlacementView> = reply.map_err(|e| {
             let Failure { exit, code, what, .. } = e.into();
-            Failure::new(exit, &code, what, "remove the cause, then repeat the command to resume")
+            Failure::new(exit, code, what, "remove the cause, then repeat the command to resume")
         })?;
         let sum = |field: fn(&PlacementView) -> u64| shards.iter().map(field).sum::<u64>();
         let (copied, lost) = (sum(|s| s.copied), sum(|s| s.lost));

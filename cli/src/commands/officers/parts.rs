@@ -5,6 +5,7 @@ use crate::audit::results::signed_by;
 use quorate_client::exit::{Exit, Failure};
 use quorate_net::pki::Descriptor;
 use quorate_protocol::api::disclosure::{DisclosureError, PART_JSON_BYTES_MAX, Part, SignedPart};
+use quorate_protocol::code::ErrorCode;
 use std::io::Read as _;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,7 @@ pub(crate) fn finish_dir<T>(
 
 pub(crate) fn altered(why: impl std::fmt::Display) -> Failure {
     let next = "nothing was decrypted; ask the home for the whole result again, and tell the court that this one was changed or is damaged";
-    Failure::new(Exit::Failed, "result", format!("the result is refused: {why}"), next)
+    Failure::new(Exit::Failed, ErrorCode::Result, format!("the result is refused: {why}"), next)
 }
 
 /// Reads parts 1, 2, … of a result, and checks that a node of the home signed each.

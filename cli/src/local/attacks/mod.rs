@@ -18,6 +18,7 @@ use quorate_client::{Client, ClientError, Failure, Signer};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, CustodianId, PublicKey, Share};
 use quorate_net::layout::Layout;
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeSet;
@@ -73,9 +74,10 @@ pub async fn replay_grant(
     };
     let (got, held) = match read(token.grant()).await {
         Ok(page) => (format!("read {} messages", page.messages.len()), false),
-        Err(ClientError::Problem(refusal)) => {
-            (format!("the home refused: {}", refusal.detail), refusal.code == "grant_secret")
-        }
+        Err(ClientError::Problem(refusal)) => (
+            format!("the home refused: {}", refusal.detail),
+            refusal.code == ErrorCode::GrantSecret,
+        ),
         Err(e) => return Err(e.into()),
     };
     let (who, tried) = ("any one custodian", "sends the home a valid grant that it was shown");

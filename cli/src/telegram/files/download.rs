@@ -5,6 +5,7 @@ use quorate_client::directory::{Directory, PartialFile, is_partial, is_plain, sa
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{Client, objects};
 use quorate_core::types::BlobId;
+use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +129,9 @@ impl<'a> MediaWriter<'a> {
                     }
                 }
                 // Without the home or the disk, all other files would fail, too.
-                Err(e) if e.exit == Exit::Unavailable || e.code == "file" => return Err(e),
+                Err(e) if e.exit == Exit::Unavailable || e.code == ErrorCode::File => {
+                    return Err(e);
+                }
                 Err(e) => skipped.push(Skipped::new(path, e.what)),
             }
         }

@@ -9,6 +9,7 @@ use quorate_client::objects::{self, OpenFile, Source};
 use quorate_client::{Client, idempotency_key};
 use quorate_core::types::Secret;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
+use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +107,7 @@ impl MediaUploader {
         let stored =
             Handle::current().block_on(self.client.message(chat, id)).map_err(Failure::from);
         // Repeating an import must not bring back the files of a deleted message.
-        if stored.as_ref().is_err_and(|e| e.code == "not_found") {
+        if stored.as_ref().is_err_and(|e| e.code == ErrorCode::NotFound) {
             return Ok(());
         }
         let ids = self.upload_all(chat, files)?;
@@ -141,7 +142,7 @@ impl MediaUploader {
                 (None, Some(old)) => {
                     ids.insert(field.clone(), old.into());
                     match self.client.object(chat, old).await.map_err(Failure::from) {
-                        Err(e) if e.code == "not_found" => continue,
+                        Err(e) if e.code == ErrorCode::NotFound => continue,
                         object => object?,
                     };
                     let mut outcomes = self.outcomes.lock();
@@ -199,7 +200,11 @@ impl MediaUploader {
         let put = objects::put_open(&self.client, chat, &source, file, &|_| {});
         match Handle::current().block_on(put) {
             Ok(object) => Ok(Ok(object.id)),
-            Err(e) if e.code == "file" || e.code == "upload_deleted" || e.exit == Exit::Usage => {
+            Err(e)
+                if e.code == ErrorCode::File
+                    || e.code == ErrorCode::UploadDeleted
+                    || e.exit == Exit::Usage =>
+            {
                 Ok(Err(e.what))
             }
             Err(e) => Err(Failure { what: format!("{path}: {}", e.what), ..e }),

@@ -5,6 +5,7 @@ pub mod content;
 pub mod head;
 pub mod ids;
 pub mod kv;
+pub mod open_enum;
 pub mod purpose;
 pub mod secret;
 pub mod structure;

@@ -117,7 +117,7 @@ impl Run<'_> {
         draft.entry.statement = Some(HexBytes(c.head.hash));
         if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             let reason = draft.entry.refused.clone().unwrap_or_default();
-            return Ok(Effect::Refused { reason });
+            return Ok(Effect::Refused { reason, code: None });
         }
         let known = audits::register_row(self.kv, &c.home)?;
         let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));

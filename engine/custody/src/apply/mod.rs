@@ -40,6 +40,7 @@ use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, HexBytes, KeyLine, KeyOutcome,
     Log,
 };
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -197,7 +198,14 @@ impl Draft<'_> {
         let reason = reason.into();
         self.entry.done = false;
         self.entry.refused = Some(reason.clone());
-        Effect::Refused { reason }
+        Effect::Refused { reason, code: None }
+    }
+
+    /// Refuses a statement of an account or a chat. The logged reason begins with the code.
+    fn refuse_statement(&mut self, code: StatementCode, why: impl std::fmt::Display) -> Effect {
+        let reason = format!("{code}: {why}");
+        self.refuse(reason.clone());
+        Effect::Refused { reason, code: Some(code) }
     }
 
     fn time_ms(&self) -> WallMs {

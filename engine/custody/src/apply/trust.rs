@@ -14,6 +14,7 @@ use quorate_authz::identity::{AuthorityRecord, ENTITY_BYTES_MAX};
 use quorate_authz::officers::{ApprovedCustodian, Bootstrap, Dependence, Floor};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, HomeId, PublicKey};
+use quorate_protocol::code::StatementCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most approved homes, and most approved authorities.
@@ -134,9 +135,10 @@ impl Run<'_> {
             None if c.senders.is_empty() => "nobody".into(),
             None => return Ok(None),
         };
-        Ok(Some(draft.refuse(format!(
-            "custodian_not_approved: relayed by {by}, which this custodian's officers did not approve with that identity key"
-        ))))
+        let why = format!(
+            "relayed by {by}, which this custodian's officers did not approve with that identity key"
+        );
+        Ok(Some(draft.refuse_statement(StatementCode::CustodianNotApproved, why)))
     }
 }
 

@@ -29,7 +29,7 @@ impl Run<'_> {
     ) -> Result<Applied, KvError> {
         let command = &stamped.command;
         let effect = match (command.within_limits(), command) {
-            (Err(reason), _) => Effect::Refused { reason },
+            (Err(reason), _) => Effect::Refused { reason, code: None },
             (Ok(()), Command::Witness(c)) => match self.witness(c, time_ms)? {
                 Ok(head) => Effect::Witnessed(head),
                 Err(why) => Effect::NotWitnessed(why),
@@ -42,7 +42,9 @@ impl Run<'_> {
             (Ok(()), Command::PeerFreezes(c)) => self.store_peer_freezes(c)?,
             (Ok(()), Command::KeepDeletions(c)) => self.keep_deletions(c, time_ms)?,
             (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,
-            (Ok(()), _) => Effect::Refused { reason: "this command needs a log entry".into() },
+            (Ok(()), _) => {
+                Effect::Refused { reason: "this command needs a log entry".into(), code: None }
+            }
         };
         let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
         Ok(Applied { entry, effect })
@@ -78,7 +80,7 @@ impl Run<'_> {
     }
 
     fn cosigned(&mut self, c: &Cosigned, time_ms: WallMs) -> Result<Effect, KvError> {
-        let refused = |reason: String| Ok(Effect::Refused { reason });
+        let refused = |reason: String| Ok(Effect::Refused { reason, code: None });
         let new = match checkpoint(&c.note) {
             Ok(new) => new,
             Err(why) => return refused(why),

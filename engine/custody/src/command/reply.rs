@@ -7,6 +7,7 @@ use quorate_core::types::kv::Position;
 use quorate_core::types::{ChatId, KeyId, KeyPurpose, NodeId, PolicyId, RequestId, StatementHash};
 use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{AbandonOutcome, Refusal, StoreOutcome};
 use quorate_protocol::reshare::{Generation, KeyRefusal, MoveRefusal};
@@ -77,6 +78,8 @@ pub enum Effect {
     /// The command was refused.
     Refused {
         reason: String,
+        /// Set if a statement of an account or a chat was refused by a rule that has a code.
+        code: Option<StatementCode>,
     },
     /// The statement was appended to its chain.
     Chained {

@@ -174,7 +174,7 @@ impl PreparedStore {
         let outcomes = match &committed.value().effect {
             Effect::Stored(outcomes) => outcomes,
             Effect::WrapAgain { .. } => return StoreDecision::Again,
-            Effect::Refused { reason } => return StoreDecision::Refused(reason.clone()),
+            Effect::Refused { reason, .. } => return StoreDecision::Refused(reason.clone()),
             _ => return StoreDecision::Refused("unexpected result of a store".into()),
         };
         let mut committed = outcomes.iter();

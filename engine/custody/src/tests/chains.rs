@@ -150,7 +150,7 @@ impl World {
 }
 
 fn refused(effect: &Effect, code: &str) -> bool {
-    matches!(effect, Effect::Refused { reason } if reason.starts_with(code))
+    matches!(effect, Effect::Refused { reason, .. } if reason.starts_with(code))
 }
 
 #[test]
@@ -478,13 +478,13 @@ fn without_a_deployment_no_statement_counts() {
     let mut b = Bench { machine: Custody::new(custodian("ch"), [2; 32]), ..Bench::ready() };
     b.effect(register(authority("bank", "Bank", 100)));
     let effect = b.effect(of_account(founded(1), Source::Client));
-    assert!(matches!(effect, Effect::Refused { reason } if reason.contains("deployment")));
+    assert!(matches!(effect, Effect::Refused { reason, .. } if reason.contains("deployment")));
     let over = Envelope {
         payload: "x".repeat(quorate_authz::envelope::PAYLOAD_BYTES_MAX + 1),
         ..founded(1)
     };
     let effect = b.effect(of_account(over, Source::Client));
-    assert!(matches!(effect, Effect::Refused { reason } if reason.starts_with("over a limit")));
+    assert!(matches!(effect, Effect::Refused { reason, .. } if reason.starts_with("over a limit")));
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn rewrapped_shares_move_to_the_new_version_and_only_then_the_old_one_drops() {
     // Voter 3 does not have the new key yet: without the old one it could open nothing.
     assert_eq!(overview(&b.kv).unwrap().wrapping_lacking, BTreeSet::from([3]));
     let e = b.effect(drop_version(KeyKind::Wrapping, 1));
-    assert!(matches!(&e, Effect::Refused { reason } if reason.contains("voters 3 have not")));
+    assert!(matches!(&e, Effect::Refused { reason, .. } if reason.contains("voters 3 have not")));
     b.effect(attest(KeyKind::Wrapping, 2, [8; 32], 3));
     assert_eq!(b.effect(drop_version(KeyKind::Wrapping, 1)), Effect::Done);
     assert_eq!(b.live(), [(2, 3)]);
@@ -151,7 +151,7 @@ fn what_was_destroyed_meanwhile_is_not_brought_back_by_a_rewrap() {
     let Command::Rewrap(mut bad) = rewrap(2, 1, &[2]) else { unreachable!() };
     bad.items[0].wrapped.0.pop();
     let e = b.effect(Command::Rewrap(bad));
-    assert!(matches!(&e, Effect::Refused { reason } if reason.contains("71 bytes")));
+    assert!(matches!(&e, Effect::Refused { reason, .. } if reason.contains("71 bytes")));
 }
 
 struct Keys(BTreeMap<u32, WrappingKey>);

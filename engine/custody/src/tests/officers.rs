@@ -38,7 +38,7 @@ pub(super) fn say(subject: Subject, verdict: Verdict, n: u8) -> Command {
 
 pub(super) fn refused(effect: &Effect) -> String {
     match effect {
-        Effect::Refused { reason } => reason.clone(),
+        Effect::Refused { reason, .. } => reason.clone(),
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -148,7 +148,7 @@ fn a_permission_that_was_held_back_undoes_nothing_later() {
         b.clock = T0 + DAY;
         assert!(carried(&b.effect(event)));
         match b.effect(signed(2, permission, T0)) {
-            Effect::Refused { reason: given } if given.contains(reason) => {}
+            Effect::Refused { reason: given, .. } if given.contains(reason) => {}
             other => missed.push((permission.name(), other)),
         }
         assert!(carried(&b.effect(signed(3, permission, T0 + DAY))), "control: {reason}");

@@ -10,6 +10,7 @@ use crate::read;
 use crate::rows::{CLOSURES, KvResult, table};
 use quorate_authz::identity::AccountPayload;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
+use quorate_protocol::code::StatementCode;
 
 /// Chats that one closing command updates.
 const CHATS_PER_COMMAND: usize = 16;
@@ -26,7 +27,7 @@ pub(super) fn assign_number(cx: &mut Context<'_>, c: &NumberedStatement) -> KvRe
         }
         if number <= taken && c.replaces != Some(newest) {
             let why = format!("another statement has number {number}; sign the change again");
-            return Ok(Reply::refused("fork", why, Some(taken)));
+            return Ok(Reply::refused(StatementCode::Fork, why, Some(taken)));
         }
     }
     table::ACCOUNT_STATEMENT.put(cx.kv, s.account, &(number, c.statement.clone()))?;

@@ -22,6 +22,7 @@ use quorate_core::types::kv::Kv;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
 };
+use quorate_protocol::code::StatementCode;
 
 /// Reads members and invites from the store, and the signing device from the command.
 struct MemberReader<'a> {
@@ -76,7 +77,11 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         return Ok(Reply::Chat { chat, created_ms: row.created_ms, repeated: true });
     }
     if read::cleared(cx.kv, &chat)?.is_some() {
-        return Ok(Reply::refused("chat_deleted", "this chat was deleted; create a new one", None));
+        return Ok(Reply::refused(
+            StatementCode::ChatDeleted,
+            "this chat was deleted; create a new one",
+            None,
+        ));
     }
     // The custodians checked the statement's age when they accepted it.
     let reads = MemberReader { kv: cx.kv, chat, by: c };
@@ -136,18 +141,18 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         let first = row.first_unsplit_epoch();
         if from_epoch != first {
             let why = format!("the timer must begin with epoch {first}; sign it again");
-            return Ok(Reply::refused("epochs", why, None));
+            return Ok(Reply::refused(StatementCode::Epochs, why, None));
         }
     }
     if deserts_too_soon(cx, &statement)? {
         let why = "the last member cannot leave for 24 hours after a removal, because that ends \
                    the chat; try again then, or use `quorate chat delete`";
-        return Ok(Reply::refused("last_member", why, None));
+        return Ok(Reply::refused(StatementCode::LastMember, why, None));
     }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;
         let why = format!("an admin is removing a member; try again in {seconds} seconds");
-        return Ok(Reply::refused("removal_pending", why, None));
+        return Ok(Reply::refused(StatementCode::RemovalPending, why, None));
     }
     note_removal(cx, &statement)?;
     let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
@@ -283,5 +288,5 @@ fn refused(e: &MembershipRefusal) -> Reply {
         MembershipRefusal::SequenceError(SequenceError::Behind { have, .. }) => Some(*have),
         _ => None,
     };
-    Reply::refused(e.code(), e.to_string(), have)
+    Reply::refused(e.code().into(), e.to_string(), have)
 }

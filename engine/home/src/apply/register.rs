@@ -5,6 +5,7 @@ use crate::command::{RegisterStep, Reply};
 use crate::register::register_tip;
 use crate::rows::{KvResult, table};
 use quorate_protocol::api::register::SignedDisclosure;
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::DisclosureSeen;
 
 pub(super) fn step(cx: &mut Context<'_>, step: RegisterStep) -> KvResult<Reply> {
@@ -33,7 +34,7 @@ fn enter(cx: &mut Context<'_>, signed: &SignedDisclosure) -> KvResult<Reply> {
     let (have, last) = register_tip(cx.kv)?;
     if have.checked_add(1) != Some(number) || entry.previous != last {
         let why = format!("the register has {have} entries, and this is not the next one");
-        return Ok(Reply::refused("behind", why, Some(have)));
+        return Ok(Reply::refused(StatementCode::Behind, why, Some(have)));
     }
     table::DISCLOSURE.put(cx.kv, number, signed)?;
     Ok(Reply::Chained { number, hash, repeated: false })

@@ -16,6 +16,7 @@ use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_core::types::kv::Kv;
 use quorate_core::types::{ChatId, WallMs};
+use quorate_protocol::code::StatementCode;
 use std::collections::BTreeMap;
 
 pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
@@ -37,10 +38,20 @@ fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply>
     let d = mandate.deletion();
     let of = match (d.what, &d.messages[..], &d.objects[..]) {
         (DeletionScope::Anyone, [], &[blob]) if !d.pending => ObjectRef { chat: d.chat, blob },
-        _ => return Ok(Reply::refused("form", "sign `anyone` for the seen object alone", None)),
+        _ => {
+            return Ok(Reply::refused(
+                StatementCode::Form,
+                "sign `anyone` for the seen object alone",
+                None,
+            ));
+        }
     };
     if plan.foreign == 0 {
-        return Ok(Reply::refused("sender", "only the recipient starts an object's timer", None));
+        return Ok(Reply::refused(
+            StatementCode::Sender,
+            "only the recipient starts an object's timer",
+            None,
+        ));
     }
     if let Some((at_ms, _)) = table::SEEN.get(cx.kv, of)? {
         return Ok(Reply::DeletionRecorded { at_ms, repeated: true });

@@ -20,7 +20,7 @@ fn a_number_goes_to_one_account_statement_unless_the_leader_replaces_it() {
         match shard.apply(10, Command::AccountStatement(NumberedStatement { statement, replaces }))
         {
             Reply::Chained { hash, .. } => Ok(hash),
-            Reply::Refused(why) => Err(why.code),
+            Reply::Refused(why) => Err(why.code.to_string()),
             other => panic!("{other:?}"),
         }
     };

@@ -56,7 +56,7 @@ fn take(shard: &mut Shard, statement: &ChatStatement) -> Reply {
 
 fn refusal(reply: Reply) -> (String, Option<u64>) {
     match reply {
-        Reply::Refused(why) => (why.code, why.have),
+        Reply::Refused(why) => (why.code.to_string(), why.have),
         other => panic!("{other:?}"),
     }
 }

@@ -1,5 +1,6 @@
 //! Errors of every plane.
 
+use crate::code::ErrorCode;
 use quorate_core::types::Outcome;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -15,7 +16,8 @@ pub struct Problem {
     /// HTTP status.
     pub status: u16,
     /// Stable code, for programs (`quorum_unreachable`, `revision_mismatch`, …).
-    pub code: String,
+    #[schema(value_type = String)]
+    pub code: ErrorCode,
     /// What failed, and why.
     pub detail: String,
     /// What to do next.

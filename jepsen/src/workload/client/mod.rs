@@ -71,7 +71,7 @@ impl From<ClientError> for Failure {
             return Self { outcome, ..Self::certain(e) };
         };
         let why = format!("{}: {}", p.code, p.detail);
-        Self { outcome, why, code: Some(p.code), quorum: p.quorum.map(Box::new) }
+        Self { outcome, why, code: Some(p.code.to_string()), quorum: p.quorum.map(Box::new) }
     }
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn invalid(reason: impl ToString) -> SubmitError {
 /// Converts an effect that the caller did not expect into an error.
 pub(crate) fn unexpected(effect: Effect) -> SubmitError {
     match effect {
-        Effect::Refused { reason } => SubmitError::Invalid(reason),
+        Effect::Refused { reason, .. } => SubmitError::Invalid(reason),
         _ => invalid("the state machine returned an unexpected result"),
     }
 }

@@ -129,7 +129,7 @@ impl Proposer {
     pub(crate) async fn execute(&self, command: Command) -> Result<Effect, String> {
         let kind = command.kind().map_or("checkpoint".into(), |k| format!("{k:?}"));
         match self.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
-            Effect::Refused { reason } => Err(format!("{kind} was refused: {reason}")),
+            Effect::Refused { reason, .. } => Err(format!("{kind} was refused: {reason}")),
             effect => Ok(effect),
         }
     }

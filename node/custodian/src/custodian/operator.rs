@@ -66,7 +66,7 @@ impl Custodian {
         let position = committed.position();
         let applied = committed.into_value();
         match applied.effect {
-            Effect::Refused { reason } => Err(OperatorProblem::Refused(reason)),
+            Effect::Refused { reason, .. } => Err(OperatorProblem::Refused(reason)),
             Effect::OverBudget { retry_ms } => {
                 Err(OperatorProblem::Busy { reason: "the budget is exhausted".into(), retry_ms })
             }

@@ -50,7 +50,7 @@ impl AuditRecords {
             return Ok(Err(why));
         }
         Ok(match self.proposer.submit(command).await?.into_value().effect {
-            Effect::Refused { reason } => Err(reason),
+            Effect::Refused { reason, .. } => Err(reason),
             _ => Ok(()),
         })
     }

@@ -484,7 +484,7 @@ impl HomeService {
         let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
         let command = Command::Audits(Audits::Register(tip));
         match proposer.submit(command).await?.into_value().effect {
-            Effect::Refused { reason } => Err(invalid(reason)),
+            Effect::Refused { reason, .. } => Err(invalid(reason)),
             Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),
             _ => Ok(read()?),
         }

@@ -25,16 +25,16 @@ use quorate_custody::{ChainTip, Chained, Command, Effect};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use quorate_log::EntryRef;
 use quorate_protocol::api::registry::{Account, AccountTip};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    ALREADY_APPLIED, CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, LookupReply, LookupRequest,
-    SignedTip, StatementRefused, UNCONFIRMED,
+    CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, LookupReply, LookupRequest, SignedTip,
+    StatementRefused,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-const CODE_BYTES_MAX: usize = 40;
 /// How long an account statement waits for a new leader to compare its chains with its peers'.
 const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(3);
 const COMPARISON_POLL: Duration = Duration::from_millis(20);
@@ -98,18 +98,8 @@ pub(crate) fn position_of(kind: Kind, statement: &Envelope) -> Result<ChainPosit
     Ok(ChainPosition { chain, number, previous })
 }
 
-fn refused(code: &str, reason: impl Into<String>) -> StatementRefused {
-    StatementRefused { code: code.into(), reason: reason.into(), have: None }
-}
-
-/// Extracts the code from a refusal of the form `code: text`.
-fn code_of(reason: &str) -> &str {
-    let code = reason.split_once(": ").map_or("", |(code, _)| code);
-    let plain = |c: char| c.is_ascii_lowercase() || c == '_';
-    match (1..=CODE_BYTES_MAX).contains(&code.len()) && code.chars().all(plain) {
-        true => code,
-        false => "refused",
-    }
+fn refused(code: StatementCode, reason: impl Into<String>) -> StatementRefused {
+    StatementRefused { code, reason: reason.into(), have: None }
 }
 
 /// Accepts statements about accounts and chats, and knows if peers have newer ones.
@@ -192,21 +182,26 @@ impl Chains {
                     Some(n) => format!("statement {got} cannot follow {n}"),
                     None => format!("statement {got} of a chain that is not known here"),
                 };
-                Err(StatementRefused { have, ..refused("behind", reason) })
+                Err(StatementRefused { have, ..refused(StatementCode::Behind, reason) })
             }
             Effect::Forked { marked: false } => Err(refused(
-                "fork",
+                StatementCode::Fork,
                 "another statement has this number here; read the tip and sign the change again",
             )),
             Effect::Forked { marked: true } => Err(refused(
-                "forked",
+                StatementCode::Forked,
                 "two statements have the same number, so the custodians' officers must settle the chat",
             )),
-            Effect::Refused { reason } => Err(refused(code_of(&reason), reason.as_str())),
-            _ => Err(refused("refused", "the state machine returned an unexpected result")),
+            Effect::Refused { reason, code } => {
+                Err(refused(code.unwrap_or(StatementCode::Refused), reason))
+            }
+            _ => Err(refused(
+                StatementCode::Refused,
+                "the state machine returned an unexpected result",
+            )),
         };
         if logged && let Err(StatementRefused { code, reason, .. }) = &answer {
-            tracing::warn!(chain = kind.as_str(), code, "a statement was refused: {reason}");
+            tracing::warn!(chain = kind.as_str(), %code, "a statement was refused: {reason}");
         }
         Ok(self.confirm_statement(kind, answer, term, asked).await)
     }
@@ -226,7 +221,7 @@ impl Chains {
         if needs_cosignatures && let Some(missing) = self.cosigning.chain_cosigned(&tip.chain).await
         {
             let reason = format!("it is in force here, but not confirmed yet: {missing}");
-            return Err(refused(UNCONFIRMED, reason));
+            return Err(refused(StatementCode::Unconfirmed, reason));
         }
         Ok(tip)
     }
@@ -251,7 +246,7 @@ impl Chains {
         chain: &ChainId,
     ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
         let tip = self.replica.view(|kv| quorate_custody::chain_tip(kv, chain))?;
-        let unknown = || refused("refused", "the chain is unknown");
+        let unknown = || refused(StatementCode::Refused, "the chain is unknown");
         Ok(tip.map(|tip| self.sign_stored_tip(&tip)).ok_or_else(unknown))
     }
 
@@ -313,14 +308,15 @@ impl Chains {
         kind: Kind,
         statement: &Envelope,
     ) -> Result<ChainPosition, StatementRefused> {
-        let place = position_of(kind, statement).map_err(|e| refused("malformed", e))?;
+        let place =
+            position_of(kind, statement).map_err(|e| refused(StatementCode::Malformed, e))?;
         let signed = statement.signers(kind.label(), &self.replica.place.deployment);
-        signed.map_err(|e| refused("envelope", e.to_string()))?;
+        signed.map_err(|e| refused(StatementCode::Envelope, e.to_string()))?;
         Ok(place)
     }
 
     fn count_statement(&self, kind: Kind, answer: Result<(), &StatementRefused>) {
-        let code = answer.map_or_else(|r| r.code.clone(), |()| "stands".into());
+        let code = answer.map_or_else(|r| r.code.to_string(), |()| "stands".into());
         self.replica.metrics.statement(kind.as_str(), code);
     }
 
@@ -417,7 +413,7 @@ impl Registry {
     ) -> RegistryResult<AccountTip> {
         let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
             return Err(registry_error(refused(
-                "malformed",
+                StatementCode::Malformed,
                 "not a later statement of an account",
             )));
         };
@@ -426,11 +422,11 @@ impl Registry {
             return Err(registry_error(StatementRefused::from(&IdentityRefusal::from(why))));
         }
         match self.chains.check_unsigned(&statement).await? {
-            Err(why) if why.code != ALREADY_APPLIED => Err(registry_error(why)),
+            Err(why) if why.code != StatementCode::AlreadyApplied => Err(registry_error(why)),
             _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
             _ => {
                 let reason = "only revocations and vetoes may bypass the home; submit it there";
-                Err(registry_error(refused("through_home", reason)))
+                Err(registry_error(refused(StatementCode::ThroughHome, reason)))
             }
         }
     }
@@ -472,7 +468,7 @@ impl From<SubmitError> for RegistryError {
             SubmitError::NotLeader { leader } => Self::NotLeader { leader },
             SubmitError::Busy(why) => later(why, Outcome::NotDone),
             SubmitError::Unknown(why) => later(why, Outcome::Unknown),
-            SubmitError::Invalid(reason) => Self::Refused { code: "invalid".into(), reason },
+            SubmitError::Invalid(reason) => Self::Refused { code: StatementCode::Invalid, reason },
         }
     }
 }
@@ -485,17 +481,17 @@ impl RegistryApi for Registry {
         statement: Envelope,
     ) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         Box::pin(async move {
-            let no =
-                |code: &str, reason: String| RegistryError::Refused { code: code.into(), reason };
-            let place = position_of(Kind::Account, &statement).map_err(|e| no("malformed", e))?;
+            let no = |code, reason: String| RegistryError::Refused { code, reason };
+            let place = position_of(Kind::Account, &statement)
+                .map_err(|e| no(StatementCode::Malformed, e))?;
             let tip = match account {
                 None if place.previous.is_some() => {
                     let what = "this route takes the genesis of an account";
-                    return Err(no("wrong_kind", what.into()));
+                    return Err(no(StatementCode::WrongKind, what.into()));
                 }
                 Some(id) if place.chain != ChainId::Account(id) => {
                     let what = "the statement and the path name different accounts";
-                    return Err(no("other_account", what.into()));
+                    return Err(no(StatementCode::OtherAccount, what.into()));
                 }
                 None => self.submit_directly(account_id(&statement), statement).await?,
                 Some(id) => {

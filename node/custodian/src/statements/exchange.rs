@@ -27,6 +27,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId};
 use quorate_custody::ChainTip;
 use quorate_net::workers::{Next, Signal, WorkResult, Workers};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -496,14 +497,16 @@ impl Exchange {
             }
             match self.chains.submit_statement(&self.proposer, kind, by, statement).await {
                 Ok(Ok(_)) => _ = self.disputed.lock().remove(chain),
-                Ok(Err(refusal)) if matches!(refusal.code.as_str(), "fork" | "forked") => {
+                Ok(Err(refusal))
+                    if matches!(refusal.code, StatementCode::Fork | StatementCode::Forked) =>
+                {
                     self.disputed.lock().remove(chain);
                     return true;
                 }
                 Ok(Err(_)) if vouched => return false,
                 Ok(Err(refusal)) => {
                     let (code, reason) = (refusal.code, refusal.reason);
-                    tracing::warn!(code, "refused a statement that a peer accepted: {reason}");
+                    tracing::warn!(%code, "refused a statement that a peer accepted: {reason}");
                     self.dispute(*chain, hash, DISPUTED_AGAIN);
                     return true;
                 }

@@ -161,7 +161,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     // An authority alone cannot add a device; unsigned statements leave no log entry.
     let add = AccountChange::AddDevice { public: public(7), expires_ms: T0 + 9 * DAY };
     let code = |r: Result<_, RegistryError>| match r {
-        Err(RegistryError::Refused { code, .. }) => code,
+        Err(RegistryError::Refused { code, .. }) => code.to_string(),
         other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountTip| ())),
     };
     let alone = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7]);
@@ -189,7 +189,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     assert_eq!((verified, head.number), (Ok(()), 1));
     let behind = of_account(&genesis, &elsewhere, 3, AccountChange::Veto, &[1]);
     let told = ch.tell("account", &behind).await.unwrap_err();
-    assert_eq!((told.code.as_str(), told.have), ("behind", Some(1)));
+    assert_eq!((told.code.to_string().as_str(), told.have), ("behind", Some(1)));
 }
 
 #[tokio::test]
@@ -431,7 +431,7 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
         let member = site.lookup(1, account_id(&founded(1)), chat).await;
         assert_eq!(member.chats, [MemberStanding::Forked]);
         let told = site.tell("chat", &added(2)).await.unwrap_err();
-        assert_eq!(told.code, "forked");
+        assert_eq!(told.code.to_string(), "forked");
         let warned = site.c.status().unwrap().warnings;
         assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
     }

@@ -303,7 +303,7 @@ async fn a_conflicting_join_marks_a_fork_only_if_a_blocking_set_has_it() {
         let s = Scene::start().await;
         s.ch.tell("chat", &added(2)).await.unwrap();
         // A client that lost a race must still learn that it has to sign again.
-        assert_eq!(s.ch.tell("chat", &taken_number).await.unwrap_err().code, "fork");
+        assert_eq!(s.ch.tell("chat", &taken_number).await.unwrap_err().code.to_string(), "fork");
         s.report("is", Kind::Chat, &branch[..length]).await;
         assert_eq!((s.tip(), s.is_behind()), ((1, false), false), "{length} statements");
         s.report("br", Kind::Chat, &branch[..length]).await;
@@ -316,7 +316,7 @@ async fn refused_for_its_date(s: &Scene) -> Envelope {
     let Ok(ChatPayload::Statement(early)) = added(3).read("statement") else { unreachable!() };
     let early = ChatStatement { at_ms: T0 + 5 * 60_000, ..early };
     let statement = signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(early.clone()), &[1]);
-    assert_eq!(s.ch.tell("chat", &statement).await.unwrap_err().code, "bad_date");
+    assert_eq!(s.ch.tell("chat", &statement).await.unwrap_err().code.to_string(), "bad_date");
     s.ch.bench.set_clocks(early.at_ms);
     statement
 }

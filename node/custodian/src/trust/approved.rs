@@ -14,6 +14,7 @@ use quorate_core::types::{AuthorityId, CustodianId, NodeId, codec};
 use quorate_custody::Party;
 use quorate_http::registry::{CallingAuthority, RegistryError};
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,16 +108,16 @@ impl Trust {
 
     /// Refuses an identity authority whose descriptor does not match the officers' approval.
     pub(crate) fn approved_authority(&self, by: &CallingAuthority) -> Result<(), RegistryError> {
-        let refused = |code: &str, reason| RegistryError::Refused { code: code.into(), reason };
+        let refused = |code, reason| RegistryError::Refused { code, reason };
         let id: &AuthorityId = &by.authority;
         match self
             .parties()
-            .map_err(|e| refused("unreadable", e))?
+            .map_err(|e| refused(StatementCode::Unreadable, e))?
             .get(&Party::Authority(id.clone()))
         {
             Some(party) if party.state == TrustedState::InEffect => Ok(()),
             _ => Err(refused(
-                "authority_not_approved",
+                StatementCode::AuthorityNotApproved,
                 format!(
                     "this custodian's officers did not approve authority {id}; ask them to run `quorate officer propose … approve-authority`"
                 ),

@@ -70,7 +70,7 @@ impl Registrar {
             return Ok(());
         }
         match self.proposer.submit(command).await.map_err(|e| e.to_string())?.into_value().effect {
-            Effect::Refused { reason } => {
+            Effect::Refused { reason, .. } => {
                 tracing::error!("refused {what}: {reason}");
                 self.refused.lock().insert(what);
             }

@@ -19,6 +19,7 @@ use quorate_home::objects::{ChunkRef, UploadStep};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::operator::MoveObjects;
+use quorate_protocol::code::StatementCode;
 use std::future::ready;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -33,7 +34,7 @@ const PROBE_MS_MAX: u64 = 10_000;
 
 /// Stops the operator's command, instead of having it retry.
 fn refuse(reason: String) -> OperationError {
-    HomeError::Statement { code: "move_stopped".into(), reason }.into()
+    HomeError::Statement { code: StatementCode::MoveStopped, reason }.into()
 }
 
 /// Returns why nodes cannot read the folder.

@@ -26,19 +26,16 @@ use quorate_protocol::api::registry::{Account, Statement};
 use quorate_protocol::api::{
     AccountChain, QuorumProblem, StatementAck, StatementAcks, SubmitChatStatement,
 };
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    ALREADY_APPLIED, ChainId, ChainRequest, CustodianRequest, SignedTip, StatementRefused,
-    StatementRequest, UNCONFIRMED, to_custodian,
+    ChainId, ChainRequest, CustodianRequest, SignedTip, StatementRefused, StatementRequest,
+    to_custodian,
 };
 use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The refusal code of a custodian that lacks earlier statements.
-const BEHIND: &str = "behind";
-/// The refusal code for every statement of a forked chat, also for one that the custodian has.
-const FORKED: &str = "forked";
 /// Extra wait for slow custodians after enough others have accepted a statement.
 const LATE_MS: u64 = 400;
 /// Timeout for one custodian.
@@ -73,7 +70,9 @@ impl LeaderOperation for SubmitChatStatement {
         // Custodians and backups have the chat's statements, and must not act in a signer's name.
         if (s.account, s.device) != (who.account(), who.device()) {
             let reason = "the statement and the grant are signed by different devices".into();
-            return Err(StatementRefused { code: "other_signer".into(), reason, have: None }.into());
+            return Err(
+                StatementRefused { code: StatementCode::OtherSigner, reason, have: None }.into()
+            );
         }
         let hash = StatementHash(statement.hash());
         let visible_head = || {
@@ -109,7 +108,9 @@ impl LeaderOperation for SubmitChatStatement {
             if leader.cx.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
                 let reason = format!("the statement is over {minutes} minutes old; sign it again");
-                return Err(StatementRefused { code: "bad_date".into(), reason, have: None }.into());
+                return Err(
+                    StatementRefused { code: StatementCode::BadDate, reason, have: None }.into()
+                );
             }
         }
         check_locally(leader, &chat, &command(who.public)).await?;
@@ -187,7 +188,7 @@ pub async fn settle(
         let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
         return Ok(if is_minority { behind } else { BTreeSet::new() });
     }
-    if let Some(why) = replies.refused.values().find(|why| why.code == FORKED) {
+    if let Some(why) = replies.refused.values().find(|why| why.code == StatementCode::Forked) {
         return Err(why.clone().into());
     }
     Err(no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into())
@@ -230,7 +231,10 @@ impl StatementReplies {
 
     /// Returns the custodians that answered a check by saying that they have the statement.
     fn holders(&self) -> impl Iterator<Item = CustodianId> {
-        self.refused.iter().filter(|(_, why)| why.code == ALREADY_APPLIED).map(|(id, _)| id.clone())
+        self.refused
+            .iter()
+            .filter(|(_, why)| why.code == StatementCode::AlreadyApplied)
+            .map(|(id, _)| id.clone())
     }
 
     /// Whether any custodian says that it has the statement. It may lie.
@@ -254,14 +258,15 @@ impl StatementReplies {
     fn lacking(&self) -> BTreeSet<CustodianId> {
         self.refused
             .iter()
-            .filter(|(_, why)| why.code != UNCONFIRMED)
+            .filter(|(_, why)| why.code != StatementCode::Unconfirmed)
             .map(|(id, _)| id.clone())
             .collect()
     }
 
     /// Whether any custodian has stored the statement, even without signing for it.
     fn is_stored_anywhere(&self) -> bool {
-        !self.acks.is_empty() || self.refused.values().any(|why| why.code == UNCONFIRMED)
+        !self.acks.is_empty()
+            || self.refused.values().any(|why| why.code == StatementCode::Unconfirmed)
     }
 
     /// Returns a refusal if every custodian refused permanently.
@@ -269,14 +274,15 @@ impl StatementReplies {
     /// One that is behind may still accept. One that reports a fork may have the statement already.
     pub fn refused_by_all(&self) -> Option<&StatementRefused> {
         let refused = self.acks.is_empty() && self.silent.is_empty();
-        let later = [BEHIND, FORKED, UNCONFIRMED];
-        let for_good = self.refused.values().all(|why| !later.contains(&&*why.code));
+        let later = [StatementCode::Behind, StatementCode::Forked, StatementCode::Unconfirmed];
+        let for_good = self.refused.values().all(|why| !later.contains(&why.code));
         self.refused.values().next().filter(|_| refused && for_good)
     }
 
     /// Returns the refusal with the most common code. Its reason lists those of all custodians.
     pub fn refusal(&self) -> Option<StatementRefused> {
-        let count = |code: &str| self.refused.values().filter(|why| why.code == code).count();
+        let count =
+            |code: &StatementCode| self.refused.values().filter(|why| why.code == *code).count();
         let common = self.refused.values().max_by_key(|why| count(&why.code))?;
         let mut reason = "the custodians refused the statement".to_owned();
         for (custodian, why) in &self.refused {
@@ -465,7 +471,7 @@ async fn submit_to(
     // The loop ends because each round must start at a higher number.
     let mut from = None;
     while let Err(why) = &reply
-        && why.code == BEHIND
+        && why.code == StatementCode::Behind
         && let Some(next) = why.have.map_or(Some(0), |have| have.checked_add(1))
         && from < Some(next)
     {
@@ -502,7 +508,7 @@ async fn send(
     };
     let reply = attempt().await?;
     // The cosignatures may still arrive before the deadline.
-    if reply.as_ref().is_err_and(|why| why.code == UNCONFIRMED)
+    if reply.as_ref().is_err_and(|why| why.code == StatementCode::Unconfirmed)
         && let Some(Ok(tip)) = attempt().await
     {
         return Some(Ok(tip));

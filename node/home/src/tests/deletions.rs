@@ -183,7 +183,7 @@ async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
     let mut read_only = ANNA.claims(&[chat]);
     read_only.actions = vec![GrantAction::Read];
     for (caller, statement, why) in [
-        (caller(), BORIS.sign_deletion(&hers), "signature"),
+        (caller(), BORIS.sign_deletion(&hers), "code: Signature"),
         (caller(), BORIS.sign_deletion(&his), "different devices"),
         (BORIS.calls(&[chat]), BORIS.sign_deletion(&his), "NotMember"),
         (caller(), ANNA.sign_deletion(&old), "horizon_over"),

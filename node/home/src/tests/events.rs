@@ -42,7 +42,7 @@ async fn ended(stream: &mut BoxStream<'static, Notification>) -> String {
     let Event::End { code, .. } = last.event else { panic!("{last:?}") };
     assert_eq!(last.id, None, "the one before still counts");
     assert!(stream.next().await.is_none());
-    code
+    code.to_string()
 }
 
 async fn edit(w: &World, chat: ChatId, id: u64, revision: u32) {

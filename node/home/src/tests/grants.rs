@@ -238,7 +238,10 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     let previous = StatementHash(kept[0].hash());
     let fork = ANNA.says(chat, 3, previous, ChatChange::Leave);
     let refused = say(&w, ANNA, chat, fork).await.unwrap_err();
-    assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "fork"), "{refused:?}");
+    assert!(
+        matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "fork"),
+        "{refused:?}"
+    );
     let page = async |after| w.home().members(caller(), chat, after, 3).await.unwrap().value;
     let first = page(None).await;
     let rest = page(Some(first.next.unwrap().parse().unwrap())).await;
@@ -257,7 +260,7 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     let first = next(&w, ANNA, chat, add(BORIS, 0));
     let refused = say(&w, ANNA, chat, first.clone()).await.unwrap_err();
     assert!(
-        matches!(&refused, HomeError::Statement { code, .. } if code == "device"),
+        matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "device"),
         "{refused:?}"
     );
     let members = w.home().members(caller(), chat, None, 9).await.unwrap();
@@ -267,7 +270,10 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     let other = next(&w, ANNA, chat, add(Person(3), 0));
     assert_eq!(say(&w, ANNA, chat, other).await.unwrap().acks.len(), 6);
     let late = say(&w, ANNA, chat, first).await.unwrap_err();
-    assert!(matches!(&late, HomeError::Statement { code, .. } if code == "fork"), "{late:?}");
+    assert!(
+        matches!(&late, HomeError::Statement { code, .. } if code.to_string() == "fork"),
+        "{late:?}"
+    );
     // While one custodian is unreachable, the statement stays pending and blocks later ones.
     refuses(true);
     w.net.set(&["sg"], Mode::Down);
@@ -315,7 +321,7 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     );
     let later = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, later.clone()).await.unwrap_err();
-    assert!(matches!(&refused, HomeError::Statement { code, .. } if code == "forked"));
+    assert!(matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "forked"));
     assert_eq!(number().await, 2);
     w.net.all().for_each(|c| c.faults().refuses = None);
     assert_eq!(say(&w, ANNA, chat, later).await.unwrap().acks.len(), 6);
@@ -341,7 +347,7 @@ async fn a_statement_tells_a_non_member_nothing_about_the_tip() {
         }
     }
     // Custodians acknowledge a repetition with their present tip.
-    assert!(answer(left).await.contains("not_a_member"));
+    assert!(answer(left).await.contains("code: NotAMember"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn code<T: std::fmt::Debug>(result: Result<T, HomeError>) -> String {
     match result {
-        Err(HomeError::Statement { code, .. }) => code,
+        Err(HomeError::Statement { code, .. }) => code.to_string(),
         other => panic!("{other:?}"),
     }
 }

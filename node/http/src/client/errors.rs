@@ -7,6 +7,7 @@ use axum::http::header;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_protocol::api::QuorumProblem;
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::InvalidRequest;
 
 /// Suggested wait if custodians are unreachable.
@@ -16,8 +17,8 @@ const GRANT_FORMAT: &str = "send `Bearer GRANT~SECRET`, joined by a tilde; the g
 impl From<InvalidRequest> for Failure {
     fn from(e: InvalidRequest) -> Self {
         let kind = match e.code {
-            "content_too_large" => problem::CONTENT_TOO_LARGE,
-            "path_invalid" => problem::PATH_INVALID,
+            ErrorCode::ContentTooLarge => problem::CONTENT_TOO_LARGE,
+            ErrorCode::PathInvalid => problem::PATH_INVALID,
             _ => problem::BODY_INVALID,
         };
         kind.because(e.detail).code(e.code).next_step(e.next_step)
@@ -31,7 +32,8 @@ impl From<HomeError> for Failure {
             HomeError::NotFound { .. } => problem::NOT_FOUND.because(detail),
             HomeError::Denied { why, .. } => {
                 let (kind, code) = classify_grant(why);
-                let next_step = if code == "grant_malformed" { GRANT_FORMAT } else { why.text() };
+                let next_step =
+                    if code == ErrorCode::GrantMalformed { GRANT_FORMAT } else { why.text() };
                 kind.because(detail).code(code).next_step(next_step)
             }
             HomeError::GrantSecret => problem::GRANT_SECRET.because(detail),
@@ -42,7 +44,7 @@ impl From<HomeError> for Failure {
                 classify_service(why).because(detail).code(why.code()).next_step(why.text())
             }
             HomeError::Statement { code, .. } => {
-                classify_statement(&code).because(detail).code(format!("statement_{code}"))
+                classify_statement(&code).because(detail).code(ErrorCode::Statement(code))
             }
             HomeError::Spent { retry_ms, account, .. } => match account {
                 true => problem::ACCOUNT_BUDGET.because(detail).retry(retry_ms),
@@ -78,23 +80,23 @@ impl From<HomeError> for Failure {
 }
 
 /// Returns kind and code: 401 if signing a new grant helps, 403 if the caller lacks permission.
-fn classify_grant(why: GrantRefusal) -> (ProblemKind, &'static str) {
+fn classify_grant(why: GrantRefusal) -> (ProblemKind, ErrorCode) {
     use GrantRefusal::*;
     match why {
         TooLong | NotCompact | NotBase64url | Header | Critical | Algorithm | Type | Payload
         | Actions | Chats | Ceiling | Lifetime | SignatureForm => {
-            (problem::GRANT_INVALID, "grant_malformed")
+            (problem::GRANT_INVALID, ErrorCode::GrantMalformed)
         }
-        Signature => (problem::GRANT_INVALID, "grant_signature"),
-        NotYetValid => (problem::GRANT_INVALID, "grant_not_yet"),
-        Expired => (problem::GRANT_INVALID, "grant_expired"),
-        IdReused => (problem::GRANT_INVALID, "grant_id_reused"),
-        CeilingSpent => (problem::GRANT_INVALID, "grant_ceiling_spent"),
-        OtherDeployment => (problem::FORBIDDEN, "grant_other_deployment"),
-        OtherHome => (problem::FORBIDDEN, "grant_other_home"),
-        ActionNotGranted => (problem::FORBIDDEN, "grant_action"),
-        ChatNotGranted => (problem::FORBIDDEN, "grant_chat"),
-        EpochBeforeRange | EpochAfterRange => (problem::FORBIDDEN, "grant_epoch"),
+        Signature => (problem::GRANT_INVALID, ErrorCode::GrantSignature),
+        NotYetValid => (problem::GRANT_INVALID, ErrorCode::GrantNotYet),
+        Expired => (problem::GRANT_INVALID, ErrorCode::GrantExpired),
+        IdReused => (problem::GRANT_INVALID, ErrorCode::GrantIdReused),
+        CeilingSpent => (problem::GRANT_INVALID, ErrorCode::GrantCeilingSpent),
+        OtherDeployment => (problem::FORBIDDEN, ErrorCode::GrantOtherDeployment),
+        OtherHome => (problem::FORBIDDEN, ErrorCode::GrantOtherHome),
+        ActionNotGranted => (problem::FORBIDDEN, ErrorCode::GrantAction),
+        ChatNotGranted => (problem::FORBIDDEN, ErrorCode::GrantChat),
+        EpochBeforeRange | EpochAfterRange => (problem::FORBIDDEN, ErrorCode::GrantEpoch),
         DeviceUnknown
         | DeviceExpired
         | DeviceRevoked
@@ -102,7 +104,7 @@ fn classify_grant(why: GrantRefusal) -> (ProblemKind, &'static str) {
         | ChatForked
         | NotMember
         | EpochBeforeMembership
-        | ServiceCredential => (problem::FORBIDDEN, why.code()),
+        | ServiceCredential => (problem::FORBIDDEN, why.code().into()),
     }
 }
 
@@ -114,24 +116,30 @@ fn classify_service(why: ServiceRefusal) -> ProblemKind {
     }
 }
 
-fn classify_statement(code: &str) -> ProblemKind {
+fn classify_statement(code: &StatementCode) -> ProblemKind {
+    use StatementCode::*;
     match code {
-        "fork" | "behind" | "forked" | "removal_pending" | "not_pending" | "too_many_pending"
-        | "already_pending" | "last_member" => problem::STATEMENT_CONFLICT,
-        "device"
-        | "unsigned"
-        | "other_signer"
-        | "not_a_member"
-        | "role"
-        | "invite"
-        | "not_public"
-        | "fixed_members"
-        | "epoch_not_held"
-        | "not_member"
-        | "role_missing"
-        | "epoch_before_membership"
-        | "signature" => problem::STATEMENT_FORBIDDEN,
-        _ => problem::STATEMENT_INVALID,
+        Fork | Behind | Forked | RemovalPending | NotPending | TooManyPending | AlreadyPending
+        | LastMember => problem::STATEMENT_CONFLICT,
+        Device
+        | Unsigned
+        | OtherSigner
+        | NotAMember
+        | Role
+        | Invite
+        | NotPublic
+        | FixedMembers
+        | EpochNotHeld
+        | NotMember
+        | RoleMissing
+        | EpochBeforeMembership
+        | Signature => problem::STATEMENT_FORBIDDEN,
+        Unconfirmed | AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form
+        | TooLarge | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind
+        | OtherAccount | UnknownAuthority | ThroughHome | AuthorityNotApproved
+        | CustodianNotApproved | Unvouched | Unreadable | Invalid | Refused | Other(_) => {
+            problem::STATEMENT_INVALID
+        }
     }
 }
 

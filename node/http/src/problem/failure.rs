@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use quorate_core::types::{NodeId, Outcome};
 use quorate_protocol::api::Problem;
+use quorate_protocol::code::ErrorCode;
 use std::fmt::Display;
 
 pub const PROBLEM_JSON: &str = "application/problem+json";
@@ -36,7 +37,7 @@ impl ProblemKind {
             kind: String::new(),
             title: self.title.into(),
             status: self.status,
-            code: self.code.into(),
+            code: self.code.clone(),
             detail,
             next_step: self.next_step.into(),
             retry_ms: None,
@@ -63,7 +64,7 @@ impl Failure {
     }
 
     /// Replaces the kind's code with a more specific one.
-    pub(crate) fn code(mut self, code: impl Into<String>) -> Self {
+    pub(crate) fn code(mut self, code: impl Into<ErrorCode>) -> Self {
         self.problem.code = code.into();
         self
     }

@@ -531,7 +531,7 @@ impl Reply {
         assert_eq!(self.status.as_u16(), status, "{self:?}");
         assert_eq!(self.header("content-type"), "application/problem+json");
         let problem: quorate_protocol::api::Problem = serde_json::from_slice(&self.body).unwrap();
-        assert_eq!(problem.code, code, "{problem:?}");
+        assert_eq!(problem.code.to_string(), code, "{problem:?}");
         assert_eq!(problem.status, status);
         assert_eq!(problem.kind, format!("urn:quorate:problem:{code}"));
         assert_eq!(problem.request, self.header("quorate-request"));

@@ -92,7 +92,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
         let Err(ClientError::Problem(p)) = result else {
             panic!("{result:?}");
         };
-        assert_eq!((p.status, p.code.as_str()), (403, "service_credential"));
+        assert_eq!((p.status, p.code.to_string().as_str()), (403, "service_credential"));
     }
     assert!(service().for_account(person).token(&[chat]).is_ok());
 
@@ -104,7 +104,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
     let Err(ClientError::Problem(p)) = world.wait(client.append(&archive, text)) else {
         panic!("it writes on");
     };
-    assert_eq!((p.status, p.code.as_str()), (403, "service_ended"));
+    assert_eq!((p.status, p.code.to_string().as_str()), (403, "service_ended"));
     let again = ["import", "telegram", file, "--service", out, "--copy", "1"];
     assert_eq!(without_keystore(&world, &again).code, CONFLICT);
     let mine = world.quorate(&["home", "service-credential", "revoke", &"0".repeat(64)]);

@@ -28,7 +28,10 @@ fn large_text() -> String {
 }
 
 fn assert_disk_full(error: &ClientError) {
-    assert!(matches!(error, ClientError::Problem(p) if p.code == "disk_full"), "{error:?}");
+    assert!(
+        matches!(error, ClientError::Problem(p) if p.code.to_string() == "disk_full"),
+        "{error:?}"
+    );
 }
 
 #[test]

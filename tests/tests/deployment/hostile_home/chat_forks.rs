@@ -61,7 +61,9 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     let body = PostStatement { statement: (&common).into() };
     let submit = SubmitChatStatement { chat: forked, body };
     let by_another = world.wait(world.client().call(&submit)).unwrap_err();
-    assert!(matches!(by_another, ClientError::Problem(p) if p.code == "statement_other_signer"));
+    assert!(
+        matches!(by_another, ClientError::Problem(p) if p.code.to_string() == "statement_other_signer")
+    );
     let keystore = Keystore::load(&world.dir().join("keystores/anna")).unwrap();
     let as_laptop = world.client().with_signer(keystore.signer(HOME.parse().unwrap()).unwrap());
     world.wait(as_laptop.call(&submit)).unwrap();
@@ -90,7 +92,10 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
             true => h.account_statement(to, statement),
             false => h.chat_statement(to, statement),
         };
-        assert!(answer.as_ref().err().is_none_or(|why| why.code == "unconfirmed"), "{answer:?}");
+        assert!(
+            answer.as_ref().err().is_none_or(|why| why.code.to_string() == "unconfirmed"),
+            "{answer:?}"
+        );
     };
     let [ch, is, sg] = CUSTODIANS.map(|name| node(name, 1));
     world.d.kill(&ch);
@@ -113,7 +118,11 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     suggestion(&world, "is", forked);
     let h = Hostile::new(&world);
     assert_eq!(boris.run(&["message", "get", &id, "1"]).code, Some(7), "control");
-    assert_eq!(h.chat_statement("is", &after_phone).unwrap_err().code, "behind", "control");
+    assert_eq!(
+        h.chat_statement("is", &after_phone).unwrap_err().code.to_string(),
+        "behind",
+        "control"
+    );
     let decide = |at, action: &str| world.decide(at, &action.split(' ').collect::<Vec<_>>());
 
     // Two custodians are a blocking set, so the third one follows by itself.
@@ -124,7 +133,7 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     decide("is", &of_home);
     decide("ch", &of_home);
     assert_eq!(boris.done(&["message", "get", &id, "1"])["content"]["text"], "hello");
-    assert_eq!(h.chat_statement("ch", &removal).unwrap_err().code, "fork");
+    assert_eq!(h.chat_statement("ch", &removal).unwrap_err().code.to_string(), "fork");
     let (shell, words) = (Shell::at(&world, "sg", 1), of_home.split(' ').collect::<Vec<_>>());
     shell.set("CHAT", words[1]).set("NUMBER", words[3]).set("HASHES", words[5]);
     shell.run("incidents#settle-a-chat");

@@ -189,7 +189,10 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
     let entry = || laptop.chain(&h, "ch").unwrap().head.entry;
     let (before, attempts) = ((counted(), entry()), 4 * REFUSAL_BUDGET.capacity);
     for _ in 0..attempts {
-        assert_eq!(h.account_statement("ch", &retaliation).unwrap_err().code, "unsigned");
+        assert_eq!(
+            h.account_statement("ch", &retaliation).unwrap_err().code.to_string(),
+            "unsigned"
+        );
     }
     assert!(counted() - before.0 >= attempts as f64);
     laptop.done(&["device", "renew"]);

@@ -68,7 +68,7 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
         let (genesis, chat, other) = &others[0];
         let claim = h.adds(genesis, &alice, &alice.device, alice.account);
         let told = h.chat_statement("ch", &claim).unwrap_err();
-        assert_eq!(told.code, "not_a_member", "{told}");
+        assert_eq!(told.code.to_string(), "not_a_member", "{told}");
         // A real membership that began after the order, so officers never saw the chat.
         let (late, into, _) = &others[1];
         let adds = h.adds(late, &mallory, &mallory.device, alice.account);

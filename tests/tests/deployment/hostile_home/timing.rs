@@ -241,7 +241,7 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
             account_statement(h, &person, head, (at_ms, change), &[&new, &h.authority])
         };
         let told = h.account_statement("ch", &finish(&h, now_ms())).unwrap_err();
-        assert_eq!(told.code, "too_early", "{told:?}");
+        assert_eq!(told.code.to_string(), "too_early", "{told:?}");
         let finish = finish(&h, now_ms() + WAIT_MS);
         (person, ch, chat, key_id, finish)
     };

@@ -9,6 +9,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_protocol::api::{DeletionTarget, Message};
+use quorate_protocol::code::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -73,7 +74,7 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         let what =
             format!("message {id} not found in your view of chat {chat}, so its files are unknown");
         let next = "check the id; if you deleted it --for-me, leave out --with-files and use `quorate object delete`";
-        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     if !ranges.is_empty() {
         let _ =
@@ -82,7 +83,7 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     if found.messages.is_empty() {
         let what = format!("chat {chat} has no messages in these ranges");
         let next = "check the ids with `quorate message history`";
-        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
     let mut kept = found.foreign_files;

@@ -18,6 +18,7 @@ use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
 };
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::RequestBody;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -238,7 +239,7 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
         )
     })?;
     require_level(chat, &deletion, level).map_err(|mut failure| {
-        if failure.code == "level_not_reached" && !deletion.kept_by_others {
+        if failure.code == ErrorCode::LevelNotReached && !deletion.kept_by_others {
             failure.what = format!("the proof of {written} shows the level {}, not {level}", deletion.level);
             failure.next = format!(
                 "a proof never changes; the signer writes a newer one with `quorate deletion show {chat} {} --wait {level} --proof FILE`",
@@ -275,7 +276,7 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
             deletion.id
         )
     };
-    Err(Failure::new(Exit::Unavailable, "level_not_reached", what, next))
+    Err(Failure::new(Exit::Unavailable, ErrorCode::LevelNotReached, what, next))
 }
 
 /// Follows deletions in one chat until they reach a level, or until one common deadline.

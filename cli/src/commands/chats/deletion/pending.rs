@@ -7,6 +7,7 @@ use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, StatementHash};
 use quorate_protocol::api::PendingDeletion;
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::json;
 
 pub(super) async fn list(chat: ChatId, context: &Context) -> CommandResult {
@@ -48,8 +49,8 @@ pub(super) async fn cancel(
             Ok(d) => context
                 .show(&d, || format!("Cancelled deletion {} of {}", d.id, subject(&d.target)))?,
             // Its day may have ended just now, while the later ones can still be cancelled.
-            Err(e) if e.code == "statement_not_pending" => result = Err(e),
-            Err(e) if e.code == "statement_role_missing" => {
+            Err(e) if e.code == ErrorCode::Statement(StatementCode::NotPending) => result = Err(e),
+            Err(e) if e.code == ErrorCode::Statement(StatementCode::RoleMissing) => {
                 let next = format!(
                     "an admin runs `quorate deletion cancel {chat}`; `quorate chat members {chat}` lists the admins"
                 );
@@ -73,7 +74,7 @@ pub(crate) async fn explain_missing(
     chat: ChatId,
     id: u64,
 ) -> Failure {
-    if failure.code == "not_found" {
+    if failure.code == ErrorCode::NotFound {
         let mut pending = client.pending_deletions(chat).await.unwrap_or_default();
         pending.retain(|d| d.cancelled.is_none());
         if pending.iter().any(|d| d.target.what.ends_epochs() || d.target.messages.contains(&id)) {

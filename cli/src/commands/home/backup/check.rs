@@ -14,6 +14,7 @@ use quorate_core::types::WallMs;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::open_backup_file;
 use quorate_protocol::backup::{ChunkName, IndexPage, Manifest, PartHash};
+use quorate_protocol::code::ErrorCode;
 use std::path::{Path, PathBuf};
 
 /// Files of each kind that a report names.
@@ -149,7 +150,7 @@ pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
     let Some(&at_ms) = args.backup.map_or(backups.last(), |id| backups.get(&id)) else {
         let what = format!("found no such backup in {}/{}", files.bucket, files.folder);
         let next = "name the same target as for `quorate home backup`, or a copy of it";
-        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     };
     let report = Mutex::new(Report { backup: at_ms, ..Report::default() });
     let verifier = Verifier { files, home, former, report };
@@ -158,7 +159,7 @@ pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {
     if !verifier.files.has_manifest(at_ms).await? {
         let what = format!("backup {at_ms} was removed while it was being checked");
         let next = "check a copy of the target, or stop the backups meanwhile";
-        return Err(Failure::new(Exit::Conflict, "not_found", what, next));
+        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     checked?;
     let report = verifier.report.into_inner();

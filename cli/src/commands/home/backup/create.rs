@@ -1,6 +1,6 @@
 //! Writes one backup. The manifest comes last, so an interrupted run leaves only reusable files.
 
-use super::files::{COPIES, FULL_CODE, Result};
+use super::files::{COPIES, Result};
 use super::run::Run;
 use super::target::Target;
 use super::writer::{FileCounts, write_full};
@@ -10,6 +10,7 @@ use crate::output::{list, time};
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, Manifest};
+use quorate_protocol::code::ErrorCode;
 
 #[derive(serde::Serialize)]
 struct Summary<'a> {
@@ -33,7 +34,7 @@ pub async fn run(target: &Target, args: &BackupArgs, context: &Context) -> Comma
     };
     let mut removed = 0;
     let (manifest, files) = match write().await {
-        Err(full) if full.code == FULL_CODE => {
+        Err(full) if full.code == ErrorCode::BackupTargetFull => {
             removed = retention::make_room(run, args.keep_days, full).await?;
             write().await?
         }

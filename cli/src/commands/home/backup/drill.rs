@@ -11,6 +11,7 @@ use quorate_core::types::{ChatId, MessageId};
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::pki::ca::DRILL_CERT_DAYS;
 use quorate_protocol::backup::{ChatLoss, Manifest, RestoreRequest};
+use quorate_protocol::code::ErrorCode;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -107,7 +108,7 @@ pub(super) async fn prove(
         match page.map_err(Failure::from) {
             Ok(page) => decrypted += page.messages.len(),
             // The chat was deleted in production meanwhile.
-            Err(e) if e.code == "not_found" => {}
+            Err(e) if e.code == ErrorCode::NotFound => {}
             Err(e) => failures.push(format!("chat {chat} does not open: {}", e.what)),
         }
     }

@@ -11,6 +11,7 @@ use quorate_protocol::backup::{
     BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartHash,
     PartInfo,
 };
+use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -25,9 +26,6 @@ const BACKUPS_MAX: usize = 1 << 20;
 /// Files in a [`Listing`], with 20 bytes each. Further ones are looked up one by one.
 const LISTED_MAX: usize = 8 << 20;
 /// The error code for a backup of the preview 0.1.0.
-pub const PREVIEW_CODE: &str = "backup_format";
-pub const INCOMPLETE_CODE: &str = "backup_incomplete";
-pub const FULL_CODE: &str = "backup_target_full";
 const PREVIEW_NEXT_STEP: &str = "follow \"Leave 0.1.0\" in docs/operations/upgrade.md";
 
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
@@ -35,7 +33,7 @@ pub type Result<T, E = Failure> = std::result::Result<T, E>;
 pub fn unavailable(e: BucketError) -> Failure {
     if let BucketError::Full { .. } = e {
         let next = "add space, or remove older backups with `quorate home backup prune TARGET --keep-days DAYS`";
-        return Failure::new(Exit::Failed, FULL_CODE, e, next);
+        return Failure::new(Exit::Failed, ErrorCode::BackupTargetFull, e, next);
     }
     let next = "remove the cause, and run the command again; it resumes";
     Failure::new(Exit::Unavailable, "backup_target", e, next)
@@ -45,13 +43,13 @@ pub fn damaged(name: &str) -> Failure {
     let what = format!("{name} and its copy are missing, damaged, or not from this home");
     let next = "bring the file back, or restore another backup with --backup (see --list); \
                 if the home's CA was replaced since, give --former-descriptor";
-    Failure::new(Exit::Failed, "backup_damaged", what, next)
+    Failure::new(Exit::Failed, ErrorCode::BackupDamaged, what, next)
 }
 
 pub fn disappeared(name: &str, files: &BackupFiles) -> Failure {
     let what = format!("{name} has disappeared from {} during the backup", files.bucket);
     let next = "check that the target stays mounted and that nothing else removes files; then run the backup again";
-    Failure::new(Exit::Failed, INCOMPLETE_CODE, what, next)
+    Failure::new(Exit::Failed, ErrorCode::BackupIncomplete, what, next)
 }
 
 pub fn decode<T: DeserializeOwned>(file: &[u8]) -> Result<T> {
@@ -81,7 +79,7 @@ pub fn decode_manifest(at_ms: WallMs, payload: Option<Binary>) -> Result<Option<
     };
     refuse_preview(manifest.level).map_err(|why| {
         let what = format!("cannot use backup {at_ms}: {why}");
-        Failure::new(Exit::Failed, PREVIEW_CODE, what, PREVIEW_NEXT_STEP)
+        Failure::new(Exit::Failed, ErrorCode::BackupFormat, what, PREVIEW_NEXT_STEP)
     })?;
     Ok(Some(manifest))
 }
@@ -167,7 +165,7 @@ impl BackupFiles {
         // The next run must not take it for a good file.
         self.bucket.delete(name).await.map_err(unavailable)?;
         let what = format!("{name} in {} differs from what was just written", self.bucket);
-        Err(Failure::new(Exit::Failed, "backup_damaged", what, "check the target's disks"))
+        Err(Failure::new(Exit::Failed, ErrorCode::BackupDamaged, what, "check the target's disks"))
     }
 
     /// Reads an intact copy of a part or index page.

@@ -8,7 +8,7 @@
 //! Each round writes the changed rows, and a manifest that names the last finished full backup and
 //! all changes since its snapshot. Rounds go on during the slow work.
 
-use super::files::{FULL_CODE, INCOMPLETE_CODE, Listing, Result, disappeared};
+use super::files::{Listing, Result, disappeared};
 use super::run::Run;
 use super::target::Target;
 use super::writer::{write_changes, write_full};
@@ -19,6 +19,7 @@ use futures::future::try_join;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, Manifest, PartHash, SnapshotRequest};
+use quorate_protocol::code::ErrorCode;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResu
             Ok(run) => {
                 has_begun = true;
                 let Err(failure) = Follower::new(&run).follow(args, &mut verify_all, context).await;
-                if failure.code == FULL_CODE {
+                if failure.code == ErrorCode::BackupTargetFull {
                     retention::make_room(&run, args.keep_days, failure).await?;
                     continue;
                 }
@@ -53,9 +54,9 @@ pub async fn run(url: &str, args: &BackupArgs, context: &Context) -> CommandResu
         };
         // A replaced home counts as unavailable, but waiting does not bring it back.
         let is_temporary = matches!(failure.exit, Exit::Unavailable | Exit::NoQuorum)
-            && failure.code != "home_replaced";
+            && failure.code != ErrorCode::HomeReplaced;
         // At the start, the cause is more likely a wrong setting.
-        if !(is_temporary || failure.code == INCOMPLETE_CODE) || !has_begun {
+        if !(is_temporary || failure.code == ErrorCode::BackupIncomplete) || !has_begun {
             return Err(failure);
         }
         remark(format!("warning: {}; beginning again with a full backup", failure.what));

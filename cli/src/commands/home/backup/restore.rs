@@ -14,6 +14,7 @@ use quorate_net::pki::Descriptor;
 use quorate_protocol::backup::{
     ChatLoss, FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest,
 };
+use quorate_protocol::code::ErrorCode;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -61,7 +62,7 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
         let what = format!("found no such backup in {}/{}", target.bucket, target.folder);
         return Err(Failure::new(
             Exit::Conflict,
-            "not_found",
+            ErrorCode::NotFound,
             what,
             "name the same target as for `quorate home backup`; --list shows its backups",
         ));
@@ -147,7 +148,7 @@ fn incomplete(name: &str) -> Failure {
     let next = "complete the copy, and run the command again; it resumes. \
                 `quorate home backup verify` lists all such files, and --skip-lost restores without them. \
                 If the home's CA was replaced since, give --former-descriptor";
-    Failure::new(Exit::Failed, "backup_incomplete", what, next)
+    Failure::new(Exit::Failed, ErrorCode::BackupIncomplete, what, next)
 }
 
 async fn load(

@@ -1,7 +1,7 @@
 //! Removes old backups, and the files that no remaining backup uses.
 
 use super::check;
-use super::files::{INCOMPLETE_CODE, Result, chunk_hash, stem, unavailable};
+use super::files::{Result, chunk_hash, stem, unavailable};
 use super::run::Run;
 use super::target::Target;
 use crate::commands::Context;
@@ -11,6 +11,7 @@ use hex::FromHex;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, Manifest, PartHash, SnapshotRequest};
+use quorate_protocol::code::ErrorCode;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,7 +37,12 @@ pub async fn run(args: &PruneArgs, context: &Context) -> CommandResult {
     let backups = target.backups().await?;
     let Some(newest) = newest_whole(run, &backups).await? else {
         let what = format!("found no backup in {}/{}", target.bucket, target.folder);
-        return Err(Failure::new(Exit::Conflict, "not_found", what, "check the target's name"));
+        return Err(Failure::new(
+            Exit::Conflict,
+            ErrorCode::NotFound,
+            what,
+            "check the target's name",
+        ));
     };
     let removed = prune(run, backups, &newest, args.keep_days).await?;
     context.done(&serde_json::json!({"backup": newest.at_ms, "backups_removed": removed}), || {
@@ -71,7 +77,7 @@ async fn newest_whole(run: &Run<'_>, backups: &BTreeSet<WallMs>) -> Result<Optio
         format!("{name} of the newest backup is missing or damaged, so no older one is removed");
     Err(Failure::new(
         Exit::Failed,
-        INCOMPLETE_CODE,
+        ErrorCode::BackupIncomplete,
         what,
         "make room for a new backup, and make one with --verify-all",
     ))
@@ -112,7 +118,7 @@ pub async fn prune(
         mark(target, newest.at_ms, &is_in_pass, &mut used).await?;
         for at_ms in kept.iter().filter(|at_ms| **at_ms != newest.at_ms) {
             match mark(target, *at_ms, &is_in_pass, &mut used).await {
-                Err(e) if e.code == "backup_damaged" => {
+                Err(e) if e.code == ErrorCode::BackupDamaged => {
                     remark(format!("warning: cannot verify backup {at_ms}: {}", e.what));
                     // It may need any file. A name in the future must not stop the cleanup for ever.
                     if *at_ms < newest.at_ms {

@@ -1,12 +1,13 @@
 //! One run of a command that changes the target. A home permits one at a time.
 
-use super::files::{COPIES, PREVIEW_CODE, Result};
+use super::files::{COPIES, Result};
 use super::target::Target;
 use crate::output::time;
 use parking_lot::Mutex;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, BackupRequest, Binary, Manifest, SnapshotRequest};
+use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ impl<'a> Run<'a> {
         let previous = match backups.last() {
             Some(at_ms) => match target.manifest(*at_ms).await {
                 // A damaged backup must not prevent the next one.
-                Err(e) if e.code != PREVIEW_CODE && e.exit == Exit::Failed => None,
+                Err(e) if e.code != ErrorCode::BackupFormat && e.exit == Exit::Failed => None,
                 manifest => Some(manifest?),
             },
             None => None,

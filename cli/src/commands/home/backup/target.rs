@@ -9,6 +9,7 @@ use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
     BackupRequest, Binary, ChunkName, FormerDescriptors, Manifest, RestoreRequest, SnapshotRequest,
 };
+use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -44,7 +45,7 @@ impl Target {
     pub async fn ask<T: DeserializeOwned>(&self, request: BackupRequest) -> Result<T> {
         let reply = self.send(request).await.map_err(|e| match Failure::from(e) {
             // The home's own advice is about idempotency keys, which operators do not have.
-            e if e.code == "unavailable" => {
+            e if e.code == ErrorCode::Unavailable => {
                 Failure { next: "run the command again; it resumes".into(), ..e }
             }
             e => e,

@@ -15,6 +15,7 @@ use quorate_protocol::backup::{
     BackupRequest, Binary, ChunkName, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
     SnapshotRows,
 };
+use quorate_protocol::code::ErrorCode;
 use std::collections::BTreeSet;
 
 #[derive(Default, serde::Serialize)]
@@ -160,7 +161,7 @@ impl Writer<'_> {
             return self.remove_marker(&marker).await;
         }
         let file = match target.send(BackupRequest::Chunk(chunk)).await {
-            Err(ClientError::Problem(problem)) if problem.code == "not_found" => {
+            Err(ClientError::Problem(problem)) if problem.code == ErrorCode::NotFound => {
                 let object = format!("{} in chat {}", chunk.blob, chunk.chat);
                 self.counts.lock().incomplete_objects.insert(object);
                 None

@@ -54,7 +54,7 @@ impl Run<'_> {
             Err(IdentityRefusal::SequenceError(SequenceError::Behind { have, got })) => {
                 return Ok(behind(draft, Some(have), got));
             }
-            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
+            Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
         let chain = ChainId::Account(account);
         let position = self.store_account(&history)?;

@@ -25,6 +25,7 @@ use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
 use quorate_log::DisclosedKind;
+use quorate_protocol::code::StatementCode;
 
 const NO_DEPLOYMENT: &str = "cannot verify statements: the state machine has no deployment id";
 
@@ -157,7 +158,7 @@ impl Run<'_> {
             match &next {
                 Ok(_) | Err(MembershipRefusal::SequenceError(SequenceError::Fork { .. })) => {
                     if let Some(reason) = self.unvouched_refusal((c, s), draft.time_ms())? {
-                        return Ok(draft.refuse(reason));
+                        return Ok(draft.refuse_statement(StatementCode::Unvouched, reason));
                     }
                 }
                 Err(_) => self.remember_refusal(&deployment, &row.head.head, (c, s))?,
@@ -168,7 +169,7 @@ impl Run<'_> {
             Err(ref e @ MembershipRefusal::SequenceError(ref how)) => {
                 return self.misplaced(draft, chat, c, how, format!("{}: {e}", e.code()));
             }
-            Err(e) => return Ok(draft.refuse(format!("{}: {e}", e.code()))),
+            Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
         self.save_undo(&delta)?;
         memberships::keep_former_writers(self.kv, &delta)?;

@@ -66,9 +66,7 @@ impl Run<'_> {
         } else {
             return Ok(None);
         };
-        Ok(Some(format!(
-            "unvouched: a peer's statement {why}; it counts once a blocking set has it"
-        )))
+        Ok(Some(format!("a peer's statement {why}; it counts once a blocking set has it")))
     }
 
     /// Returns the hashes of the chat's remembered statements, newest first.

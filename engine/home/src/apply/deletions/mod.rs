@@ -25,6 +25,7 @@ use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
+use quorate_protocol::code::StatementCode;
 
 /// A statement that its signer may carry out in the present state.
 pub(super) struct Checked {
@@ -53,7 +54,7 @@ pub(super) fn id_of(mandate: &Mandate) -> DeletionId {
 }
 
 fn refused(why: MandateRefusal) -> Reply {
-    Reply::refused(why.code(), why.text(), None)
+    Reply::refused(why.code().into(), why.text(), None)
 }
 
 fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
@@ -71,7 +72,11 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
         return Ok(Reply::DeletionRecorded { at_ms: row.at_ms, repeated: true });
     }
     if d.what == DeletionScope::Former {
-        return Ok(Reply::refused("form", "send a statement `former` with its edit", None));
+        return Ok(Reply::refused(
+            StatementCode::Form,
+            "send a statement `former` with its edit",
+            None,
+        ));
     }
     match check(cx, c)? {
         Ok(checked) => pending::admit(cx, checked, c.now),
@@ -113,7 +118,7 @@ pub(super) fn check_former(
     let target = (chat, account, DeletionScope::Former, &[message][..]);
     if is_used || (d.chat, d.account, d.what, &d.messages[..]) != target {
         let why = "an edit needs a new statement `former` that names only the edited message";
-        return Ok(Err(Reply::refused("form", why, None)));
+        return Ok(Err(Reply::refused(StatementCode::Form, why, None)));
     }
     Ok(Ok(checked))
 }
@@ -154,7 +159,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     if d.at_ms < cx.meta.backup.restored_ms {
         let why =
             "the statement is dated before the home's restore; check your clock, and sign it again";
-        return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code(), why, None)));
+        return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code().into(), why, None)));
     }
     let member = read::member(cx.kv, &d.chat, &d.account)?.map_or(MemberStanding::NotMember, |m| {
         MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
@@ -169,7 +174,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     if d.what == DeletionScope::Clear && has_key_before(cx.kv, &d.chat, joined)? {
         let why = "the chat has history from before your membership; ask an admin who can read it \
                    to clear the chat, or delete a range of messages";
-        return Ok(Err(Reply::refused(before_membership.code(), why, None)));
+        return Ok(Err(Reply::refused(before_membership.code().into(), why, None)));
     }
     // An author may have written a message during an earlier membership.
     let is_limited = !d.what.ends_epochs() && d.what != DeletionScope::Own;
@@ -178,14 +183,17 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     }
     let (code, why) = match plan::plan(cx.kv, &d.into())? {
         Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),
-        Err(why @ PlanError::TooLarge) => ("too_large", why.to_string()),
+        Err(why @ PlanError::TooLarge) => (StatementCode::TooLarge, why.to_string()),
         Ok(plan) if d.what == DeletionScope::Own && plan.foreign > 0 => {
             return Ok(Err(refused(MandateRefusal::RoleMissing)));
         }
         Ok(plan) if plan.epochs.iter().eq(&d.epochs) => return Ok(Ok(Checked { mandate, plan })),
         Ok(plan) => {
             let epochs = Vec::from_iter(plan.epochs.iter().map(EpochNo::to_string)).join(", ");
-            ("epochs", format!("the statement must name the key epochs [{epochs}]; sign it again"))
+            (
+                StatementCode::Epochs,
+                format!("the statement must name the key epochs [{epochs}]; sign it again"),
+            )
         }
     };
     Ok(Err(Reply::refused(code, why, None)))

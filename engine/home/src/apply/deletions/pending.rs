@@ -25,6 +25,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
 use quorate_authz::standing::Role;
 use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash};
+use quorate_protocol::code::StatementCode;
 
 /// Members among whom the last one to leave looks for another open account.
 const MEMBERS_READ_MAX: usize = 1024;
@@ -36,7 +37,7 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
     let is_required = must_wait(cx.kv, &d.into(), plan, cx.now)?;
     if d.pending != is_required {
         let why = format!("sign the statement again with \"pending\": {is_required}");
-        return Ok(Reply::refused("pending", why, None));
+        return Ok(Reply::refused(StatementCode::Pending, why, None));
     }
     if d.pending
         && let Some(refusal) = check_limits(cx, d)?
@@ -61,7 +62,7 @@ fn check_limits(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
     };
     if found.len() == max {
         let why = format!("{max} such deletions are pending in the chat; cancel some, or wait");
-        return Ok(Some(Reply::refused("too_many_pending", why, None)));
+        return Ok(Some(Reply::refused(StatementCode::TooManyPending, why, None)));
     }
     let mut hides_more = d.what.ends_epochs();
     for id in &d.messages {
@@ -72,7 +73,7 @@ fn check_limits(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
             hides_more || shown_object(cx.kv, &ObjectRef { chat: d.chat, blob })?.is_some();
     }
     let why = "a pending deletion hides all of this already; wait for it, or cancel it first";
-    Ok((!hides_more).then(|| Reply::refused("already_pending", why, None)))
+    Ok((!hides_more).then(|| Reply::refused(StatementCode::AlreadyPending, why, None)))
 }
 
 /// Hides what a statement names, as far as it exists, and removes nothing.
@@ -187,11 +188,14 @@ pub(super) fn cancel(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply
     let (code, why) = if cx.chat(&s.chat)?.is_none() {
         return Ok(Reply::NotFound);
     } else if !may_cancel(cx.kv, &s.chat, &s.account, signed_ms)? {
-        ("role_missing", "only an admin of the chat can cancel a deletion; ask one")
+        (StatementCode::RoleMissing, "only an admin of the chat can cancel a deletion; ask one")
     } else if found.is_none() {
-        ("not_pending", "no such deletion is pending; once its 24 hours are over, it is final")
+        (
+            StatementCode::NotPending,
+            "no such deletion is pending; once its 24 hours are over, it is final",
+        )
     } else if s.at_ms <= signed_ms {
-        ("form", "a cancellation must be dated after its deletion; sign it again")
+        (StatementCode::Form, "a cancellation must be dated after its deletion; sign it again")
     } else {
         return apply_cancellation(cx, &s, &c.statement).map(|()| Reply::Done);
     };

@@ -11,6 +11,7 @@ use crate::deletion::rows::DeletionId;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::StatementHash;
+use quorate_protocol::code::StatementCode;
 
 /// Statements that are kept for one account in one chat.
 const RETRIES_MAX: usize = 8;
@@ -31,14 +32,14 @@ pub(super) fn retry(
     };
     if pending_deletion(cx.kv, &new.chat, hash)?.is_some() {
         let why = "a pending deletion needs no retry, and a cancelled one needs a new deletion";
-        return Ok(Reply::refused("form", why, None));
+        return Ok(Reply::refused(StatementCode::Form, why, None));
     }
     let Deletion { device, at_ms, nonce, .. } = *new;
     let is_same =
         |old: Mandate| *new == Deletion { device, at_ms, nonce, ..old.deletion().clone() };
     if !Mandate::read(&row.statement).is_ok_and(is_same) {
         let why = "the statement must differ from the deletion's only in device, at_ms and nonce";
-        return Ok(Reply::refused("form", why, None));
+        return Ok(Reply::refused(StatementCode::Form, why, None));
     }
     let (chat, account) = (new.chat, new.account);
     table::RETRIED_DELETION.put(cx.kv, (chat, account, at_ms, mandate.id()), &c.statement)?;

@@ -64,7 +64,7 @@ fn cancel_with(s: &mut Scene, (by, key): (u8, u8), id: DeletionId) -> Result<(),
     let command = RecordDeletion { deployment, home, statement, account, device, now: false };
     match s.step(DeletionStep::Cancel(command)) {
         Reply::Done => Ok(()),
-        Reply::Refused(why) => Err(why.code),
+        Reply::Refused(why) => Err(why.code.to_string()),
         other => Err(format!("{other:?}")),
     }
 }

@@ -385,7 +385,7 @@ pub fn outcome(command: &RecordDeletion, reply: Reply) -> Result<DeletionId, Str
             account: command.account,
             hash: StatementHash(command.statement.hash()),
         }),
-        Reply::Refused(why) => Err(why.code),
+        Reply::Refused(why) => Err(why.code.to_string()),
         other => Err(format!("{other:?}")),
     }
 }

@@ -201,7 +201,7 @@ fn clearing_keeps_only_the_profile_and_a_deleted_chat_never_returns() {
         assert_eq!(rows_of(&s, table), 0, "table {}", table.name);
     }
     let again = s.apply(Command::CreateChat(Scene::genesis(ChatKind::Group)));
-    assert!(matches!(again, Reply::Refused(why) if why.code == "chat_deleted"));
+    assert!(matches!(again, Reply::Refused(why) if why.code.to_string() == "chat_deleted"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Message content and its size limits.
 
+use crate::code::ErrorCode;
 use crate::operation::InvalidRequest;
 use quorate_core::types::content::ContentView;
 use serde::Deserialize;
@@ -137,7 +138,7 @@ pub(super) fn check_content(
         return Ok(());
     }
     Err(InvalidRequest {
-        code: "content_too_large",
+        code: ErrorCode::ContentTooLarge,
         detail: format!("{place} is {} bytes of JSON, the limit is {CONTENT_BYTES_MAX}", counter.0),
         next_step: "shorten the message, or keep large media outside of it",
     })

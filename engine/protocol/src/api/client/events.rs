@@ -1,5 +1,6 @@
 //! The events of `GET /v1/events`. They never contain message content.
 
+use crate::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -78,7 +79,8 @@ pub enum Event {
     /// The last event of a stream.
     End {
         /// A stable code for the reason.
-        code: String,
+        #[schema(value_type = String)]
+        code: ErrorCode,
         detail: String,
         next_step: String,
     },

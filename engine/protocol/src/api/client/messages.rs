@@ -6,6 +6,7 @@ use super::content::{
 };
 use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
 use crate::api::registry;
+use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_core::types::{AccountId, ChatId, MessageId};
 use serde::{Deserialize, Serialize};
@@ -120,7 +121,7 @@ impl RequestBody for Append {
             check_content(&format!("messages[{i}].content"), &message.content, bytes)?;
             if let Some(first) = seen.insert(key, i) {
                 return Err(InvalidRequest {
-                    code: "idempotency_key_invalid",
+                    code: ErrorCode::IdempotencyKeyInvalid,
                     detail: format!("messages[{i}] has the idempotency key of messages[{first}]"),
                     next_step: "give every message an idempotency key of its own",
                 });

@@ -2,6 +2,7 @@
 
 use crate::api::registry;
 pub use crate::api::registry::StatementAck;
+use crate::code::StatementCode;
 use crate::operation::RequestBody;
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
 use quorate_core::types::{AccountId, ChatId};
@@ -27,7 +28,8 @@ pub struct StatementAcks {
     /// Custodians that accepted it.
     pub acks: Vec<StatementAck>,
     /// Custodians that refused it, each with code and reason.
-    pub refused: Vec<(String, String, String)>,
+    #[schema(value_type = Vec<(String, String, String)>)]
+    pub refused: Vec<(String, StatementCode, String)>,
     /// Custodians that did not answer in time; they catch up from the others.
     pub unreachable: Vec<String>,
 }

@@ -28,6 +28,7 @@ use quorate_protocol::api::{
     GetDeletionProof, KeyStage, ListDeletions, PlanDeletion, ReportSignature, RetryDeletion,
     ShareStatus, SubmitDeletion,
 };
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ impl LeaderOperation for PlanDeletion {
         let plan = match plan {
             Ok(plan) => plan,
             Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat)),
-            Err(why @ PlanError::TooLarge) => return Err(refused("too_large", why)),
+            Err(why @ PlanError::TooLarge) => return Err(refused(StatementCode::TooLarge, why)),
         };
         // Only `own` reaches the messages that an admin wrote during an earlier membership.
         let needs_own = |joined| plan.foreign == 0 && plan.epochs.range(..joined).next().is_some();
@@ -282,11 +283,11 @@ fn report(cx: &Context, chat: &ChatId, row: &DeletionRow) -> Result<DeletionProo
 }
 
 fn parse(statement: &Envelope) -> Result<Mandate> {
-    Mandate::read(statement).map_err(|why| refused(why.code(), why))
+    Mandate::read(statement).map_err(|why| refused(why.code().into(), why))
 }
 
-fn refused(code: &str, why: impl ToString) -> OperationError {
-    HomeError::Statement { code: code.to_owned(), reason: why.to_string() }.into()
+fn refused(code: StatementCode, why: impl ToString) -> OperationError {
+    HomeError::Statement { code, reason: why.to_string() }.into()
 }
 
 fn nothing_to_delete(chat: &ChatId) -> OperationError {

@@ -62,7 +62,8 @@ impl LeaderOperation for CancelDeletion {
         // The caller may have been removed, so the shard checks its right.
         let who = access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
         access::require_chat(&who.grant, &chat)?;
-        let named = Cancellation::read(&statement).map_err(|why| refused(why.code(), why))?;
+        let named =
+            Cancellation::read(&statement).map_err(|why| refused(why.code().into(), why))?;
         if (named.chat, named.cancels) != (chat, hash) {
             return Err(invalid("the statement cancels another deletion"));
         }

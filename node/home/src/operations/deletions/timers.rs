@@ -17,6 +17,7 @@ use quorate_home::objects::ObjectRef;
 use quorate_protocol::api::timers::{
     ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
 };
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +57,9 @@ impl LeaderOperation for MarkSeen {
         };
         let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
         let ttl_s = download::describe(&leader.data_keys, &who, &of, row).await?.seen_ttl_s;
-        let ttl_s =
-            ttl_s.ok_or_else(|| super::refused("no_timer", "the object has no seen_ttl_s"))?;
+        let ttl_s = ttl_s.ok_or_else(|| {
+            super::refused(StatementCode::NoTimer, "the object has no seen_ttl_s")
+        })?;
         let seen = Command::Timer(TimerStep::Seen { deletion, ttl_s });
         match leader.shard.propose_checked(seen).await? {
             (index, Reply::DeletionRecorded { at_ms, .. }) => {

@@ -238,7 +238,7 @@ impl Scene {
                 other => outcome(other),
             },
             "events" => match client.watch(vec![chat]).next().await {
-                Ok(Event::End { code, .. }) => code,
+                Ok(Event::End { code, .. }) => code.to_string(),
                 other => outcome(other),
             },
             "show_chat" => outcome(client.chat(id, true).await),

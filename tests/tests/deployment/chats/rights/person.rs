@@ -49,7 +49,7 @@ impl Person {
 pub fn outcome<T>(result: Result<T, ClientError>) -> String {
     match result {
         Ok(_) => OK.to_owned(),
-        Err(ClientError::Problem(problem)) => problem.code,
+        Err(ClientError::Problem(problem)) => problem.code.to_string(),
         Err(other) => other.to_string(),
     }
 }

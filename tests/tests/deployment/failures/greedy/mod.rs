@@ -119,7 +119,7 @@ fn grants_are_checked_before_bodies() {
     let client = world.client().with_token(&forged);
     let refused = world.wait(client.append_raw(chat, Bytes::from(vec![b'x'; 4 << 20])));
     assert!(
-        matches!(&refused, Err(ClientError::Problem(p)) if p.code == "grant_signature"),
+        matches!(&refused, Err(ClientError::Problem(p)) if p.code.to_string() == "grant_signature"),
         "{refused:?}"
     );
 }

@@ -1,0 +1,181 @@
+//! The stable codes of refusals and errors, on which programs branch.
+//!
+//! Both enums keep a code that they do not know, so a client copes with a later server.
+
+quorate_core::open_enum! {
+    /// Why a home or a custodian does not accept a signed statement.
+    ///
+    /// The refusals of `quorate-authz` spell their own codes. Those that no code depends on are `Other`.
+    pub enum StatementCode {
+        /// The custodian lacks earlier statements.
+        Behind = "behind",
+        /// Another statement has this number.
+        Fork = "fork",
+        /// Answers every statement of a forked chat, also one that the custodian has.
+        Forked = "forked",
+        /// The statement is accepted, but its restriction lacks cosignatures.
+        Unconfirmed = "unconfirmed",
+        /// Answers the check of a statement that was accepted before.
+        AlreadyApplied = "already_applied",
+        /// The client found that a custodian acknowledged another statement.
+        OtherTip = "other_head",
+
+        // The chat's present state does not allow it.
+        RemovalPending = "removal_pending",
+        NotPending = "not_pending",
+        TooManyPending = "too_many_pending",
+        AlreadyPending = "already_pending",
+        LastMember = "last_member",
+
+        // The signer may not do it.
+        Device = "device",
+        Unsigned = "unsigned",
+        OtherSigner = "other_signer",
+        NotAMember = "not_a_member",
+        Role = "role",
+        Invite = "invite",
+        NotPublic = "not_public",
+        FixedMembers = "fixed_members",
+        EpochNotHeld = "epoch_not_held",
+        NotMember = "not_member",
+        RoleMissing = "role_missing",
+        EpochBeforeMembership = "epoch_before_membership",
+        Signature = "signature",
+
+        // The statement, or the way in which it came, is wrong.
+        BadDate = "bad_date",
+        Epochs = "epochs",
+        Pending = "pending",
+        Sender = "sender",
+        Form = "form",
+        TooLarge = "too_large",
+        NoTimer = "no_timer",
+        ChatDeleted = "chat_deleted",
+        MoveStopped = "move_stopped",
+        Malformed = "malformed",
+        Envelope = "envelope",
+        WrongKind = "wrong_kind",
+        OtherAccount = "other_account",
+        UnknownAuthority = "unknown_authority",
+        ThroughHome = "through_home",
+        AuthorityNotApproved = "authority_not_approved",
+        CustodianNotApproved = "custodian_not_approved",
+        Unvouched = "unvouched",
+        Unreadable = "unreadable",
+        Invalid = "invalid",
+        Refused = "refused",
+    }
+}
+
+quorate_core::open_enum! {
+    /// The code of a [problem](crate::api::Problem), of a stream's end, or of a failed command.
+    pub enum ErrorCode {
+        Unspecified = "",
+
+        // The table of problems in `quorate-http` gives these their status and advice.
+        Invalid = "invalid",
+        PathInvalid = "path_invalid",
+        QueryInvalid = "query_invalid",
+        JsonInvalid = "json_invalid",
+        BodyInvalid = "body_invalid",
+        BodyCutShort = "body_cut_short",
+        RequestIdInvalid = "request_id_invalid",
+        RouteUnknown = "route_unknown",
+        MethodNotAllowed = "method_not_allowed",
+        BodyTimeout = "body_timeout",
+        BodyTooLarge = "body_too_large",
+        NotJson = "not_json",
+        Internal = "internal",
+        Overloaded = "overloaded",
+        Unavailable = "unavailable",
+        HomeReplaced = "home_replaced",
+        HomeIsDrill = "home_is_drill",
+        NotLeader = "not_leader",
+        Timeout = "timeout",
+        GrantMissing = "grant_missing",
+        GrantMalformed = "grant_malformed",
+        GrantSecret = "grant_secret",
+        SessionUnknown = "session_unknown",
+        SessionMalformed = "session_malformed",
+        SessionElsewhere = "session_elsewhere",
+        EventIdInvalid = "event_id_invalid",
+        IfMatchInvalid = "if_match_invalid",
+        NotFound = "not_found",
+        UploadIncomplete = "upload_incomplete",
+        UploadComplete = "upload_complete",
+        UploadDeleted = "upload_deleted",
+        RevisionMismatch = "revision_mismatch",
+        ContentTooLarge = "content_too_large",
+        RangeUnsatisfiable = "range_unsatisfiable",
+        IdempotencyMismatch = "idempotency_mismatch",
+        IfMatchMissing = "if_match_missing",
+        UploadsInProgress = "uploads_in_progress",
+        Corrupt = "corrupt",
+        DiskFull = "disk_full",
+        AccountBudget = "account_budget",
+        CustodianBudget = "custodian_budget",
+        QuorumRefused = "quorum_refused",
+        QuorumUnreachable = "quorum_unreachable",
+        NotOperator = "not_operator",
+        NotHere = "not_here",
+        Refused = "refused",
+        NoQuorum = "no_quorum",
+        NotAuthority = "not_authority",
+        AuditorRequired = "auditor_required",
+        LogSignature = "log_signature",
+        LogUnknown = "log_unknown",
+        TileUnknown = "tile_unknown",
+        AuditRefused = "audit_refused",
+        EntriesPruned = "entries_pruned",
+        NotConsistent = "not_consistent",
+        NotLive = "not_live",
+        NoStateHash = "no_state_hash",
+
+        // Refused requests and grants, and ends of event streams.
+        GrantSignature = "grant_signature",
+        GrantNotYet = "grant_not_yet",
+        GrantExpired = "grant_expired",
+        GrantIdReused = "grant_id_reused",
+        GrantCeilingSpent = "grant_ceiling_spent",
+        GrantOtherDeployment = "grant_other_deployment",
+        GrantOtherHome = "grant_other_home",
+        GrantAction = "grant_action",
+        GrantChat = "grant_chat",
+        GrantEpoch = "grant_epoch",
+        IdempotencyKeyInvalid = "idempotency_key_invalid",
+        NotMember = "not_member",
+        ChatUnknown = "chat_unknown",
+        Closing = "closing",
+        Unread = "unread",
+
+        // Failures that a client finds itself.
+        File = "file",
+        LevelNotReached = "level_not_reached",
+        Chain = "chain",
+        Bundle = "bundle",
+        Result = "result",
+        BackupDamaged = "backup_damaged",
+        BackupFormat = "backup_format",
+        BackupIncomplete = "backup_incomplete",
+        BackupTargetFull = "backup_target_full",
+    }
+    /// A home refused a statement.
+    Statement(StatementCode) after "statement_"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::codec;
+
+    #[test]
+    fn known_and_unknown_codes_keep_their_text() {
+        assert_eq!(ErrorCode::from("statement_fork"), ErrorCode::Statement(StatementCode::Fork));
+        assert!(matches!(ErrorCode::from("of_next_year"), ErrorCode::Other(_)));
+        for text in ["not_found", "statement_fork", "of_next_year", "statement_of_next_year", ""] {
+            let code: ErrorCode = serde_json::from_value(text.into()).unwrap();
+            assert_eq!(serde_json::to_value(&code).unwrap(), text);
+            assert_eq!(codec::encode(1, &code), codec::encode(1, &text));
+        }
+    }
+}
