@@ -7,6 +7,7 @@
 
 use super::ENTRY_BYTES_MAX;
 use super::merkle::Hash;
+use crate::LoggedName;
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::{GrantRefusal, MandateRefusal};
@@ -356,7 +357,7 @@ pub struct Entry {
     pub order: Option<OrderId>,
     /// Names of the actions that were proposed, decided or executed.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub acts: Vec<String>,
+    pub acts: Vec<LoggedName>,
     /// Commitments to chat ids.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub chats: Vec<HexBytes<32>>,
@@ -369,7 +370,7 @@ pub struct Entry {
     pub number: Option<u64>,
     /// The name of the statement's change.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub change: Option<String>,
+    pub change: Option<LoggedName>,
     /// Commitments to account ids.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub accounts: Vec<HexBytes<32>>,

@@ -18,6 +18,7 @@
 mod entry;
 mod log;
 mod merkle;
+mod name;
 mod proof;
 pub mod publish;
 
@@ -30,6 +31,7 @@ pub use log::{
     erase_openings, openings, prune,
 };
 pub use merkle::{CompactRange, Hash, empty_root, leaf_hash, node_hash};
+pub use name::LoggedName;
 pub use proof::{
     NodeSource, ProofError, consistency_proof, inclusion_proof, root_at, verify_consistency,
     verify_inclusion,

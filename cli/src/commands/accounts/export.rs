@@ -19,7 +19,7 @@ use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, PublicKey};
 use quorate_net::pki::files::make_dir;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
-use quorate_protocol::api::{ChainQuery, Chat, GetAccountChain, Member};
+use quorate_protocol::api::{ChainQuery, Chat, ChatKindName, GetAccountChain, Member};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
 use serde::de::DeserializeOwned;
@@ -206,7 +206,7 @@ async fn write_chat(
     let own = client.signer().map(|signer| signer.account().to_string());
     // Members are listed in order of id, so the list starts just before the account.
     let before = own.as_ref().map(|id| format!("{id:.32}{:032}", 0));
-    let is_dialogue = chat.kind == "dialogue";
+    let is_dialogue = chat.kind == ChatKindName::Dialogue;
     for member in
         client.members(&chat.id, before.as_deref().filter(|_| !is_dialogue), PAGE).await?.members
     {

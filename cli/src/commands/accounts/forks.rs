@@ -1,7 +1,8 @@
 //! Tells the owner of an account about its forks.
 
 use quorate_client::accounts::registry::AccountViews;
-use quorate_protocol::api::registry::AccountFork;
+use quorate_log::LoggedName;
+use quorate_protocol::api::registry::{AccountFork, ForkStatusName};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) fn describe(views: &AccountViews) -> String {
     let mut lines = String::new();
     for ForkReport { statement, custodians } in reports(views) {
         // The list of devices shows all that such a statement did, and a thief can leave many.
-        if statement.change == "revoke" && statement.status == "merged" {
+        if statement.change == LoggedName::Revoke && statement.status == ForkStatusName::Merged {
             continue;
         }
         lines += &format!("\n  {} at {}: {statement}", statement.status, custodians.join(", "));

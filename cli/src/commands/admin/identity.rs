@@ -314,14 +314,17 @@ fn confirmed(
     statement: &Envelope,
     acks: &StatementAcks,
 ) -> Result<Vec<String>, Failure> {
-    let (number, change) = match statement.read("account statement").map_err(failed)? {
-        AccountPayload::Genesis(_) => (0, "genesis"),
-        AccountPayload::Statement(s) => (s.number, s.change.name()),
-    };
+    let (number, change, gives_access) =
+        match statement.read("account statement").map_err(failed)? {
+            AccountPayload::Genesis(_) => (0, "genesis", true),
+            AccountPayload::Statement(s) => {
+                (s.number, s.change.name(), !matches!(s.change, AccountChange::Revoke { .. }))
+            }
+        };
     if trusted.is_some() || acks.acks.is_empty() {
         let tip = (number, StatementHash(statement.hash()));
         let acceptance = trusted.unwrap_or_default().judge(ChainId::Account(account), tip, acks);
-        acceptance.require_done(change, change != "revoke")?;
+        acceptance.require_done(change, gives_access)?;
     }
     Ok(acks.acks.iter().map(|a| a.custodian.clone()).collect())
 }

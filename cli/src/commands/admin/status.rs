@@ -6,7 +6,7 @@ use crate::output::{remark, table, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_protocol::api::{Availability, ClusterStatus, NodeStatus, Status};
+use quorate_protocol::api::{Availability, ClusterRoleName, ClusterStatus, NodeStatus, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -151,7 +151,9 @@ fn text(s: &Status, workers: WorkersArg, now: u64) -> String {
     lines.push(format!("feature levels: {}", Vec::from_iter(levels).join(", ")));
     let backup = s.backup_age_ms.map_or_else(|| "none".into(), |ms| format!("{} old", span(ms)));
     lines.push(format!("newest backup: {backup}"));
-    lines.extend(s.clusters.iter().filter(|c| c.role == "custodian").flat_map(programs));
+    lines.extend(
+        s.clusters.iter().filter(|c| c.role == ClusterRoleName::Custodian).flat_map(programs),
+    );
     let nodes = s.clusters.iter().flat_map(|c| &c.nodes);
     lines.extend(workers.text(nodes.map(|n| (n.id, &n.workers[..]))));
     lines.extend(s.warnings.iter().map(|warning| format!("warning: {warning}")));

@@ -5,6 +5,7 @@ use crate::commands::entity::warn_skipped;
 use crate::commands::operator::{self, Outcome};
 use crate::output::{remark, table, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_net::config::ClusterRole;
 use quorate_net::pki::bundle::{Bundle, Change, Contents, Member};
 use quorate_net::pki::files::{self, Access};
 use quorate_net::pki::{Descriptor, Entity, ca};
@@ -138,7 +139,7 @@ fn accepted(dir: &Path) -> Result<Bundle, Failure> {
 fn accept(own: &Entity, draft: Contents) -> Result<(), Failure> {
     let before = own.accepted().map(|bundle| bundle.members.clone()).unwrap_or_default();
     for (name, member) in before.iter().filter(|(name, _)| !draft.members.contains_key(*name)) {
-        if member.descriptor.role.to_string() == "custodian" {
+        if member.descriptor.role == ClusterRole::Custodian {
             remark(format!(
                 "warning: home nodes do not start while their policy.toml names {name}; \
                  if its shares have not moved, trust it again"

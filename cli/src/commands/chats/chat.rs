@@ -165,7 +165,7 @@ async fn list(
                 title.unwrap_or_default().chars().take(80).collect::<String>().replace('\n', " ");
             [
                 c.id.clone(),
-                c.kind.clone(),
+                c.kind.to_string(),
                 time(c.created_ms),
                 messages,
                 epochs,

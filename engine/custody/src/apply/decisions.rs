@@ -8,8 +8,7 @@ use crate::command::reply::Effect;
 use crate::command::trust::RecoverOfficers;
 use crate::state::budget::ORDER_BUDGET;
 use crate::state::chains::custodians;
-use crate::state::view;
-use crate::state::{memberships, tables};
+use crate::state::{memberships, tables, view};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, PROPOSALS_OPEN_MAX,
@@ -19,7 +18,7 @@ use quorate_authz::officers::{
 use quorate_authz::orders::{self, OrderScope};
 use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
-use quorate_log::{DisclosedKind, HexBytes};
+use quorate_log::{DisclosedKind, HexBytes, LoggedName};
 use std::collections::BTreeSet;
 
 /// Ends a statement early. A refusal is logged; a store error stops the node.
@@ -137,7 +136,8 @@ impl<'a> Run<'a> {
         let others = custodians(self.kv)?.map(|row| row.others).unwrap_or_default();
         let endorsers =
             others.iter().filter(|(id, other)| c.endorsed_by.get(id) == Some(&other.identity.0));
-        draft.entry.acts = endorsers.map(|(id, _)| format!("endorsed_by:{id}")).collect();
+        draft.entry.acts =
+            endorsers.map(|(id, _)| format!("endorsed_by:{id}").as_str().into()).collect();
         let (have, of, needed) = (draft.entry.acts.len(), others.len(), others.len() / 2 + 1);
         if have < needed {
             return Err(impossible(format!(
@@ -277,16 +277,16 @@ impl<'a> Run<'a> {
             effect = conclude(draft, result)?;
             let (outcome, name) = match effect {
                 Effect::Refused { .. } | Effect::OverBudget { .. } => {
-                    (ProposalOutcome::Failed, "failed")
+                    (ProposalOutcome::Failed, "failed".into())
                 }
-                Effect::Waits { .. } => (ProposalOutcome::Decided, "decided"),
-                _ => (ProposalOutcome::Carried, "carried"),
+                Effect::Waits { .. } => (ProposalOutcome::Decided, LoggedName::Decided),
+                _ => (ProposalOutcome::Carried, LoggedName::Carried),
             };
             if outcome != ProposalOutcome::Failed {
                 tables::DECIDED.insert(self.kv, (draft.time_ms(), id))?;
             }
             state.outcome = outcome;
-            draft.entry.acts.push(name.into());
+            draft.entry.acts.push(name);
         }
         if state.outcome == ProposalOutcome::Open {
             tables::PROPOSAL_OPEN.insert(self.kv, (state.expires_ms, id))?;

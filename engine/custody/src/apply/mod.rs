@@ -176,7 +176,7 @@ impl Draft<'_> {
 
     fn link(&mut self, number: u64, change: &str) {
         self.entry.number = Some(number);
-        self.entry.change = Some(change.to_owned());
+        self.entry.change = Some(change.into());
     }
 
     fn key(&mut self, chat: &ChatId, key: KeyId, outcome: KeyOutcome, version: Option<u32>) {

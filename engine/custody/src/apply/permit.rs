@@ -30,11 +30,11 @@ fn record_subject(draft: &mut Draft<'_>, act: &Action) {
     match act {
         Action::Thaw { scope } => record_scope(draft, &freeze_scope(scope)),
         Action::Hold { chat } | Action::EndHold { chat } => {
-            draft.entry.change = Some(act.name().to_owned());
+            draft.entry.change = Some(act.name().into());
             draft.chat(chat);
         }
         Action::CancelErasures { scope } => {
-            draft.entry.change = Some(act.name().to_owned());
+            draft.entry.change = Some(act.name().into());
             match scope {
                 ErasureScope::Home(home) => draft.entry.home = Some(home.clone()),
                 ErasureScope::Chat(chat) => _ = draft.chat(chat),

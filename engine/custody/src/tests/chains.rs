@@ -165,7 +165,7 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     assert_eq!(w.b.effect(of_chat(add.clone(), Source::Client)), taken);
     let entry = w.b.last_entry();
     assert_eq!((entry.kind, entry.done), (EntryKind::ChatStatement, true));
-    assert_eq!((entry.number, entry.change.as_deref()), (Some(1), Some("add")));
+    assert_eq!((entry.number, entry.change.clone()), (Some(1), Some("add".into())));
     assert_eq!((entry.accounts.len(), entry.devices.len(), entry.chats.len()), (2, 1, 1));
     let json = quorate_log::entry_bytes(&w.b.kv, entry.index).unwrap().unwrap();
     let json = String::from_utf8(json).unwrap();

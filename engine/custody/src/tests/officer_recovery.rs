@@ -48,7 +48,7 @@ fn officers_are_replaced_only_with_a_majority_of_the_other_custodians() {
     b.effect(recover(appointment(1), &NEW, &BOTH));
     let entry = b.last_entry();
     assert_eq!((entry.kind, entry.done), (quorate_log::EntryKind::OfficerRecovery, true));
-    assert_eq!(entry.acts, ["endorsed_by:br", "endorsed_by:is"]);
+    assert_eq!(entry.acts, ["endorsed_by:br", "endorsed_by:is"].map(quorate_log::LoggedName::from));
     assert_eq!(entry.statement.unwrap().0, appointment(1).hash());
     assert_eq!(waiting(&b.kv).unwrap(), [], "the old officers' thaw is cancelled");
     assert!(refused(&b.effect(recover(appointment(1), &NEW, &BOTH))).contains("version 2"));

@@ -87,7 +87,7 @@ fn afterwards_only_a_quorum_thaws_shreds_and_approves() {
     assert!(refused(&b.effect(say(subject, Verdict::Approve, 7))).contains("no officer"));
     assert!(carried(&b.effect(say(subject, Verdict::Approve, 2))));
     let entry = b.last_entry();
-    assert_eq!(entry.acts, ["approve", "carried"]);
+    assert_eq!(entry.acts, ["approve", "carried"].map(quorate_log::LoggedName::from));
     assert_eq!(entry.officer, Some(kit::id(2)));
     assert!(proposals_open(&b.kv, T0).unwrap().is_empty());
     assert_eq!(results(&b.effect(release(2, vec![key_ref(1, 1)]))), [Ok(5)]);

@@ -79,7 +79,7 @@ fn a_thaw_waits_for_both_others_and_a_freeze_for_nobody() {
     waits(&b.effect(thaw(FreezeScope::All)));
     let entry = b.last_entry();
     assert_eq!((entry.kind, entry.done), (EntryKind::OfficerProposal, true));
-    assert_eq!(entry.acts, ["thaw", "decided"]);
+    assert_eq!(entry.acts, ["thaw", "decided"].map(quorate_log::LoggedName::from));
     assert_eq!(released(&mut b, 2), [Err(Refusal::Frozen)]);
     // A second proposal waits, too.
     waits(&b.effect(thaw(FreezeScope::All)));
@@ -185,7 +185,7 @@ fn what_officers_permit_waits_and_what_they_forbid_does_not() {
     for (n, act) in permits.into_iter().enumerate() {
         let effect = b.effect(submit_signed(signed_statement(n as u64, act, &[1, 2])));
         waits(&effect);
-        assert_eq!(b.last_entry().acts.last().unwrap(), "decided");
+        assert_eq!(b.last_entry().acts.last().unwrap().to_string(), "decided");
     }
     let joins = signed_statement(10, Action::AddOfficer { officer }, &[1, 2, 4]);
     let proposed = ProposalId(joins.hash());

@@ -143,7 +143,7 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     assert!(matches!(unknown, Effect::Refused { .. }));
     assert_eq!(b.effect(accept(&new, "is")), Effect::Done);
     let entry = b.last_entry();
-    assert_eq!(entry.acts, ["accept_head", "carried"]);
+    assert_eq!(entry.acts, ["accept_head", "carried"].map(quorate_log::LoggedName::from));
     assert_eq!(entry.head.unwrap().size, 6);
     assert_eq!(b.effect(accept(&new, "is")), Effect::Unchanged);
     let grown = history(1, &forks, 8);

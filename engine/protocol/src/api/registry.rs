@@ -4,6 +4,7 @@ use crate::peer::SignedTip;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
 use quorate_core::types::DeviceId;
+use quorate_log::LoggedName;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -156,16 +157,27 @@ pub struct AccountFork {
     /// Its hash, hex.
     pub hash: String,
     /// The name of its change, such as `revoke`.
-    pub change: String,
+    #[schema(value_type = String)]
+    pub change: LoggedName,
     /// The device that it is about, hex.
     pub device: Option<String>,
     /// `merged` by rule, still `disputed`, or `discarded` by officers.
-    pub status: String,
+    #[schema(value_type = String)]
+    pub status: ForkStatusName,
+}
+
+quorate_core::open_enum! {
+    /// A [`ForkStatus`] in the API.
+    pub enum ForkStatusName {
+        Discarded = "discarded",
+        Disputed = "disputed",
+        Merged = "merged",
+    }
 }
 
 impl AccountFork {
     pub fn is_disputed(&self) -> bool {
-        self.status == <&str>::from(ForkStatus::Disputed)
+        self.status == ForkStatusName::Disputed
     }
 }
 
@@ -176,7 +188,11 @@ impl From<&ForkedStatement> for AccountFork {
             hash: s.hash.to_string(),
             change: s.change.name().into(),
             device: s.change.device().map(|device| device.to_string()),
-            status: <&str>::from(s.status).into(),
+            status: match s.status {
+                ForkStatus::Merged => ForkStatusName::Merged,
+                ForkStatus::Disputed => ForkStatusName::Disputed,
+                ForkStatus::Discarded => ForkStatusName::Discarded,
+            },
         }
     }
 }

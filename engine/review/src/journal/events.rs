@@ -9,7 +9,7 @@ use crate::input::Files;
 use crate::lifecycle::{FindingState, TrackedFinding};
 use crate::words::one_line;
 use quorate_core::types::WallMs;
-use quorate_log::{Entry, EntryKind};
+use quorate_log::{Entry, EntryKind, LoggedName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,8 +75,8 @@ fn is_sensitive(entry: &Entry) -> bool {
         K::AccountStatement => {
             entry.done
                 && matches!(
-                    entry.change.as_deref(),
-                    Some("recover_begin" | "recover_finish" | "veto")
+                    entry.change,
+                    Some(LoggedName::RecoverBegin | LoggedName::RecoverFinish | LoggedName::Veto)
                 )
         }
         _ => true,

@@ -7,7 +7,7 @@ use crate::replay::governance::{completes_quorum, verified};
 use crate::words::{counted, one_line};
 use quorate_authz::officers::{Action, OfficerKey, Statement};
 use quorate_core::types::DeploymentId;
-use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyOutcome, Subject};
+use quorate_log::{DisclosedField, Entry, EntryKind, Hash, KeyOutcome, LoggedName, Subject};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -151,25 +151,29 @@ impl Narrator {
             (self.named("device", fields.device(0)), self.named("account", fields.account(1)));
         match (
             entry.kind == EntryKind::ChatStatement,
-            entry.change.as_deref().unwrap_or("unreadable"),
+            entry.change.clone().unwrap_or_else(|| "unreadable".into()),
         ) {
-            (false, "genesis") => format!("enrolled with {device}"),
-            (false, "add_device") => format!("added {device}"),
-            (false, "renew") => format!("renewed {device}"),
-            (false, "revoke") => format!("revoked {device}"),
-            (false, "recover_begin") => format!("is being recovered for {device}"),
-            (false, "recover_finish") => format!("was recovered for {device}"),
-            (false, "close") => "was closed by its owner".into(),
-            (false, "veto") => "stopped its recovery".into(),
-            (false, change) => format!("changed its settings: {}", change.replace('_', " ")),
-            (true, "genesis") if entry.accounts.len() > 1 => format!("created {chat} with {other}"),
-            (true, "genesis") => format!("created {chat}"),
-            (true, "join") => format!("joined {chat}"),
-            (true, "leave") => format!("left {chat}"),
-            (true, "add") => format!("added {other} to {chat}"),
-            (true, "remove") => format!("removed {other} from {chat}"),
-            (true, "set_role") => format!("changed the role of {other} in {chat}"),
-            (true, change) => format!("changed {chat}: {}", change.replace('_', " ")),
+            (false, LoggedName::Genesis) => format!("enrolled with {device}"),
+            (false, LoggedName::AddDevice) => format!("added {device}"),
+            (false, LoggedName::Renew) => format!("renewed {device}"),
+            (false, LoggedName::Revoke) => format!("revoked {device}"),
+            (false, LoggedName::RecoverBegin) => format!("is being recovered for {device}"),
+            (false, LoggedName::RecoverFinish) => format!("was recovered for {device}"),
+            (false, LoggedName::Close) => "was closed by its owner".into(),
+            (false, LoggedName::Veto) => "stopped its recovery".into(),
+            (false, change) => {
+                format!("changed its settings: {}", change.to_string().replace('_', " "))
+            }
+            (true, LoggedName::Genesis) if entry.accounts.len() > 1 => {
+                format!("created {chat} with {other}")
+            }
+            (true, LoggedName::Genesis) => format!("created {chat}"),
+            (true, LoggedName::Join) => format!("joined {chat}"),
+            (true, LoggedName::Leave) => format!("left {chat}"),
+            (true, LoggedName::Add) => format!("added {other} to {chat}"),
+            (true, LoggedName::Remove) => format!("removed {other} from {chat}"),
+            (true, LoggedName::SetRole) => format!("changed the role of {other} in {chat}"),
+            (true, change) => format!("changed {chat}: {}", change.to_string().replace('_', " ")),
         }
     }
 
@@ -190,7 +194,7 @@ impl Narrator {
     }
 
     fn officers(&mut self, entry: &Entry, chats: &str) -> String {
-        let act = entry.acts.first().map_or("", String::as_str);
+        let act = entry.acts.first();
         let proposed = match verified(entry, &self.deployment).ok().flatten() {
             Some((Statement::Bootstrap(new), _)) => {
                 self.admitted
@@ -208,15 +212,15 @@ impl Narrator {
                 self.admitted.describe(&proposal.act)
             }
             _ if entry.officer.is_none() => return "received a statement of officers".into(),
-            _ => act.replace('_', " "),
+            _ => act.map(LoggedName::to_string).unwrap_or_default().replace('_', " "),
         };
         let keys = entry.signatures.iter().filter_map(|(key, _)| key.parse::<OfficerKey>().ok());
         let ids = keys.map(|key| key.id()).chain(entry.officer);
         let by = list(ids.map(|id| self.admitted.officer(&id)).collect::<BTreeSet<_>>());
         let verb = match act {
-            "approve" => "approved",
-            "reject" => "rejected",
-            "withdraw" => "withdrew",
+            Some(LoggedName::Approve) => "approved",
+            Some(LoggedName::Reject) => "rejected",
+            Some(LoggedName::Withdraw) => "withdrew",
             _ => {
                 self.proposals.extend(entry.proposal.map(|id| (id.0, proposed)));
                 "signed"

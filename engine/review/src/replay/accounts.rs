@@ -6,13 +6,13 @@
 use super::disclosed_fields::DisclosedFields;
 use quorate_authz::identity::{INACTIVITY_MONTHS, absence_ms};
 use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
-use quorate_log::{Entry, EntryKind};
+use quorate_log::{Entry, EntryKind, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     /// The account statements seen so far. Repeated statements are logged but have no effect.
-    accounts: BTreeSet<(AccountId, u64, String, Option<DeviceId>)>,
+    accounts: BTreeSet<(AccountId, u64, LoggedName, Option<DeviceId>)>,
     /// The last statement number of each chat.
     chats: BTreeMap<ChatId, u64>,
     /// `false` means revoked.
@@ -59,7 +59,7 @@ impl Accounts {
 
     /// Applies an accepted statement, and returns whether it was new.
     pub(super) fn statement(&mut self, entry: &Entry, fields: &DisclosedFields) -> bool {
-        let (Some(number), Some(change)) = (entry.number, entry.change.as_deref()) else {
+        let (Some(number), Some(change)) = (entry.number, &entry.change) else {
             return false;
         };
         match entry.kind {
@@ -72,7 +72,7 @@ impl Accounts {
         &mut self,
         at_ms: WallMs,
         number: u64,
-        change: &str,
+        change: &LoggedName,
         fields: &DisclosedFields,
     ) -> bool {
         let Some(account) = fields.account(0) else {
@@ -80,20 +80,23 @@ impl Accounts {
             return false;
         };
         // After a fork, numbers repeat or skip, and a statement of any branch can count.
-        let is_new = self.accounts.insert((account, number, change.to_owned(), fields.device(0)));
-        if is_new && change != "revoke" {
+        let is_new = self.accounts.insert((account, number, change.clone(), fields.device(0)));
+        if is_new && *change != LoggedName::Revoke {
             let activity = self.activity.entry(account).or_default();
             activity.seen_ms = at_ms;
-            activity.chose_period |= change == "set_inactivity";
-            activity.signed_closing |= change == "close";
+            activity.chose_period |= *change == LoggedName::SetInactivity;
+            activity.signed_closing |= *change == LoggedName::Close;
         }
-        if is_new && change == "close" {
+        if is_new && *change == LoggedName::Close {
             let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
             self.devices.range_mut(all).for_each(|(_, live)| *live = false);
         }
         let live = match change {
-            "genesis" | "add_device" | "renew" | "recover_finish" => true,
-            "revoke" => false,
+            LoggedName::Genesis
+            | LoggedName::AddDevice
+            | LoggedName::Renew
+            | LoggedName::RecoverFinish => true,
+            LoggedName::Revoke => false,
             _ => return is_new,
         };
         match fields.device(0) {
@@ -127,13 +130,13 @@ impl Accounts {
 
     /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
     pub(super) fn settle(&mut self, entry: &Entry, fields: &DisclosedFields) {
-        if entry.change.as_deref() == Some("settle_chat") {
+        if entry.change == Some(LoggedName::SettleChat) {
             let chat = fields.chat(0);
             self.gaps |= chat.is_none();
             self.settled.extend(chat);
             self.members.extend(self.former.iter().filter(|(of, _)| Some(*of) == chat));
         }
-        if entry.change.as_deref() != Some("settle_fork") {
+        if entry.change != Some(LoggedName::SettleFork) {
             return;
         }
         for n in 0..entry.devices.len() {
@@ -144,25 +147,26 @@ impl Accounts {
         }
     }
 
-    fn chat(&mut self, number: u64, change: &str, fields: &DisclosedFields) -> bool {
+    fn chat(&mut self, number: u64, change: &LoggedName, fields: &DisclosedFields) -> bool {
         let Some(chat) = fields.chat(0) else {
             self.gaps = true;
             return false;
         };
-        let may_replace = self.settled.contains(&chat) && matches!(change, "add" | "join");
+        let may_replace =
+            self.settled.contains(&chat) && matches!(change, LoggedName::Add | LoggedName::Join);
         if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
             return false;
         }
-        if change == "genesis" {
+        if *change == LoggedName::Genesis {
             // A dialogue begins with two members.
             self.members.extend(fields.account(1).map(|partner| (chat, partner)));
             self.gaps |= fields.is_incomplete();
         }
         let (who, comes) = match change {
-            "genesis" | "join" => (fields.account(0), true),
-            "leave" => (fields.account(0), false),
-            "add" => (fields.account(1), true),
-            "remove" => (fields.account(1), false),
+            LoggedName::Genesis | LoggedName::Join => (fields.account(0), true),
+            LoggedName::Leave => (fields.account(0), false),
+            LoggedName::Add => (fields.account(1), true),
+            LoggedName::Remove => (fields.account(1), false),
             _ => return true,
         };
         match (who, comes) {

@@ -6,7 +6,7 @@ use crate::finding::{Code, Findings};
 use crate::words::{counted, time};
 use quorate_core::types::{KeyId, WallMs};
 use quorate_custody::{ABANDON_MS_MAX, FIELDS_KEEP_MS};
-use quorate_log::{Entry, EntryKind, KeyLine, KeyOutcome};
+use quorate_log::{Entry, EntryKind, KeyLine, KeyOutcome, LoggedName};
 use quorate_protocol::erasure::ERASE_DELAY_MS;
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ pub(super) const OVERDUE_MS: u64 = 4 * DAY_MS;
 
 impl Replay {
     pub(super) fn erase(&mut self, entry: &Entry, fields: &DisclosedFields) {
-        let reason = entry.reason.as_deref().unwrap_or_default();
+        let reason = LoggedName::from(entry.reason.as_deref().unwrap_or_default());
         let signer = fields.account(0).zip(fields.device(0)).zip(fields.chat(0));
-        let has_cause = match (reason, signer) {
-            ("accounts_closed", _) => {
+        let has_cause = match (&reason, signer) {
+            (LoggedName::AccountsClosed, _) => {
                 fields.chat(0).is_none_or(|chat| self.accounts.is_orphaned(&chat))
             }
             _ if entry.authority.is_none()
@@ -57,7 +57,10 @@ impl Replay {
         {
             self.tally.deletions.extend(entry.authority);
         }
-        self.erase_lines(entry, matches!(reason, "clear" | "chat" | "accounts_closed"));
+        self.erase_lines(
+            entry,
+            matches!(reason, LoggedName::Clear | LoggedName::Chat | LoggedName::AccountsClosed),
+        );
     }
 
     /// Adds one finding for each home whose keys did not fit their chat's timer.

@@ -1,14 +1,16 @@
 //! Verifies an entry's disclosed fields against its commitments.
 
 use quorate_core::types::{AccountId, ChatId, DeviceId};
-use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, HexBytes, KeyOutcome};
+use quorate_log::{
+    DisclosedField, DisclosedKind, Entry, EntryKind, HexBytes, KeyOutcome, LoggedName,
+};
 
 /// Whether an entry leaves out an account, device or chat that a custodian always commits to.
 ///
 /// The replay would treat that field as erased, and skip the checks that need it.
 pub(super) fn lacks_commitment(entry: &Entry) -> bool {
     let releases = entry.keys.iter().any(|line| line.outcome == KeyOutcome::Released);
-    let (accounts, devices, chats) = match (entry.kind, entry.change.as_deref().unwrap_or("")) {
+    let (accounts, devices, chats) = match (entry.kind, &entry.change) {
         // A release without an account has its own finding.
         (EntryKind::Release | EntryKind::MandateRelease, _) if releases => {
             (0, entry.accounts.len().min(1), 1)
@@ -16,13 +18,19 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
         _ if !entry.done => (0, 0, 0),
         (
             EntryKind::AccountStatement,
-            "genesis" | "add_device" | "renew" | "recover_finish" | "revoke",
+            Some(
+                LoggedName::Genesis
+                | LoggedName::AddDevice
+                | LoggedName::Renew
+                | LoggedName::RecoverFinish
+                | LoggedName::Revoke,
+            ),
         ) => (1, 1, 0),
         (EntryKind::AccountStatement | EntryKind::AccountClosed, _) => (1, 0, 0),
-        (EntryKind::ChatStatement, "add" | "remove") => (2, 0, 1),
+        (EntryKind::ChatStatement, Some(LoggedName::Add | LoggedName::Remove)) => (2, 0, 1),
         (EntryKind::ChatStatement, _) => (1, 0, 1),
-        (_, "settle_fork") => (1, 0, 0),
-        (_, "settle_chat") => (0, 0, 1),
+        (_, Some(LoggedName::SettleFork)) => (1, 0, 0),
+        (_, Some(LoggedName::SettleChat)) => (0, 0, 1),
         _ => (0, 0, 0),
     };
     entry.accounts.len() < accounts

@@ -15,7 +15,7 @@ use quorate_authz::officers::{
 };
 use quorate_core::crypto::labels;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId, PolicyId, WallMs};
-use quorate_log::{Entry, EntryKind, Hash};
+use quorate_log::{Entry, EntryKind, Hash, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The `head_lost` entries from one rollback.
@@ -42,7 +42,7 @@ pub(crate) struct Recovery {
 
 #[derive(Clone, Debug)]
 struct LoggedProposal {
-    kind: String,
+    kind: LoggedName,
     /// `None` if it names chats or an account, so that the log has only its hash.
     action: Option<Action>,
     reason: String,
@@ -82,13 +82,13 @@ fn require(condition: bool, otherwise: &str) -> Result<(), String> {
     if condition { Ok(()) } else { Err(otherwise.to_owned()) }
 }
 
-fn has_act(entry: &Entry, act: &str) -> bool {
-    entry.acts.iter().any(|a| a == act)
+fn has_act(entry: &Entry, act: &LoggedName) -> bool {
+    entry.acts.contains(act)
 }
 
 /// Whether the entry says that it completes a proposal's quorum.
 pub(crate) fn completes_quorum(entry: &Entry) -> bool {
-    has_act(entry, "carried") || has_act(entry, "decided")
+    has_act(entry, &LoggedName::Carried) || has_act(entry, &LoggedName::Decided)
 }
 
 /// Returns the entry's statement and its hash, if it has one, after verifying all signatures.
@@ -122,17 +122,17 @@ impl Governance {
             (EntryKind::OfficerProposal, Some((Statement::Proposal(p), hash)))
                 if p.custodian == *here && id == Some(hash) =>
             {
-                self.propose(entry, (p.act.name(), p.reason), Some(p.act), signers)?;
+                self.propose(entry, (p.act.name().into(), p.reason), Some(p.act), signers)?;
             }
             (EntryKind::OfficerProposal, None) => {
                 let kind = [
-                    "thaw",
-                    "shred",
-                    "settle_fork",
-                    "settle_chat",
-                    "hold",
-                    "end_hold",
-                    "cancel_erasures",
+                    LoggedName::Thaw,
+                    LoggedName::Shred,
+                    LoggedName::SettleFork,
+                    LoggedName::SettleChat,
+                    LoggedName::Hold,
+                    LoggedName::EndHold,
+                    LoggedName::CancelErasures,
                 ]
                 .into_iter()
                 .find(|kind| has_act(entry, kind));
@@ -174,7 +174,9 @@ impl Governance {
         let change = Change::of(entry, format!("{verb} {}", appointed(appointment)));
         self.changes.push(change.clone());
         if recovery {
-            let endorser = |act: &String| CustodianId::new(act.strip_prefix("endorsed_by:")?).ok();
+            let endorser = |act: &LoggedName| {
+                CustodianId::new(act.to_string().strip_prefix("endorsed_by:")?).ok()
+            };
             let endorsers = entry.acts.iter().filter_map(endorser);
             self.recoveries.push(Recovery {
                 change,
@@ -198,7 +200,7 @@ impl Governance {
     fn propose(
         &mut self,
         entry: &Entry,
-        (kind, reason): (&str, String),
+        (kind, reason): (LoggedName, String),
         action: Option<Action>,
         mut approvals: BTreeSet<OfficerId>,
     ) -> Result<(), String> {
@@ -208,7 +210,7 @@ impl Governance {
             approvals.remove(&key.id());
         }
         approvals.iter().try_for_each(|officer| self.require_officer(officer))?;
-        let kind = kind.to_owned();
+
         self.proposals
             .insert(id, LoggedProposal { kind, action, reason, approvals, decided: false });
         Ok(())
@@ -221,7 +223,7 @@ impl Governance {
         };
         let same = subject == (entry.proposal.map(|id| id.0), entry.order)
             && entry.officer == Some(decision.officer)
-            && entry.acts.first().is_some_and(|act| act == decision.verdict.name());
+            && entry.acts.first().is_some_and(|act| *act == decision.verdict.name().into());
         require(same, "the entry differs from the decision that the officer signed")?;
         // An order's submitter can withdraw it without being an officer.
         if decision.verdict != Verdict::Withdraw {
@@ -258,14 +260,14 @@ impl Governance {
                 let thaw = matches!(action, Action::Thaw { .. });
                 (self.names.describe(action), thaw.then_some(quorate_log::Subject::All))
             }
-            None if kind == "thaw" => {
+            None if kind == LoggedName::Thaw => {
                 ("ended the freeze of one chat".into(), Some(quorate_log::Subject::Chats))
             }
-            None if kind == "settle_chat" => (CHAT_SETTLED.into(), None),
-            None if kind == "settle_fork" => (FORK_SETTLED.into(), None),
-            None if kind == "hold" => (HOLD_BEGUN.into(), None),
-            None if kind == "end_hold" => (HOLD_ENDED.into(), None),
-            None if kind == "cancel_erasures" => (CHAT_ERASURES_CANCELLED.into(), None),
+            None if kind == LoggedName::SettleChat => (CHAT_SETTLED.into(), None),
+            None if kind == LoggedName::SettleFork => (FORK_SETTLED.into(), None),
+            None if kind == LoggedName::Hold => (HOLD_BEGUN.into(), None),
+            None if kind == LoggedName::EndHold => (HOLD_ENDED.into(), None),
+            None if kind == LoggedName::CancelErasures => (CHAT_ERASURES_CANCELLED.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
@@ -278,16 +280,19 @@ impl Governance {
             Some(Action::CancelErasures { scope: ErasureScope::Home(home) }) => Some(home),
             _ => None,
         };
-        let excuses = |change: &str| matches!(change, "hold" | "end_hold" | "cancel_erasures");
+        let excuses = |change: &LoggedName| {
+            matches!(change, LoggedName::Hold | LoggedName::EndHold | LoggedName::CancelErasures)
+        };
         let as_signed = (entry.policy, entry.scope) == (policy, scope)
-            && entry.change.as_deref().is_none_or(|change| change == kind || !excuses(change))
-            && (kind != "cancel_erasures" || entry.home.as_ref() == cancelled_home)
-            && (kind == "shred" || entry.keys.is_empty())
-            && (kind == "settle_fork" || entry.devices.is_empty());
+            && entry.change.as_ref().is_none_or(|change| *change == kind || !excuses(change))
+            && (kind != LoggedName::CancelErasures || entry.home.as_ref() == cancelled_home)
+            && (kind == LoggedName::Shred || entry.keys.is_empty())
+            && (kind == LoggedName::SettleFork || entry.devices.is_empty());
         let mut by: Vec<String> = approvals.iter().map(|id| self.names.officer(id)).collect();
         by.sort();
-        let waited = has_act(entry, "decided");
-        let change = Change { kind, by, reason, waited, ..Change::of(entry, what) };
+        let waited = has_act(entry, &LoggedName::Decided);
+        let change =
+            Change { kind: kind.to_string(), by, reason, waited, ..Change::of(entry, what) };
         if let Some(action) = action {
             self.apply(action, &change);
         }

@@ -28,7 +28,8 @@ use quorate_core::types::{
 };
 use quorate_custody::ReleaseBudget;
 use quorate_log::{
-    DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, RESTORE_DRILL, Subject,
+    DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, LoggedName,
+    RESTORE_DRILL, Subject,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
@@ -490,12 +491,14 @@ impl Replay {
         self.destroy(entry);
         self.policies.extend(entry.policy);
         self.accounts.settle(entry, fields);
-        if let Some(change @ ("hold" | "end_hold")) = entry.change.as_deref() {
-            let end_ms = entry.time_ms.saturating_add(if change == "hold" { HOLD_MS } else { 0 });
+        if let Some(change @ (LoggedName::Hold | LoggedName::EndHold)) = &entry.change {
+            let end_ms =
+                entry.time_ms.saturating_add(if *change == LoggedName::Hold { HOLD_MS } else { 0 });
             self.holds.extend(fields.chat(0).map(|chat| (chat, end_ms)));
-            self.tally.holds += u64::from(change == "hold" && self.period.has(entry.time_ms));
+            self.tally.holds +=
+                u64::from(*change == LoggedName::Hold && self.period.has(entry.time_ms));
         }
-        if entry.change.as_deref() == Some("cancel_erasures") {
+        if entry.change == Some(LoggedName::CancelErasures) {
             self.cancel_erasures(entry, fields);
         }
         if entry.scope.is_some() {

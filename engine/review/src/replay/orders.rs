@@ -9,7 +9,7 @@ use quorate_authz::orders::{
     APPROVALS_MIN, COOL_OFF_MS_MIN, Order, OrderScope, StoredEpoch, in_scope,
 };
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, WallMs};
-use quorate_log::Entry;
+use quorate_log::{Entry, LoggedName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,18 +58,18 @@ impl OrderState {
             return;
         };
         let now = Some(entry.time_ms);
-        match act.as_str() {
-            "approve" if Some(officer) != self.submitter => {
+        match act {
+            LoggedName::Approve if Some(officer) != self.submitter => {
                 self.approvals.insert(officer, entry.time_ms);
                 if self.approvals.len() >= APPROVALS_MIN {
                     self.fate.approved_ms = self.fate.approved_ms.or(now);
                 }
             }
-            "reject" => {
+            LoggedName::Reject => {
                 self.approvals.remove(&officer);
                 self.fate.refused_ms = self.fate.refused_ms.or(now);
             }
-            "withdraw" => self.fate.withdrawn_ms = self.fate.withdrawn_ms.or(now),
+            LoggedName::Withdraw => self.fate.withdrawn_ms = self.fate.withdrawn_ms.or(now),
             _ => {}
         }
         self.fate.approvals = self.approvals.len() as u64;

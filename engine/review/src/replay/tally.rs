@@ -3,7 +3,7 @@
 use super::orders::OrderProgress;
 use crate::input::Period;
 use quorate_core::types::{NodeId, OrderId, WallMs};
-use quorate_log::{Entry, EntryKind, HexBytes, KeyOutcome};
+use quorate_log::{Entry, EntryKind, HexBytes, KeyOutcome, LoggedName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,9 +119,9 @@ impl Tally {
         if !period.has(entry.time_ms) {
             return;
         }
-        match entry.change.as_deref() {
-            Some("recover_begin") => self.recoveries += 1,
-            Some("recover_finish") => self.recovered += 1,
+        match entry.change {
+            Some(LoggedName::RecoverBegin) => self.recoveries += 1,
+            Some(LoggedName::RecoverFinish) => self.recovered += 1,
             _ => {}
         }
     }

@@ -99,7 +99,7 @@ fn replaced_officers_are_compared_with_the_logs_of_the_endorsers() {
         w.logs[0].decide(LATE, kit::approve_custodians(&policy()), &[1, 2]);
         let statement = Statement::Bootstrap(appointment.clone());
         w.logs[0].signed(EntryKind::OfficerRecovery, LATE, &statement, &[1, 2]).acts =
-            cited.iter().map(|name| format!("endorsed_by:{name}")).collect();
+            cited.iter().map(|name| format!("endorsed_by:{name}").as_str().into()).collect();
         w.codes()
     };
     assert_eq!(replaced(&["is", "sg"], &[1, 2]), ["officers_replaced"]);

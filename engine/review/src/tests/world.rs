@@ -94,7 +94,7 @@ impl Line {
     }
     fn link(&mut self, number: u64, change: &str) {
         self.entry.number = Some(number);
-        self.entry.change = Some(change.to_owned());
+        self.entry.change = Some(change.into());
     }
 }
 

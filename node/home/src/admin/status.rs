@@ -10,7 +10,9 @@ use quorate_core::types::{CustodianId, NodeId};
 use quorate_home::objects::placement::Placement;
 use quorate_home::rows::Meta;
 use quorate_net::workers::problems;
-use quorate_protocol::api::{ClusterStatus, LeaseStatus, NodeStatus, PolicyStatus, Status};
+use quorate_protocol::api::{
+    ClusterRoleName, ClusterStatus, LeaseStatus, NodeStatus, PolicyStatus, Status,
+};
 use quorate_protocol::peer::FreezeScope;
 use quorate_protocol::program::program_status;
 use quorate_raft::acknowledged::advice;
@@ -160,7 +162,7 @@ async fn home_cluster(
     }
     let own = cx.transport.own_descriptor();
     ClusterStatus {
-        role: "home".into(),
+        role: ClusterRoleName::Home,
         name: cx.config.home.to_string(),
         jurisdiction: own.as_ref().map(|d| d.jurisdiction.clone()).unwrap_or_default(),
         entity: own.map(|d| d.legal_entity.clone()).unwrap_or_default(),
@@ -210,7 +212,7 @@ fn custodian_cluster(
         }
     });
     Some(ClusterStatus {
-        role: "custodian".into(),
+        role: ClusterRoleName::Custodian,
         name: id.to_string(),
         jurisdiction: descriptor.jurisdiction.clone(),
         entity: descriptor.legal_entity.clone(),

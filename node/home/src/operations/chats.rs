@@ -221,7 +221,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         shard.view(|kv| Ok((deleted_count(kv, row)?, next_due_ms(kv, id)?)))?;
     Ok(Chat {
         id: id.to_string(),
-        kind: row.head.kind.name().to_owned(),
+        kind: row.head.kind.name().into(),
         public: row.head.public_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),

@@ -14,7 +14,7 @@ use quorate_authz::identity::{
 };
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, StatementHash};
-use quorate_log::DisclosedKind;
+use quorate_log::{DisclosedKind, LoggedName};
 use std::collections::BTreeSet;
 
 impl Run<'_> {
@@ -102,7 +102,7 @@ impl Run<'_> {
         let before = before.ok_or_else(|| impossible("the account is not known here"))?;
         let after = before.settle(discard).map_err(impossible)?;
         // One entry can check the action several times.
-        if draft.entry.change.replace("settle_fork".into()).is_none() {
+        if draft.entry.change.replace(LoggedName::SettleFork).is_none() {
             draft.open(DisclosedKind::Account, account.0);
             for device in before.revoked.keys().filter(|d| !after.revoked.contains_key(d)) {
                 draft.open(DisclosedKind::Device, device.0);

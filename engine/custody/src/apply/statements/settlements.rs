@@ -12,6 +12,7 @@ use quorate_authz::membership::MembershipDelta;
 use quorate_authz::officers::{ChatBranch, KEPT_STATEMENTS_MAX};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, StatementHash};
+use quorate_log::LoggedName;
 
 /// Statements that one decision can discard.
 const DISCARDED_MAX: u64 = 4_096;
@@ -23,7 +24,7 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         branch: &ChatBranch,
     ) -> ActionResult<u64> {
-        draft.entry.change = Some("settle_chat".into());
+        draft.entry.change = Some(LoggedName::SettleChat);
         draft.chat(&branch.chat);
         let chat = chains::chat(self.kv, &branch.chat)?;
         let tip = chat.ok_or_else(|| impossible("the chat is not known here"))?.head.number;

@@ -29,7 +29,8 @@ pub struct Chat {
     /// Hex id.
     pub id: String,
     /// `own`, `dialogue`, `group` or `channel`.
-    pub kind: String,
+    #[schema(value_type = String)]
+    pub kind: ChatKindName,
     /// Whether anyone may join.
     pub public: bool,
     /// Unix milliseconds.
@@ -174,4 +175,14 @@ operation! {
     tag: "chats",
     grant: Write, |o| vec![o.chat],
     reply: 204 Nothing, "Content, revision and author of the profile are unchanged",
+}
+
+quorate_core::open_enum! {
+    /// The kind of a [`Chat`].
+    pub enum ChatKindName {
+        Own = "own",
+        Dialogue = "dialogue",
+        Group = "group",
+        Channel = "channel",
+    }
 }

@@ -33,7 +33,8 @@ pub struct Status {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     /// `home` or `custodian`.
-    pub role: String,
+    #[schema(value_type = String)]
+    pub role: ClusterRoleName,
     pub name: String,
     /// Jurisdiction, as its descriptor declares.
     pub jurisdiction: String,
@@ -135,4 +136,12 @@ operation! {
     tag: "status",
     grant: Read, |_| Vec::new(),
     reply: 200 Status, "The state of the deployment",
+}
+
+quorate_core::open_enum! {
+    /// The role in a [`ClusterStatus`].
+    pub enum ClusterRoleName {
+        Home = "home",
+        Custodian = "custodian",
+    }
 }

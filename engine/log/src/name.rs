@@ -1,0 +1,47 @@
+//! The names of changes and actions in log entries.
+
+quorate_core::open_enum! {
+    /// The name of a change, an action or a verdict in an [entry](crate::Entry).
+    ///
+    /// `quorate-authz` spells the names. Those on which no audit depends are `Other`.
+    pub enum LoggedName {
+        // Changes of an account.
+        Genesis = "genesis",
+        AddDevice = "add_device",
+        Renew = "renew",
+        Revoke = "revoke",
+        RecoverBegin = "recover_begin",
+        RecoverFinish = "recover_finish",
+        Veto = "veto",
+        SetInactivity = "set_inactivity",
+        Close = "close",
+
+        // Changes of a chat, besides its genesis.
+        Add = "add",
+        Remove = "remove",
+        Join = "join",
+        Leave = "leave",
+        SetRole = "set_role",
+
+        // Actions of officers.
+        Thaw = "thaw",
+        Shred = "shred",
+        SettleFork = "settle_fork",
+        SettleChat = "settle_chat",
+        Hold = "hold",
+        EndHold = "end_hold",
+        CancelErasures = "cancel_erasures",
+
+        // An officer's verdicts, and outcomes of a proposal.
+        Approve = "approve",
+        Reject = "reject",
+        Withdraw = "withdraw",
+        Carried = "carried",
+        Decided = "decided",
+
+        // Causes of an erasure, in the field `reason`.
+        Clear = "clear",
+        Chat = "chat",
+        AccountsClosed = "accounts_closed",
+    }
+}
