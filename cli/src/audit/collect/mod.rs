@@ -20,10 +20,11 @@ use quorate_client::small_file::read_limited;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
+use quorate_protocol::api::journal::JournalPage;
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
-    HomePolicies, Inconclusive, JournalPage, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
+    HomePolicies, Inconclusive, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
     descriptor_file, log_file, log_files, possession_file, read_json, receipts, receipts_file,
     signed_checkpoint, witness_file,
 };

@@ -8,8 +8,9 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_log::publish::TlogProofError;
+use quorate_protocol::api::journal::ReceiptView;
 use quorate_protocol::code::ErrorCode;
-use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError, ReceiptView};
+use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -6,6 +6,7 @@ pub mod audit;
 mod client;
 pub mod disclosure;
 pub mod erasures;
+pub mod journal;
 pub mod keys;
 pub mod moves;
 pub mod officers;

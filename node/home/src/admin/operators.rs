@@ -13,9 +13,9 @@ use quorate_home::command::ServiceChange;
 use quorate_home::rows::ServiceRow;
 use quorate_http::home_api::{HomeError, HomeResult};
 use quorate_protocol::api::disclosure::{ExecuteOrder, Part};
+use quorate_protocol::api::journal::JournalPage;
 use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
-use quorate_review::JournalPage;
 
 /// Shards that move large objects at the same time.
 const SHARDS_AT_ONCE: usize = 2;

@@ -9,9 +9,10 @@ use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
 use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, read};
+use quorate_protocol::api::journal::{HomePolicies, JournalPage, PolicyLine, ReceiptLine};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::backup::Binary;
-use quorate_review::{HomePolicies, JournalPage, PolicyLine, RECEIPTS_PER_FILE, ReceiptLine};
+use quorate_review::RECEIPTS_PER_FILE;
 use serde::{Deserialize, Serialize};
 
 /// Changes a service credential in one shard.

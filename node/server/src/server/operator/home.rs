@@ -18,6 +18,7 @@ use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_protocol::api::Status;
 use quorate_protocol::api::disclosure::objects::ObjectsOf;
 use quorate_protocol::api::disclosure::{ExecuteOrder, SignedPart, signed_bytes};
+use quorate_protocol::api::journal::{JournalPage, ReceiptView};
 use quorate_protocol::api::moves::*;
 use quorate_protocol::api::officers::STATEMENT_BODY_BYTES_MAX;
 use quorate_protocol::api::operator::{MoveObjects, PlacementView};
@@ -25,7 +26,6 @@ use quorate_protocol::api::register::*;
 use quorate_protocol::api::services::*;
 use quorate_protocol::backup::{BACKUP_FILE_BYTES_MAX, BackupRequest, RestoreRequest};
 use quorate_protocol::takeover::TakeoverRequest;
-use quorate_review::{JournalPage, ReceiptView};
 use std::sync::Arc;
 
 /// A journal cursor consists of a time, a custodian's name and an entry number.
