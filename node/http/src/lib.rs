@@ -21,6 +21,7 @@ pub mod health;
 pub mod home_api;
 pub mod input;
 pub mod middleware;
+mod openapi;
 pub mod operator;
 mod places;
 pub mod problem;

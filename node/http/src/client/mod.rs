@@ -49,7 +49,7 @@ impl<H: HomeApi> ClientPlane<H> {
     {
         let method = MethodFilter::try_from(O::METHOD).expect("an ordinary method");
         self.routes = self.routes.route(O::PATH, on(method, handle::<H, O>));
-        openapi::describe::<O>(&mut self.document);
+        crate::openapi::describe::<O>(&mut self.document);
         self
     }
 
