@@ -15,6 +15,7 @@ use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
+use quorate_protocol::api::audit::{CHECKPOINT, POSSESSION};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::entry_tiles;
 use std::sync::Arc;
@@ -191,7 +192,7 @@ impl LogClient {
     /// Returns the largest checkpoint of any node, with the most signatures. It is not verified.
     pub async fn checkpoint(&self) -> Result<Note, Failure> {
         let replies = (0..self.wire.nodes()).map(|node| async move {
-            let (status, body) = self.send(node, "checkpoint", false, None).await?;
+            let (status, body) = self.send(node, CHECKPOINT.relative(), false, None).await?;
             if status != StatusCode::OK {
                 return Err(self.failure(format!("checkpoint: {status}")));
             }
@@ -253,7 +254,7 @@ impl LogClient {
     /// Sends a possession check, and verifies the signature of the answer.
     pub async fn possession(&self, asked: &PossessionRequest) -> Result<PossessionAnswer, Failure> {
         let body = serde_json::to_vec(asked).map_err(|e| self.failure(e))?;
-        let bytes = self.fetch("possession", true, Some(&body.into())).await?;
+        let bytes = self.fetch(POSSESSION.relative(), true, Some(&body.into())).await?;
         let answer: PossessionAnswer =
             serde_json::from_slice(&bytes).map_err(|e| self.failure(e))?;
         let own = answer.custodian == self.place.custodian && answer.answers(asked);

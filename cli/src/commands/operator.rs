@@ -5,8 +5,8 @@ use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::operator::OperatorReply;
+use quorate_protocol::operation::Operation;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 /// The outcome of a request at one custodian or node.
 #[derive(Serialize)]
@@ -58,13 +58,12 @@ pub(crate) fn show(all: &[Outcome], context: &Context) -> CommandResult {
 }
 
 /// Sends a request to the cluster's leader and prints the result.
-pub(crate) async fn operate<B: Serialize>(
+pub(crate) async fn operate(
     cluster: &str,
-    path: &str,
-    body: &B,
+    operation: &impl Operation<Reply = OperatorReply>,
     context: &Context,
 ) -> CommandResult {
-    let done: OperatorReply = context.deployment()?.operator(cluster)?.post(path, body).await?;
+    let done = context.deployment()?.operator(cluster)?.call(operation).await?;
     context.done(&done, || with_entry(&done))
 }
 
@@ -77,13 +76,13 @@ pub(crate) fn with_entry(done: &OperatorReply) -> String {
 ///
 /// # Errors
 /// If no node answers.
-pub(crate) async fn ask_each<T: DeserializeOwned>(
+pub(crate) async fn ask_each<O: Operation>(
     cluster: &str,
-    path: &str,
+    operation: &O,
     context: &Context,
-) -> Result<(Vec<(Client, T)>, Vec<Failure>), Failure> {
+) -> Result<(Vec<(Client, O::Reply)>, Vec<Failure>), Failure> {
     let clients = context.deployment()?.operator_of_each(cluster)?;
-    let answers = join_all(clients.iter().map(|client| client.get::<T>(path))).await;
+    let answers = join_all(clients.iter().map(|client| client.call(operation))).await;
     let (mut answered, mut missing) = (Vec::new(), Vec::new());
     for (client, answer) in clients.into_iter().zip(answers) {
         match answer {
@@ -99,13 +98,13 @@ pub(crate) async fn ask_each<T: DeserializeOwned>(
 }
 
 /// Returns the answer of the node with the longest log.
-pub(crate) async fn newest<T: DeserializeOwned>(
+pub(crate) async fn newest<O: Operation>(
     custodian: &str,
-    path: &str,
-    position: impl Fn(&T) -> u64,
+    operation: &O,
+    position: impl Fn(&O::Reply) -> u64,
     context: &Context,
-) -> Result<T, Failure> {
-    let (mut answers, _) = ask_each::<T>(custodian, path, context).await?;
+) -> Result<O::Reply, Failure> {
+    let (mut answers, _) = ask_each(custodian, operation, context).await?;
     answers.sort_by_key(|(_, answer)| position(answer));
     let newest = answers.pop().map(|(_, answer)| answer);
     newest.ok_or_else(|| Failure::usage("no node answered", "check that the custodian runs"))

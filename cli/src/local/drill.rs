@@ -12,7 +12,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::{ClientError, ClientOptions, Deployment, Signer};
 use quorate_home::FEED_GRACE_MS;
 use quorate_node::embedded::Embedded;
-use quorate_protocol::api::operator::{FreezeRequest, OperatorReply};
+use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -187,7 +187,7 @@ impl FreezeDrill {
         let start = Instant::now();
         let requests = self.custodians.iter().map(async |custodian| {
             let operator = self.deployment.operator(custodian)?;
-            Ok::<OperatorReply, Failure>(operator.post("/v1/freeze", &self.freeze).await?)
+            Ok::<_, Failure>(operator.call(&FreezeShares { body: self.freeze.clone() }).await?)
         });
         try_join_all(requests).await?;
         let (confirmed, before) = (Instant::now(), readers.count());

@@ -15,6 +15,8 @@ use quorate_core::types::{
     AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType};
 
 /// Format version of all files.
 pub const BACKUP_VERSION: u8 = 1;
@@ -139,7 +141,7 @@ pub struct ChunkName {
     pub tag: [u8; 16],
 }
 
-/// The body of `POST /v1/backup`. Every request may be repeated.
+/// One step of a backup, a restore or a takeover. Every request may be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupRequest {
@@ -163,6 +165,25 @@ pub enum BackupRequest {
     /// Restores the backup of this time.
     Restore(WallMs, RestoreRequest),
     Takeover(crate::takeover::TakeoverRequest),
+}
+
+/// The document omits the steps, because only `quorate` is meant to send them.
+impl utoipa::PartialSchema for BackupRequest {
+    fn schema() -> RefOr<Schema> {
+        let text = "A step that `quorate` sends. Other programs should run `quorate` instead.";
+        ObjectBuilder::new().schema_type(SchemaType::AnyValue).description(Some(text)).into()
+    }
+}
+impl utoipa::ToSchema for BackupRequest {}
+
+request_bodies!(BACKUP_FILE_BYTES_MAX => BackupRequest);
+
+operation! {
+    /// Run one step of a backup, a restore or a takeover.
+    RunBackupStep "backup" POST "/v1/backup" {}
+    tag: "home",
+    body: BackupRequest,
+    reply: 200 serde_json::Value, "Depends on the step",
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

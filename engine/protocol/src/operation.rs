@@ -1,12 +1,16 @@
-//! The single definition of a client operation.
+//! The single definition of a request over HTTP.
 //!
-//! The client's call, the home's route and the OpenAPI entry are derived from an [`Operation`].
-//! Declare one with `operation!` in `api/client`, and implement it in `node/home/src/operations`.
-//! CONTRIBUTING.md has an example.
+//! The caller's method, the node's route and the OpenAPI entry are derived from an [`Operation`].
+//! Declare one with `operation!` in `api`, and list it in [`planes`](crate::api::planes). The
+//! compiler then asks for its handler. CONTRIBUTING.md has examples.
 
+use crate::api::planes::Served;
 use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
-use quorate_core::types::{AccountId, BlobId, ChatId, Revision, StatementHash};
+use quorate_authz::officers::ProposalId;
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, CustodianId, KeyId, OrderId, Revision, ServiceId, StatementHash,
+};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -21,8 +25,10 @@ pub use http::Method;
 pub const PAGE_ITEMS_MAX: usize = 256;
 pub const IDEMPOTENCY_KEY_CHARS_MAX: usize = 64;
 
-/// A request that a client can send to a home.
-pub trait Operation: Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static {
+/// A request to one of the HTTP planes, with the type of its reply.
+pub trait Operation:
+    Served + Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static
+{
     /// Query parameters; [`Nothing`] for none.
     type Query: Serialize + DeserializeOwned + IntoParams + Send;
     /// The request's JSON; [`Nothing`] for none.
@@ -52,7 +58,7 @@ pub trait Operation: Clone + Debug + Serialize + DeserializeOwned + Send + Sync 
     /// The revision that is replaced, for `If-Match`.
     fn replaced(&self) -> Option<Revision>;
     fn body(&self) -> Option<&Self::Body>;
-    /// The grant that the caller needs, or `None` for a public operation.
+    /// The grant that the caller needs, or `None` if the operation takes no grant.
     fn access(&self) -> Option<Access>;
     /// The value of the reply's `ETag` header.
     fn revision(reply: &Self::Reply) -> Option<Revision>;
@@ -126,9 +132,9 @@ impl<O: Operation> Parts<O> {
     pub fn segment<T: PathValue>(&self, name: &str) -> Result<T, InvalidRequest> {
         let text = self.path.get(name).map_or("", String::as_str);
         text.parse().map_err(|e: T::Err| InvalidRequest {
-            code: ErrorCode::PathInvalid,
+            code: T::INVALID_CODE,
             detail: format!("{name} \"{text:.80}\" in the path: {e}"),
-            next_step: "a chat id is 64 hex characters, a message id a decimal number",
+            next_step: "ids are hex and numbers are decimal; /v1/openapi.json describes each parameter",
         })
     }
 }
@@ -137,14 +143,33 @@ impl<O: Operation> Parts<O> {
 pub trait PathValue: FromStr<Err: Display> {
     /// Whether the OpenAPI document calls it an integer.
     const IS_NUMBER: bool = false;
+    /// The problem code for a text that does not parse.
+    const INVALID_CODE: ErrorCode = ErrorCode::PathInvalid;
 }
 impl PathValue for ChatId {}
 impl PathValue for AccountId {}
 impl PathValue for BlobId {}
 impl PathValue for StatementHash {}
+impl PathValue for CustodianId {}
 impl PathValue for String {}
+impl PathValue for u32 {
+    const IS_NUMBER: bool = true;
+}
 impl PathValue for u64 {
     const IS_NUMBER: bool = true;
+}
+// Released versions answer `body_invalid` for these ids, and a problem code never changes.
+impl PathValue for KeyId {
+    const INVALID_CODE: ErrorCode = ErrorCode::BodyInvalid;
+}
+impl PathValue for OrderId {
+    const INVALID_CODE: ErrorCode = ErrorCode::BodyInvalid;
+}
+impl PathValue for ProposalId {
+    const INVALID_CODE: ErrorCode = ErrorCode::BodyInvalid;
+}
+impl PathValue for ServiceId {
+    const INVALID_CODE: ErrorCode = ErrorCode::BodyInvalid;
 }
 
 /// An error that is found by looking at the request alone.
@@ -229,6 +254,15 @@ pub fn check_idempotency_key(place: &str, key: &str) -> Result<(), InvalidReques
     })
 }
 
+/// Implements [`RequestBody`] for types that have no rule but their size limit.
+macro_rules! request_bodies {
+    ($bytes_max:expr => $($body:ty),+) => {$(
+        impl $crate::operation::RequestBody for $body {
+            const BYTES_MAX: usize = $bytes_max;
+        }
+    )+};
+}
+
 /// The type given, or the default.
 macro_rules! type_or {
     ($given:ty; $default:ty) => {
@@ -258,7 +292,7 @@ macro_rules! value_or {
 /// - `query`: the type of the query parameters
 /// - `replaces`: the field for the revision that `If-Match` names
 /// - `body`: the type of the JSON body
-/// - `grant`: `Read` or `Write`, and the chats that the grant must name
+/// - `grant`: `Read` or `Write`, and the chats that the grant must name (client plane only)
 /// - `authorization`: the description of this header, if it is not an ordinary grant
 /// - `cookie`: `true` to accept a session cookie
 /// - `reply`: status, type and description

@@ -31,6 +31,7 @@ use quorate_core::types::{
 use quorate_log::publish::PathHashes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 
 /// Format version of requests and replies.
 pub const PROTOCOL_VERSION: u8 = 1;
@@ -566,7 +567,7 @@ pub struct DisclosureRequest {
 }
 
 /// The newest entry of a home's register that a custodian recorded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DisclosureSeen {
     pub number: u64,
     pub hash: [u8; 32],

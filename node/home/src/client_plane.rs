@@ -20,10 +20,12 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal, GrantSecret};
 use quorate_core::types::{AccountId, BlobId, ChatId, Outcome};
 use quorate_home::objects::ObjectRef;
+use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
 };
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
+use quorate_protocol::api::planes;
 use quorate_protocol::api::{
     AccountChain, Availability, ChatList, ChatsQuery, GetAccountChain, GetDeployment, GetStatus,
     ListChats, StatementAcks, Status, SubmitAccountStatement,
@@ -36,6 +38,13 @@ use quorate_protocol::releases::{KeyReleases, ListKeyReleases};
 const SESSION_MS_MAX: u64 = 2_000;
 /// Timeout for a custodian's search of a part of its log.
 const RELEASES_MS_MAX: u64 = 5_000;
+
+/// Returns the routes of all client operations. It does not compile while one lacks a handler.
+// Inline, so that the handlers' machine code is generated only in the crate that serves them.
+#[inline]
+pub fn client_plane() -> ClientPlane<Home> {
+    planes::client_operations(ClientPlane::<Home>::default())
+}
 
 impl<O> Perform<O> for Home
 where

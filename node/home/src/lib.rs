@@ -41,10 +41,10 @@ mod start;
 mod tests;
 
 pub use admin::backup::Backups;
+pub use client_plane::client_plane;
 pub use context::{HomeConfig, custodians};
 pub use error::OperationError;
 pub use forward::{Home, OPERATION_MS_MAX, Request as HomeRequest};
 pub use objects::CHUNKS_IN_FLIGHT_MAX;
 pub use objects::service::Chunks;
 pub use objects::wire::{ChunkReply, ChunkRequest};
-pub use operations::client_plane;

@@ -10,7 +10,8 @@ use crate::input::{self, JsonBody};
 use crate::middleware::{Limits, wrap};
 use crate::places::Places;
 use crate::problem::{self, Failure, HttpResult};
-use crate::registry::{RegistryResult, StatementBody};
+use crate::registry::RegistryResult;
+use crate::routes::{Handle, Handlers, Routes};
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::{StatusCode, header, request::Parts};
@@ -26,7 +27,8 @@ use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
+use quorate_protocol::api::audit::{self, BundleOpenings, SubmitRevocation, SubmittedOrders};
+use quorate_protocol::api::planes;
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
 
@@ -89,18 +91,19 @@ type Api = State<Arc<dyn AuditApi>>;
 
 pub fn router(api: Arc<dyn AuditApi>) -> Router {
     let limits = Limits { requests_max: REQUESTS_MAX, ..Limits::default() };
+    let operations = planes::audit_operations(Routes::<Operations>::default());
     let routes = Router::new()
-        .route("/checkpoint", get(checkpoint))
-        .route("/add-checkpoint", post(add_checkpoint))
-        .route("/witnessed/{log}", get(witnessed))
+        .route(audit::CHECKPOINT.0, get(checkpoint))
+        .route(audit::ADD_CHECKPOINT.0, post(add_checkpoint))
+        .route(audit::WITNESSED.0, get(witnessed))
         .route("/tile/entries/{*path}", get(entries))
         .route("/tile/{level}/{*path}", get(tile))
-        .route("/openings/{bundle}", get(openings))
-        .route("/orders", get(orders))
-        .route("/possession", post(possession))
-        .route("/audited", post(audited))
-        .route("/revocations", post(revocation))
-        .with_state(api);
+        .route(audit::OPENINGS.0, get(openings))
+        .route(audit::ORDERS.0, get(orders))
+        .route(audit::POSSESSION.0, post(possession))
+        .route(audit::AUDITED.0, post(audited))
+        .with_state(api.clone())
+        .merge(operations.served_by(Arc::new(Operations(api))));
     wrap("audit", limits, routes)
 }
 
@@ -210,9 +213,17 @@ async fn audited(api: Api, _: Auditor, body: Body) -> HttpResult<StatusCode> {
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The statement's signatures are the only authentication.
-async fn revocation(api: Api, JsonBody(body): StatementBody) -> HttpResult<Json<AccountTip>> {
-    Ok(Json(api.revocation(Envelope::from(&body)).await?))
+struct Operations(Arc<dyn AuditApi>);
+
+impl Handlers for Operations {
+    /// Anybody may call: a statement's signatures are the only authentication.
+    type Caller = ();
+}
+
+impl Handle<SubmitRevocation> for Operations {
+    async fn handle(&self, (): (), submit: SubmitRevocation) -> HttpResult<AccountTip> {
+        Ok(self.0.revocation(Envelope::from(&submit.body)).await?)
+    }
 }
 
 async fn orders(api: Api, _: Auditor) -> HttpResult<Response> {

@@ -125,6 +125,10 @@ pub struct Notification {
 pub type HomeResult<T> = Result<At<T>, HomeError>;
 
 /// Runs an operation under the caller's grant, on any node of the home.
+#[diagnostic::on_unimplemented(
+    message = "the operation `{O}` has no handler",
+    note = "implement `LeaderOperation` for it, and list it in node/home/src/operations/mod.rs"
+)]
 pub trait Perform<O: Operation>: Send + Sync + 'static {
     fn perform(
         &self,

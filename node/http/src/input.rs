@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use quorate_core::types::Revision;
+use quorate_protocol::operation::{self, Operation, RequestBody};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
@@ -32,6 +33,22 @@ impl<S: Sync, T: DeserializeOwned, const MAX: usize> FromRequest<S> for JsonBody
         let (parts, body) = request.into_parts();
         Ok(Self(json(&parts, body, MAX).await?.0))
     }
+}
+
+/// Parses a request into the operation of its route.
+pub(crate) async fn operation<O: Operation>(parts: &mut Parts, body: Body) -> HttpResult<O> {
+    let Segments(path) = Segments::from_request_parts(parts, &()).await?;
+    let query = query(parts)?;
+    let revision = if O::REPLACES { if_match(&parts.headers)? } else { 0 };
+    let body = match O::Body::BYTES_MAX {
+        0 => serde_json::from_str("null").expect("an empty body type parses from null"),
+        max => {
+            let (body, bytes): (O::Body, _) = json(parts, body, max).await?;
+            body.check(bytes)?;
+            body
+        }
+    };
+    Ok(O::from_parts(operation::Parts { path, query, revision, body })?)
 }
 
 /// Parses a JSON body of at most `max` bytes. Also returns its length.

@@ -6,7 +6,7 @@
 //!  socket ─▶ serve (connection limit, deadlines, progress clock, TLS 1.3)
 //!              ─▶ middleware (request id, places in pools, deadline, problem documents)
 //!                   ─▶ client   ─▶ Perform, HomeApi       needs a grant
-//!                   ─▶ operator ─▶ routes in node/server  needs an operator's certificate
+//!                   ─▶ operator ─▶ Handle in node/server  needs an operator's certificate
 //!                   ─▶ registry ─▶ RegistryApi            needs an authority's certificate
 //!                   ─▶ audit    ─▶ AuditApi               entries need an auditor's token
 //!                   ─▶ health   ─▶ HealthApi              plain HTTP
@@ -26,6 +26,7 @@ pub mod operator;
 mod places;
 pub mod problem;
 pub mod registry;
+pub mod routes;
 pub mod serve;
 
 #[cfg(test)]

@@ -1,38 +1,53 @@
 //! Generates the entries of OpenAPI documents from the operations and their types.
 
-use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE, problems};
+use crate::problem::responses::{Statuses, problems};
 use axum::http::Method;
+use quorate_protocol::api::planes::Register;
 use quorate_protocol::operation::{Operation, RequestBody};
 use std::borrow::Cow;
 use utoipa::openapi::header::HeaderBuilder;
 use utoipa::openapi::path::{HttpMethod, OperationBuilder, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{ResponseBuilder, Responses};
-use utoipa::openapi::schema::{SchemaType, Type};
+use utoipa::openapi::schema::{Schema, SchemaType, Type};
 use utoipa::openapi::{ContentBuilder, ObjectBuilder, Ref, RefOr, Required};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
+/// The document of a plane whose operations all have the same errors.
+pub(crate) struct Document {
+    pub openapi: utoipa::openapi::OpenApi,
+    pub errors: Statuses,
+    /// Further errors of operations that have a body.
+    pub body_errors: Statuses,
+}
+
+impl<O: Operation> Register<O> for Document {
+    fn register(mut self) -> Self {
+        let more = if O::Body::BYTES_MAX > 0 { self.body_errors } else { &[] };
+        describe::<O>(&mut self.openapi, &[self.errors, more]);
+        self
+    }
+}
+
 /// Adds an operation to a document.
-pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi) {
+pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, errors: &[Statuses]) {
     let about = O::DESCRIPTION;
     let has_body = O::Body::BYTES_MAX > 0;
     let reads = O::METHOD == Method::GET;
     let mut schemas = Vec::new();
-    let mut json = |name: Cow<'static, str>, schema| {
+    let mut json = |name: Cow<'static, str>, schema: RefOr<Schema>| {
         // Like utoipa's macros, treat a type named `Object` as any JSON object.
         if name == "Object" {
             return ContentBuilder::new().schema(Some(ObjectBuilder::new())).build();
         }
+        // These names do not identify a type.
+        if name == "Vec" || name == "Value" {
+            return ContentBuilder::new().schema(Some(schema)).build();
+        }
         schemas.push((name.to_string(), schema));
         ContentBuilder::new().schema(Some(Ref::from_schema_name(name))).build()
     };
-    let mut responses = problems(match (has_body, O::REPLACES, reads) {
-        (true, true, _) => &[READ, WRITE, EDIT],
-        (true, false, _) => &[READ, WRITE],
-        // Steps of an upload.
-        (false, _, false) if O::DESCRIPTION.tag == "objects" => &[READ, UPLOAD],
-        (false, ..) => &[READ],
-    });
+    let mut responses = problems(errors);
     let mut success = ResponseBuilder::new().description(about.reply);
     if O::STATUS != 204 {
         success = success.content("application/json", json(O::Reply::name(), O::Reply::schema()));

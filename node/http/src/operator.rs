@@ -1,4 +1,4 @@
-//! Authentication and errors of the operator plane. Its routes are in `node/server`.
+//! Authentication, errors and OpenAPI document of the operator plane. Its handlers are in `node/server`.
 //!
 //! The listener requires a client certificate from the cluster's own CA. As a second line of
 //! defence, this module checks that the certificate's SAN URI is
@@ -6,16 +6,20 @@
 
 use crate::home_api::HomeError;
 use crate::middleware::{Limits, wrap};
+use crate::openapi::Document;
+use crate::problem::responses::{OPERATOR, OPERATOR_BODY, OperatorProblems};
 use crate::problem::{self, Failure, HttpResult};
 use crate::serve::client_certificate;
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Redirect;
 use axum::routing::get;
+use axum::{Json, Router};
 use quorate_core::types::{DeploymentId, NodeId, Outcome};
 use quorate_custody::Operator;
 use quorate_net::pki::CertRole;
+use quorate_protocol::api::{self, planes};
+use utoipa::OpenApi;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OperatorError {
@@ -52,16 +56,50 @@ pub struct OwnCluster {
     pub role: CertRole,
 }
 
-/// Adds the console to `routes` and restricts all of them to operators of `own`.
+/// Adds the console and the document to `routes`, for operators of `own` only.
 ///
 /// Handlers get the caller as `Extension<Operator>`. The listener must verify client certificates.
 pub fn router(routes: Router, own: OwnCluster) -> Router {
     let routes = routes
         .route("/console", get(async || Redirect::permanent("/console/")))
         .route("/console/", get(crate::console::page))
+        .route("/v1/openapi.json", get(serve_document))
         .route_layer(map_request_with_state(own, authenticate));
     wrap("operator", Limits::default(), routes)
 }
+
+/// Returns the OpenAPI document. Homes and custodians have the same one.
+pub fn document() -> utoipa::openapi::OpenApi {
+    let openapi = OperatorDocument::openapi();
+    let start = Document { openapi, errors: OPERATOR, body_errors: OPERATOR_BODY };
+    planes::operator_operations(start).openapi
+}
+
+/// Get this document.
+#[utoipa::path(get, path = "/v1/openapi.json", operation_id = "openapi", tag = "cluster",
+    responses((status = 200, body = Object, description = "OpenAPI 3.1"), OperatorProblems))]
+async fn serve_document() -> Json<utoipa::openapi::OpenApi> {
+    Json(document())
+}
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Quorate operator plane",
+        description = "Operators manage the nodes of a home or a custodian here. \
+Callers need an operator's client certificate of the node's own cluster. \
+A node answers the operations of the other role with 409 `not_here`. \
+Errors are problem documents (RFC 9457): branch on `code`, follow `next_step`, and read `outcome` to learn whether the request had an effect."
+    ),
+    paths(serve_document),
+    components(schemas(api::Problem, api::QuorumProblem)),
+    tags(
+        (name = "cluster", description = "At every node: status, members, upgrades and trust"),
+        (name = "custodian", description = "At a custodian: freezes, key slots, officers, orders and erasures"),
+        (name = "home", description = "At a home: backups, moves, service credentials, receipts and disclosures")
+    )
+)]
+struct OperatorDocument;
 
 async fn authenticate(State(own): State<OwnCluster>, mut request: Request) -> HttpResult<Request> {
     let caller = client_certificate(request.extensions(), own.role, own.deployment);

@@ -3,20 +3,24 @@
 //! The listener accepts only certificates of trusted authorities, and this module checks the role
 //! again. The certificate only admits the caller: the signatures decide whether a statement is valid.
 
-use crate::input::{JsonBody, Segments};
 use crate::middleware::{Limits, request_id, wrap};
-use crate::problem::{self, Failure, HttpResult, responses::RegistryProblems};
+use crate::openapi::Document;
+use crate::problem::responses::{REGISTRY, REGISTRY_BODY, RegistryProblems};
+use crate::problem::{self, Failure, HttpResult};
+use crate::routes::{Handle, Handlers, Routes};
 use crate::serve::client_certificate;
-use axum::extract::{FromRequestParts, State};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::routing::{get, post};
+use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome, RequestId};
 use quorate_net::pki::CertRole;
-use quorate_protocol::api;
-use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX, Statement};
+use quorate_protocol::api::registry::{
+    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount,
+};
+use quorate_protocol::api::{self, planes};
 use quorate_protocol::code::StatementCode;
 use std::sync::Arc;
 use utoipa::OpenApi;
@@ -42,7 +46,6 @@ pub enum RegistryError {
 }
 
 pub type RegistryResult<T> = Result<T, RegistryError>;
-pub(crate) type StatementBody = JsonBody<Statement, REGISTRY_BODY_BYTES_MAX>;
 
 pub trait RegistryApi: Send + Sync + 'static {
     /// Submits a statement about `account`, or a genesis if it is `None`. Idempotent.
@@ -60,7 +63,6 @@ pub trait RegistryApi: Send + Sync + 'static {
     ) -> BoxFuture<'_, RegistryResult<Account>>;
 }
 
-#[derive(Clone)]
 struct Registry {
     api: Arc<dyn RegistryApi>,
     own: DeploymentId,
@@ -68,18 +70,15 @@ struct Registry {
 
 /// Builds the registry plane. The listener must verify client certificates.
 pub fn router(api: Arc<dyn RegistryApi>, own: DeploymentId) -> Router {
-    let routes = Router::new()
-        .route("/v1/accounts", post(create))
-        .route("/v1/accounts/{account}", get(show))
-        .route("/v1/accounts/{account}/statements", post(advance))
-        .route("/v1/openapi.json", get(serve_registry))
-        .with_state(Registry { api, own });
+    let routes = planes::registry_operations(Routes::<Registry>::default())
+        .served_by(Arc::new(Registry { api, own }))
+        .route("/v1/openapi.json", get(serve_registry));
     wrap("registry", Limits::default(), routes)
 }
 
-impl FromRequestParts<Registry> for CallingAuthority {
+impl FromRequestParts<Arc<Registry>> for CallingAuthority {
     type Rejection = Failure;
-    async fn from_request_parts(parts: &mut Parts, registry: &Registry) -> HttpResult<Self> {
+    async fn from_request_parts(parts: &mut Parts, registry: &Arc<Registry>) -> HttpResult<Self> {
         let detail = "this is not the certificate of an identity authority of this deployment";
         let authority = client_certificate(&parts.extensions, CertRole::Authority, registry.own)
             .and_then(|(identity, _)| AuthorityId::new(&identity.cluster).ok())
@@ -114,47 +113,35 @@ impl From<RegistryError> for Failure {
     }
 }
 
-/// Create an account from a genesis statement, signed by one of its authorities and the device.
-#[utoipa::path(post, path = "/v1/accounts", operation_id = "found", request_body = Statement, tag = "accounts",
-    responses((status = 200, body = AccountTip, description = "The tip, signed by the custodian"), RegistryProblems))]
-async fn create(
-    registry: State<Registry>,
-    by: CallingAuthority,
-    JsonBody(statement): StatementBody,
-) -> HttpResult<Json<AccountTip>> {
-    Ok(Json(registry.api.statement(by, None, Envelope::from(&statement)).await?))
+impl Handlers for Registry {
+    type Caller = CallingAuthority;
 }
 
-/// Submit a revocation or veto that the home ignored. Repeating it returns the same reply.
-#[utoipa::path(post, path = "/v1/accounts/{account}/statements", request_body = Statement, tag = "accounts",
-    params(("account" = String, Path, description = "Account id, 64 hex characters")),
-    responses((status = 200, body = AccountTip, description = "The tip, signed by the custodian"), RegistryProblems))]
-async fn advance(
-    registry: State<Registry>,
-    by: CallingAuthority,
-    Segments(account): Segments<AccountId>,
-    JsonBody(statement): StatementBody,
-) -> HttpResult<Json<AccountTip>> {
-    Ok(Json(registry.api.statement(by, Some(account), Envelope::from(&statement)).await?))
+impl Handle<CreateAccount> for Registry {
+    async fn handle(&self, by: CallingAuthority, create: CreateAccount) -> HttpResult<AccountTip> {
+        Ok(self.api.statement(by, None, Envelope::from(&create.body)).await?)
+    }
 }
 
-/// Get the tip, devices and pending recovery of an account that relies on the calling authority.
-#[utoipa::path(get, path = "/v1/accounts/{account}", tag = "accounts",
-    params(("account" = String, Path, description = "Account id, 64 hex characters")),
-    responses((status = 200, body = Account, description = "The account as this custodian stores it"), RegistryProblems))]
-async fn show(
-    registry: State<Registry>,
-    by: CallingAuthority,
-    Segments(account): Segments<AccountId>,
-) -> HttpResult<Json<Account>> {
-    Ok(Json(registry.api.account(by, account).await?))
+impl Handle<AdvanceAccount> for Registry {
+    async fn handle(&self, by: CallingAuthority, next: AdvanceAccount) -> HttpResult<AccountTip> {
+        Ok(self.api.statement(by, Some(next.account), Envelope::from(&next.body)).await?)
+    }
+}
+
+impl Handle<GetAccount> for Registry {
+    async fn handle(&self, by: CallingAuthority, get: GetAccount) -> HttpResult<Account> {
+        Ok(self.api.account(by, get.account).await?)
+    }
 }
 
 /// Get this document.
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "accounts",
     responses((status = 200, body = Object, description = "OpenAPI 3.1"), RegistryProblems))]
 async fn serve_registry() -> Json<utoipa::openapi::OpenApi> {
-    Json(RegistryDocument::openapi())
+    let openapi = RegistryDocument::openapi();
+    let start = Document { openapi, errors: REGISTRY, body_errors: REGISTRY_BODY };
+    Json(planes::registry_operations(start).openapi)
 }
 
 #[derive(OpenApi)]
@@ -165,7 +152,7 @@ async fn serve_registry() -> Json<utoipa::openapi::OpenApi> {
 Callers need an authority's client certificate. Send each statement to every custodian. \
 Errors are problem documents (RFC 9457): branch on `code`."
     ),
-    paths(create, advance, show, serve_registry),
+    paths(serve_registry),
     components(schemas(api::Problem, api::QuorumProblem)),
     tags((name = "accounts", description = "Accounts as chains of signed statements"))
 )]

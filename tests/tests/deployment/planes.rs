@@ -1,7 +1,7 @@
 //! Calls every route of every plane with every kind of credential.
 //!
-//! Routes are extracted from the source, so new ones are covered automatically. The results are
-//! compared with `planes.txt`.
+//! Routes come from the lists of operations and from the source, so new ones are covered
+//! automatically. The results are compared with `planes.txt`.
 
 use crate::custody::officers::Officers;
 use crate::world::{HOME, World, node, topology};
@@ -18,6 +18,8 @@ use quorate_core::types::{ChatId, CustodianId, GrantId, HomeId, Secret};
 use quorate_net::config::Config;
 use quorate_net::pki::tls::PEER_ALPN;
 use quorate_node::embedded::layout::lay_out;
+use quorate_protocol::api::planes::{self, Register};
+use quorate_protocol::operation::Operation;
 use quorate_tests::deployment::http_get;
 use quorate_tests::source::{files, read, root};
 use rustls_pki_types::pem::PemObject;
@@ -72,11 +74,33 @@ fn routes(source: &str) -> Vec<(String, String)> {
     out
 }
 
+/// Replaces the constants of `api::audit` in `source` by their paths.
+fn with_audit_paths(source: String) -> String {
+    let constants = read(&root().join("engine/protocol/src/api/audit.rs"));
+    let constants = constants.lines().filter_map(|line| {
+        line.strip_prefix("pub const ")?
+            .strip_suffix(");")?
+            .split_once(": AuditRoute = AuditRoute(")
+    });
+    constants.fold(source, |source, (name, path)| source.replace(&format!("audit::{name}.0"), path))
+}
+
+/// Method and path of each operation of a plane.
+#[derive(Default)]
+struct Declared(Vec<(String, String)>);
+
+impl<O: Operation> Register<O> for Declared {
+    fn register(mut self) -> Self {
+        self.0.push((O::METHOD.to_string(), O::PATH.to_owned()));
+        self
+    }
+}
+
 /// Every route, as plane, method and path.
 pub(crate) fn all_routes() -> Vec<(String, String, String)> {
     let mut out = Vec::new();
     for file in files("node", &["rs"]) {
-        let found = routes(&read(&file));
+        let found = routes(&with_audit_paths(read(&file)));
         let plane = PLANES.iter().find(|(path, _)| file.ancestors().any(|p| p.ends_with(path)));
         let Some((_, plane)) = plane else {
             let test = file.components().any(|c| c.as_os_str() == "tests");
@@ -90,14 +114,18 @@ pub(crate) fn all_routes() -> Vec<(String, String, String)> {
         let named = |(method, path)| ((*plane).to_owned(), method, path);
         out.extend(found.into_iter().map(named));
     }
-    // Operations are not written as `.route(…)`, but the OpenAPI document lists them all.
-    let document = serde_json::to_value(
-        quorate_home_node::client_plane::<quorate_home_node::Home>().document(),
-    )
-    .unwrap();
+    // Operations are not written as `.route(…)`, but the client plane's document lists its own.
+    let document = serde_json::to_value(quorate_home_node::client_plane().document()).unwrap();
     for (path, methods) in document["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().keys();
         out.extend(methods.map(|method| ("client".into(), method.to_uppercase(), path.clone())));
+    }
+    for (plane, Declared(operations)) in [
+        ("operator", planes::operator_operations(Declared::default())),
+        ("registry", planes::registry_operations(Declared::default())),
+        ("audit", planes::audit_operations(Declared::default())),
+    ] {
+        out.extend(operations.into_iter().map(|(method, path)| (plane.into(), method, path)));
     }
     out.sort();
     out.dedup();
@@ -493,4 +521,5 @@ fn routes_are_found_in_source() {
     for plane in ["client", "operator", "registry", "audit", "health"] {
         assert!(routes.iter().any(|r| r.0 == plane), "{plane}");
     }
+    assert!(routes.contains(&("audit".into(), "GET".into(), "/openings/{bundle}".into())));
 }

@@ -14,9 +14,13 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId, DeploymentId};
 use quorate_net::layout::Layout;
 use quorate_net::pki::{CertSource, TrustStore, tls};
-use quorate_protocol::api::registry::{Account, AccountTip};
+use quorate_protocol::api::audit::SubmitRevocation;
+use quorate_protocol::api::registry::{
+    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount,
+};
 use quorate_protocol::api::{Problem, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::operation::Operation;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -103,11 +107,13 @@ impl RegistryClient {
 
     /// Submits a statement about `account`, or the genesis of a new one, to every custodian at once.
     pub async fn submit(&self, account: Option<&AccountId>, statement: &Envelope) -> StatementAcks {
-        let path = match account {
-            None => "/v1/accounts".to_owned(),
-            Some(account) => format!("/v1/accounts/{account}/statements"),
-        };
-        self.post_to_all(&path, statement, None, |_| false).await
+        let body = statement.into();
+        match account.copied() {
+            None => self.submit_to_all(&CreateAccount { body }, None, |_| false).await,
+            Some(account) => {
+                self.submit_to_all(&AdvanceAccount { account, body }, None, |_| false).await
+            }
+        }
     }
 
     /// Submits a revocation or veto to every custodian. Returns as soon as the answers are `enough`.
@@ -117,23 +123,23 @@ impl RegistryClient {
         statement: &Envelope,
         enough: impl Fn(&StatementAcks) -> bool,
     ) -> StatementAcks {
-        let path = match self.is_authority {
-            true => format!("/v1/accounts/{account}/statements"),
-            false => "/revocations".to_owned(),
-        };
-        self.post_to_all(&path, statement, Some(Instant::now() + RESTRICTION_WAIT), enough).await
+        let (account, body) = (*account, statement.into());
+        let until = Some(Instant::now() + RESTRICTION_WAIT);
+        match self.is_authority {
+            true => self.submit_to_all(&AdvanceAccount { account, body }, until, enough).await,
+            false => self.submit_to_all(&SubmitRevocation { body }, until, enough).await,
+        }
     }
 
-    async fn post_to_all(
+    async fn submit_to_all<O: Operation<Reply = AccountTip>>(
         &self,
-        path: &str,
-        statement: &Envelope,
+        operation: &O,
         until: Option<Instant>,
         enough: impl Fn(&StatementAcks) -> bool,
     ) -> StatementAcks {
         let ask = |id: CustodianId, pause| async move {
             tokio::time::sleep(pause).await;
-            let answer = submit_to(&self.custodians[&id], path, statement).await;
+            let answer = submit_to(&self.custodians[&id], operation).await;
             (id, answer)
         };
         let mut asked = FuturesUnordered::new();
@@ -171,7 +177,8 @@ impl RegistryClient {
     /// Submits the genesis of an account to only one custodian.
     pub async fn register_at(&self, at: &CustodianId, genesis: &Envelope) -> Result<(), Failure> {
         let unknown = || unusable(format!("the registry plane of {at} is not known"));
-        submit_to(self.custodians.get(at).ok_or_else(unknown)?, "/v1/accounts", genesis).await?;
+        let create = CreateAccount { body: genesis.into() };
+        submit_to(self.custodians.get(at).ok_or_else(unknown)?, &create).await?;
         Ok(())
     }
 
@@ -193,10 +200,10 @@ impl RegistryClient {
 
     /// Gets the account from every custodian that answers. Fails if none does.
     pub async fn views(&self, account: &AccountId) -> Result<AccountViews, Failure> {
-        let path = &format!("/v1/accounts/{account}");
+        let get = &GetAccount { account: *account };
         let mut asked = FuturesUnordered::new();
         for (id, client) in &self.custodians {
-            asked.push(async move { (id.to_string(), client.get::<Account>(path).await) });
+            asked.push(async move { (id.to_string(), client.call(get).await) });
         }
         let (mut views, mut error, mut until) = (AccountViews::new(), None, None);
         while let Some((custodian, answer)) = next_before(until, &mut asked).await {
@@ -222,10 +229,10 @@ async fn next_before<F: Future>(
     }
 }
 
-async fn submit_to(to: &Client, path: &str, body: &Envelope) -> Result<AccountTip, ClientError> {
+async fn submit_to<O: Operation>(to: &Client, operation: &O) -> Result<O::Reply, ClientError> {
     let until = Instant::now() + UNKNOWN_WAIT;
     loop {
-        match to.post(path, body).await {
+        match to.call(operation).await {
             Err(ClientError::Problem(p))
                 if statement_code(&p) == StatementCode::UnknownAuthority
                     && Instant::now() < until =>

@@ -178,7 +178,7 @@ impl Client {
         Self { credentials: Credentials::Token(token.into()), ..self.clone() }
     }
 
-    /// Calls an operation of [`quorate_protocol::api`], under a grant for the chats that it needs.
+    /// Calls an operation of [`quorate_protocol::api`], under a grant if it needs one.
     pub async fn call<O: Operation>(&self, operation: &O) -> Result<O::Reply, ClientError> {
         self.call_under(operation, operation.access()).await
     }

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use quorate_client::exit::Failure;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Note, TlogPolicy};
+use quorate_protocol::api::audit::WITNESSED;
 use quorate_review::WitnessAnswer;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -65,7 +66,7 @@ pub async fn fetch(
 async fn ask(logs: &Logs, witness: &LogSource, log: &LogSource) -> Result<WitnessAnswer, Failure> {
     let reply = async {
         let client = LogClient::new(witness, logs.deployment, None)?;
-        let bytes = client.get(&format!("witnessed/{}", log.custodian), false).await?;
+        let bytes = client.get(&WITNESSED.with(&log.custodian), false).await?;
         WitnessAnswer::verify(&bytes, &log.log, &witness.witness).ok_or_else(|| {
             Failure::usage("a signature is wrong", "compare the fingerprints of both descriptors")
         })

@@ -8,7 +8,7 @@ use quorate_log::publish::{
     BundleOpenings, Checkpoint, PublishedLog, Tile, TileKind, WIDTH, check_growth, check_log,
     tiles_of,
 };
-use quorate_protocol::api::audit::SubmittedOrders;
+use quorate_protocol::api::audit::{OPENINGS, ORDERS, SubmittedOrders};
 use quorate_review::{
     Files, entry_tiles, load_hashes, log_file, read_json, signed_checkpoint, witness_file,
 };
@@ -78,13 +78,10 @@ impl KeptLog<'_> {
     ///
     /// Entries come last: after a failure, none is judged with older disclosed fields or orders.
     pub async fn private_part(&self, size: u64) -> Result<(), Failure> {
-        self.renew("orders", |file: SubmittedOrders| file.orders).await?;
+        self.renew(ORDERS.relative(), |file: SubmittedOrders| file.orders).await?;
         // Disclosed fields may have been erased since the last audit, so fetch them all again.
         for bundle in 0..size.div_ceil(WIDTH.into()) {
-            match self
-                .renew(&format!("openings/{bundle}"), |file: BundleOpenings| file.entries)
-                .await
-            {
+            match self.renew(&OPENINGS.with(bundle), |file: BundleOpenings| file.entries).await {
                 // The copy from an earlier audit stays.
                 Err(e) if is_pruned(&e) => {}
                 other => other?,

@@ -20,8 +20,8 @@ use quorate_client::small_file::read_limited;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
-use quorate_protocol::api::journal::JournalPage;
-use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
+use quorate_protocol::api::journal::GetJournal;
+use quorate_protocol::api::register::{GetRegister, RegisterPage, SignedDisclosure};
 use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
     HomePolicies, Inconclusive, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
@@ -63,8 +63,7 @@ pub async fn journal(deployment: &Deployment) -> Result<Journal, Failure> {
     let (made_ms, mut receipts) = (now_ms(), BTreeSet::new());
     let (mut shard, mut after) = (0, "00".to_owned());
     loop {
-        let path = format!("/v1/journal/{shard}/{after}");
-        let page: JournalPage = home.get(&path).await?;
+        let page = home.call(&GetJournal { shard, after }).await?;
         receipts.extend(page.receipts);
         match page.next {
             Some(next) => after = next,
@@ -82,8 +81,7 @@ pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> 
     let home = deployment.operator(&deployment.file.home)?;
     let mut all: Vec<SignedDisclosure> = Vec::new();
     loop {
-        let path = format!("/v1/disclosures/{}", all.len());
-        let page: RegisterPage = home.get(&path).await?;
+        let page = home.call(&GetRegister { after: all.len() as u64 }).await?;
         let (got, number) = (page.disclosures.len(), page.number);
         all.extend(page.disclosures.iter().cloned());
         if got == 0 || all.len() as u64 >= number {

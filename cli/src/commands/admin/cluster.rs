@@ -6,7 +6,8 @@ use crate::commands::operator::operate;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::operator::{
-    AddNode, ClusterView, FinalizeUpgrade, OperatorReply, RemoveNode, TransferLeader,
+    AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster,
+    RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
 };
 use std::path::{Path, PathBuf};
 
@@ -83,39 +84,38 @@ pub enum ClusterCommand {
 }
 
 pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
-    const ADD: &str = "/v1/cluster/add-node";
-    const REMOVE: &str = "/v1/cluster/remove-node";
     match command {
         ClusterCommand::Show { cluster } => {
             let operator = context.deployment()?.operator(&cluster)?;
-            let view: ClusterView = operator.get("/v1/cluster").await?;
+            let view = operator.call(&GetCluster {}).await?;
             context.done(&view, || text(&view))
         }
         ClusterCommand::AddNode { cluster, node, address } => {
-            operate(&cluster, ADD, &AddNode { node, address }, context).await
+            operate(&cluster, &AddClusterNode { body: AddNode { node, address } }, context).await
         }
         ClusterCommand::RemoveNode { cluster, node } => {
-            operate(&cluster, REMOVE, &RemoveNode { node }, context).await
+            operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
         }
         ClusterCommand::ReplaceNode { cluster, node, with, address } => {
             let operator = context.deployment()?.operator(&cluster)?;
-            let view: ClusterView = operator.get("/v1/cluster").await?;
+            let view = operator.call(&GetCluster {}).await?;
             // If only the first half was done before, it continues with the second.
             if view.members.iter().any(|m| m.node == node) {
-                let removed: OperatorReply = operator.post(REMOVE, &RemoveNode { node }).await?;
+                let removed =
+                    operator.call(&RemoveClusterNode { body: RemoveNode { node } }).await?;
                 remark(removed.detail);
             }
-            operate(&cluster, ADD, &AddNode { node: with, address }, context).await
+            let body = AddNode { node: with, address };
+            operate(&cluster, &AddClusterNode { body }, context).await
         }
         ClusterCommand::Recover { config, i_accept_losing_acknowledged_writes: accepted } => {
             recover(&config, accepted, context).await
         }
         ClusterCommand::FinalizeUpgrade { cluster } => {
-            operate(&cluster, "/v1/cluster/finalize-upgrade", &FinalizeUpgrade {}, context).await
+            operate(&cluster, &RaiseFeatureLevel { body: FinalizeUpgrade {} }, context).await
         }
         ClusterCommand::TransferLeader { cluster, group, to } => {
-            let request = TransferLeader { group, to };
-            operate(&cluster, "/v1/cluster/transfer-leader", &request, context).await
+            operate(&cluster, &ChangeLeader { body: TransferLeader { group, to } }, context).await
         }
     }
 }

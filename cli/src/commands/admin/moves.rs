@@ -6,8 +6,8 @@ use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::CustodianId;
 use quorate_protocol::api::moves::{
-    KEYS_PER_SECOND_DEFAULT, MovePace, MovePlan, MoveProgress, MoveRequest, MoveState, MoveTarget,
-    PlannedPolicy,
+    GetMove, KEYS_PER_SECOND_DEFAULT, MovePace, MovePlan, MoveProgress, MoveRequest, MoveState,
+    MoveTarget, PaceMove, PlanMove, PlannedPolicy, StartMove,
 };
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -63,12 +63,12 @@ pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {
     let home = home(context)?;
     let pace = match command {
         MoveCommand::Status { wait } => {
-            return follow(&home, home.get("/v1/move").await?, wait, context).await;
+            return follow(&home, home.call(&GetMove {}).await?, wait, context).await;
         }
         MoveCommand::Pause => MovePace { paused: true, keys_per_second: None },
         MoveCommand::Resume { rate } => MovePace { paused: false, keys_per_second: rate },
     };
-    follow(&home, home.post("/v1/move/pace", &pace).await?, false, context).await
+    follow(&home, home.call(&PaceMove { body: pace }).await?, false, context).await
 }
 
 /// Shows the plan and, with `--yes`, starts the move and follows it.
@@ -87,7 +87,7 @@ pub async fn start(
         keys_per_second: args.rate,
     };
     let home = home(context)?;
-    let plan: MovePlan = home.post("/v1/move/plan", &request).await?;
+    let plan = home.call(&PlanMove { body: request.clone() }).await?;
     context.show(&plan, || describe_plan(&plan, args.rate))?;
     if let Some(path) = &args.out {
         std::fs::write(path, &plan.policy_file).map_err(|e| Failure::file("write", path, &e))?;
@@ -108,7 +108,7 @@ pub async fn start(
             "remove these obstacles, then repeat the command",
         ));
     }
-    let progress: MoveProgress = home.post("/v1/move", &request).await?;
+    let progress = home.call(&StartMove { body: request }).await?;
     if changes_policy && !context.output.json {
         remark(
             "Started the move. Afterwards, install the new policy.toml and make a backup: see docs/operations/replace.md.",
@@ -131,7 +131,7 @@ async fn follow(
             shown = (Instant::now(), Some(text));
         }
         tokio::time::sleep(POLL).await;
-        progress = home.get("/v1/move").await.map_err(|e| Failure {
+        progress = home.call(&GetMove {}).await.map_err(|e| Failure {
             next:
                 "the home continues the move by itself; follow it with `quorate move status --wait`"
                     .into(),

@@ -6,6 +6,7 @@ use crate::output::{remark, table, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
+use quorate_protocol::api::operator::GetHomeStatus;
 use quorate_protocol::api::{Availability, ClusterRoleName, ClusterStatus, NodeStatus, Status};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl Source {
 
     async fn fetch(&self) -> Result<Report, ClientError> {
         Ok(match self {
-            Self::Operator(client) => Report::Full(client.get("/v1/deployment").await?),
+            Self::Operator(client) => Report::Full(Box::new(client.call(&GetHomeStatus {}).await?)),
             Self::User(client) => Report::Full(Box::new(client.status().await?)),
             Self::Anonymous(client) => Report::Public(client.availability().await?),
         })

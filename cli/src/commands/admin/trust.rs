@@ -9,7 +9,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::pki::bundle::{Bundle, Change, Contents, Member};
 use quorate_net::pki::files::{self, Access};
 use quorate_net::pki::{Descriptor, Entity, ca};
-use quorate_protocol::api::operator::OperatorReply;
+use quorate_protocol::api::operator::{InstallTrust, TrustBundle};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -238,7 +238,9 @@ fn list(bundle: &Bundle, context: &Context) -> CommandResult {
 
 async fn push(bundle: &Bundle, context: &Context) -> CommandResult {
     let nodes = context.deployment()?.operator_of_each(&bundle.issuer)?;
-    let sent = nodes.iter().map(|node| node.post::<_, OperatorReply>("/v1/trust", bundle));
+    let text = serde_json::value::to_raw_value(bundle).map_err(Failure::internal)?;
+    let install = InstallTrust { body: TrustBundle(text) };
+    let sent = nodes.iter().map(|node| node.call(&install));
     let mut replies = futures::future::join_all(sent).await;
     if replies.iter().all(Result::is_err) {
         replies.pop().ok_or_else(|| failed("client.toml names no node"))??;

@@ -13,6 +13,7 @@ use quorate_log::publish::{
     TrustedCheckpoint, check_entries, check_growth, check_log, decode_bundle,
 };
 use quorate_log::{Entry, inclusion_proof, leaf_hash, verify_inclusion};
+use quorate_protocol::api::audit::OPENINGS;
 use quorate_review::{Files, Narrator, entry_tiles, load_hashes, short, signed_checkpoint};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -203,7 +204,7 @@ async fn show(
         let bytes = tiles.tile(&tile).map_err(|e| wrong(&e))?;
         let mut fields = BundleOpenings::default();
         if !json && wanted(&tile) {
-            let served = log.client.get(&format!("openings/{}", tile.index), true).await?;
+            let served = log.client.get(&OPENINGS.with(tile.index), true).await?;
             fields = serde_json::from_slice(&served).map_err(|e| wrong(&e))?;
         }
         for (index, entry) in

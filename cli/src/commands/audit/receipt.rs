@@ -8,7 +8,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_log::publish::TlogProofError;
-use quorate_protocol::api::journal::ReceiptView;
+use quorate_protocol::api::journal::GetReceipt;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError};
 use serde_json::json;
@@ -81,8 +81,8 @@ async fn prove(
     // The policy requires no cosignatures, so their dates do not matter.
     let now = None;
     // If the home has kept the proof, no custodian is needed.
-    let path = format!("/v1/receipts/{custodian}/{}", receipt.entry);
-    let kept: ReceiptView = deployment.operator(&deployment.file.home)?.get(&path).await?;
+    let get = GetReceipt { custodian: place.custodian.clone(), entry: receipt.entry };
+    let kept = deployment.operator(&deployment.file.home)?.call(&get).await?;
     if let Some(text) = kept.proof {
         let proof = ReceiptProof::parse(text.as_bytes()).map_err(wrong)?;
         proof.verify(&policy, now).map_err(wrong)?;

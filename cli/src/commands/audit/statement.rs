@@ -14,6 +14,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, PublicKey};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
+use quorate_protocol::api::audit::AUDITED;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Finding, Period, admitted_auditor, log_file};
 use serde_json::json;
@@ -112,7 +113,7 @@ async fn tell(
             own.add(auditor.cosign(&own)).map_err(wrong)?;
             let place = logs.get(custodian.as_str())?;
             let client = LogClient::new(place, logs.deployment, Some(auditor.clone()))?;
-            client.post("audited", &own.to_string()).await?;
+            client.post(AUDITED.relative(), &own.to_string()).await?;
             format!("told that its first {} entries were audited", log.size)
         };
         out.insert(custodian.clone(), said);

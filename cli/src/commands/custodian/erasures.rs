@@ -5,16 +5,14 @@ use crate::commands::operator::newest;
 use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
 use quorate_protocol::api::erasures::{
-    ErasureBudgetView, ErasureState, ErasuresView, PendingErasure,
+    ErasureBudgetView, ErasureState, ErasuresView, ListErasures, ListErasuresAfter, PendingErasure,
 };
 
 pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
-    let page = async |path: String| {
-        newest(custodian, &path, |view: &ErasuresView| view.position, context).await
-    };
-    let mut all = page("/v1/erasures".into()).await?;
+    let position = |view: &ErasuresView| view.position;
+    let mut all = newest(custodian, &ListErasures {}, position, context).await?;
     while let Some(after) = all.next {
-        let more = page(format!("/v1/erasures/{after}")).await?;
+        let more = newest(custodian, &ListErasuresAfter { after }, position, context).await?;
         all.erasures.extend(more.erasures);
         all.next = more.next;
     }

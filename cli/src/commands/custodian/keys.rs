@@ -14,10 +14,11 @@ use quorate_custody::unlock::{
     KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
 };
 use quorate_protocol::api::keys::{
-    CollectRequest, ConfirmRequest, KeysReply, KeysView, LockRequest, NamedRequest, OpenRequest,
-    Purpose, RekeyRequest, RekeyView, RotateRequest, SecretText, SlotView,
+    CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeysReply, KeysView,
+    LockNode, LockRequest, NamedRequest, OpenRequest, OpenSlot, Purpose, PutSlot, RekeyRequest,
+    RekeyView, RemoveSlot, RotateKey, RotateRequest, SecretText, SlotView, VerifyShare,
 };
-use serde::Serialize;
+use quorate_protocol::operation::Operation;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -143,8 +144,11 @@ struct Node {
 }
 
 impl Node {
-    async fn ask<B: Serialize>(&self, path: &str, body: &B) -> (Outcome, Option<KeysReply>) {
-        let (result, done) = match self.client.post::<B, KeysReply>(path, body).await {
+    async fn ask(
+        &self,
+        operation: &impl Operation<Reply = KeysReply>,
+    ) -> (Outcome, Option<KeysReply>) {
+        let (result, done) = match self.client.call(operation).await {
             Ok(done) => (Ok(done.detail.clone()), Some(done)),
             Err(e) => (Err(e.into()), None),
         };
@@ -158,7 +162,7 @@ async fn nodes(
     only: Option<u64>,
     context: &Context,
 ) -> Result<(Vec<Node>, Vec<Outcome>), Failure> {
-    let (answers, missing) = ask_each(custodian, "/v1/keys", context).await?;
+    let (answers, missing) = ask_each(custodian, &GetKeys {}, context).await?;
     let mut nodes: Vec<_> =
         answers.into_iter().map(|(client, view)| Node { client, view }).collect();
     let Some(id) = only else {
@@ -175,10 +179,10 @@ async fn nodes(
     }
 }
 
-async fn ask_all<B: Serialize>(nodes: &[Node], path: &str, body: &B) -> Vec<Outcome> {
+async fn ask_all(nodes: &[Node], operation: &impl Operation<Reply = KeysReply>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for node in nodes {
-        outcomes.push(node.ask(path, body).await.0);
+        outcomes.push(node.ask(operation).await.0);
     }
     outcomes
 }
@@ -239,7 +243,7 @@ pub async fn open(args: UnlockArgs, purpose: Purpose, context: &Context) -> Comm
             request.slot = Some(slot.name.to_string());
             request.unlock_key = Some(unlock_key(&slot)?.0);
         }
-        outcomes.push(node.ask("/v1/keys/open", &request).await.0);
+        outcomes.push(node.ask(&OpenSlot { body: request }).await.0);
     }
     outcomes.sort_by_key(|o| o.node);
     show(&outcomes, context)
@@ -275,8 +279,8 @@ fn passphrase_slot(
 /// `quorate custodian lock`.
 pub async fn lock(LockArgs { at, node }: LockArgs, context: &Context) -> CommandResult {
     let (nodes, mut outcomes) = nodes(&at.custodian, node, context).await?;
-    let request = LockRequest { reason: at.reason };
-    let locked = nodes.iter().map(|n| n.ask("/v1/keys/lock", &request));
+    let lock = LockNode { body: LockRequest { reason: at.reason } };
+    let locked = nodes.iter().map(|n| n.ask(&lock));
     outcomes.extend(futures::future::join_all(locked).await.into_iter().map(|(o, _)| o));
     show(&outcomes, context)
 }
@@ -302,13 +306,13 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
             let node =
                 nodes.iter().find(is).ok_or_else(|| wrong("no such ceremony is in progress"))?;
             let request = NamedRequest { name: ceremony.clone(), reason };
-            show(&[node.ask("/v1/keys/cancel", &request).await.0], context)
+            show(&[node.ask(&CancelCeremony { body: request }).await.0], context)
         }
         KeysCommand::Rotate { at: At { custodian, reason }, kind } => {
             let operator = context.deployment()?.operator(&custodian)?;
             let rotate = async |kind: &str| -> Result<KeysReply, Failure> {
                 let request = RotateRequest { kind: kind.to_owned(), reason: reason.clone() };
-                Ok(operator.post("/v1/keys/rotate", &request).await?)
+                Ok(operator.call(&RotateKey { body: request }).await?)
             };
             let mut done = rotate(kind.as_deref().unwrap_or("wrapping")).await?;
             if kind.is_none() {
@@ -326,7 +330,7 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
         KeysCommand::Remove(Slot { at, slot }) => {
             let (nodes, mut outcomes) = nodes(&at.custodian, None, context).await?;
             let request = NamedRequest { name: slot, reason: at.reason };
-            outcomes.extend(ask_all(&nodes, "/v1/keys/remove", &request).await);
+            outcomes.extend(ask_all(&nodes, &RemoveSlot { body: request }).await);
             show(&outcomes, context)
         }
     }
@@ -402,7 +406,7 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
                 "node {id} is in the middle of a ceremony; cancel it first"
             )));
         }
-        return show(&[node.ask("/v1/keys/rekey", &request).await.0], context);
+        return show(&[node.ask(&PutSlot { body: request }).await.0], context);
     }
     if !args.own {
         let typed = passphrase(args.passphrase, true)?;
@@ -412,7 +416,7 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
         let slot = SlotPublic::new(name, Provider::Passphrase(params), &key);
         (request.public, request.slot) = (Some(hex::encode(slot.encode())), None);
     }
-    outcomes.extend(ask_all(&nodes, "/v1/keys/rekey", &request).await);
+    outcomes.extend(ask_all(&nodes, &PutSlot { body: request }).await);
     show(&outcomes, context)
 }
 
@@ -436,7 +440,7 @@ async fn fetch_share(
     let file = options.write(true).create_new(true).mode(0o600).open(out);
     let mut file = file.map_err(|e| Failure::file("create", out, &e))?;
     let request = CollectRequest { ceremony: rekey.ceremony.clone(), holder: holder.clone() };
-    let (mut outcome, done) = node.ask("/v1/keys/collect", &request).await;
+    let (mut outcome, done) = node.ask(&FetchShare { body: request }).await;
     let Some(mut share) = done.and_then(|d| d.share) else {
         // The file is still empty.
         let _ = std::fs::remove_file(out);
@@ -464,7 +468,7 @@ async fn verify_share(custodian: &str, share: &Path, context: &Context) -> Comma
         holder: held.holder.to_string(),
         proof: hex::encode(held.prove(&challenge)),
     };
-    let (outcome, done) = node.ask("/v1/keys/confirm", &request).await;
+    let (outcome, done) = node.ask(&VerifyShare { body: request.clone() }).await;
     let id = node.view.node;
     let mut outcomes = vec![outcome];
     // The last holder's proof ends the ceremony: the other nodes get the slot, unless it waits.
@@ -514,10 +518,11 @@ async fn sync_slot(
     let mut outcomes = Vec::new();
     for (node, public) in nodes.iter().zip(each.collect::<Result<Vec<_>, _>>()?) {
         let (reason, public) = (reason.to_owned(), Some(public));
-        let request = RekeyRequest { slot: None, reason, holders: None, public, own: false };
-        let (mut outcome, reply) = node.ask("/v1/keys/rekey", &request).await;
+        let body = RekeyRequest { slot: None, reason, holders: None, public, own: false };
+        let put = PutSlot { body };
+        let (mut outcome, reply) = node.ask(&put).await;
         outcome.done =
-            reply.is_some_and(|r| public_of(&r.view.slots, slot) == request.public.as_ref());
+            reply.is_some_and(|r| public_of(&r.view.slots, slot) == put.body.public.as_ref());
         outcomes.push(outcome);
     }
     Ok(outcomes)

@@ -18,7 +18,7 @@ use quorate_core::types::{ChatId, CustodianId};
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
 use quorate_protocol::api::moves::MoveTarget;
-use quorate_protocol::api::operator::FreezeRequest;
+use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum CustodianCommand {
@@ -112,8 +112,8 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
             submit_and_show(&at.custodian, &by.sign(&at, action, context)?, context).await
         }
         CustodianCommand::Freeze { at, chat } => {
-            let request = FreezeRequest { scope: chat.unwrap_or("all".into()), reason: at.reason };
-            operate(&at.custodian, "/v1/freeze", &request, context).await
+            let body = FreezeRequest { scope: chat.unwrap_or("all".into()), reason: at.reason };
+            operate(&at.custodian, &FreezeShares { body }, context).await
         }
     }
 }

@@ -6,12 +6,12 @@ use crate::commands::operator::ask_each;
 use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_protocol::api::operator::{
-    GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus, WitnessStatus,
+    GetNodeStatus, GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus, WitnessStatus,
 };
 
 /// Prints each node's status, and names the nodes that do not answer.
 pub(crate) async fn show(cluster: &str, workers: WorkersArg, context: &Context) -> CommandResult {
-    let (answers, missing) = ask_each::<OperatorStatus>(cluster, "/v1/status", context).await?;
+    let (answers, missing) = ask_each(cluster, &GetNodeStatus {}, context).await?;
     let all: Vec<OperatorStatus> = answers.into_iter().map(|(_, status)| status).collect();
     context.show(&all, || {
         let missing = missing.iter().map(|f| format!("Not reached: {}", f.what));

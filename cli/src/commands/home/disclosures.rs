@@ -5,7 +5,7 @@ use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
 use crate::output::{moment, table, time};
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_protocol::api::register::{DisclosedMetadata, RegisterPage};
+use quorate_protocol::api::register::{DisclosedMetadata, RecordDisclosure, RegisterPage};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -60,7 +60,7 @@ pub async fn run(command: DisclosureCommand, context: &Context) -> CommandResult
     };
     entry.check().map_err(|why| Failure::usage(why, "correct the command line"))?;
     let home = deployment.operator(&deployment.file.home)?;
-    let page: RegisterPage = home.post("/v1/disclosures", &entry).await?;
+    let page = home.call(&RecordDisclosure { body: entry }).await?;
     let read = page.disclosures.first().map(|d| d.read());
     let number = read.and_then(Result::ok).map_or(page.number, |d| d.number);
     let by = recorded(&page, number);

@@ -4,7 +4,9 @@ use crate::commands::Context;
 use crate::output::plain;
 use crate::progress::Progress;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_protocol::api::operator::{MoveObjects, PlacementPhase, PlacementView};
+use quorate_protocol::api::operator::{
+    GetObjectPlacement, MoveObjects, PlacementPhase, PlacementView, RelocateObjects,
+};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectsCommand {
@@ -27,20 +29,20 @@ pub async fn run(command: ObjectsCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let home = deployment.operator(&deployment.file.home)?;
     let ObjectsCommand::Move { target, skip_lost } = command else {
-        let shards: Vec<PlacementView> = home.get("/v1/objects").await?;
+        let shards = home.call(&GetObjectPlacement {}).await?;
         context
             .show(&shards, || (0..).zip(&shards).map(describe).collect::<Vec<_>>().join("\n"))?;
         let reachable = shards.iter().all(|shard| shard.problems.is_empty());
         return Ok(if reachable { Exit::Ok } else { Exit::Unavailable });
     };
     let bucket = (target != "disks").then(|| target.trim_end_matches('/').to_owned());
-    let mut request = MoveObjects { bucket, start: true, skip_lost };
+    let mut step = RelocateObjects { body: MoveObjects { bucket, start: true, skip_lost } };
     let progress = Progress::of("moving", "chunks", 0, context.output.json);
     let mut before = None;
     let mut shown = 0;
     loop {
-        let reply = home.post("/v1/objects/move", &request).await;
-        let shards: Vec<PlacementView> = reply.map_err(|e| {
+        let reply = home.call(&step).await;
+        let shards = reply.map_err(|e| {
             let Failure { exit, code, what, .. } = e.into();
             Failure::new(exit, code, what, "remove the cause, then repeat the command to resume")
         })?;
@@ -51,14 +53,14 @@ pub async fn run(command: ObjectsCommand, context: &Context) -> CommandResult {
         let moved = copied.saturating_sub(before);
         progress.set_total(sum(|s| s.total).saturating_sub(before));
         progress.advance(moved.saturating_sub(shown), 0);
-        (shown, request.start) = (moved, false);
+        (shown, step.body.start) = (moved, false);
         if shards.iter().any(|shard| shard.phase.is_moving()) {
             continue;
         }
         progress.end();
         context.show(&shards, || {
             let place =
-                request.bucket.map_or("on the nodes' disks".into(), |url| format!("in {url}"));
+                step.body.bucket.map_or("on the nodes' disks".into(), |url| format!("in {url}"));
             let skipped = format!("\nSkipped {lost} lost chunks. The nodes' logs name them.");
             let skipped = if lost > 0 { skipped.as_str() } else { "" };
             format!("Moved {moved} chunks. Large objects are stored {place}.{skipped}")

@@ -7,12 +7,12 @@ use quorate_client::accounts::service::ServiceFile;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{AccountId, DeploymentId, HomeId, ServiceId};
-use quorate_protocol::api::operator::OperatorReply;
-use quorate_protocol::api::services::{EnrolService, ServiceView, ServicesView};
+use quorate_protocol::api::services::{
+    EnrolCredential, EnrolService, ListCredentials, RevokeCredential, ServiceView,
+};
 use serde_json::json;
 use std::path::PathBuf;
 
-const PATH: &str = "/v1/service-credentials";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Debug, clap::Subcommand)]
@@ -52,7 +52,7 @@ pub async fn run(command: ServiceCommand, context: &Context) -> CommandResult {
     match command {
         ServiceCommand::Issue(args) => issue(args, context).await,
         ServiceCommand::List => {
-            let view: ServicesView = context.deployment()?.operator(&home)?.get(PATH).await?;
+            let view = context.deployment()?.operator(&home)?.call(&ListCredentials {}).await?;
             context.done(&view, || {
                 let rows = view.services.iter().map(|s| {
                     let accounts = s.accounts.as_ref().map(|all| all.join("\n"));
@@ -62,7 +62,7 @@ pub async fn run(command: ServiceCommand, context: &Context) -> CommandResult {
             })
         }
         ServiceCommand::Revoke { service } => {
-            operate(&home, &format!("{PATH}/{service}/revoke"), &json!({}), context).await
+            operate(&home, &RevokeCredential { service }, context).await
         }
     }
 }
@@ -80,13 +80,13 @@ async fn issue(args: Issue, context: &Context) -> CommandResult {
     let made = ServiceFile::new(args.name.clone(), place, accounts.clone(), expires_ms);
     // Write the file first: an enrolled key that was not stored could only be revoked.
     made.create(&args.out)?;
-    let request = EnrolService {
+    let body = EnrolService {
         name: args.name,
         public: made.public().to_string(),
         accounts: accounts.map(|all| all.iter().map(ToString::to_string).collect()),
         expires_ms,
     };
-    let done: OperatorReply = deployment.operator(&file.home)?.post(PATH, &request).await?;
+    let done = deployment.operator(&file.home)?.call(&EnrolCredential { body }).await?;
     let value = json!({"service": made.id(), "file": args.out, "expires_ms": expires_ms});
     context.done(&value, || {
         let (detail, out) = (&done.detail, args.out.display());

@@ -11,7 +11,7 @@ use crate::commands::operator::newest;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Decision, ProposalId, Statement, Subject, Verdict};
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_protocol::api::officers::ProposalView;
+use quorate_protocol::api::officers::GetProposal;
 
 #[derive(Debug, clap::Args)]
 pub struct ApproveArgs {
@@ -33,9 +33,8 @@ pub struct ApproveArgs {
 /// `quorate approve`.
 pub async fn run(args: ApproveArgs, context: &Context) -> CommandResult {
     let id = args.proposal;
-    let path = format!("/v1/officers/proposals/{id}");
     // Any node that has it: nodes that lag behind do not.
-    let view: ProposalView = newest(&args.at.custodian, &path, |_| 0, context).await?;
+    let view = newest(&args.at.custodian, &GetProposal { proposal: id }, |_| 0, context).await?;
     let envelope = Envelope::from(&view.statement);
     if ProposalId(envelope.hash()) != id {
         return Err(another(&id));

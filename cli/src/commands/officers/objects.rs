@@ -23,7 +23,7 @@ use quorate_net::pki::Descriptor;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, open_objects,
 };
-use quorate_protocol::api::disclosure::{ExecuteOrder, SignedPart};
+use quorate_protocol::api::disclosure::{DisclosePart, ExecuteOrder, SignedPart};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -36,7 +36,7 @@ const CHUNKS_AT_ONCE: usize = 3;
 /// The home's endpoint that executes an order.
 pub(crate) struct Source<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) path: &'a str,
+    pub(crate) order: OrderId,
     pub(crate) envelope: &'a Envelope,
 }
 
@@ -69,7 +69,7 @@ impl Source<'_> {
             from: 0,
             objects: Some(objects),
         };
-        Ok(self.client.post(self.path, &body).await?)
+        Ok(self.client.call(&DisclosePart { order: self.order, body }).await?)
     }
 
     async fn chunk(&self, chat: ChatId, object: BlobId, index: u32) -> Result<Vec<u8>, Failure> {

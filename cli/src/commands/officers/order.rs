@@ -15,7 +15,7 @@ use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{AccountId, ChatId, OrderId};
 use quorate_protocol::api::officers::{
-    ChatScope, OfficersView, OrderDetail, OrderView, OrdersView,
+    ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView,
 };
 use std::path::{Path, PathBuf};
 
@@ -185,8 +185,7 @@ async fn fetch(
     id: &OrderId,
     context: &Context,
 ) -> Result<(OrderDetail, OfficersView, Order), Failure> {
-    let path = format!("/v1/orders/{id}");
-    let detail = newest(custodian, &path, |d: &OrderDetail| d.position, context).await?;
+    let detail = newest(custodian, &GetOrder { order: *id }, |d| d.position, context).await?;
     if detail.order.id != id.to_string() {
         return Err(another(id));
     }
@@ -265,7 +264,7 @@ fn chat_scope(chat: &ChatScope) -> String {
 }
 
 async fn list(custodian: &str, pending: bool, context: &Context) -> CommandResult {
-    let view = newest(custodian, "/v1/orders", |v: &OrdersView| v.position, context).await?;
+    let view = newest(custodian, &ListOrders {}, |v| v.position, context).await?;
     let wanted = |o: &&OrderView| !pending || matches!(o.status, OrderStatus::Open { .. });
     let orders: Vec<&OrderView> = view.orders.iter().filter(wanted).collect();
     let mut lines = Vec::new();

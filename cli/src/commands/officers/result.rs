@@ -18,8 +18,8 @@ use quorate_core::types::{ChatId, OrderId, WallMs};
 use quorate_net::pki::Descriptor;
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{
-    Disclosed, ExecuteOrder, Manifest, SignedPart, Withheld, WithheldEpoch, open_result as decrypt,
-    read_listing, read_order,
+    DisclosePart, Disclosed, ExecuteOrder, Manifest, Withheld, WithheldEpoch,
+    open_result as decrypt, read_listing, read_order,
 };
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -131,13 +131,12 @@ async fn fetch(
 ) -> Result<ResultCounts, Failure> {
     let deployment = context.deployment()?;
     let client = deployment.operator(&deployment.file.home)?;
-    let path = format!("/v1/orders/{id}/execute");
     let text = serde_json::to_vec_pretty(envelope).map_err(wrong)?;
     private_file::create(&dir.join(ORDER), &text, "write the result to")?;
     let mut kept = ResultCounts::default();
     let ask = async |chat: Option<ChatId>, from, n| {
         let body = ExecuteOrder { statement: envelope.into(), chat, from, objects: None };
-        let part: SignedPart = client.post(&path, &body).await?;
+        let part = client.call(&DisclosePart { order: *id, body }).await?;
         let text = serde_json::to_vec(&part).map_err(wrong)?;
         private_file::create(&dir.join(part_name(n)), &text, "write the result to")?;
         Ok::<_, Failure>(part.part)
@@ -162,7 +161,7 @@ async fn fetch(
             from = manifest.next;
         }
     }
-    let source = Source { client: &client, path: &path, envelope };
+    let source = Source { client: &client, order: *id, envelope };
     kept.objects = objects::fetch(&source, &chats, dir, context).await?;
     Ok(kept)
 }

@@ -18,8 +18,10 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};
 use quorate_net::clock::system_clock;
 use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
-use quorate_protocol::api::keys::{KeysView, SlotView};
-use quorate_protocol::api::officers::{OfficersView, SubmitStatement};
+use quorate_protocol::api::keys::{GetKeys, SlotView};
+use quorate_protocol::api::officers::{
+    GetOfficers, OfficersView, SubmitOfficerStatement, SubmitStatement,
+};
 use quorate_protocol::api::operator::OperatorReply;
 use std::path::Path;
 
@@ -70,9 +72,8 @@ pub(crate) fn proposal_number() -> u64 {
 }
 
 async fn post(operator: &Client, envelope: &Envelope) -> Result<OperatorReply, Failure> {
-    Ok(operator
-        .post("/v1/officers/statements", &SubmitStatement { statement: envelope.into() })
-        .await?)
+    let body = SubmitStatement { statement: envelope.into() };
+    Ok(operator.call(&SubmitOfficerStatement { body }).await?)
 }
 
 pub(crate) fn officer_of(key: &SigningKey) -> OfficerId {
@@ -95,7 +96,7 @@ pub(crate) fn deployment_id(context: &Context) -> Result<DeploymentId, Failure> 
 }
 
 pub(crate) async fn officers(custodian: &str, context: &Context) -> Result<OfficersView, Failure> {
-    newest(custodian, "/v1/officers", |v: &OfficersView| v.position, context).await
+    newest(custodian, &GetOfficers {}, |v| v.position, context).await
 }
 
 /// A new statement with the signatures of `keys`.
@@ -164,7 +165,7 @@ pub(crate) async fn slot_warning(
 ) -> Option<String> {
     let Ok(Statement::Proposal(proposal)) = Statement::read(envelope) else { return None };
     let Action::ApproveSlot { slot, keys } = proposal.act else { return None };
-    let (views, silent) = ask_each::<KeysView>(custodian, "/v1/keys", context).await.ok()?;
+    let (views, silent) = ask_each(custodian, &GetKeys {}, context).await.ok()?;
     let has = |fingerprint: Option<String>| {
         let fits = |s: &SlotView| {
             s.name == slot.as_str() && fingerprint.as_ref().is_none_or(|f| *f == s.fingerprint)

@@ -1,14 +1,50 @@
-//! The audit plane's JSON. Checkpoints, tiles and bundles use the C2SP formats instead.
+//! The audit plane's routes and JSON. Checkpoints, tiles and bundles use the C2SP formats instead.
 
 pub use quorate_log::publish::{BundleOpenings, EntryOpenings};
 
+use super::registry::{AccountTip, Statement};
 use quorate_authz::envelope::Envelope;
 use serde::{Deserialize, Serialize};
 
-/// `GET /orders` at a custodian: every disclosure order submitted there, as it was signed.
+/// The path of a route that is no operation, because it has its own format or takes a token.
+///
+/// A [`Tile`](quorate_log::publish::Tile) displays as its path, so tiles have no constant.
+#[derive(Clone, Copy, Debug)]
+pub struct AuditRoute(pub &'static str);
+
+pub const CHECKPOINT: AuditRoute = AuditRoute("/checkpoint");
+pub const ADD_CHECKPOINT: AuditRoute = AuditRoute("/add-checkpoint");
+pub const WITNESSED: AuditRoute = AuditRoute("/witnessed/{log}");
+pub const OPENINGS: AuditRoute = AuditRoute("/openings/{bundle}");
+pub const ORDERS: AuditRoute = AuditRoute("/orders");
+pub const POSSESSION: AuditRoute = AuditRoute("/possession");
+pub const AUDITED: AuditRoute = AuditRoute("/audited");
+
+impl AuditRoute {
+    /// Returns the path without its first slash, as auditors name the files of a log.
+    pub fn relative(self) -> &'static str {
+        self.0.trim_start_matches('/')
+    }
+
+    /// Returns the relative path with `value` for the parameter at its end.
+    pub fn with(self, value: impl std::fmt::Display) -> String {
+        let (start, _) = self.relative().split_once('{').expect("the route has a parameter");
+        format!("{start}{value}")
+    }
+}
+
+/// Every disclosure order that was submitted to a custodian, as it was signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SubmittedOrders {
     /// In order of id.
     pub orders: Vec<Envelope>,
+}
+
+operation! {
+    /// Submit a revocation or veto. Its signatures are the only authentication.
+    SubmitRevocation "revocation" POST "/revocations" {}
+    tag: "accounts",
+    body: Statement,
+    reply: 200 AccountTip, "The tip, signed by the custodian",
 }

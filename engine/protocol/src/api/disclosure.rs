@@ -8,6 +8,7 @@
 pub mod objects;
 
 use super::Content;
+use super::officers::STATEMENT_BODY_BYTES_MAX;
 use super::registry::Statement;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,6 +26,7 @@ use quorate_core::types::{
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 
 /// Most records in one part. This also limits the keys in one release.
 pub const PART_RECORDS_MAX: usize = 256;
@@ -34,15 +36,17 @@ pub const PART_BYTES_MAX: usize = 2 << 20;
 pub const PART_LOOKED_AT_MAX: usize = 8192;
 pub const PART_JSON_BYTES_MAX: usize = 16 << 20;
 
-/// `POST /v1/orders/{order}/execute`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Selects one part of an order's result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExecuteOrder {
     /// The order, as its submitter signed it.
     pub statement: Statement,
     /// A chat in the order's scope. `None` requests the [`Listing`].
+    #[schema(value_type = Option<String>)]
     pub chat: Option<ChatId>,
     /// Message to begin at; 0 is the chat's profile.
+    #[schema(value_type = u64)]
     pub from: MessageId,
     /// Requests the chat's objects instead of its messages.
     #[serde(default)]
@@ -84,7 +88,7 @@ pub struct SignedBy {
 }
 
 /// One part, not yet signed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
     /// The exact JSON of the [`Manifest`] that is signed.
@@ -96,7 +100,7 @@ pub struct Part {
 }
 
 /// The answer to [`ExecuteOrder`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignedPart {
     pub part: Part,
@@ -104,6 +108,19 @@ pub struct SignedPart {
     pub certificate: String,
     /// Base64 of its ECDSA P-256 signature (ASN.1) over [`signed_bytes`].
     pub signature: String,
+}
+
+request_bodies!(STATEMENT_BODY_BYTES_MAX => ExecuteOrder);
+
+operation! {
+    /// Get one part of a disclosure order's result. Custodians log every attempt.
+    DisclosePart "execute_order" POST "/v1/orders/{order}/execute" {
+        /// Order id, 64 hex characters
+        order: OrderId,
+    }
+    tag: "home",
+    body: ExecuteOrder,
+    reply: 200 SignedPart, "The part, sealed to the order's recipient",
 }
 
 /// Lists the records of a part, and the keys that were opened for it.

@@ -5,18 +5,21 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, HomeId, PolicyId, RequestId, WallMs};
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// All policies that a home reports to have split keys under.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HomePolicies {
+    #[schema(value_type = String)]
     pub home: HomeId,
     pub policies: Vec<PolicyLine>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyLine {
+    #[schema(value_type = String)]
     pub id: PolicyId,
     /// Canonical form, hex.
     pub canonical: String,
@@ -33,16 +36,21 @@ impl PolicyLine {
     }
 }
 
-/// The JSON form of a [`Receipt`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A custodian's signed receipt for an entry of its log.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReceiptLine {
+    #[schema(value_type = String)]
     pub custodian: CustodianId,
     pub entry: u64,
+    #[schema(value_type = String)]
     pub leaf: HexBytes<32>,
+    #[schema(value_type = u64)]
     pub time_ms: WallMs,
+    #[schema(value_type = String)]
     pub request: RequestId,
     /// Ed25519.
+    #[schema(value_type = String)]
     pub signature: HexBytes<64>,
 }
 
@@ -74,16 +82,16 @@ impl From<&Receipt> for ReceiptLine {
     }
 }
 
-/// `GET /v1/receipts/{custodian}/{entry}` at a home.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The proof of one receipt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReceiptView {
     /// The receipt as a C2SP tlog-proof, if the home has stored one.
     pub proof: Option<String>,
 }
 
-/// `GET /v1/journal/{shard}/{after}` at a home: receipts of one shard, oldest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Receipts of one shard, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JournalPage {
     pub shards: u32,
@@ -92,4 +100,28 @@ pub struct JournalPage {
     pub receipts: Vec<ReceiptLine>,
     /// The `after` value for the next page, or `None` on the last page.
     pub next: Option<String>,
+}
+
+operation! {
+    /// List the receipts in one shard's journal.
+    GetJournal "journal" GET "/v1/journal/{shard}/{after}" {
+        /// The shard's number, from 0
+        shard: u32,
+        /// `00`, or `next` of the previous page
+        after: String,
+    }
+    tag: "home",
+    reply: 200 JournalPage, "A page of receipts",
+}
+
+operation! {
+    /// Get the proof that a custodian's log contains the entry of a receipt.
+    GetReceipt "receipt" GET "/v1/receipts/{custodian}/{entry}" {
+        /// The custodian's name
+        custodian: CustodianId,
+        /// The entry of the custodian's log
+        entry: u64,
+    }
+    tag: "home",
+    reply: 200 ReceiptView, "The proof, if the home has one",
 }

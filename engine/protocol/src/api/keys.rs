@@ -1,11 +1,13 @@
 //! Key slots and key ceremonies of a custodian node. Each `reason` is recorded in the log.
 
+use super::operator::OPERATOR_BODY_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 use zeroize::Zeroize;
 
 /// A secret in a JSON body. It is wiped on drop and hidden from `Debug`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct SecretText(pub String);
 
@@ -20,8 +22,8 @@ impl fmt::Debug for SecretText {
     }
 }
 
-/// The reply to `GET /v1/keys`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The key slots and ceremonies of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeysView {
     pub node: u64,
     /// Whether the node is unlocked.
@@ -41,7 +43,7 @@ pub struct KeysView {
     pub rekey: Option<RekeyView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlotView {
     pub name: String,
     /// `key-file`, `passphrase`, `shares` or `pkcs11`.
@@ -57,7 +59,7 @@ pub struct SlotView {
 }
 
 /// A ceremony in which holders submit their shares to open a slot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GatheringView {
     /// A random id, hex, that each holder's request must include.
     pub ceremony: String,
@@ -70,7 +72,7 @@ pub struct GatheringView {
 }
 
 /// A ceremony that gives new shares to holders.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RekeyView {
     /// A random id, hex.
     pub ceremony: String,
@@ -84,7 +86,7 @@ pub struct RekeyView {
 }
 
 /// Why a slot is opened.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Purpose {
     /// Load the keys.
@@ -93,8 +95,8 @@ pub enum Purpose {
     Check,
 }
 
-/// `POST /v1/keys/open`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A slot to open, and the secret for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OpenRequest {
     pub purpose: Purpose,
@@ -109,15 +111,15 @@ pub struct OpenRequest {
     pub ceremony: Option<String>,
 }
 
-/// `POST /v1/keys/lock`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Why the node is locked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LockRequest {
     pub reason: String,
 }
 
-/// `POST /v1/keys/rekey`: exactly one of `holders`, `public` and `own`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A new slot. Give exactly one of `holders`, `public` and `own`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RekeyRequest {
     /// The slot to add or replace. Not needed with `public`.
@@ -132,16 +134,16 @@ pub struct RekeyRequest {
     pub own: bool,
 }
 
-/// `POST /v1/keys/collect`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The holder whose new share is fetched.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {
     pub ceremony: String,
     pub holder: String,
 }
 
-/// `POST /v1/keys/confirm`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A holder's proof of possession.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmRequest {
     pub ceremony: String,
@@ -150,8 +152,8 @@ pub struct ConfirmRequest {
     pub proof: String,
 }
 
-/// `POST /v1/keys/rotate`, to the leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The key to rotate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
     /// `sealing` or `wrapping`.
@@ -159,8 +161,8 @@ pub struct RotateRequest {
     pub reason: String,
 }
 
-/// `POST /v1/keys/cancel` (a ceremony) and `POST /v1/keys/remove` (a slot).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The ceremony to cancel, or the slot to remove.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamedRequest {
     /// The ceremony or slot.
@@ -168,8 +170,8 @@ pub struct NamedRequest {
     pub reason: String,
 }
 
-/// The reply to a [`KeysStep`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The outcome of a request about a node's keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeysReply {
     pub detail: String,
     pub view: KeysView,
@@ -196,4 +198,78 @@ pub enum KeysStep {
     Remove(NamedRequest),
     /// Switches to the next version of a key.
     Rotate(RotateRequest),
+}
+
+request_bodies!(OPERATOR_BODY_BYTES_MAX => OpenRequest, LockRequest, RekeyRequest, RotateRequest);
+request_bodies!(OPERATOR_BODY_BYTES_MAX => CollectRequest, ConfirmRequest, NamedRequest);
+
+operation! {
+    /// List this node's key slots and ceremonies.
+    GetKeys "keys" GET "/v1/keys" {}
+    tag: "custodian",
+    reply: 200 KeysView, "The node's keys",
+}
+
+operation! {
+    /// Open a key slot, to unlock this node or to check the slot.
+    OpenSlot "open_slot" POST "/v1/keys/open" {}
+    tag: "custodian",
+    body: OpenRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Wipe the keys from this node's memory.
+    LockNode "lock" POST "/v1/keys/lock" {}
+    tag: "custodian",
+    body: LockRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Add or replace a key slot.
+    PutSlot "put_slot" POST "/v1/keys/rekey" {}
+    tag: "custodian",
+    body: RekeyRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Fetch a holder's new share. This works only once.
+    FetchShare "fetch_share" POST "/v1/keys/collect" {}
+    tag: "custodian",
+    body: CollectRequest,
+    reply: 200 KeysReply, "The share, and the node's keys",
+}
+
+operation! {
+    /// Prove that a holder has the new share.
+    VerifyShare "verify_share" POST "/v1/keys/confirm" {}
+    tag: "custodian",
+    body: ConfirmRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Cancel a ceremony.
+    CancelCeremony "cancel_ceremony" POST "/v1/keys/cancel" {}
+    tag: "custodian",
+    body: NamedRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Remove a key slot.
+    RemoveSlot "remove_slot" POST "/v1/keys/remove" {}
+    tag: "custodian",
+    body: NamedRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
+}
+
+operation! {
+    /// Switch to the next version of a key. Send it to the leader.
+    RotateKey "rotate_key" POST "/v1/keys/rotate" {}
+    tag: "custodian",
+    body: RotateRequest,
+    reply: 200 KeysReply, "The node's keys afterwards",
 }

@@ -1,4 +1,4 @@
-//! The JSON types of the HTTP planes.
+//! The operations and JSON types of the HTTP planes.
 //!
 //! Doc comments of types that derive `ToSchema` are published in `/v1/openapi.json`.
 
@@ -11,6 +11,7 @@ pub mod keys;
 pub mod moves;
 pub mod officers;
 pub mod operator;
+pub mod planes;
 mod problem;
 pub mod register;
 pub mod registry;
@@ -27,3 +28,8 @@ pub const HEARTBEAT_HEADER: &str = "quorate-heartbeat-ms";
 pub const POSITION_HEADER: &str = "quorate-position";
 /// Header that says whether the answering node leads a home's only shard: `true` or `false`.
 pub const LEADER_HEADER: &str = "quorate-leader";
+
+/// Returns the schema for another crate's type that has several JSON forms.
+fn any_json() -> utoipa::openapi::ObjectBuilder {
+    utoipa::openapi::ObjectBuilder::new().schema_type(utoipa::openapi::schema::SchemaType::AnyValue)
+}

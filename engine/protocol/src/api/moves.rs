@@ -1,8 +1,10 @@
 //! Moving shares to other custodians, on a home's operator plane.
 
+use super::operator::OPERATOR_BODY_BYTES_MAX;
 use quorate_core::types::{CustodianId, PolicyId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 
 /// Most bytes of a [`MoveRequest`].
 pub const MOVE_BODY_BYTES_MAX: usize = 64 << 10;
@@ -10,19 +12,24 @@ pub const MOVE_BODY_BYTES_MAX: usize = 64 << 10;
 pub const KEYS_PER_SECOND_DEFAULT: u32 = 2_000;
 
 /// The policy that all keys move to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MoveTarget {
     /// The current policy with one custodian exchanged.
-    Replace { old: CustodianId, new: CustodianId },
+    Replace {
+        #[schema(value_type = String)]
+        old: CustodianId,
+        #[schema(value_type = String)]
+        new: CustodianId,
+    },
     /// `[policy.default]` of this TOML text.
     Policy(String),
     /// The current policy.
     Refresh,
 }
 
-/// `POST /v1/move/plan` and `POST /v1/move`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A move of all shares.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRequest {
     /// A random number. A repeated request starts no second move.
@@ -30,14 +37,15 @@ pub struct MoveRequest {
     pub target: MoveTarget,
     /// Custodians that take no part, and that the move does not wait for.
     #[serde(default)]
+    #[schema(value_type = BTreeSet<String>)]
     pub lost: BTreeSet<CustodianId>,
     #[serde(default)]
     pub lower_fault_tolerance: bool,
     pub keys_per_second: u32,
 }
 
-/// `POST /v1/move/pace`
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether a move runs, and how fast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MovePace {
     pub paused: bool,
@@ -45,8 +53,9 @@ pub struct MovePace {
     pub keys_per_second: Option<u32>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PlannedPolicy {
+    #[schema(value_type = String)]
     pub id: PolicyId,
     pub text: String,
     pub keys: u64,
@@ -56,7 +65,7 @@ pub struct PlannedPolicy {
     pub threshold: usize,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MovePlan {
     /// The policies that keys are split under now.
     pub from: Vec<PlannedPolicy>,
@@ -69,7 +78,9 @@ pub struct MovePlan {
 }
 
 /// A home is in the greatest state of its shards.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveState {
     /// No move was ever started.
@@ -82,8 +93,8 @@ pub enum MoveState {
     Moving,
 }
 
-/// `GET /v1/move`: the progress of the latest move.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The progress of the latest move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveProgress {
     pub state: MoveState,
     /// The new policy in words.
@@ -96,6 +107,7 @@ pub struct MoveProgress {
     pub unmovable: u64,
     /// Absent while no keys are moving.
     pub seconds_left: Option<u64>,
+    #[schema(value_type = BTreeSet<String>)]
     pub lost: BTreeSet<CustodianId>,
     pub waits_for: BTreeSet<String>,
     /// Custodians that lied, or lack shares.
@@ -121,4 +133,38 @@ impl MoveProgress {
         self.findings.extend(other.findings);
         self
     }
+}
+
+request_bodies!(MOVE_BODY_BYTES_MAX => MoveRequest);
+request_bodies!(OPERATOR_BODY_BYTES_MAX => MovePace);
+
+operation! {
+    /// Get the progress of the latest move of shares.
+    GetMove "move" GET "/v1/move" {}
+    tag: "home",
+    reply: 200 MoveProgress, "The progress",
+}
+
+operation! {
+    /// Describe what a move of shares would do. Nothing is changed.
+    PlanMove "plan_move" POST "/v1/move/plan" {}
+    tag: "home",
+    body: MoveRequest,
+    reply: 200 MovePlan, "The plan",
+}
+
+operation! {
+    /// Start a move of shares.
+    StartMove "start_move" POST "/v1/move" {}
+    tag: "home",
+    body: MoveRequest,
+    reply: 200 MoveProgress, "The progress",
+}
+
+operation! {
+    /// Pause or resume the move of shares.
+    PaceMove "pace_move" POST "/v1/move/pace" {}
+    tag: "home",
+    body: MovePace,
+    reply: 200 MoveProgress, "The progress",
 }

@@ -3,15 +3,18 @@
 //! Statements are passed on unchanged. An officer must read the statement itself before signing,
 //! because the other fields are only the node's claims. Ids are hex, and times are Unix milliseconds.
 
+use super::operator::OperatorReply;
 use super::registry::Statement;
-use quorate_authz::officers::{Floor, ProposalOutcome};
+use quorate_authz::officers::{Floor, ProposalId, ProposalOutcome};
 use quorate_authz::orders::OrderStatus;
+use quorate_core::types::OrderId;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 pub const STATEMENT_BODY_BYTES_MAX: usize = 40 << 10;
 
-/// `GET /v1/officers`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A custodian's officers, and what they have decided.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OfficersView {
     pub deployment: String,
     pub custodian: String,
@@ -20,6 +23,7 @@ pub struct OfficersView {
     /// `None` until the first officers are appointed. The custodian then serves no home.
     pub roster: Option<RosterView>,
     /// The minimum requirements for policies: built in, or raised by the officers.
+    #[schema(value_type = Object)]
     pub floor: Floor,
     /// Minimum wait between an order's approval and its first release.
     pub cool_off_ms: u64,
@@ -33,7 +37,7 @@ pub struct OfficersView {
     pub trusted: Vec<TrustedView>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrustedRole {
     Home,
@@ -52,7 +56,7 @@ impl std::fmt::Display for TrustedRole {
 }
 
 /// Whether the custodian trusts an entity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrustedState {
     InEffect,
@@ -63,7 +67,7 @@ pub enum TrustedState {
 }
 
 /// A home, an identity authority or another custodian, as one node of the custodian sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TrustedView {
     pub role: TrustedRole,
     pub id: String,
@@ -75,7 +79,7 @@ pub struct TrustedView {
     pub state: TrustedState,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditorView {
     /// Hex id: the hash of the key.
     pub id: String,
@@ -86,7 +90,7 @@ pub struct AuditorView {
 }
 
 /// A custodian's officers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RosterView {
     /// Grows with every change. A recovery of the officers names the version that it replaces.
     pub version: u64,
@@ -95,7 +99,7 @@ pub struct RosterView {
     pub officers: Vec<OfficerView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OfficerView {
     /// Hex id: the hash of the key.
     pub id: String,
@@ -104,20 +108,21 @@ pub struct OfficerView {
     pub public: String,
 }
 
-/// A proposal; also `GET /v1/officers/proposals/{id}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A proposal and its votes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProposalView {
     /// Hex id: the hash of the statement's payload.
     pub id: String,
     pub statement: Statement,
+    #[schema(value_type = String)]
     pub outcome: ProposalOutcome,
     pub expires_ms: u64,
     pub approvals: Vec<String>,
     pub rejections: Vec<String>,
 }
 
-/// `GET /v1/orders`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The disclosure orders at one custodian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OrdersView {
     /// The size of the custodian's log that this reply reflects.
     pub position: u64,
@@ -126,11 +131,12 @@ pub struct OrdersView {
 }
 
 /// The state of an order at one custodian.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OrderView {
     /// Hex id: the hash of the statement's payload, the same everywhere.
     pub id: String,
     pub statement: Statement,
+    #[schema(schema_with = super::any_json)]
     pub status: OrderStatus,
     pub submitter: String,
     pub submitted_ms: u64,
@@ -143,8 +149,8 @@ pub struct OrderView {
     pub executed: Option<u64>,
 }
 
-/// `GET /v1/orders/{id}`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An order and the epochs that it covers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OrderDetail {
     /// The size of the custodian's log that this reply reflects.
     pub position: u64,
@@ -154,7 +160,7 @@ pub struct OrderDetail {
 }
 
 /// The epochs of one chat that an order covers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChatScope {
     pub chat: String,
     /// Whether the order names the chat. If not, it covers only the records of its accounts.
@@ -166,7 +172,7 @@ pub struct ChatScope {
 }
 
 /// One key epoch in an order's scope.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EpochView {
     pub epoch: u32,
     pub key: String,
@@ -176,9 +182,53 @@ pub struct EpochView {
     pub closed: bool,
 }
 
-/// `POST /v1/officers/statements`: submits any statement that officers signed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Any statement that officers signed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SubmitStatement {
     pub statement: Statement,
+}
+
+request_bodies!(STATEMENT_BODY_BYTES_MAX => SubmitStatement);
+
+operation! {
+    /// List the officers, their open proposals, auditors and trusted entities.
+    GetOfficers "officers" GET "/v1/officers" {}
+    tag: "custodian",
+    reply: 200 OfficersView, "The state as this node has applied it",
+}
+
+operation! {
+    /// Submit a statement of officers. Its signatures decide, not the sender.
+    SubmitOfficerStatement "submit_statement" POST "/v1/officers/statements" {}
+    tag: "custodian",
+    body: SubmitStatement,
+    reply: 200 OperatorReply, "The statement is recorded",
+}
+
+operation! {
+    /// Get a proposal, also one that is no longer open.
+    GetProposal "proposal" GET "/v1/officers/proposals/{proposal}" {
+        /// Proposal id, 64 hex characters
+        proposal: ProposalId,
+    }
+    tag: "custodian",
+    reply: 200 ProposalView, "The proposal",
+}
+
+operation! {
+    /// List the disclosure orders that were submitted here.
+    ListOrders "orders" GET "/v1/orders" {}
+    tag: "custodian",
+    reply: 200 OrdersView, "The orders",
+}
+
+operation! {
+    /// Get a disclosure order, with every epoch that it would open.
+    GetOrder "order" GET "/v1/orders/{order}" {
+        /// Order id, 64 hex characters
+        order: OrderId,
+    }
+    tag: "custodian",
+    reply: 200 OrderDetail, "The order",
 }

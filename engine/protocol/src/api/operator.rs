@@ -1,16 +1,18 @@
-//! The operator plane's JSON for status, freezes and cluster membership.
+//! The operator plane's operations for status, freezes, cluster membership and large objects.
 //!
 //! Times in `_ms` are Unix milliseconds.
 
+use super::Status;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// Longest reason, in characters.
 pub const REASON_CHARS_MAX: usize = 500;
 pub const OPERATOR_BODY_BYTES_MAX: usize = 256 << 10;
 
-/// The reply to `GET /v1/status`. The fields from `freezes` to `closed` are empty at a home.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of one node. The fields from `freezes` to `closed` are empty at a home.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperatorStatus {
     pub deployment: String,
     /// `home` or `custodian`.
@@ -87,7 +89,7 @@ pub struct ProgramStatus {
 }
 
 /// A custodian's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OwnLogStatus {
     /// Number of entries.
     pub size: u64,
@@ -102,7 +104,7 @@ pub struct OwnLogStatus {
 }
 
 /// An audit that its auditor has signed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuditStatus {
     /// The auditor's name.
     pub by: String,
@@ -113,7 +115,7 @@ pub struct AuditStatus {
 }
 
 /// How far one custodian has cosigned another's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WitnessStatus {
     pub witness: String,
     /// Size of the last checkpoint that it cosigned.
@@ -129,7 +131,7 @@ pub struct WitnessStatus {
 }
 
 /// A permission that takes effect once enough peer custodians have cosigned its log entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WaitingStatus {
     pub entry: u64,
     /// The name of the officers' action, such as `thaw` or `approve_policy`.
@@ -143,7 +145,7 @@ pub struct WaitingStatus {
 }
 
 /// A custodian's key versions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VersionsStatus {
     /// The current version of the key that wraps stored shares.
     pub wrapping: Option<u32>,
@@ -162,7 +164,7 @@ pub struct VersionsStatus {
 }
 
 /// One raft group as this node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupStatus {
     pub group: u32,
     pub leader: Option<u64>,
@@ -188,7 +190,7 @@ pub struct GroupStatus {
 }
 
 /// A freeze in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FreezeStatus {
     /// `all`, or a chat id.
     pub scope: String,
@@ -197,8 +199,8 @@ pub struct FreezeStatus {
     pub reason: String,
 }
 
-/// `POST /v1/freeze`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What to freeze, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FreezeRequest {
     /// `all`, or a chat id.
@@ -208,7 +210,7 @@ pub struct FreezeRequest {
 }
 
 /// The outcome of an operator's request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperatorReply {
     pub detail: String,
     /// The entry of the custodian's log that records the change.
@@ -220,8 +222,8 @@ pub struct OperatorReply {
     pub waits: Option<String>,
 }
 
-/// `POST /v1/cluster/add-node`: learner first, voter once it has caught up.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The node to add.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddNode {
     /// A node id never used before in this cluster.
@@ -230,20 +232,20 @@ pub struct AddNode {
     pub address: String,
 }
 
-/// `POST /v1/cluster/remove-node`: its id is never used again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The node to remove.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
     pub node: u64,
 }
 
-/// `POST /v1/cluster/finalize-upgrade`: it cannot be undone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An empty object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FinalizeUpgrade {}
 
-/// `POST /v1/cluster/transfer-leader`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A raft group and its next leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeader {
     pub group: u32,
@@ -251,8 +253,8 @@ pub struct TransferLeader {
     pub to: u64,
 }
 
-/// `GET /v1/cluster`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The nodes and raft groups of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
     pub cluster: String,
     /// Determines which formats the cluster writes.
@@ -262,7 +264,7 @@ pub struct ClusterView {
     pub groups: Vec<GroupStatus>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterMember {
     pub node: u64,
     /// `host:port` of its peer plane.
@@ -279,7 +281,7 @@ pub struct ClusterMember {
 }
 
 /// Where a shard keeps the chunks of large objects.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PlacementPhase {
     #[default]
@@ -297,8 +299,8 @@ impl PlacementPhase {
     }
 }
 
-/// The body of `POST /v1/objects/move`, which does a few seconds of a move's work.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Where to move large objects.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveObjects {
     /// `s3://BUCKET/PREFIX`, or `null` for the nodes' disks.
@@ -309,8 +311,8 @@ pub struct MoveObjects {
     pub skip_lost: bool,
 }
 
-/// One shard in the replies of `/v1/objects`. The numbers count chunks of the latest move.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Where one shard's large objects are. The numbers count chunks of the latest move.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PlacementView {
     pub phase: PlacementPhase,
     pub bucket: Option<String>,
@@ -319,4 +321,96 @@ pub struct PlacementView {
     pub total: u64,
     /// Why nodes cannot use the bucket. Only `GET` checks that.
     pub problems: Vec<String>,
+}
+
+/// The content of an entity's file `accepted.bundle`. The node verifies its signatures.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(value_type = Object)]
+pub struct TrustBundle(pub Box<RawValue>);
+
+request_bodies!(OPERATOR_BODY_BYTES_MAX => AddNode, RemoveNode, FinalizeUpgrade, TransferLeader);
+request_bodies!(OPERATOR_BODY_BYTES_MAX => TrustBundle, FreezeRequest, MoveObjects);
+
+operation! {
+    /// Get the state of this node.
+    GetNodeStatus "node_status" GET "/v1/status" {}
+    tag: "cluster",
+    reply: 200 OperatorStatus, "The node's state",
+}
+
+operation! {
+    /// List the cluster's nodes and raft groups.
+    GetCluster "cluster" GET "/v1/cluster" {}
+    tag: "cluster",
+    reply: 200 ClusterView, "The cluster as this node sees it",
+}
+
+operation! {
+    /// Add a node. It first copies the data, then votes.
+    AddClusterNode "add_node" POST "/v1/cluster/add-node" {}
+    tag: "cluster",
+    body: AddNode,
+    reply: 200 OperatorReply, "The node votes in every group",
+}
+
+operation! {
+    /// Remove a node. Its id is never used again.
+    RemoveClusterNode "remove_node" POST "/v1/cluster/remove-node" {}
+    tag: "cluster",
+    body: RemoveNode,
+    reply: 200 OperatorReply, "The node is no longer a member",
+}
+
+operation! {
+    /// Raise the feature level as far as all nodes support. This cannot be undone.
+    RaiseFeatureLevel "finalize_upgrade" POST "/v1/cluster/finalize-upgrade" {}
+    tag: "cluster",
+    body: FinalizeUpgrade,
+    reply: 200 OperatorReply, "The feature level that is now in use",
+}
+
+operation! {
+    /// Make another voter the leader of a raft group. Send it to the group's leader.
+    ChangeLeader "transfer_leader" POST "/v1/cluster/transfer-leader" {}
+    tag: "cluster",
+    body: TransferLeader,
+    reply: 200 OperatorReply, "The voter leads the group",
+}
+
+operation! {
+    /// Install the entity's accepted trust bundle at this node.
+    InstallTrust "install_trust" POST "/v1/trust" {}
+    tag: "cluster",
+    body: TrustBundle,
+    reply: 200 OperatorReply, "Whom the node now trusts",
+}
+
+operation! {
+    /// Stop releasing the shares of one chat, or of all chats.
+    FreezeShares "freeze" POST "/v1/freeze" {}
+    tag: "custodian",
+    body: FreezeRequest,
+    reply: 200 OperatorReply, "The freeze is in force",
+}
+
+operation! {
+    /// Get the state of every cluster, the fault tolerance and the leases.
+    GetHomeStatus "deployment" GET "/v1/deployment" {}
+    tag: "home",
+    reply: 200 Status, "The deployment as this node sees it",
+}
+
+operation! {
+    /// Show where large objects are, and check that every node reaches the bucket.
+    GetObjectPlacement "object_placement" GET "/v1/objects" {}
+    tag: "home",
+    reply: 200 Vec<PlacementView>, "One item for each shard",
+}
+
+operation! {
+    /// Start a move of large objects, or do a few seconds of its work.
+    RelocateObjects "move_objects" POST "/v1/objects/move" {}
+    tag: "home",
+    body: MoveObjects,
+    reply: 200 Vec<PlacementView>, "One item for each shard",
 }

@@ -6,6 +6,7 @@ use quorate_core::crypto::labels;
 use quorate_core::types::{CustodianId, DeploymentId, HomeId, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 const PAYLOAD_BYTES_MAX: usize = 8 << 10;
 /// Longest certificate or signature of an entry.
@@ -15,17 +16,19 @@ const CATEGORIES_MAX: usize = 32;
 const CATEGORY_BYTES_MAX: usize = 64;
 pub const DISCLOSURE_BODY_BYTES_MAX: usize = 16 << 10;
 
-/// The reply to `GET /v1/disclosures/{after}` and `POST /v1/disclosures`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Consecutive entries of the register.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterPage {
     /// The total number of entries.
     pub number: u64,
     /// Hash of the newest entry, or zeros if there is none.
+    #[schema(value_type = String)]
     pub hash: StatementHash,
     /// Up to 256 entries that follow `after`, in order.
     pub disclosures: Vec<SignedDisclosure>,
     /// The newest entry that each custodian has recorded.
+    #[schema(value_type = BTreeMap<String, DisclosureSeen>)]
     pub seen: BTreeMap<CustodianId, DisclosureSeen>,
 }
 
@@ -47,14 +50,16 @@ pub struct Disclosure {
 }
 
 /// A summary of a disclosure that identifies nobody.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DisclosedMetadata {
     /// When it was disclosed.
+    #[schema(value_type = u64)]
     pub at_ms: WallMs,
     /// The law and the case number.
     pub legal_basis: String,
     /// Hash of the legal demand.
+    #[schema(value_type = String)]
     pub document_hash: DocumentHash,
     /// The kinds of metadata, such as `times`, `addresses` or `members`.
     pub categories: BTreeSet<String>,
@@ -64,7 +69,7 @@ pub struct DisclosedMetadata {
 }
 
 /// An entry and the node that signed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignedDisclosure {
     /// The exact JSON of the [`Disclosure`] that is signed.
@@ -116,4 +121,24 @@ impl SignedDisclosure {
         read.told.check()?;
         Ok(read)
     }
+}
+
+request_bodies!(DISCLOSURE_BODY_BYTES_MAX => DisclosedMetadata);
+
+operation! {
+    /// List entries of the register of metadata disclosures.
+    GetRegister "disclosures" GET "/v1/disclosures/{after}" {
+        /// The number of the last known entry; 0 for the first page
+        after: u64,
+    }
+    tag: "home",
+    reply: 200 RegisterPage, "A page of entries",
+}
+
+operation! {
+    /// Add an entry to the register. It cannot be removed.
+    RecordDisclosure "record_disclosure" POST "/v1/disclosures" {}
+    tag: "home",
+    body: DisclosedMetadata,
+    reply: 200 RegisterPage, "A page that begins with the entry",
 }

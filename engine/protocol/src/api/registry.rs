@@ -1,9 +1,9 @@
-//! The registry plane's JSON: signed statements, and accounts as identity authorities see them.
+//! The registry plane's operations: signed statements, and accounts as identity authorities see them.
 
 use crate::peer::SignedTip;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
-use quorate_core::types::DeviceId;
+use quorate_core::types::{AccountId, DeviceId};
 use quorate_log::LoggedName;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -94,7 +94,7 @@ pub struct AccountTip {
     pub tip: StatementAck,
 }
 
-/// `GET /v1/accounts/{account}`
+/// An account as one custodian stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Account {
     /// Hex id.
@@ -226,4 +226,35 @@ pub struct AccountRecovery {
     pub public: String,
     /// When it began here, Unix milliseconds.
     pub begun_ms: u64,
+}
+
+request_bodies!(REGISTRY_BODY_BYTES_MAX => Statement);
+
+operation! {
+    /// Create an account from a genesis, signed by an authority and the device.
+    CreateAccount "found" POST "/v1/accounts" {}
+    tag: "accounts",
+    body: Statement,
+    reply: 200 AccountTip, "The tip, signed by the custodian",
+}
+
+operation! {
+    /// Submit a revocation or veto that the home ignored. It is safe to repeat.
+    AdvanceAccount "advance" POST "/v1/accounts/{account}/statements" {
+        /// Account id, 64 hex characters
+        account: AccountId,
+    }
+    tag: "accounts",
+    body: Statement,
+    reply: 200 AccountTip, "The tip, signed by the custodian",
+}
+
+operation! {
+    /// Get an account that relies on the calling authority.
+    GetAccount "show" GET "/v1/accounts/{account}" {
+        /// Account id, 64 hex characters
+        account: AccountId,
+    }
+    tag: "accounts",
+    reply: 200 Account, "The account as this custodian stores it",
 }

@@ -1,14 +1,16 @@
 //! Service credentials on a home's operator plane. Times are Unix milliseconds.
 
+use super::operator::OperatorReply;
 use quorate_authz::service::ServiceKey;
-use quorate_core::types::{AccountId, IdError};
+use quorate_core::types::{AccountId, IdError, ServiceId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 
 pub const SERVICE_BODY_BYTES_MAX: usize = 32 << 10;
 
-/// `POST /v1/service-credentials`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A new service credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EnrolService {
     /// A display name of 1 to 64 bytes.
@@ -38,14 +40,14 @@ impl EnrolService {
     }
 }
 
-/// `GET /v1/service-credentials`
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A home's service credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServicesView {
     /// In order of id, including expired and revoked credentials.
     pub services: Vec<ServiceView>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ServiceView {
     /// 64 hex characters. Appears as the `device` of the messages that the service writes.
     pub id: String,
@@ -58,4 +60,31 @@ pub struct ServiceView {
     pub expires_ms: u64,
     /// When an operator revoked it.
     pub ended_ms: Option<u64>,
+}
+
+request_bodies!(SERVICE_BODY_BYTES_MAX => EnrolService);
+
+operation! {
+    /// List the service credentials.
+    ListCredentials "service_credentials" GET "/v1/service-credentials" {}
+    tag: "home",
+    reply: 200 ServicesView, "All credentials",
+}
+
+operation! {
+    /// Enrol a service credential in every shard.
+    EnrolCredential "enrol_service" POST "/v1/service-credentials" {}
+    tag: "home",
+    body: EnrolService,
+    reply: 200 OperatorReply, "The credential is in force",
+}
+
+operation! {
+    /// Revoke a service credential. This cannot be undone.
+    RevokeCredential "revoke_service" POST "/v1/service-credentials/{service}/revoke" {
+        /// Service id, 64 hex characters
+        service: ServiceId,
+    }
+    tag: "home",
+    reply: 200 OperatorReply, "The revocation is in force",
 }

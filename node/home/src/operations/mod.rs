@@ -1,7 +1,7 @@
 //! The operations of a home, one `impl` of [`LeaderOperation`] each.
 //!
 //! What a client sends and gets is defined in `quorate_protocol::api`. An operation that is listed
-//! here has a route, an entry in the OpenAPI document, and is forwarded to the shard's leader.
+//! here is forwarded to the shard's leader. The others run on the receiving node (`client_plane.rs`).
 
 pub mod accounts;
 pub mod admin;
@@ -27,38 +27,20 @@ use disclosure::register::{EnterDisclosure, ListDisclosures};
 use identify::Identify;
 use leader::{LeaderOperation, Parts, perform};
 use objects::PlaceObjects;
-use quorate_http::client::ClientPlane;
-use quorate_http::home_api::{Caller, HomeApi, Perform};
-use quorate_protocol::api::drills::DrillChat;
-use quorate_protocol::api::events::RenewStream;
-use quorate_protocol::api::objects::{
-    AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, StartUpload,
-};
-use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
-use quorate_protocol::api::{
-    AddChat, AppendMessages, EditMessage, GetAccountChain, GetChat, GetChatHead, GetDeletion,
-    GetDeletionProof, GetDeployment, GetMessage, GetStatus, ListChats, ListDeletions, ListInvites,
-    ListMembers, ListMessages, PlanDeletion, ResealProfile, RetryDeletion, SubmitAccountStatement,
-    SubmitChatStatement, SubmitDeletion,
-};
-use quorate_protocol::api::{CancelDeletion, ListPendingDeletions};
-use quorate_protocol::releases::ListKeyReleases;
+use quorate_http::home_api::Caller;
+use quorate_protocol::api::{drills::*, objects::*, timers::*, *};
 use serde::{Deserialize, Serialize};
 
 macro_rules! operations {
-    (leader: $($client:ident),*; node: $($node:ident),*; internal: $($internal:ident),*;) => {
+    ($($operation:ident,)*) => {
         /// An operation in the form in which it is forwarded to the shard's leader.
         #[derive(Serialize, Deserialize)]
         pub enum AnyOperation {
-            $($client($client),)*
-            $($internal($internal),)*
+            $($operation($operation),)*
         }
 
-        $(impl From<$client> for AnyOperation {
-            fn from(operation: $client) -> Self { Self::$client(operation) }
-        })*
-        $(impl From<$internal> for AnyOperation {
-            fn from(operation: $internal) -> Self { Self::$internal(operation) }
+        $(impl From<$operation> for AnyOperation {
+            fn from(operation: $operation) -> Self { Self::$operation(operation) }
         })*
 
         impl AnyOperation {
@@ -69,39 +51,25 @@ macro_rules! operations {
                 caller: Caller,
             ) -> serde_json::Result<Vec<u8>> {
                 match self {
-                    $(Self::$client(o) => answer(parts, caller, o).await,)*
-                    $(Self::$internal(o) => answer(parts, caller, o).await,)*
+                    $(Self::$operation(o) => answer(parts, caller, o).await,)*
                 }
             }
-        }
-
-        /// The routes of all operations that clients may ask for.
-        pub fn client_plane<H>() -> ClientPlane<H>
-        where
-            H: HomeApi $(+ Perform<$client>)* $(+ Perform<$node>)*,
-        {
-            ClientPlane::default()$(.with::<$client>())*$(.with::<$node>())*
         }
     };
 }
 
 operations! {
-    // Client operations that run on the leader of the chat's shard.
-    leader:
-        AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
-        AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
-        PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
-        ListPendingDeletions, CancelDeletion,
-        GetChatTimer, MarkSeen, ListRemovedTexts,
-        StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject;
-    // Client operations that run on the receiving node (`client_plane.rs`).
-    node: ListKeyReleases,
-        ListChats, SubmitAccountStatement, GetAccountChain, RenewStream, GetStatus, GetDeployment;
+    // Operations of clients.
+    AddChat, GetChat, GetChatHead, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
+    AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
+    PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
+    ListPendingDeletions, CancelDeletion,
+    GetChatTimer, MarkSeen, ListRemovedTexts,
+    StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,
     // Operations without a client route.
-    internal:
-        ChangeMove, ReadMove,
-        ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
-        EnterDisclosure, ListDisclosures, Identify, PlaceObjects, NumberAccountStatement;
+    ChangeMove, ReadMove,
+    ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
+    EnterDisclosure, ListDisclosures, Identify, PlaceObjects, NumberAccountStatement,
 }
 
 async fn answer<O: LeaderOperation>(

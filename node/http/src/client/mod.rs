@@ -10,16 +10,18 @@ mod openapi;
 pub(crate) mod session;
 
 use crate::home_api::{At, HomeApi, Perform};
-use crate::input::{self, Segments};
+use crate::input;
 use crate::middleware::{Limits, wrap};
 use crate::problem::HttpResult;
-use axum::extract::{FromRequestParts, Request, State};
+use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
 use quorate_protocol::api::LEADER_HEADER;
-use quorate_protocol::operation::{Operation, Parts, RequestBody};
+use quorate_protocol::api::planes::Register;
+use quorate_protocol::operation::{Operation, RequestBody};
 use session::{Authentication, Credential, open_session};
 use std::sync::Arc;
 
@@ -40,6 +42,12 @@ impl<H: HomeApi> Default for ClientPlane<H> {
     }
 }
 
+impl<H: HomeApi + Perform<O>, O: Operation> Register<O> for ClientPlane<H> {
+    fn register(self) -> Self {
+        self.with::<O>()
+    }
+}
+
 impl<H: HomeApi> ClientPlane<H> {
     /// Adds an operation's route and OpenAPI entry.
     #[must_use]
@@ -49,7 +57,14 @@ impl<H: HomeApi> ClientPlane<H> {
     {
         let method = MethodFilter::try_from(O::METHOD).expect("an ordinary method");
         self.routes = self.routes.route(O::PATH, on(method, handle::<H, O>));
-        crate::openapi::describe::<O>(&mut self.document);
+        let problems: &[_] = match (O::Body::BYTES_MAX > 0, O::REPLACES, O::METHOD == Method::GET) {
+            (true, true, _) => &[READ, WRITE, EDIT],
+            (true, false, _) => &[READ, WRITE],
+            // Steps of an upload.
+            (false, _, false) if O::DESCRIPTION.tag == "objects" => &[READ, UPLOAD],
+            (false, ..) => &[READ],
+        };
+        crate::openapi::describe::<O>(&mut self.document, problems);
         self
     }
 
@@ -78,18 +93,7 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
         (true, true) => Authentication::GrantOrCookie,
     };
     let credential = Credential::of(&parts, &*home, accepted).await?;
-    let Segments(path) = Segments::from_request_parts(&mut parts, &home).await?;
-    let query = input::query(&parts)?;
-    let revision = if O::REPLACES { input::if_match(&parts.headers)? } else { 0 };
-    let body = match O::Body::BYTES_MAX {
-        0 => serde_json::from_str("null").expect("an empty body type parses from null"),
-        max => {
-            let (body, bytes): (O::Body, _) = input::json(&parts, body, max).await?;
-            body.check(bytes)?;
-            body
-        }
-    };
-    let operation = O::from_parts(Parts { path, query, revision, body })?;
+    let operation = input::operation::<O>(&mut parts, body).await?;
     let done = home.perform(credential.caller.clone(), operation).await?;
     let mut reply = reply::<O>(&parts.headers, done);
     // Strangers need not learn which node is the best one to attack.

@@ -6,7 +6,8 @@ use utoipa::IntoResponses;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::{Content, Ref, RefOr};
 
-type Statuses = &'static [(u16, &'static str)];
+/// HTTP statuses, each with its description.
+pub type Statuses = &'static [(u16, &'static str)];
 
 pub const READ: Statuses = &[
     (400, "The query, path, body or request id is invalid"),
@@ -30,9 +31,35 @@ pub const WRITE: Statuses = &[
 pub const EDIT: Statuses =
     &[(412, "The message has another revision; see `etag`"), (428, "If-Match is missing")];
 pub const UPLOAD: Statuses = &[(409, "Chunks are missing, or the upload is complete; see `code`")];
-const REGISTRY: Statuses = &[
+pub const OPERATOR: Statuses = &[
+    (400, "The path, body or request id is invalid"),
+    (403, "The certificate does not belong to an operator of this cluster"),
+    (404, "No such proposal, order, credential or route"),
+    (405, "The route does not accept this method"),
+    (409, "The route is for the other role (`not_here`), or the state forbids it; see `code`"),
+    (500, "An internal error"),
+    (503, "This node is not the leader, is unavailable or is too busy; see `code` and `outcome`"),
+    (504, "The request timed out"),
+];
+pub const OPERATOR_BODY: Statuses = &[
+    (408, "The body did not arrive in time; nothing was done"),
+    (413, "The body is too large"),
+    (415, "The body is not declared as JSON"),
+];
+pub const REGISTRY: Statuses = &[
+    (400, "The path, body or request id is invalid"),
     (403, "The certificate does not belong to an identity authority"),
+    (404, "No such account or route"),
+    (405, "The route does not accept this method"),
+    (500, "An internal error"),
+    (503, "This node is not the leader, is unavailable or is too busy; see `code` and `outcome`"),
+    (504, "The request timed out"),
+];
+pub const REGISTRY_BODY: Statuses = &[
+    (408, "The body did not arrive in time; nothing was done"),
     (409, "The statement is not the next of its chain (`behind`) or contradicts it (`fork`)"),
+    (413, "The body is too large"),
+    (415, "The body is not declared as JSON"),
     (422, "The statement is refused; see `code`"),
 ];
 
@@ -62,6 +89,13 @@ impl IntoResponses for ChunkProblems {
 pub struct RegistryProblems;
 impl IntoResponses for RegistryProblems {
     fn responses() -> BTreeMap<String, RefOr<Response>> {
-        problems(&[READ, WRITE, REGISTRY])
+        problems(&[REGISTRY])
+    }
+}
+
+pub struct OperatorProblems;
+impl IntoResponses for OperatorProblems {
+    fn responses() -> BTreeMap<String, RefOr<Response>> {
+        problems(&[OPERATOR])
     }
 }

@@ -76,6 +76,41 @@ async fn handlers_learn_which_operator_calls() {
 }
 
 #[tokio::test]
+async fn the_document_describes_every_operation_and_every_reference_resolves() {
+    let reply = Plane::new().await.call("GET", "/v1/openapi.json", "").await;
+    assert_eq!((reply.status.as_u16(), reply.header("content-type")), (200, "application/json"));
+    let document = reply.json();
+    assert!(document["openapi"].as_str().unwrap().starts_with("3."));
+    assert_eq!(super::openapi::dangling(&document), Vec::<String>::new());
+
+    let mut ids = std::collections::BTreeSet::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            let route = format!("{method} {path}");
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{route}: id is taken");
+            let replies = &operation["responses"];
+            assert!(replies["200"]["content"]["application/json"].is_object(), "{route}");
+            for status in ["400", "403", "409", "503"] {
+                let schema = &replies[status]["content"]["application/problem+json"]["schema"];
+                assert_eq!(schema["$ref"], "#/components/schemas/Problem", "{route} {status}");
+            }
+            let parameters = operation["parameters"].as_array().into_iter().flatten();
+            let named: Vec<_> = parameters.map(|p| p["name"].as_str().unwrap()).collect();
+            let wanted: Vec<_> = path.split(['{', '}']).skip(1).step_by(2).collect();
+            assert_eq!(named, wanted, "{route}");
+            assert_eq!(operation["requestBody"].is_object(), replies["413"].is_object(), "{route}");
+        }
+    }
+    let reply_of = |path: &str| {
+        &document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
+    };
+    assert_eq!(reply_of("/v1/cluster")["$ref"], "#/components/schemas/ClusterView");
+    assert_eq!(reply_of("/v1/objects")["type"], "array");
+    let freeze = &document["components"]["schemas"]["FreezeRequest"];
+    assert_eq!(freeze["required"], serde_json::json!(["scope", "reason"]));
+}
+
+#[tokio::test]
 async fn nobody_else_reaches_any_route() {
     let plane = Plane::new().await;
     let wrong: [&[&str]; 10] = [
@@ -99,6 +134,7 @@ async fn nobody_else_reaches_any_route() {
         let reply = plane.call_as(who(), "POST", "/v1/freeze", body).await;
         reply.problem(403, "not_operator");
         plane.call_as(who(), "GET", "/v1/status", "").await.problem(403, "not_operator");
+        plane.call_as(who(), "GET", "/v1/openapi.json", "").await.problem(403, "not_operator");
     }
     assert!(plane.node.done.lock().unwrap().is_empty());
 

@@ -17,8 +17,8 @@ mod writer;
 
 use crate::commands::Context;
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_protocol::backup::BackupRequest;
-use target::{ROUTE, Target};
+use quorate_protocol::backup::{BackupRequest, RunBackupStep};
+use target::Target;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -78,7 +78,7 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
         (None, None) => {
             let deployment = context.deployment()?;
             let home = deployment.operator(&deployment.file.home)?;
-            let done: serde_json::Value = home.post(ROUTE, &BackupRequest::Disable).await?;
+            let done = home.call(&RunBackupStep { body: BackupRequest::Disable }).await?;
             context.done(&done, || "Disabled backups: deletions no longer wait for one.".to_owned())
         }
     }

@@ -1,6 +1,6 @@
 //! Signs takeovers with the home's identity key, which never reaches a node.
 
-use super::target::{ROUTE, Result};
+use super::target::Result;
 use crate::commands::Context;
 use crate::output::{list, remark};
 use quorate_client::client::Client;
@@ -9,7 +9,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId};
 use quorate_log::HexBytes;
 use quorate_net::pki::files::read_secret32;
-use quorate_protocol::backup::{BackupRequest, Binary};
+use quorate_protocol::backup::{BackupRequest, Binary, RunBackupStep};
 use quorate_protocol::takeover::{CheckedKeys, PreparedTakeover, Takeover, TakeoverRequest};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -71,8 +71,8 @@ impl TakeoverArgs {
 
 impl TakeoverSigner {
     async fn ask<T: DeserializeOwned>(&self, request: TakeoverRequest) -> Result<T> {
-        let request = BackupRequest::Takeover(request);
-        let reply: Value = Box::pin(self.operator.post(ROUTE, &request)).await?;
+        let step = RunBackupStep { body: BackupRequest::Takeover(request) };
+        let reply: Value = Box::pin(self.operator.call(&step)).await?;
         serde_json::from_value(reply).map_err(Failure::bad_answer)
     }
 

@@ -7,13 +7,12 @@ use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
-    BackupRequest, Binary, ChunkName, FormerDescriptors, Manifest, RestoreRequest, SnapshotRequest,
+    BackupRequest, Binary, ChunkName, FormerDescriptors, Manifest, RestoreRequest, RunBackupStep,
+    SnapshotRequest,
 };
 use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-pub const ROUTE: &str = "/v1/backup";
 
 pub struct Target {
     pub files: BackupFiles,
@@ -39,7 +38,7 @@ impl Target {
     }
 
     pub async fn send(&self, request: BackupRequest) -> Result<Value, ClientError> {
-        Box::pin(self.home.post(ROUTE, &request)).await
+        Box::pin(self.home.call(&RunBackupStep { body: request })).await
     }
 
     pub async fn ask<T: DeserializeOwned>(&self, request: BackupRequest) -> Result<T> {

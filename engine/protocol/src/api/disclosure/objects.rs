@@ -23,19 +23,25 @@ use quorate_core::types::{BlobId, ChatId, DeploymentId, EpochNo, HomeId, OrderId
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// Most objects scanned for one part. This also limits the keys in one release.
 pub const PART_OBJECTS_MAX: usize = 64;
 
 /// Selects a list of objects or one chunk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ObjectsOf {
     /// The part that follows this object, or the first part.
+    #[schema(value_type = Option<String>)]
     After(Option<BlobId>),
     /// One encrypted chunk, as the part's only record. The manifest is empty, because the object's
     /// own list of chunks authenticates it.
-    Chunk { object: BlobId, index: u32 },
+    Chunk {
+        #[schema(value_type = String)]
+        object: BlobId,
+        index: u32,
+    },
 }
 
 /// Lists the objects of a part, and the keys that were opened for it.

@@ -1,95 +1,111 @@
 //! Changes the members, leaders and feature level of the node's own cluster.
 
-use super::handler::{Body, Caller, Reply, ThisNode, confirm};
+use super::handler::{Caller, Reply, confirm};
+use crate::server::state::NodeState;
 use quorate_core::types::Outcome;
-use quorate_http::input::JsonBody;
 use quorate_http::operator::OperatorError;
 use quorate_http::problem::{self, Failure};
+use quorate_http::routes::Handle;
 use quorate_net::pki::TrustError;
 use quorate_net::pki::bundle::Bundle;
 use quorate_net::pki::files::FILE_BYTES_MAX;
-use quorate_protocol::api::operator::{AddNode, FinalizeUpgrade, RemoveNode, TransferLeader};
+use quorate_protocol::api::operator::*;
 use quorate_raft::membership::{FinalizeError, MembershipError};
 use std::time::Duration;
 
 /// Longest wait for another node to become leader.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-pub async fn add_node(node: ThisNode, by: Caller, body: Body<AddNode>) -> Reply {
-    let AddNode { node: id, address } = body.0;
-    tracing::warn!(operator = by.name, node = id, "adding a node");
-    node.cluster.add_node(id, &address).await.map_err(membership_failure)?;
-    confirm(format!("Added node {id} at {address}. It votes in every group."))
+impl Handle<AddClusterNode> for NodeState {
+    async fn handle(&self, by: Caller, add: AddClusterNode) -> Reply {
+        let AddNode { node: id, address } = add.body;
+        tracing::warn!(operator = by.name, node = id, "adding a node");
+        self.cluster.add_node(id, &address).await.map_err(membership_failure)?;
+        confirm(format!("Added node {id} at {address}. It votes in every group."))
+    }
 }
 
-pub async fn remove_node(node: ThisNode, by: Caller, body: Body<RemoveNode>) -> Reply {
-    let id = body.0.node;
-    tracing::warn!(operator = by.name, node = id, "removing a node");
-    node.cluster.remove_node(id).await.map_err(membership_failure)?;
-    confirm(format!("Removed node {id}. Its id cannot be used again."))
+impl Handle<RemoveClusterNode> for NodeState {
+    async fn handle(&self, by: Caller, remove: RemoveClusterNode) -> Reply {
+        let id = remove.body.node;
+        tracing::warn!(operator = by.name, node = id, "removing a node");
+        self.cluster.remove_node(id).await.map_err(membership_failure)?;
+        confirm(format!("Removed node {id}. Its id cannot be used again."))
+    }
 }
 
-pub async fn finalize_upgrade(node: ThisNode, by: Caller, _: Body<FinalizeUpgrade>) -> Reply {
-    tracing::warn!(operator = by.name, "finalizing an upgrade");
-    let (name, before) = (&node.config.cluster, node.cluster.feature_level());
-    let level = node.cluster.finalize_upgrade().await.map_err(|error| match error {
-        FinalizeError::Outdated { .. } | FinalizeError::Unreachable { .. } => {
-            problem::REFUSED.because(error)
+impl Handle<RaiseFeatureLevel> for NodeState {
+    async fn handle(&self, by: Caller, _: RaiseFeatureLevel) -> Reply {
+        tracing::warn!(operator = by.name, "finalizing an upgrade");
+        let (name, before) = (&self.config.cluster, self.cluster.feature_level());
+        let level = self.cluster.finalize_upgrade().await.map_err(|error| match error {
+            FinalizeError::Outdated { .. } | FinalizeError::Unreachable { .. } => {
+                problem::REFUSED.because(error)
+            }
+            FinalizeError::NoMember => Failure::unavailable(error),
+            FinalizeError::Unconfirmed { .. } => {
+                Failure::unavailable(error).outcome(Outcome::Unknown)
+            }
+        })?;
+        let (level, since) = (level.number, level.since);
+        confirm(match level > before {
+            true => format!(
+                "Raised the feature level of {name} to {level}. Versions before {since} no longer start."
+            ),
+            false => format!(
+                "{name} is already at feature level {level}, the highest that its nodes support."
+            ),
+        })
+    }
+}
+
+impl Handle<ChangeLeader> for NodeState {
+    async fn handle(&self, _: Caller, change: ChangeLeader) -> Reply {
+        let TransferLeader { group: id, to } = change.body;
+        let unknown = || problem::INVALID.because(format!("there is no group {id}"));
+        let group = self.cluster.group(id).ok_or_else(unknown)?;
+        let status = group.status();
+        if !group.is_leader() {
+            return Err(OperatorError::NotLeader { leader: status.leader }.into());
         }
-        FinalizeError::NoMember => Failure::unavailable(error),
-        FinalizeError::Unconfirmed { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
-    })?;
-    let (level, since) = (level.number, level.since);
-    confirm(match level > before {
-        true => format!(
-            "Raised the feature level of {name} to {level}. Versions before {since} no longer start."
-        ),
-        false => format!(
-            "{name} is already at feature level {level}, the highest that its nodes support."
-        ),
-    })
+        if !status.voters.contains_key(&to) {
+            let voters: Vec<_> = status.voters.keys().map(u64::to_string).collect();
+            let detail = format!("node {to} is not a voter; the voters are {}", voters.join(", "));
+            return Err(problem::INVALID.because(detail));
+        }
+        if !self.cluster.is_reachable(to).await {
+            return Err(
+                problem::REFUSED.because(format!("node {to} does not answer; start it first"))
+            );
+        }
+        group.transfer_to(to).await.map_err(|e| problem::REFUSED.because(e))?;
+        let mut leadership = group.leadership();
+        let elected = leadership.wait_for(|l| l.leader == Some(to));
+        if !matches!(tokio::time::timeout(TRANSFER_WAIT_MAX, elected).await, Ok(Ok(_))) {
+            let detail = format!("node {to} has not become the leader of group {id} yet");
+            return Err(Failure::unavailable(detail).outcome(Outcome::Unknown));
+        }
+        confirm(format!("Made node {to} the leader of group {id}."))
+    }
 }
 
-pub async fn transfer_leader(node: ThisNode, body: Body<TransferLeader>) -> Reply {
-    let TransferLeader { group: id, to } = body.0;
-    let unknown = || problem::INVALID.because(format!("there is no group {id}"));
-    let group = node.cluster.group(id).ok_or_else(unknown)?;
-    let status = group.status();
-    if !group.is_leader() {
-        return Err(OperatorError::NotLeader { leader: status.leader }.into());
-    }
-    if !status.voters.contains_key(&to) {
-        let voters: Vec<_> = status.voters.keys().map(u64::to_string).collect();
-        let detail = format!("node {to} is not a voter; the voters are {}", voters.join(", "));
-        return Err(problem::INVALID.because(detail));
-    }
-    if !node.cluster.is_reachable(to).await {
-        return Err(problem::REFUSED.because(format!("node {to} does not answer; start it first")));
-    }
-    group.transfer_to(to).await.map_err(|e| problem::REFUSED.because(e))?;
-    let mut leadership = group.leadership();
-    let elected = leadership.wait_for(|l| l.leader == Some(to));
-    if !matches!(tokio::time::timeout(TRANSFER_WAIT_MAX, elected).await, Ok(Ok(_))) {
-        let detail = format!("node {to} has not become the leader of group {id} yet");
-        return Err(Failure::unavailable(detail).outcome(Outcome::Unknown));
-    }
-    confirm(format!("Made node {to} the leader of group {id}."))
-}
+// Every bundle that fits into a file must fit into a request.
+const _: () = assert!(FILE_BYTES_MAX as usize <= OPERATOR_BODY_BYTES_MAX);
 
-pub async fn install_trust(
-    node: ThisNode,
-    by: Caller,
-    body: JsonBody<Bundle, { FILE_BYTES_MAX as usize }>,
-) -> Reply {
-    let names = body.0.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-    tracing::warn!(operator = by.name, names, "installing a trust bundle");
-    node.trust_sync.install(body.0).await.map_err(|e| match e {
-        TrustError::Bundle(_) => problem::REFUSED
-            .because(e)
-            .next_step("push from the newest copy of this entity's own directory"),
-        _ => Failure::unavailable(e).outcome(Outcome::Unknown),
-    })?;
-    confirm(format!("Node {} trusts {names}.", node.config.node))
+impl Handle<InstallTrust> for NodeState {
+    async fn handle(&self, by: Caller, install: InstallTrust) -> Reply {
+        let bundle: Bundle = serde_json::from_str(install.body.0.get())
+            .map_err(|e| problem::BODY_INVALID.because(format!("invalid body: {e}")))?;
+        let names = bundle.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        tracing::warn!(operator = by.name, names, "installing a trust bundle");
+        self.trust_sync.install(bundle).await.map_err(|e| match e {
+            TrustError::Bundle(_) => problem::REFUSED
+                .because(e)
+                .next_step("push from the newest copy of this entity's own directory"),
+            _ => Failure::unavailable(e).outcome(Outcome::Unknown),
+        })?;
+        confirm(format!("Node {} trusts {names}.", self.config.node))
+    }
 }
 
 fn membership_failure(error: MembershipError) -> Failure {

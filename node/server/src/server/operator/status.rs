@@ -1,12 +1,12 @@
 //! Reports the state of the node and its cluster.
 
-use super::handler::ThisNode;
+use super::handler::{Caller, Reply};
 use crate::server::state::NodeState;
-use axum::Json;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::migration::Progress;
 use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
+use quorate_http::routes::Handle;
 use quorate_net::workers::problems;
 use quorate_protocol::api::operator::*;
 use quorate_protocol::program::program_status;
@@ -14,51 +14,55 @@ use quorate_raft::acknowledged::advice;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub async fn node_status(node: ThisNode) -> Json<OperatorStatus> {
-    let expires = node.certs.ends().duration_since(UNIX_EPOCH).ok();
-    let mut out = OperatorStatus {
-        deployment: node.config.deployment.to_string(),
-        role: node.config.role.to_string(),
-        cluster: node.config.cluster.clone(),
-        node: node.config.node,
-        version: Build::current().version.to_string(),
-        feature_level: node.cluster.feature_level(),
-        unlocked: node.custodian().is_none_or(|custodian| custodian.unlocked()),
-        groups: node.cluster.status().groups.iter().map(|g| group_status(&node, g)).collect(),
-        certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
-        workers: node.workers.status(),
-        warnings: warnings(&node),
-        ..OperatorStatus::default()
-    };
-    out.warnings.extend(problems(&out.workers));
-    match node.custodian().map(|custodian| (custodian, custodian.status())) {
-        Some((custodian, Ok(status))) => add_custodian(&mut out, custodian, status),
-        Some((_, Err(e))) => out.warnings.push(format!("the state cannot be read: {e}")),
-        None => out.warnings.push(format!("release authority: {RELEASE_AUTHORITY}")),
+impl Handle<GetNodeStatus> for NodeState {
+    async fn handle(&self, _: Caller, _: GetNodeStatus) -> Reply<OperatorStatus> {
+        let expires = self.certs.ends().duration_since(UNIX_EPOCH).ok();
+        let mut out = OperatorStatus {
+            deployment: self.config.deployment.to_string(),
+            role: self.config.role.to_string(),
+            cluster: self.config.cluster.clone(),
+            node: self.config.node,
+            version: Build::current().version.to_string(),
+            feature_level: self.cluster.feature_level(),
+            unlocked: self.custodian().is_none_or(|custodian| custodian.unlocked()),
+            groups: self.cluster.status().groups.iter().map(|g| group_status(self, g)).collect(),
+            certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
+            workers: self.workers.status(),
+            warnings: warnings(self),
+            ..OperatorStatus::default()
+        };
+        out.warnings.extend(problems(&out.workers));
+        match self.custodian().map(|custodian| (custodian, custodian.status())) {
+            Some((custodian, Ok(status))) => add_custodian(&mut out, custodian, status),
+            Some((_, Err(e))) => out.warnings.push(format!("the state cannot be read: {e}")),
+            None => out.warnings.push(format!("release authority: {RELEASE_AUTHORITY}")),
+        }
+        Ok(out)
     }
-    Json(out)
 }
 
-pub async fn cluster_status(node: ThisNode) -> Json<ClusterView> {
-    let cluster = &node.cluster;
-    let (status, feature_level) = (cluster.status(), cluster.feature_level());
-    let addresses: BTreeMap<_, _> =
-        status.groups.iter().flat_map(|g| g.voters.iter().chain(&g.learners)).collect();
-    let members = addresses.into_iter().map(|(node, address)| ClusterMember {
-        node: *node,
-        address: address.clone(),
-        voter: status.groups.iter().all(|g| g.voters.contains_key(node)),
-        version: cluster.build_of(*node).map(|build| build.version.to_string()),
-        feature_level_max: cluster.build_of(*node).map(|build| build.level_max),
-        rolled_back: status.rolled_back.get(node).map(ToString::to_string),
-    });
-    let groups = status.groups.iter().map(|g| group_status(&node, g)).collect();
-    Json(ClusterView {
-        cluster: status.cluster.clone(),
-        feature_level,
-        groups,
-        members: members.collect(),
-    })
+impl Handle<GetCluster> for NodeState {
+    async fn handle(&self, _: Caller, _: GetCluster) -> Reply<ClusterView> {
+        let cluster = &self.cluster;
+        let (status, feature_level) = (cluster.status(), cluster.feature_level());
+        let addresses: BTreeMap<_, _> =
+            status.groups.iter().flat_map(|g| g.voters.iter().chain(&g.learners)).collect();
+        let members = addresses.into_iter().map(|(node, address)| ClusterMember {
+            node: *node,
+            address: address.clone(),
+            voter: status.groups.iter().all(|g| g.voters.contains_key(node)),
+            version: cluster.build_of(*node).map(|build| build.version.to_string()),
+            feature_level_max: cluster.build_of(*node).map(|build| build.level_max),
+            rolled_back: status.rolled_back.get(node).map(ToString::to_string),
+        });
+        let groups = status.groups.iter().map(|g| group_status(self, g)).collect();
+        Ok(ClusterView {
+            cluster: status.cluster.clone(),
+            feature_level,
+            groups,
+            members: members.collect(),
+        })
+    }
 }
 
 fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> GroupStatus {

@@ -96,6 +96,30 @@ async fn operators_reach_every_route() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_documented_get_is_refused_by_exactly_the_other_role() {
+    let deployment = Deployment::start().await;
+    let document = serde_json::to_value(quorate_http::operator::document()).unwrap();
+    let id = "11".repeat(32);
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        let Some(tag) = methods["get"]["tags"][0].as_str() else { continue };
+        // Parameters are parsed before the role is checked, so they must be valid.
+        let value = match tag {
+            "home" => "00",
+            _ if path.starts_with("/v1/erasures/") => &id[..32], // A key id is shorter.
+            _ => &id,
+        };
+        let path = path.replace("{custodian}", "ch");
+        let segments = path.split('/').map(|part| if part.starts_with('{') { value } else { part });
+        let path = segments.collect::<Vec<_>>().join("/");
+        for (cluster, other) in [("ae", "custodian"), ("ch", "home")] {
+            let (_, reply) = deployment.call(cluster, &path, "").await;
+            assert_eq!(reply["code"] == "not_here", tag == other, "{cluster} {path}: {reply}");
+        }
+    }
+    deployment.nodes.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn officers_and_orders_are_read_by_their_ids() {
     let deployment = Deployment::start().await;
     assert_eq!(deployment.call("ch", "/v1/officers", "").await.1["custodian"], "ch");
@@ -120,6 +144,9 @@ async fn bad_input_and_refusals_are_problems() {
         ("/v1/freeze", r#"{"scope":"all"}"#, "body_invalid"),
         ("/v1/cluster/add-node", r#"{"node":-1,"address":"h:1"}"#, "body_invalid"),
         ("/v1/cluster/add-node", "{", "json_invalid"),
+        ("/v1/trust", r#"{"format":1}"#, "body_invalid"),
+        ("/v1/erasures/xyz", "", "body_invalid"),
+        ("/v1/disclosures/xyz", "", "path_invalid"),
         ("/v1/cluster/remove-node", r#"{"node":2}"#, "invalid"),
     ] {
         deployment.assert_problem(path, body, 400, code).await;

@@ -1,0 +1,87 @@
+//! The list of the operations that each HTTP plane serves.
+//!
+//! The compiler refuses an operation without a handler in two steps. [`Operation`] requires
+//! [`Served`], which only these lists implement. And a listener gets its routes from the function of
+//! its plane, which requires a handler for each operation in the list.
+
+use super::*;
+use crate::operation::Operation;
+use crate::{backup, releases};
+
+/// An operation that is listed for exactly one plane.
+#[diagnostic::on_unimplemented(
+    message = "no plane serves the operation `{Self}`",
+    note = "add it to the list of its plane in engine/protocol/src/api/planes.rs"
+)]
+pub trait Served {}
+
+/// Routes, or an OpenAPI document, to which the operation `O` can be added.
+pub trait Register<O: Operation> {
+    /// Adds the operation.
+    #[must_use]
+    fn register(self) -> Self;
+}
+
+macro_rules! planes {
+    ($( $(#[$doc:meta])* $plane:ident { $($operation:ty,)* } )*) => {$(
+        $(impl Served for $operation {})*
+
+        $(#[$doc])*
+        pub fn $plane<R>(target: R) -> R
+        where
+            $(R: Register<$operation>,)*
+        {
+            $(let target = Register::<$operation>::register(target);)*
+            target
+        }
+    )*};
+}
+
+planes! {
+    /// Adds the operations of clients, whose handlers are in `node/home`.
+    client_operations {
+        AddChat, ListChats, GetChat, GetChatHead, ResealProfile,
+        ListMembers, ListInvites,
+        SubmitChatStatement, SubmitAccountStatement, GetAccountChain,
+        AppendMessages, ListMessages, GetMessage, EditMessage,
+        SubmitDeletion, PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion,
+        ListPendingDeletions, CancelDeletion,
+        GetStatus, GetDeployment,
+        drills::DrillChat,
+        events::RenewStream,
+        objects::StartUpload, objects::GetUpload, objects::CompleteUpload, objects::AbandonUpload,
+        objects::ListObjects, objects::GetObject,
+        releases::ListKeyReleases,
+        timers::GetChatTimer, timers::MarkSeen, timers::ListRemovedTexts,
+    }
+    /// Adds the operations of operators, whose handlers are in `node/server`.
+    operator_operations {
+        // At every node
+        operator::GetNodeStatus, operator::GetCluster, operator::InstallTrust,
+        operator::AddClusterNode, operator::RemoveClusterNode, operator::RaiseFeatureLevel,
+        operator::ChangeLeader,
+        // At a custodian
+        operator::FreezeShares,
+        erasures::ListErasures, erasures::ListErasuresAfter,
+        keys::GetKeys, keys::OpenSlot, keys::LockNode, keys::PutSlot, keys::FetchShare,
+        keys::VerifyShare, keys::CancelCeremony, keys::RemoveSlot, keys::RotateKey,
+        officers::GetOfficers, officers::SubmitOfficerStatement, officers::GetProposal,
+        officers::ListOrders, officers::GetOrder,
+        // At a home
+        operator::GetHomeStatus, operator::GetObjectPlacement, operator::RelocateObjects,
+        backup::RunBackupStep,
+        disclosure::DisclosePart,
+        journal::GetJournal, journal::GetReceipt,
+        moves::GetMove, moves::PlanMove, moves::StartMove, moves::PaceMove,
+        register::GetRegister, register::RecordDisclosure,
+        services::ListCredentials, services::EnrolCredential, services::RevokeCredential,
+    }
+    /// Adds the operations of identity authorities, whose handlers are in `node/http`.
+    registry_operations {
+        registry::CreateAccount, registry::AdvanceAccount, registry::GetAccount,
+    }
+    /// Adds the operations of the audit plane, whose handlers are in `node/http`.
+    audit_operations {
+        audit::SubmitRevocation,
+    }
+}
