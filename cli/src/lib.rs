@@ -23,7 +23,7 @@ mod progress;
 pub mod sample;
 pub mod telegram;
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, FromArgMatches};
 use commands::{Cli, Context};
 use quorate_client::exit;
 use quorate_net::logging::{self, LogWriter};
@@ -34,7 +34,7 @@ use std::process::ExitCode;
 
 /// Runs the program on its own command line.
 pub fn main() -> ExitCode {
-    let arguments = Cli::command().get_matches();
+    let arguments = Cli::parser().get_matches();
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
     // Tests may have installed a subscriber already.

@@ -1,7 +1,7 @@
 //! The command tree.
 //!
-//! To add a command, add a variant to [`Command`] or to the subcommands in its folder, and a function
-//! that takes its arguments and the [`Context`].
+//! To add a command, add a variant to one group of [`Command`] or to the subcommands in its folder,
+//! and a function that takes its arguments and the [`Context`].
 
 mod accounts;
 mod admin;
@@ -11,6 +11,7 @@ mod bench;
 mod chats;
 mod custodian;
 mod entity;
+mod help;
 mod home;
 #[cfg_attr(not(feature = "embedded"), path = "local/unavailable.rs")]
 mod local;
@@ -47,6 +48,13 @@ pub struct Cli {
     pub command: Command,
 }
 
+impl Cli {
+    /// Returns the parser of the command line, whose help lists the commands in groups.
+    pub fn parser() -> clap::Command {
+        help::in_groups(Self::command(), GROUPS)
+    }
+}
+
 /// Options of every command.
 #[derive(Clone, Debug, Args)]
 pub struct Global {
@@ -76,10 +84,39 @@ pub struct Global {
     pub json: bool,
 }
 
+/// Declares [`Command`] from groups only, so that no command can be missing in `--help`.
+macro_rules! groups {
+    ($($heading:literal: $variant:ident($group:ident),)*) => {
+        /// Any command, in the group of the people who use it.
+        #[derive(Debug, Subcommand)]
+        pub enum Command {
+            $(#[command(flatten)] $variant($group),)*
+        }
+
+        impl Command {
+            pub async fn run(self, context: &Context) -> CommandResult {
+                match self {
+                    $(Self::$variant(command) => command.run(context).await,)*
+                }
+            }
+        }
+
+        const GROUPS: &[help::Group] =
+            &[$(help::Group { heading: $heading, contains: $group::has_subcommand },)*];
+    };
+}
+
+groups! {
+    "Chatting": Chatting(ChattingCommand),
+    "Operating": Operating(OperatingCommand),
+    "Officers": Officers(OfficersCommand),
+    "Auditing": Auditing(AuditingCommand),
+    "Trying it out": Trying(TryingCommand),
+}
+
+/// Commands for the people who have an account.
 #[derive(Debug, Subcommand)]
-pub enum Command {
-    #[command(flatten)]
-    Local(local::LocalCommand),
+pub enum ChattingCommand {
     /// Create a keystore and an account, and enrol the account
     ///
     /// On a local deployment (`dev`, `deploy init`) the account is enrolled at once. Elsewhere this writes a request. An
@@ -115,33 +152,38 @@ pub enum Command {
     /// Export chats
     #[command(subcommand)]
     Export(export::ExportCommand),
+}
+
+impl ChattingCommand {
+    async fn run(self, context: &Context) -> CommandResult {
+        match self {
+            Self::Login(args) => login::run(args, context).await,
+            Self::Account(command) => account::run(command, context).await,
+            Self::Device(command) => device::run(command, context).await,
+            Self::Recover(command) => recover::run(command, context).await,
+            Self::Chat(command) => chat::run(command, context).await,
+            Self::Message(command) => message::run(command, context).await,
+            Self::Object(command) => object::run(command, context).await,
+            Self::Deletion(command) => deletion::run(command, context).await,
+            Self::Import(command) => import::run(command, context).await,
+            Self::Export(command) => export::run(command, context).await,
+        }
+    }
+}
+
+/// Commands for the operators of homes, custodians and identity authorities.
+#[derive(Debug, Subcommand)]
+pub enum OperatingCommand {
     /// Show the deployment's clusters, fault tolerance and warnings
     ///
     /// This needs the home's operator certificate or a login. Without either, it shows only whether the service is available.
     Status(status::StatusArgs),
-    /// Set up and operate a custodian
-    #[command(subcommand)]
-    Custodian(custodian::CustodianCommand),
-    /// Manage a custodian's officers and their proposals
-    #[command(subcommand)]
-    Officer(officer::OfficerCommand),
-    /// Approve, reject or withdraw a proposal that `officer list` shows
-    Approve(decide::ApproveArgs),
-    /// Manage disclosure orders of courts
-    #[command(subcommand)]
-    Order(order::OrderCommand),
-    /// Read and check the logs that custodians publish
-    #[command(subcommand)]
-    Log(log::LogCommand),
-    /// Audit custodians without trusting any single node
-    #[command(subcommand)]
-    Audit(audit::AuditCommand),
-    /// Save and verify receipts of released keys
-    #[command(subcommand)]
-    Receipt(receipt::ReceiptCommand),
     /// Set up and operate a home
     #[command(subcommand)]
     Home(home::HomeCommand),
+    /// Set up and operate a custodian
+    #[command(subcommand)]
+    Custodian(custodian::CustodianCommand),
     /// Set up and run an identity authority
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
@@ -157,6 +199,75 @@ pub enum Command {
     /// Follow, pause and resume a move of shares to other custodians
     #[command(subcommand)]
     Move(moves::MoveCommand),
+}
+
+impl OperatingCommand {
+    async fn run(self, context: &Context) -> CommandResult {
+        match self {
+            Self::Status(args) => status::run(args, context).await,
+            Self::Home(command) => home::run(command, context).await,
+            Self::Custodian(command) => custodian::run(command, context).await,
+            Self::Identity(command) => identity::run(command, context).await,
+            Self::Trust(command) => trust::run(&command, context).await,
+            Self::Cluster(command) => cluster::run(command, context).await,
+            Self::Policy(command) => policy::run(&command, context).await,
+            Self::Move(command) => moves::run(command, context).await,
+        }
+    }
+}
+
+/// Commands for a custodian's officers.
+#[derive(Debug, Subcommand)]
+pub enum OfficersCommand {
+    /// Manage a custodian's officers and their proposals
+    #[command(subcommand)]
+    Officer(officer::OfficerCommand),
+    /// Approve, reject or withdraw a proposal that `officer list` shows
+    Approve(decide::ApproveArgs),
+    /// Manage disclosure orders of courts
+    #[command(subcommand)]
+    Order(order::OrderCommand),
+}
+
+impl OfficersCommand {
+    async fn run(self, context: &Context) -> CommandResult {
+        match self {
+            Self::Officer(command) => officer::run(command, context).await,
+            Self::Approve(args) => decide::run(args, context).await,
+            Self::Order(command) => order::run(command, context).await,
+        }
+    }
+}
+
+/// Commands for auditors.
+#[derive(Debug, Subcommand)]
+pub enum AuditingCommand {
+    /// Read and check the logs that custodians publish
+    #[command(subcommand)]
+    Log(log::LogCommand),
+    /// Audit custodians without trusting any single node
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
+    /// Save and verify receipts of released keys
+    #[command(subcommand)]
+    Receipt(receipt::ReceiptCommand),
+}
+
+impl AuditingCommand {
+    async fn run(self, context: &Context) -> CommandResult {
+        match self {
+            Self::Log(command) => log::run(command, context).await,
+            Self::Audit(command) => audit::run(command, context).await,
+            Self::Receipt(command) => receipt::run(command, context).await,
+        }
+    }
+}
+
+/// Commands for people who try Quorate out.
+#[derive(Debug, Subcommand)]
+pub enum TryingCommand {
+    #[command(flatten)]
+    Local(local::LocalCommand),
     /// Measure a deployment's speed
     ///
     /// It creates chats and leaves them there. Every client waits for an answer before it asks again. `cold` reads one
@@ -172,34 +283,10 @@ pub enum Command {
     },
 }
 
-impl Command {
-    pub async fn run(self, context: &Context) -> CommandResult {
+impl TryingCommand {
+    async fn run(self, context: &Context) -> CommandResult {
         match self {
             Self::Local(command) => local::run(command, context).await,
-            Self::Login(args) => login::run(args, context).await,
-            Self::Account(command) => account::run(command, context).await,
-            Self::Device(command) => device::run(command, context).await,
-            Self::Recover(command) => recover::run(command, context).await,
-            Self::Chat(command) => chat::run(command, context).await,
-            Self::Message(command) => message::run(command, context).await,
-            Self::Object(command) => object::run(command, context).await,
-            Self::Deletion(command) => deletion::run(command, context).await,
-            Self::Import(command) => import::run(command, context).await,
-            Self::Export(command) => export::run(command, context).await,
-            Self::Status(args) => status::run(args, context).await,
-            Self::Custodian(command) => custodian::run(command, context).await,
-            Self::Officer(command) => officer::run(command, context).await,
-            Self::Approve(args) => decide::run(args, context).await,
-            Self::Order(command) => order::run(command, context).await,
-            Self::Log(command) => log::run(command, context).await,
-            Self::Audit(command) => audit::run(command, context).await,
-            Self::Receipt(command) => receipt::run(command, context).await,
-            Self::Home(command) => home::run(command, context).await,
-            Self::Identity(command) => identity::run(command, context).await,
-            Self::Trust(command) => trust::run(&command, context).await,
-            Self::Cluster(command) => cluster::run(command, context).await,
-            Self::Policy(command) => policy::run(&command, context).await,
-            Self::Move(command) => moves::run(command, context).await,
             Self::Bench(args) => bench::run(args, context).await,
             Self::Completions { shell } => {
                 let mut text = Vec::new();
