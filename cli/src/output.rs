@@ -137,12 +137,12 @@ impl<W: Write> Write for TerminalJsonWriter<W> {
 
 /// A plain-text table.
 pub fn table<const N: usize>(
-    head: [&str; N],
+    header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::UTF8_NO_BORDERS);
-    table.set_header(head);
+    table.set_header(header);
     table.add_rows(rows);
     table.to_string()
 }

@@ -332,17 +332,17 @@ fn audit(custodian: &Custodian, handle: &tokio::runtime::Handle) {
     let began = Instant::now();
     let note = handle.block_on(AuditApi::checkpoint(custodian)).unwrap();
     let note = Note::parse(note.as_bytes()).unwrap();
-    let head = Checkpoint::parse(note.text()).unwrap();
+    let checkpoint = Checkpoint::parse(note.text()).unwrap();
     let served = Served(custodian, handle.clone());
-    assert_eq!(check_log(&head, &served), []);
+    assert_eq!(check_log(&checkpoint, &served), []);
     let hashes = began.elapsed();
-    let range = LogRange { custodian: &id("ch"), size: head.size, from: 0, previous_ms: 0 };
+    let range = LogRange { custodian: &id("ch"), size: checkpoint.size, from: 0, previous_ms: 0 };
     let mut read = 0u64;
     assert_eq!(check_entries(&range, &served, |_, _, _| read += 1), []);
-    assert_eq!(read, head.size);
+    assert_eq!(read, checkpoint.size);
     println!(
         "audit of {} entries: hashes up to the root in {:.1} s, all entries besides in {:.1} s",
-        head.size,
+        checkpoint.size,
         hashes.as_secs_f64(),
         (began.elapsed() - hashes).as_secs_f64()
     );

@@ -14,11 +14,11 @@ impl CsvArgs {
     /// Writes the table if a file was named.
     pub fn write<const N: usize>(
         &self,
-        head: [&str; N],
+        header: [&str; N],
         rows: impl IntoIterator<Item = [String; N]>,
     ) -> Result<(), Failure> {
         let Some(path) = &self.csv else { return Ok(()) };
-        super::files::write_private(path, render(head, rows).as_bytes())
+        super::files::write_private(path, render(header, rows).as_bytes())
     }
 }
 
@@ -41,9 +41,12 @@ fn cell(text: &str) -> String {
     out + "\""
 }
 
-fn render<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+fn render<const N: usize>(
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
     // Excel reads UTF-8 only after a byte order mark.
-    let mut out = format!("\u{feff}{}\r\n", head.join(","));
+    let mut out = format!("\u{feff}{}\r\n", header.join(","));
     out.extend(rows.into_iter().map(|row| row.map(|text| cell(&text)).join(",") + "\r\n"));
     out
 }

@@ -208,8 +208,8 @@ pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure
     let failed = |e: &std::io::Error| Failure::file("write", out, e);
     let wrong = |e: &BundleError| unread(e.to_string());
     let mut file = private_file_beside(out).map_err(|e| failed(&e))?;
-    let (mut packer, head) = Packer::begin(listed).map_err(|e| wrong(&e))?;
-    file.write_all(&head).map_err(|e| failed(&e))?;
+    let (mut packer, header) = Packer::begin(listed).map_err(|e| wrong(&e))?;
+    file.write_all(&header).map_err(|e| failed(&e))?;
     while let Some(name) = packer.next_name().map(str::to_owned) {
         let bytes = dir.read(&name).map_err(unread)?.unwrap_or_default();
         packer.file(&bytes).map_err(|e| wrong(&e))?;

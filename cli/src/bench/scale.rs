@@ -295,7 +295,7 @@ pub fn growth_table(steps: &[Step]) -> String {
         let mut cells = sizes.into_iter().chain(costs);
         std::array::from_fn(|_| cells.next().unwrap_or_default())
     };
-    let head =
+    let header =
         ["messages", "chats", "accounts", "keys", "list", "open", "open cold", "page", "write"];
-    table(head, steps.iter().map(row))
+    table(header, steps.iter().map(row))
 }

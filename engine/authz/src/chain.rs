@@ -70,24 +70,24 @@ pub enum SequenceError {
     AlreadyApplied { number: u64 },
 }
 
-/// Checks that a statement directly follows `head`.
+/// Checks that a statement directly follows `tip`.
 ///
 /// `standing` is the hash of the stored statement with the same number, if there is one.
 pub fn check_position(
-    head: &Tip,
+    tip: &Tip,
     number: u64,
     previous: StatementHash,
     hash: StatementHash,
     standing: Option<StatementHash>,
 ) -> Result<(), SequenceError> {
     let fork = |number, ours, theirs| Err(SequenceError::Fork { number, ours, theirs });
-    if number > head.number + 1 {
-        return Err(SequenceError::Behind { have: head.number, got: number });
+    if number > tip.number + 1 {
+        return Err(SequenceError::Behind { have: tip.number, got: number });
     }
-    if number == head.number + 1 {
-        return if previous == head.hash { Ok(()) } else { fork(head.number, head.hash, previous) };
+    if number == tip.number + 1 {
+        return if previous == tip.hash { Ok(()) } else { fork(tip.number, tip.hash, previous) };
     }
-    let ours = if number == head.number { Some(head.hash) } else { standing };
+    let ours = if number == tip.number { Some(tip.hash) } else { standing };
     match ours {
         Some(ours) if ours != hash => fork(number, ours, hash),
         // A missing row is not evidence of a fork.
@@ -136,17 +136,17 @@ mod tests {
 
     #[test]
     fn next_fork_gap_and_repetition_are_told_apart() {
-        let head = Tip { number: 4, hash: h(4), at_ms: 0 };
-        assert_eq!(check_position(&head, 5, h(4), h(5), None), Ok(()));
+        let tip = Tip { number: 4, hash: h(4), at_ms: 0 };
+        assert_eq!(check_position(&tip, 5, h(4), h(5), None), Ok(()));
         let behind = Err(SequenceError::Behind { have: 4, got: 6 });
-        assert_eq!(check_position(&head, 6, h(5), h(6), None), behind);
+        assert_eq!(check_position(&tip, 6, h(5), h(6), None), behind);
         let again = |number| Err(SequenceError::AlreadyApplied { number });
-        assert_eq!(check_position(&head, 4, h(3), h(4), None), again(4));
-        assert_eq!(check_position(&head, 2, h(1), h(2), Some(h(2))), again(2));
+        assert_eq!(check_position(&tip, 4, h(3), h(4), None), again(4));
+        assert_eq!(check_position(&tip, 2, h(1), h(2), Some(h(2))), again(2));
         let fork = |number, ours, theirs| Err(SequenceError::Fork { number, ours, theirs });
-        assert_eq!(check_position(&head, 4, h(3), h(9), None), fork(4, h(4), h(9)));
-        assert_eq!(check_position(&head, 5, h(9), h(5), None), fork(4, h(4), h(9)));
-        assert_eq!(check_position(&head, 2, h(1), h(9), Some(h(2))), fork(2, h(2), h(9)));
+        assert_eq!(check_position(&tip, 4, h(3), h(9), None), fork(4, h(4), h(9)));
+        assert_eq!(check_position(&tip, 5, h(9), h(5), None), fork(4, h(4), h(9)));
+        assert_eq!(check_position(&tip, 2, h(1), h(9), Some(h(2))), fork(2, h(2), h(9)));
     }
 
     proptest! {

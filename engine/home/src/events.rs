@@ -133,12 +133,12 @@ pub(crate) fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvRes
 /// Returns the position after the chat's newest event, if this node knows the chat.
 pub fn latest(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Cursor>> {
     let Some(row) = read::chat(kv, chat)? else { return Ok(None) };
-    let head = row.head.head;
-    let [a, b, c, d, ..] = head.hash.0;
+    let tip = row.summary.tip;
+    let [a, b, c, d, ..] = tip.hash.0;
     Ok(Some(Cursor {
         messages: row.next.saturating_sub(1),
         edits: edits(kv, chat)?,
-        chain: ChainTip { number: head.number, hash: u32::from_be_bytes([a, b, c, d]) },
+        chain: ChainTip { number: tip.number, hash: u32::from_be_bytes([a, b, c, d]) },
     }))
 }
 
@@ -206,7 +206,7 @@ mod tests {
     use crate::rows::ChatRow;
     use proptest::prelude::*;
     use quorate_authz::chain::Tip;
-    use quorate_authz::membership::ChatHead;
+    use quorate_authz::membership::ChatSummary;
     use quorate_core::types::kv::MemKv;
 
     const CHAT: ChatId = ChatId([7; 32]);
@@ -239,17 +239,17 @@ mod tests {
                 }
             }
             self.applied += 1;
-            let head = Tip {
+            let tip = Tip {
                 number: self.statements,
                 hash: StatementHash([self.statements as u8; 32]),
                 at_ms: 0,
             };
-            self.head(head);
+            self.set_tip(tip);
         }
 
-        fn head(&mut self, head: Tip) {
+        fn set_tip(&mut self, tip: Tip) {
             let row = ChatRow {
-                head: ChatHead { head, ..chat_head() },
+                summary: ChatSummary { tip, ..chat_summary() },
                 created_ms: 0,
                 next: self.written + 1,
                 deleted: 0,
@@ -331,8 +331,8 @@ mod tests {
         assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap().len(), 1);
         // A lagging node looks like one that undid the statement, so no event is sent.
         let mut elsewhere = Watcher::at(here.cursor());
-        let head = Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
-        node.head(head);
+        let tip = Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
+        node.set_tip(tip);
         assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap()[0].0, ChatEvent::Members(0));
         assert!(elsewhere.next_events(&node.kv, &CHAT, 9).unwrap().is_empty());
     }
@@ -348,10 +348,10 @@ mod tests {
         }
     }
 
-    fn chat_head() -> ChatHead {
-        ChatHead {
+    fn chat_summary() -> ChatSummary {
+        ChatSummary {
             chat: CHAT,
-            head: Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
+            tip: Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
             kind: Default::default(),
             public_from: None,
             creator: true,

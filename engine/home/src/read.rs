@@ -3,8 +3,8 @@
 //! For a linearizable read, the caller must run ReadIndex first. Errors mean that the store failed
 //! or is damaged.
 //!
-//! [`record`], [`head`], [`records`], [`heads`] and [`object`] also return what a pending deletion
-//! hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
+//! [`record`], [`header`], [`records`], [`headers`] and [`object`] also return what a pending
+//! deletion hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
 
 use crate::deletion::pending::{first_shown, shown_object};
 use crate::deletion::read::shown_page;
@@ -13,7 +13,7 @@ use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::proofs::place;
 use crate::rows::{
     self, ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
-    OutboxRow, PolicyRow, RecordHead, RecordRow, ServiceRow, missing, table,
+    OutboxRow, PolicyRow, RecordHeader, RecordRow, ServiceRow, missing, table,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{INVITES_MAX, IssuedInvite, Member};
@@ -177,11 +177,15 @@ pub fn record(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Op
 }
 
 /// Like [`record`], but loads no large ciphertext.
-pub fn head(kv: &dyn KvRead, chat: &ChatId, message: MessageId) -> KvResult<Option<RecordHead>> {
+pub fn header(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    message: MessageId,
+) -> KvResult<Option<RecordHeader>> {
     if message > 0 && cleared(kv, chat)?.is_some_and(|row| message < row.next) {
         return Ok(None);
     }
-    rows::record_head(kv, chat, message)
+    rows::record_header(kv, chat, message)
 }
 
 /// Up to `limit` shown records from `from` on, in order. Fewer if they are large, but at least one.
@@ -213,8 +217,8 @@ pub fn page_end(
     let [profile, messages] = uncleared(kv, chat, from..MessageId::MAX)?;
     for ids in [profile, messages.start.max(first_shown(kv, chat)?)..messages.end] {
         let large = scan_ids(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
-        for (seen, (id, head)) in large.into_iter().enumerate() {
-            bytes += head.bytes;
+        for (seen, (id, header)) in large.into_iter().enumerate() {
+            bytes += header.bytes;
             // A reader may have hidden these, so that its page would reach unmeasured ones.
             if bytes > bytes_max || seen == limit {
                 return Ok(id);
@@ -239,12 +243,12 @@ pub fn records(
 }
 
 /// Like [`records`], but loads no large ciphertext.
-pub fn heads(
+pub fn headers(
     kv: &dyn KvRead,
     chat: &ChatId,
     ids: Range<MessageId>,
     limit: usize,
-) -> KvResult<Vec<(MessageId, RecordHead)>> {
+) -> KvResult<Vec<(MessageId, RecordHeader)>> {
     let mut found = Vec::new();
     for mut ids in uncleared(kv, chat, ids)? {
         while !ids.is_empty() && found.len() < limit {
@@ -252,7 +256,7 @@ pub fn heads(
             let before = ids.start..large.map_or(ids.end, |(id, _)| id);
             ids.start = before.end.saturating_add(1);
             let small = scan_ids(kv, table::RECORD, chat, before, limit - found.len())?;
-            found.extend(small.iter().map(|(id, row)| (*id, RecordHead::from(row))));
+            found.extend(small.iter().map(|(id, row)| (*id, RecordHeader::from(row))));
             found.extend(large.filter(|_| found.len() < limit));
         }
     }
@@ -433,7 +437,7 @@ pub fn upload(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
 pub fn object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
     let cleared = cleared(kv, &of.chat)?.map(|row| row.last_epoch);
     let row: Option<ObjectRow> = table::OBJECT.get(kv, of)?;
-    Ok(row.filter(|row| Some(row.head.epoch) > cleared))
+    Ok(row.filter(|row| Some(row.header.epoch) > cleared))
 }
 
 /// Returns an object's encrypted manifest.

@@ -33,7 +33,7 @@ pub fn disclosures(kv: &dyn KvRead, after: u64) -> KvResult<Vec<SignedDisclosure
 }
 
 /// Returns the hashes that custodians receive for entry `number`.
-pub fn disclosure_head(kv: &dyn KvRead, number: u64) -> KvResult<Option<DisclosureTip>> {
+pub fn disclosure_tip(kv: &dyn KvRead, number: u64) -> KvResult<Option<DisclosureTip>> {
     let hash = |n: u64| -> KvResult<Option<[u8; 32]>> {
         let row = table::DISCLOSURE.get(kv, n)?;
         Ok(row.map(|r| r.hash().0))

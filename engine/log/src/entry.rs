@@ -113,7 +113,9 @@ pub enum EntryKind {
     /// Operators added the descriptor of an unapproved custodian. Always refused.
     RegisterCustodians,
     /// A peer presented a checkpoint that this log lacks, so the log was rolled back.
-    HeadLost,
+    #[serde(rename = "head_lost")]
+    #[strum(serialize = "head_lost")]
+    CheckpointLost,
     /// A node started and reported its program and configuration.
     NodeStarted,
     /// An auditor ran a possession check. No share was released.
@@ -382,7 +384,8 @@ pub struct Entry {
     pub rewrapped: Option<u32>,
     /// The checkpoint that was lost, accepted or audited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub head: Option<CheckpointRef>,
+    #[serde(rename = "head")]
+    pub checkpoint: Option<CheckpointRef>,
     /// The node's software version.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub build: Option<String>,
@@ -460,7 +463,7 @@ impl Entry {
             accounts: Vec::new(),
             devices: Vec::new(),
             rewrapped: None,
-            head: None,
+            checkpoint: None,
             build: None,
             binary: None,
             config: None,

@@ -12,7 +12,7 @@ use quorate_core::types::{ChatId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The compact range, and the time of the last entry.
-pub const TIP: Table<(), Log> = Table::new(0x01, "log-head");
+pub const TIP: Table<(), Log> = Table::new(0x01, "log-tip");
 /// The JSON that was hashed, by index.
 pub const ENTRIES: Table<u64, Raw> = Table::new(0x02, "log-entry");
 /// The hashes of perfect subtrees, by level and index. Level 0 has pruned entries only.

@@ -500,7 +500,7 @@ pub struct ChainRequest {
 /// The answer to a [`ChainRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainReply {
-    pub head: SignedTip,
+    pub tip: SignedTip,
     pub state: Box<AccountState>,
     /// The statements starting at `from`, as many as fit into one message.
     pub statements: Vec<Envelope>,
@@ -563,7 +563,7 @@ pub struct DisclosureRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
     /// The next entry that the custodian needs, if the home knows which one that is.
-    pub head: Option<DisclosureTip>,
+    pub tip: Option<DisclosureTip>,
 }
 
 /// The newest entry of a home's register that a custodian recorded.
@@ -644,7 +644,7 @@ impl SealingKeyStatement {
 impl SignedTip {
     pub fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
         let Self { custodian, chain, number, hash, entry, time_ms, signature: _ } = self;
-        signed(labels::SIGN_HEAD, &(deployment, custodian, chain, number, hash, entry, time_ms))
+        signed(labels::SIGN_TIP, &(deployment, custodian, chain, number, hash, entry, time_ms))
     }
 }
 

@@ -190,17 +190,17 @@ mod tests {
         assert_eq!(moved.verify(&d, &ch, &RequestId([7; 16]), &vk), bad_signature);
     }
     #[test]
-    fn heads_are_bound_to_all_they_say() {
+    fn tips_are_bound_to_all_they_say() {
         let key = SigningKey::from_seed(&Secret::take(&mut [3; 32]));
         let (d, ch) = (DeploymentId([1; 16]), CustodianId::new("ch").unwrap());
         let chain = ChainId::Chat(quorate_core::types::ChatId([5; 32]));
         let entry = EntryRef { index: 4, leaf: [9; 32], time_ms: 5 };
-        let head = SignedTip::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
+        let tip = SignedTip::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
         let vk = key.public();
-        assert_eq!(head.verify(&d, &ch, &chain, &vk), Ok(()));
+        assert_eq!(tip.verify(&d, &ch, &chain, &vk), Ok(()));
         // An account id with the same bytes names a different chain.
         let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
-        assert_eq!(head.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
+        assert_eq!(tip.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
         let bad = Err(StatementError::Signature(ch.clone()));
         let changed: [fn(&mut SignedTip); 5] = [
             |h| h.number = 3,
@@ -210,7 +210,7 @@ mod tests {
             |h| h.signature[0] ^= 1,
         ];
         for change in changed {
-            let mut other = head.clone();
+            let mut other = tip.clone();
             change(&mut other);
             assert_eq!(other.verify(&d, &ch, &chain, &vk), bad);
         }

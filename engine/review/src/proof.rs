@@ -32,7 +32,7 @@ pub enum ReceiptProofError {
 pub struct ProvenReceipt {
     pub deployment: DeploymentId,
     pub custodian: CustodianId,
-    pub head: TrustedCheckpoint,
+    pub trusted: TrustedCheckpoint,
 }
 
 impl ReceiptProof {
@@ -71,9 +71,9 @@ impl ReceiptProof {
         policy: &TlogPolicy,
         now: Option<(u64, u64)>,
     ) -> Result<ProvenReceipt, ReceiptProofError> {
-        let head = self.proof.verify(&self.receipt.leaf.0, policy, now)?;
+        let trusted = self.proof.verify(&self.receipt.leaf.0, policy, now)?;
         let custodian = self.receipt.custodian.clone();
-        let name = head.log.name();
+        let name = trusted.log.name();
         let bad = || ReceiptProofError::Signature(name.to_string());
         // quorate.log/DEPLOYMENT/CUSTODIAN
         let deployment = name.as_str().split('/').nth(1).and_then(|d| d.parse().ok());
@@ -83,9 +83,9 @@ impl ReceiptProof {
         }
         let receipt = Receipt::from(&self.receipt);
         let signed =
-            receipt.verify(&deployment, &custodian, &self.receipt.request, head.log.public());
+            receipt.verify(&deployment, &custodian, &self.receipt.request, trusted.log.public());
         signed.map_err(|_| bad())?;
-        Ok(ProvenReceipt { deployment, custodian, head })
+        Ok(ProvenReceipt { deployment, custodian, trusted })
     }
 }
 

@@ -36,14 +36,14 @@ impl CheckpointPoller {
                     loop {
                         // A node under a fault may not answer.
                         if let Ok(note) = client.get("/checkpoint", None).await
-                            && let Some(head) = head(&note)
-                            && last.as_ref() != Some(&head)
+                            && let Some(checkpoint) = size_and_root(&note)
+                            && last.as_ref() != Some(&checkpoint)
                         {
                             let line = json!({
-                                "custodian": name, "node": id, "size": head.0, "root": head.1,
+                                "custodian": name, "node": id, "size": checkpoint.0, "root": checkpoint.1,
                                 "at_ms": start.elapsed().as_millis() as u64,
                             });
-                            last = Some(head);
+                            last = Some(checkpoint);
                             seen.lock().push(line);
                         }
                         tokio::time::sleep(EVERY).await;
@@ -62,7 +62,7 @@ impl CheckpointPoller {
 }
 
 /// Size and root of a checkpoint (C2SP tlog-checkpoint): its second and third line.
-fn head(note: &[u8]) -> Option<(u64, String)> {
+fn size_and_root(note: &[u8]) -> Option<(u64, String)> {
     let mut lines = std::str::from_utf8(note).ok()?.lines().skip(1);
     let size = lines.next()?.parse().ok()?;
     let root = base64::engine::general_purpose::STANDARD.decode(lines.next()?).ok()?;
@@ -77,9 +77,9 @@ mod tests {
     fn a_checkpoint_has_size_and_root_and_anything_else_has_none() {
         let root = base64::engine::general_purpose::STANDARD.encode([7; 32]);
         let note = format!("quorate/ch\n12\n{root}\n\n— quorate/ch AAAA\n");
-        assert_eq!(head(note.as_bytes()), Some((12, "07".repeat(32))));
+        assert_eq!(size_and_root(note.as_bytes()), Some((12, "07".repeat(32))));
         for bad in ["", "quorate/ch\n", "quorate/ch\nx\nAA==\n", "a\n1\nAA==\n"] {
-            assert_eq!(head(bad.as_bytes()), None, "{bad:?}");
+            assert_eq!(size_and_root(bad.as_bytes()), None, "{bad:?}");
         }
     }
 }

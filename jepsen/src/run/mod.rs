@@ -434,8 +434,8 @@ async fn settle(
         }
         _ => (cluster, None),
     };
-    for head in checkpoints.end() {
-        records.line("heads", &head)?;
+    for checkpoint in checkpoints.end() {
+        records.line("heads", &checkpoint)?;
     }
     let disks = spec.attach.is_none().then(|| dir.to_owned());
     let start = clients.recorder.start();

@@ -495,8 +495,8 @@ fn withheld_revocation(scene: &Scene<'_>) {
     };
     let payload = AccountPayload::Statement(s);
     let revoked = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &[&carol.device]);
-    let head = h.account_statement("ch", &revoked).unwrap();
-    assert_eq!(head.chain, ChainId::Account(carol.account));
+    let tip = h.account_statement("ch", &revoked).unwrap();
+    assert_eq!(tip.chain, ChainId::Account(carol.account));
     let told = eventually(EXCHANGE_MAX, || {
         let told = sg.release(h, &grant, chat, key_id).map(|_| ());
         anyhow::ensure!(told.is_err(), "still released");

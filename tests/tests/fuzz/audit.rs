@@ -61,16 +61,16 @@ pub(crate) fn log_proofs() -> Target {
         corpus.push(encode(1, index, size, &path));
     }
     let check = move |bytes: &[u8]| {
-        let Some((head, rest)) = bytes.split_first_chunk::<17>() else {
+        let Some((header, rest)) = bytes.split_first_chunk::<17>() else {
             return false;
         };
-        let a = u64::from_le_bytes(head[1..9].try_into().expect("eight bytes"));
-        let b = u64::from_le_bytes(head[9..17].try_into().expect("eight bytes"));
+        let a = u64::from_le_bytes(header[1..9].try_into().expect("eight bytes"));
+        let b = u64::from_le_bytes(header[9..17].try_into().expect("eight bytes"));
         let proof: Vec<Hash> = rest.as_chunks::<32>().0.to_vec();
         let of = |n: u64| usize::try_from(n).ok().and_then(|n| roots.get(n)).copied();
         // Sizes without a known root are checked against a dummy root.
         let root_b = of(b).unwrap_or([0; 32]);
-        if head[0] == 0 {
+        if header[0] == 0 {
             let leaf =
                 usize::try_from(a).ok().and_then(|n| hashes.get(n)).copied().unwrap_or([0; 32]);
             let held = verify_inclusion(&leaf, a, b, &proof, &root_b).is_ok();

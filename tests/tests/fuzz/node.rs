@@ -125,9 +125,9 @@ pub(crate) fn wal_recovery() -> Target {
                     continue;
                 }
             };
-            for (i, (head, body)) in entries.iter().enumerate() {
+            for (i, (header, body)) in entries.iter().enumerate() {
                 let index = i as u64 + 1;
-                assert_eq!((head.pos.index, head.pos.term), (index, 1), "not a prefix");
+                assert_eq!((header.pos.index, header.pos.term), (index, 1), "not a prefix");
                 assert!(
                     body[..] == payload(group, index)[..],
                     "group {group}, {index}: other bytes"

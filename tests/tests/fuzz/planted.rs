@@ -24,10 +24,10 @@ fn framed(check: impl Fn(&[u8]) -> bool + 'static) -> Target {
 #[test]
 fn an_allocation_by_a_hostile_length_is_found() {
     let target = framed(|bytes| {
-        let Some((head, body)) = bytes.split_first_chunk::<4>() else {
+        let Some((header, body)) = bytes.split_first_chunk::<4>() else {
             return false;
         };
-        let len = u32::from_le_bytes(*head) as usize;
+        let len = u32::from_le_bytes(*header) as usize;
         // Allocate before validating, with a cap to keep the test small.
         let mut out = Vec::<u8>::with_capacity(len.min(8 << 20));
         out.extend_from_slice(body);
@@ -43,10 +43,10 @@ fn an_allocation_by_a_hostile_length_is_found() {
 #[test]
 fn a_slice_by_a_hostile_length_is_found() {
     let target = framed(|bytes| {
-        let Some((head, body)) = bytes.split_first_chunk::<4>() else {
+        let Some((header, body)) = bytes.split_first_chunk::<4>() else {
             return false;
         };
-        !body[..u32::from_le_bytes(*head) as usize].is_empty()
+        !body[..u32::from_le_bytes(*header) as usize].is_empty()
     });
     assert!(find("planted_slice", &target).expect("not found").contains("panicked"));
 }
@@ -54,10 +54,10 @@ fn a_slice_by_a_hostile_length_is_found() {
 #[test]
 fn a_correct_reader_is_not_blamed() {
     let target = framed(|bytes| {
-        let Some((head, body)) = bytes.split_first_chunk::<4>() else {
+        let Some((header, body)) = bytes.split_first_chunk::<4>() else {
             return false;
         };
-        body.len() == u32::from_le_bytes(*head) as usize
+        body.len() == u32::from_le_bytes(*header) as usize
     });
     assert_eq!(find("planted_nothing", &target), None);
 }

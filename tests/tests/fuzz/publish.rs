@@ -49,8 +49,8 @@ pub(crate) fn published_notes() -> Target {
             };
             let again = Note::parse(note.to_string().as_bytes()).expect("what is written is read");
             assert_eq!(again, note);
-            if let Ok(head) = Checkpoint::parse(note.text()) {
-                assert_eq!(head.to_string(), note.text(), "a checkpoint has one form");
+            if let Ok(checkpoint) = Checkpoint::parse(note.text()) {
+                assert_eq!(checkpoint.to_string(), note.text(), "a checkpoint has one form");
             }
             if note.text() != true_note.text() {
                 assert!(
@@ -117,8 +117,8 @@ pub(crate) fn log_policies() -> Target {
             };
             let all: Vec<usize> = (0..policy.witnesses().len()).collect();
             assert!(policy.suffices(&all), "all witnesses always suffice");
-            if let Ok(head) = policy.verify(&signed, None) {
-                assert!(policy.logs().contains(&head.log));
+            if let Ok(checkpoint) = policy.verify(&signed, None) {
+                assert!(policy.logs().contains(&checkpoint.log));
                 assert!(policy.suffices(&[]), "none of its witnesses cosigned this one");
             }
             true

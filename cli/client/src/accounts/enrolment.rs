@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_follows_its_head_signed_and_in_its_own_account_only() {
+    fn a_statement_follows_its_tip_signed_and_in_its_own_account_only() {
         let tmp = tempfile::tempdir().unwrap();
         let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
         let keystore = Keystore::new(tmp.path(), "anna", genesis, key(1)).unwrap();
@@ -328,20 +328,20 @@ mod tests {
             sign_statement((D, keystore.account), at, AccountChange::Veto, by)
         };
         let one = next(keystore.tip, &[&key(1)]);
-        let head = follows(&keystore, keystore.tip, &one).unwrap();
-        assert_eq!(head, (1, StatementHash(one.hash())));
-        let two = next(head, &[&key(2)]);
-        assert_eq!(follows(&keystore, head, &two).unwrap().0, 2);
+        let tip = follows(&keystore, keystore.tip, &one).unwrap();
+        assert_eq!(tip, (1, StatementHash(one.hash())));
+        let two = next(tip, &[&key(2)]);
+        assert_eq!(follows(&keystore, tip, &two).unwrap().0, 2);
         assert!(follows(&keystore, keystore.tip, &two).is_err(), "one is missing");
-        assert!(follows(&keystore, head, &one).is_err(), "again");
+        assert!(follows(&keystore, tip, &one).is_err(), "again");
         let mut bent = two.clone();
         bent.payload = bent.payload.replace("veto", "veto ");
-        assert!(follows(&keystore, head, &bent).is_err());
+        assert!(follows(&keystore, tip, &bent).is_err());
         let mut forged = two.clone();
         forged.signatures[0].signature = one.signatures[0].signature.clone();
-        assert!(follows(&keystore, head, &forged).is_err());
+        assert!(follows(&keystore, tip, &forged).is_err());
         let genesis = keystore.genesis().unwrap();
-        assert!(follows(&keystore, head, genesis).is_err());
+        assert!(follows(&keystore, tip, genesis).is_err());
     }
 
     #[test]

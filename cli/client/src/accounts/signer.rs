@@ -466,20 +466,20 @@ mod tests {
     }
 
     #[test]
-    fn statements_hold_and_follow_their_head() {
+    fn statements_hold_and_follow_their_tip() {
         let p = signer();
         use quorate_core::types::StatementHash;
         let (chat, genesis) = p.sign_chat_genesis(true);
         let signers = genesis.signers(SIGN_MEMBERSHIP, p.deployment()).unwrap();
         assert_eq!(signers.len(), 1);
         assert_eq!(chat, chat_id(&genesis));
-        let head = (0, StatementHash(genesis.hash()));
+        let tip = (0, StatementHash(genesis.hash()));
         let invite = SigningKey::from_seed(&Secret::take(&mut [9; 32]));
-        let joined = p.chat_statement(chat, head, ChatChange::Leave, Some(&invite));
+        let joined = p.chat_statement(chat, tip, ChatChange::Leave, Some(&invite));
         assert_eq!(joined.signers(SIGN_MEMBERSHIP, p.deployment()).unwrap().len(), 2);
         let ChatPayload::Statement(s) = joined.read("statement").unwrap() else {
             panic!("a statement")
         };
-        assert_eq!((s.number, s.previous, s.chat), (1, head.1, chat));
+        assert_eq!((s.number, s.previous, s.chat), (1, tip.1, chat));
     }
 }

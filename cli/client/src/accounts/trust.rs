@@ -289,17 +289,17 @@ mod tests {
         }
     }
 
-    fn ack(n: usize, chain: ChainId, head: (u64, [u8; 32])) -> StatementAck {
+    fn ack(n: usize, chain: ChainId, tip: (u64, [u8; 32])) -> StatementAck {
         let entry = EntryRef { index: 7, leaf: [0; 32], time_ms: 9 };
         let d = DeploymentId([1; 16]);
-        let head = SignedTip::sign(&d, id(NAMES[n]), chain, head, &entry, &key(n as u8));
+        let tip = SignedTip::sign(&d, id(NAMES[n]), chain, tip, &entry, &key(n as u8));
         StatementAck {
             custodian: NAMES[n].to_owned(),
-            number: head.number,
-            hash: hex::encode(head.hash),
-            entry: head.entry,
-            time_ms: head.time_ms,
-            signature: hex::encode(&head.signature),
+            number: tip.number,
+            hash: hex::encode(tip.hash),
+            entry: tip.entry,
+            time_ms: tip.time_ms,
+            signature: hex::encode(&tip.signature),
         }
     }
 
@@ -310,9 +310,9 @@ mod tests {
     #[test]
     fn done_is_what_a_blocking_set_signed() {
         let (known, chain) = (known(), ChainId::Chat(ChatId([5; 32])));
-        let head = (3, [8; 32]);
+        let tip = (3, [8; 32]);
         let wanted = (3, StatementHash([8; 32]));
-        let of = |n: &[usize]| n.iter().map(|n| ack(*n, chain, head)).collect();
+        let of = |n: &[usize]| n.iter().map(|n| ack(*n, chain, tip)).collect();
         let one = known.judge(chain, wanted, &said(of(&[1])));
         assert!(!one.done && !one.sufficient);
         assert_eq!(one.missing.len(), 3);
@@ -338,12 +338,12 @@ mod tests {
         let wanted = (3, StatementHash([8; 32]));
         let good = ack(0, chain, (3, [8; 32]));
         let other_chain = ack(1, ChainId::Chat(ChatId([6; 32])), (3, [8; 32]));
-        let other_head = ack(2, chain, (3, [9; 32]));
+        let other_tip = ack(2, chain, (3, [9; 32]));
         let mut forged = ack(3, chain, (3, [8; 32]));
         forged.time_ms += 1;
         let mut stranger = ack(3, chain, (3, [8; 32]));
         stranger.custodian = "xx".into();
-        let all = vec![good, other_chain, other_head, forged, stranger];
+        let all = vec![good, other_chain, other_tip, forged, stranger];
         let acceptance = known.judge(chain, wanted, &said(all));
         assert_eq!(acceptance.confirmed, ["br"]);
         assert!(!acceptance.done && acceptance.refused.len() == 4, "{acceptance:?}");

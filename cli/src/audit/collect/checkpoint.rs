@@ -51,7 +51,7 @@ pub async fn fetch(
             }
             answers.insert(witness.custodian.clone(), reply);
         }
-        let doubt = match policy.verify(&note, None).map(|head| head.checkpoint.size) {
+        let doubt = match policy.verify(&note, None).map(|trusted| trusted.checkpoint.size) {
             Ok(size) if size >= needed => doubt,
             Ok(size) => Some(format!("it shows {size} entries, but has signed for {needed}")),
             Err(e) => Some(e.to_string()),

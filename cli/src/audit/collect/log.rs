@@ -32,11 +32,11 @@ impl KeptLog<'_> {
     /// Stores hashes, checkpoint and the witnesses' answers. Returns the size, if it is signed.
     pub async fn public_part(&self, fetched: &Witnessed) -> Result<Option<u64>, Failure> {
         let (place, text) = (&self.client.place, fetched.note.to_string());
-        let Some(head) = signed_checkpoint(text.as_bytes(), place.log.clone()) else {
+        let Some(checkpoint) = signed_checkpoint(text.as_bytes(), place.log.clone()) else {
             return self.dir.replace(&self.name("checkpoint"), text.as_bytes()).map(|()| None);
         };
-        self.hashes(&head).await?;
-        let hashes = load_hashes(&self.tiles()?, head.size);
+        self.hashes(&checkpoint).await?;
+        let hashes = load_hashes(&self.tiles()?, checkpoint.size);
         let answers = fetched.answers.iter().map(|(witness, answer)| {
             let text = answer.as_ref().ok().map(|answer| answer.note.to_string());
             (witness_file(&place.custodian, witness.as_str()), text)
@@ -44,24 +44,25 @@ impl KeptLog<'_> {
         for (name, text) in [(self.name("checkpoint"), Some(text))].into_iter().chain(answers) {
             let kept = self.dir.read(&name).ok().flatten();
             let kept = kept.and_then(|bytes| signed_checkpoint(&bytes, place.log.clone()));
-            let extended = kept.is_some_and(|kept| check_growth(&kept, &head, &hashes).is_ok());
+            let extended =
+                kept.is_some_and(|kept| check_growth(&kept, &checkpoint, &hashes).is_ok());
             match text {
                 Some(text) if extended => self.dir.write(&name, text.as_bytes())?,
                 Some(text) => self.dir.replace(&name, text.as_bytes())?,
                 None => self.dir.set_aside(&name)?,
             }
         }
-        Ok(Some(head.size))
+        Ok(Some(checkpoint.size))
     }
 
-    async fn hashes(&self, head: &Checkpoint) -> Result<(), Failure> {
+    async fn hashes(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         let tiles = self.tiles()?;
-        self.client.download(&tiles, tiles_of(head.size)).await?;
-        if check_log(head, &tiles).is_empty() {
+        self.client.download(&tiles, tiles_of(checkpoint.size)).await?;
+        if check_log(checkpoint, &tiles).is_empty() {
             return Ok(());
         }
         // After a rollback or a rewrite, kept tiles belong to the former history.
-        for tile in tiles_of(head.size) {
+        for tile in tiles_of(checkpoint.size) {
             let served = self.client.get(&tile.to_string(), false).await?;
             if tile.kind == TileKind::Hashes(0)
                 && tiles.tile(&tile).is_ok_and(|kept| kept != served)

@@ -187,7 +187,7 @@ impl Collector<'_> {
             // A node that waits for cosignatures can lag behind the one that the last audit asked.
             let former = dir.read(&log_file(&place.custodian, "former")).ok().flatten();
             let former = former.and_then(|bytes| signed_checkpoint(&bytes, place.log.clone()));
-            let least = least.max(former.map_or(0, |head| head.size));
+            let least = least.max(former.map_or(0, |checkpoint| checkpoint.size));
             let fetched =
                 checkpoint::fetch(&client, (self.logs, self.policy), least, self.wait).await?;
             Ok::<_, Failure>((client, fetched))
@@ -271,12 +271,15 @@ pub fn bundle_files(dir: &Dir) -> Result<Vec<String>, Failure> {
     names.extend(about.parties.iter().map(|name| descriptor_file(name)));
     for log in about.parties.iter().filter_map(|name| CustodianId::new(name).ok()) {
         let bytes = dir.read(&log_file(&log, "checkpoint")).map_err(damaged)?;
-        let head = bytes.and_then(|b| Checkpoint::parse(Note::parse(&b).ok()?.text()).ok());
+        let checkpoint = bytes.and_then(|b| Checkpoint::parse(Note::parse(&b).ok()?.text()).ok());
         // The size is unverified, so it counts only if its hashes are here.
         let here = |size: &u64| {
             tiles_of(*size).all(|t| dir.path(&log_file(&log, &t.to_string())).exists())
         };
-        names.extend(log_files(&log, head.map(|head| head.size).filter(here).unwrap_or(0)));
+        names.extend(log_files(
+            &log,
+            checkpoint.map(|checkpoint| checkpoint.size).filter(here).unwrap_or(0),
+        ));
         names.extend(about.parties.iter().map(|witness| witness_file(&log, witness)));
     }
     Ok(names.into_iter().collect())

@@ -17,12 +17,12 @@ pub(super) fn date(ms: u64) -> String {
 /// Renders a table that scrolls on narrow screens. The cells of `rows` must already be escaped.
 pub(super) fn table(
     class: &str,
-    head: &[&str],
+    header: &[&str],
     rows: impl IntoIterator<Item = Vec<String>>,
 ) -> String {
     let mut out = format!("<div class=\"scroll\" tabindex=\"0\"><table class=\"{class}\">");
     out += "<thead><tr>";
-    out.extend(head.iter().map(|text| format!("<th scope=\"col\">{}</th>", esc(text))));
+    out.extend(header.iter().map(|text| format!("<th scope=\"col\">{}</th>", esc(text))));
     out += "</tr></thead><tbody>\n";
     for row in rows {
         let cells = row[1..].join("</td><td>");

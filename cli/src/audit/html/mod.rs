@@ -184,9 +184,9 @@ fn freezes(r: &Report, out: &mut String) {
             quorate_review::names(&span.by),
         ]
     };
-    let head = ["first freeze", "scope", "effective after", "until", "frozen by"];
+    let header = ["first freeze", "scope", "effective after", "until", "frozen by"];
     out.push_str(&charts::freezes(&r.unavailable));
-    out.push_str(&collapsed(&table("freezes", &head, r.unavailable.iter().map(row))));
+    out.push_str(&collapsed(&table("freezes", &header, r.unavailable.iter().map(row))));
     out.push_str("</section>\n");
 }
 
@@ -200,24 +200,24 @@ fn by_time(r: &Report, out: &mut String) {
         return;
     }
     let used = REASONS.iter().filter(|(key, _)| bars.iter().any(|(_, b)| b.contains_key(*key)));
-    let head: Vec<_> = once("from").chain(used.clone().map(|(_, name)| *name)).collect();
+    let header: Vec<_> = once("from").chain(used.clone().map(|(_, name)| *name)).collect();
     let rows = bars.iter().map(|(day, bar)| {
         let counts = used.clone().map(|(key, _)| grouped(bar.get(*key).copied().unwrap_or(0)));
         once(date(day * DAY_MS)).chain(counts).collect()
     });
-    out.push_str(&collapsed(&table("times", &head, rows)));
+    out.push_str(&collapsed(&table("times", &header, rows)));
 }
 
 fn figures(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>All figures</h2>\n");
     let read = r.logs.iter().filter(|(_, l)| l.read).map(|(c, _)| c);
-    let mut head = vec!["figure", "total"];
-    head.extend(read.clone().map(|c| c.as_str()).chain(["evidence"]));
+    let mut header = vec!["figure", "total"];
+    header.extend(read.clone().map(|c| c.as_str()).chain(["evidence"]));
     let rows = r.figures.iter().map(|f| {
         let each = read.clone().map(|c| f.each.get(c).map_or("–".into(), |n| grouped(*n)));
         [esc(&f.what), total(r, f)].into_iter().chain(each).chain([claim(f.claim)]).collect()
     });
-    out.push_str(&table("figures", &head, rows));
+    out.push_str(&table("figures", &header, rows));
     out.push_str(
         "<p>An order submitted to several custodians counts once in the total.</p>\n</section>\n",
     );
@@ -320,8 +320,8 @@ fn running(r: &Report, out: &mut String) {
     }
     if !rows.is_empty() {
         out.push_str("<h3>Node software</h3>\n");
-        let head = ["node", "version", "since entry", "program", "configuration"];
-        out.push_str(&table("basis", &head, rows));
+        let header = ["node", "version", "since entry", "program", "configuration"];
+        out.push_str(&table("basis", &header, rows));
         out.push_str("<p><b>Declared</b>: SHA-256 of each node's program and configuration file, as reported at startup.</p>\n");
     }
 }

@@ -195,9 +195,9 @@ fn clusters(all: &[ClusterStatus], now: u64) -> String {
             expiry(&c.nodes, now),
         ]
     });
-    let head =
+    let header =
         ["cluster", "where", "entity", "state", "up", "leads", "lag", "latency", "certificate"];
-    table(head, rows)
+    table(header, rows)
 }
 
 /// Lists which node leads which raft groups, as in `1: 0 1, 2: 2`.

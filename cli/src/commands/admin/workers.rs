@@ -24,8 +24,8 @@ impl WorkersArg {
         let mut text = (all > 0).then(|| format!("workers: {all}, of which {failing} failing"))?;
         workers.retain(|worker| self.all || is_failing(worker));
         if !workers.is_empty() {
-            let head = ["node", "worker", "state", "last progress", "last error"];
-            text = format!("{text}\n{}", table(head, workers.into_iter().map(row)));
+            let header = ["node", "worker", "state", "last progress", "last error"];
+            text = format!("{text}\n{}", table(header, workers.into_iter().map(row)));
         }
         Some(text)
     }

@@ -199,7 +199,7 @@ pub(crate) fn orders(args: &Orders, context: &Context) -> CommandResult {
 
 /// Writes one row for each order at each custodian, also if its signed text is missing.
 fn write_orders(csv: &CsvArgs, audit: &Audit) -> Result<(), Failure> {
-    let head = [
+    let header = [
         "order",
         "issuer",
         "legal_basis",
@@ -242,7 +242,7 @@ fn write_orders(csv: &CsvArgs, audit: &Audit) -> Result<(), Failure> {
         }
     }
     rows.sort();
-    csv.write(head, rows)
+    csv.write(header, rows)
 }
 
 fn order_text(o: &OrderView, audit: &Audit) -> String {
@@ -273,7 +273,7 @@ fn order_text(o: &OrderView, audit: &Audit) -> String {
 }
 
 fn write_findings(csv: &CsvArgs, all: &[TrackedFinding]) -> Result<(), Failure> {
-    let head = [
+    let header = [
         "id",
         "code",
         "severity",
@@ -313,7 +313,7 @@ fn write_findings(csv: &CsvArgs, all: &[TrackedFinding]) -> Result<(), Failure> 
             optional(answer.map(|a| &a.auditor)),
         ]
     };
-    csv.write(head, all.iter().map(row))
+    csv.write(header, all.iter().map(row))
 }
 
 pub(crate) fn list(args: &List, context: &Context) -> CommandResult {

@@ -82,8 +82,8 @@ pub struct LogArgs {
 pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
     match command {
         LogCommand::Checkpoint(args) => {
-            let (note, head) = Log::open(&args, None, context)?.head().await?;
-            let mut value = head_value(&head);
+            let (note, trusted) = Log::open(&args, None, context)?.trusted_checkpoint().await?;
+            let mut value = checkpoint_value(&trusted);
             value["note"] = json!(note.to_string());
             context.done(&value, || note.to_string().trim_end().to_owned())
         }
@@ -93,7 +93,7 @@ pub async fn run(command: LogCommand, context: &Context) -> CommandResult {
         }
         LogCommand::Verify { args, key, keep, no_witnesses } => {
             let log = Log::open(&args, key.as_ref(), context)?;
-            let (mut note, mut doubt) = (log.head().await?.0, None);
+            let (mut note, mut doubt) = (log.trusted_checkpoint().await?.0, None);
             if !no_witnesses {
                 let logs = logs(context)?;
                 let policy = logs.policy(args.policy.as_deref(), logs.majority())?;
@@ -140,19 +140,19 @@ impl Log {
     }
 
     /// The newest checkpoint, if it meets the policy.
-    async fn head(&self) -> Result<(Note, TrustedCheckpoint), Failure> {
+    async fn trusted_checkpoint(&self) -> Result<(Note, TrustedCheckpoint), Failure> {
         self.trusted(self.client.checkpoint().await?)
     }
 
     fn trusted(&self, note: Note) -> Result<(Note, TrustedCheckpoint), Failure> {
-        let head = self
+        let trusted = self
             .policy
             .verify(&note, clock())
             .map_err(|e| wrong_clock(&e).unwrap_or_else(|| self.refused(e)))?;
-        if head.log.name() != self.client.place.log.name() {
-            return Err(self.refused(format!("it belongs to log {}", head.log.name())));
+        if trusted.log.name() != self.client.place.log.name() {
+            return Err(self.refused(format!("it belongs to log {}", trusted.log.name())));
         }
-        Ok((note, head))
+        Ok((note, trusted))
     }
 
     /// Reads the checkpoint of an earlier run, and verifies it again to detect tampering.
@@ -167,7 +167,7 @@ impl Log {
     }
 }
 
-fn head_value(TrustedCheckpoint { checkpoint, cosigned, .. }: &TrustedCheckpoint) -> Value {
+fn checkpoint_value(TrustedCheckpoint { checkpoint, cosigned, .. }: &TrustedCheckpoint) -> Value {
     let cosigned = cosigned.iter();
     let cosigned = cosigned.map(|(key, s)| json!({"witness": key.name().as_str(), "time_s": s}));
     json!({
@@ -183,20 +183,21 @@ async fn show(
     mut narrator: Narrator,
     context: &Context,
 ) -> CommandResult {
-    let head = log.head().await?.1.checkpoint;
-    let from = from.unwrap_or(head.size.saturating_sub(count));
-    let to = head.size.min(from.saturating_add(count));
+    let checkpoint = log.trusted_checkpoint().await?.1.checkpoint;
+    let from = from.unwrap_or(checkpoint.size.saturating_sub(count));
+    let to = checkpoint.size.min(from.saturating_add(count));
     let dir = temporary_dir("quorate-log-")?;
     let tiles = Dir::open(dir.path())?;
-    if let Some(pruned) = log.client.fill(&tiles, head.size, from).await? {
+    if let Some(pruned) = log.client.fill(&tiles, checkpoint.size, from).await? {
         return Err(pruned);
     }
-    let source = load_hashes(&tiles, head.size);
+    let source = load_hashes(&tiles, checkpoint.size);
     let wanted = |t: &Tile| t.start() < to && t.start() + u64::from(t.width) > from;
     let json = context.output.json;
     let near = |t: &Tile| t.start() < CONTEXT_ENTRIES || t.start() + CONTEXT_ENTRIES > from;
-    let read =
-        || entry_tiles(head.size).filter(|t| wanted(t) || (!json && t.start() < from && near(t)));
+    let read = || {
+        entry_tiles(checkpoint.size).filter(|t| wanted(t) || (!json && t.start() < from && near(t)))
+    };
     // Earlier entries may have been pruned.
     log.client.download(&tiles, read()).await?;
     for tile in read().filter(|t| wanted(t) || tiles.has_tile(t)) {
@@ -210,8 +211,8 @@ async fn show(
         for (index, entry) in
             (tile.start()..to).zip(decode_bundle(&tile, &bytes).map_err(|e| wrong(&e))?)
         {
-            let proof = inclusion_proof(&source, index, head.size).map_err(|e| wrong(&e))?;
-            verify_inclusion(&leaf_hash(entry), index, head.size, &proof, &head.root)
+            let proof = inclusion_proof(&source, index, checkpoint.size).map_err(|e| wrong(&e))?;
+            verify_inclusion(&leaf_hash(entry), index, checkpoint.size, &proof, &checkpoint.root)
                 .map_err(|e| wrong(&format!("entry {index}: {e}")))?;
             let own =
                 fields.entries.iter().find(|f| f.entry == index).map_or(&[][..], |f| &f.openings);
@@ -240,33 +241,33 @@ async fn verify(
     context: &Context,
 ) -> CommandResult {
     let (note, trusted) = log.trusted(note)?;
-    let head = &trusted.checkpoint;
+    let checkpoint = &trusted.checkpoint;
     let temporary = temporary_dir("quorate-log-")?;
     let dir = keep.as_deref().unwrap_or(temporary.path());
     let tiles = Dir::open(&dir.join(log.name()))?;
     let before = log.previous(&tiles)?;
-    let refused = match log.client.fill(&tiles, head.size, 0).await {
+    let refused = match log.client.fill(&tiles, checkpoint.size, 0).await {
         Err(e) if e.exit == Exit::Denied => Some(format!("{}; {}", e.what, e.next)),
         other => other.map(|_| None)?,
     };
-    let mut found = check_log(head, &tiles);
+    let mut found = check_log(checkpoint, &tiles);
     let (mut entries, mut from) = (None, 0);
     if log.client.reads_entries() && refused.is_none() {
         // Only the hashes of pruned entries can be checked.
-        from = entry_tiles(head.size).find(|t| tiles.has_tile(t)).map_or(0, |t| t.start());
+        from = entry_tiles(checkpoint.size).find(|t| tiles.has_tile(t)).map_or(0, |t| t.start());
         let custodian = &log.client.place.custodian;
-        let range = LogRange { custodian, size: head.size, from, previous_ms: 0 };
+        let range = LogRange { custodian, size: checkpoint.size, from, previous_ms: 0 };
         let mut read = 0u64;
         found.extend(check_entries(&range, &tiles, |_, _, _| read += 1));
         entries = Some(read);
     }
-    let source = load_hashes(&tiles, head.size);
-    let rewritten = before.as_ref().and_then(|b| check_growth(b, head, &source).err());
+    let source = load_hashes(&tiles, checkpoint.size);
+    let rewritten = before.as_ref().and_then(|b| check_growth(b, checkpoint, &source).err());
     let clean = found.is_empty() && rewritten.is_none();
     if clean && doubt.is_none() && keep.is_some() {
         tiles.write("checkpoint", note.to_string().as_bytes())?;
     }
-    let mut value = head_value(&trusted);
+    let mut value = checkpoint_value(&trusted);
     let doubt = doubt.map(|why| format!("{why}; `quorate audit run` finds out who is responsible"));
     let pruned = from.checked_sub(1).map(|newest| {
         format!("entries 0 to {newest} were deleted there; name an earlier copy with --keep")
@@ -292,11 +293,11 @@ async fn verify(
     Ok(Exit::Failed)
 }
 
-fn text(log: &Log, head: &TrustedCheckpoint, found: &[LocatedFault], value: &Value) -> String {
+fn text(log: &Log, trusted: &TrustedCheckpoint, found: &[LocatedFault], value: &Value) -> String {
     let (name, size, root) =
-        (log.name(), head.checkpoint.size, short(&hex::encode(head.checkpoint.root)));
+        (log.name(), trusted.checkpoint.size, short(&hex::encode(trusted.checkpoint.root)));
     let mut lines = vec![format!("{name}: {size} entries, root {root}, signed by its log key")];
-    let cosigned = head.cosigned.iter();
+    let cosigned = trusted.cosigned.iter();
     lines.extend(
         cosigned.map(|(key, s)| format!("cosigned by {} at {}", key.name(), time(s * 1000))),
     );

@@ -106,7 +106,7 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
     let (chat, account, order) = (id(&args.chat)?, id(&args.person)?, id(&args.order)?);
     let found =
         accesses(&case, &audit, &AccessQuery { chat, account, order, period: audit.period });
-    let head = [
+    let header = [
         "time",
         "chat",
         "chat_name",
@@ -137,7 +137,7 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
             entries.join(", "),
         ]
     };
-    args.question.csv.write(head, found.accesses.iter().map(record))?;
+    args.question.csv.write(header, found.accesses.iter().map(record))?;
     let row = |a: &Access| {
         let order = a.request.order.map(|id| names.label(&id));
         let who = order.or_else(|| a.request.account.map(|id| names.label(&id)));
@@ -151,10 +151,10 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
         limit += "\nOnly this person's own requests are listed. For disclosure orders, use --order or --chat.";
     }
     let text = || {
-        let head = ["when", "who", "chat", "why", "released by", "refused by"];
+        let header = ["when", "who", "chat", "why", "released by", "refused by"];
         let list = match found.accesses.is_empty() {
             true => "No request for keys matches.".to_owned(),
-            false => table(head, found.accesses.iter().map(row)),
+            false => table(header, found.accesses.iter().map(row)),
         };
         list + "\nThe home keeps a key for up to 10 minutes. Other reads by members in that time are in no log."
             + limit.as_str()
@@ -170,8 +170,8 @@ pub(super) fn changes(question: &Question, context: &Context) -> CommandResult {
         let Change { custodian, entry, time_ms, kind, what, by, reason, .. } = c.clone();
         [time(time_ms), custodian.to_string(), entry.to_string(), kind, what, by.join(", "), reason]
     };
-    let head = ["time", "custodian", "entry", "kind", "change", "decided_by", "reason"];
-    question.csv.write(head, changes.iter().map(record))?;
+    let header = ["time", "custodian", "entry", "kind", "change", "decided_by", "reason"];
+    question.csv.write(header, changes.iter().map(record))?;
     let text = || counted(changes.len(), "change") + &text::changes(&changes);
     answer(json!({"changes": changes}), text, (&audit, &gaps(&audit)), context)
 }

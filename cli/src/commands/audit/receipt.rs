@@ -123,9 +123,9 @@ fn verify(file: &Path, policy: &Path, context: &Context) -> CommandResult {
         }
         _ => wrong(&e),
     })?;
-    let (entry, time_ms, head) = (proof.receipt.entry, proof.receipt.time_ms, &proven.head);
-    let (custodian, size) = (&proven.custodian, head.checkpoint.size);
-    let cosigned: Vec<&str> = head.cosigned.iter().map(|(k, _)| k.name().as_str()).collect();
+    let (entry, time_ms, trusted) = (proof.receipt.entry, proof.receipt.time_ms, &proven.trusted);
+    let (custodian, size) = (&proven.custodian, trusted.checkpoint.size);
+    let cosigned: Vec<&str> = trusted.cosigned.iter().map(|(k, _)| k.name().as_str()).collect();
     let value = json!({
         "deployment": proven.deployment, "custodian": custodian, "entry": entry,
         "time_ms": time_ms, "size": size, "cosigned": cosigned,

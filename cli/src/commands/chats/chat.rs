@@ -173,8 +173,8 @@ async fn list(
                 title,
             ]
         });
-        let head = ["chat", "kind", "created", "messages", "epochs", "", "title"];
-        table(head, rows) + &more(all.next.as_deref())
+        let header = ["chat", "kind", "created", "messages", "epochs", "", "title"];
+        table(header, rows) + &more(all.next.as_deref())
     })
 }
 

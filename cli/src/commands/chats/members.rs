@@ -21,7 +21,7 @@ use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, Statem
 use quorate_net::pki::files;
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
-    GetChatHead, HeadQuery, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement,
+    GetChatTip, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement, TipQuery,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
@@ -255,8 +255,8 @@ impl<'a> MemberEditor<'a> {
             };
             [i.key, i.issuer, i.from_epoch.to_string(), i.uses.to_string(), expires]
         });
-        let head = ["key", "created by", "reads from epoch", "uses left", "expires"];
-        self.context.done(&all, || table(head, rows))
+        let header = ["key", "created by", "reads from epoch", "uses left", "expires"];
+        self.context.done(&all, || table(header, rows))
     }
 
     /// Does the follow-up work of a confirmed change. A failure here does not undo the change.
@@ -286,7 +286,7 @@ impl<'a> MemberEditor<'a> {
     async fn tip(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, Failure> {
         // Only members can list members.
         if let ChatChange::Join { invite, .. } = *change {
-            let tip = self.client.call(&GetChatHead { chat, query: HeadQuery { invite } }).await?;
+            let tip = self.client.call(&GetChatTip { chat, query: TipQuery { invite } }).await?;
             return Ok((tip.number, tip.hash));
         }
         let page = self.client.members(&chat.to_string(), None, 1).await?;
@@ -407,9 +407,9 @@ impl<'a> MemberEditor<'a> {
         let (chat, key, from_epoch) = match (parse_link(&text), text.trim().parse()) {
             (Some(link), _) => (link.chat, Some(link.key), link.from_epoch),
             (None, Ok(chat)) => {
-                let head =
-                    self.client.call(&GetChatHead { chat, query: HeadQuery::default() }).await?;
-                (chat, None, head.public_from.unwrap_or(0))
+                let tip =
+                    self.client.call(&GetChatTip { chat, query: TipQuery::default() }).await?;
+                (chat, None, tip.public_from.unwrap_or(0))
             }
             (None, Err(_)) => {
                 let next = "give the whole link from `quorate chat invite`, or a public chat's id";

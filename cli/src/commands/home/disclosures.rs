@@ -85,6 +85,7 @@ fn list(page: &RegisterPage) -> String {
         let basis = d.told.legal_basis.clone();
         Some([number, at, basis, categories.join(", "), accounts, records, by.join(", ")])
     });
-    let head = ["number", "disclosed", "legal basis", "what", "accounts", "records", "recorded by"];
-    table(head, rows)
+    let header =
+        ["number", "disclosed", "legal basis", "what", "accounts", "records", "recorded by"];
+    table(header, rows)
 }

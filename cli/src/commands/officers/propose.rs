@@ -420,7 +420,7 @@ impl ProposalArgs {
                 Action::DismissAuditor { auditor: id }
             }
             Self::AcceptCheckpoint { log, size, root } => {
-                Action::AcceptCheckpoint { head: CheckpointRef { log, size, root } }
+                Action::AcceptCheckpoint { checkpoint: CheckpointRef { log, size, root } }
             }
             Self::ApproveHome { descriptor: path } => {
                 approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?

@@ -200,9 +200,9 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::DismissAuditor { auditor } => {
             format!("stop auditor {auditor} from reading the log")
         }
-        Action::AcceptCheckpoint { head } => format!(
+        Action::AcceptCheckpoint { checkpoint } => format!(
             "accept the log of {} at {} entries with root {}, although other custodians cosigned more: a part of it was lost",
-            head.log, head.size, head.root
+            checkpoint.log, checkpoint.size, checkpoint.root
         ),
         Action::ApproveHome { home, entity, ca } => {
             format!(

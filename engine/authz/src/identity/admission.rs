@@ -197,8 +197,8 @@ impl Submission<'_> {
                 _ => SequenceError::AlreadyApplied { number }.into(),
             });
         }
-        let branch = history.branch(&statement.previous).filter(|b| b.head.number + 1 == number);
-        let have = history.head.number;
+        let branch = history.branch(&statement.previous).filter(|b| b.tip.number + 1 == number);
+        let have = history.tip.number;
         match statement.change {
             AccountChange::Revoke { device } => {
                 require(history.ever_had(&device), IdentityRefusal::NoDevice(device))?;
@@ -212,7 +212,7 @@ impl Submission<'_> {
 
     /// Requires that the statement follows the tip, once `forked` statements do not.
     fn check_branch_limit(&self, branch: Option<&AccountHistory>, forked: usize) -> Decision {
-        let follows_tip = branch.is_some() && self.statement.previous == self.history.head.hash;
+        let follows_tip = branch.is_some() && self.statement.previous == self.history.tip.hash;
         require(follows_tip || forked < FORKED_STATEMENTS_MAX, IdentityRefusal::Outdated)
     }
 
@@ -236,7 +236,7 @@ impl Submission<'_> {
     /// Refuses a veto far along another branch, which would also cancel future recoveries.
     fn refuse_veto_beyond_tip(&self) -> Decision {
         let is_veto = self.statement.change == AccountChange::Veto;
-        let is_beyond = self.statement.number > self.history.head.number + 1;
+        let is_beyond = self.statement.number > self.history.tip.number + 1;
         require(!(is_veto && is_beyond), IdentityRefusal::Outdated)
     }
 
@@ -260,7 +260,7 @@ impl Submission<'_> {
     fn check_date(&self, branch: Option<&AccountHistory>) -> Decision {
         let restricts = self.statement.change.restricts();
         // A stolen device must not delay its revocation by dating its own statement ahead.
-        let before_ms = branch.filter(|_| !restricts).map_or(0, |b| b.head.at_ms);
+        let before_ms = branch.filter(|_| !restricts).map_or(0, |b| b.tip.at_ms);
         let IdentityContext { now_ms, source, .. } = *self.ctx;
         Ok(check_date(self.statement.at_ms, before_ms, now_ms, source, restricts)?)
     }

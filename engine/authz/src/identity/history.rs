@@ -332,7 +332,7 @@ impl<'a> Tree<'a> {
         let (tip, mut disputed) = self.compare_branches(&ordered.map(|(n, _)| n).collect());
         let mut state = AccountState {
             account,
-            head: self.links[tip].tip,
+            tip: self.links[tip].tip,
             authorities: genesis.authorities.clone(),
             devices: BTreeMap::new(),
             revoked: BTreeMap::new(),

@@ -67,7 +67,7 @@ pub fn absence_ms(months: u8) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountState {
     pub account: AccountId,
-    pub head: Tip,
+    pub tip: Tip,
     pub authorities: BTreeSet<AuthorityId>,
     /// Unrevoked devices, including expired ones.
     pub devices: BTreeMap<DeviceId, DeviceRecord>,

@@ -115,8 +115,8 @@ impl World {
     fn statement(&self, change: AccountChange) -> AccountStatement {
         AccountStatement {
             account: self.state.account,
-            number: self.state.head.number + 1,
-            previous: self.state.head.hash,
+            number: self.state.tip.number + 1,
+            previous: self.state.tip.hash,
             at_ms: self.now,
             change,
         }
@@ -253,7 +253,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
     assert_eq!(w.offer(&stranger).unwrap_err().code(), "stranger");
     // A statement that extends a different chain.
     let mut s = w.statement(AccountChange::Veto);
-    s.previous = before.head.hash;
+    s.previous = before.tip.hash;
     let other = sign(&AccountPayload::Statement(s), &[1]);
     assert_eq!(w.offer(&other).unwrap_err().code(), "fork");
     let mut s = w.statement(AccountChange::Veto);
@@ -568,7 +568,7 @@ proptest! {
                 prop_assert_eq!(&before, &w.state);
                 continue;
             }
-            prop_assert_eq!(w.state.head.number, before.head.number + 1);
+            prop_assert_eq!(w.state.tip.number, before.tip.number + 1);
             let signed_live = by.iter().any(|n| before.device(&id(*n), w.now).live().is_some());
             let authorities = by.iter().filter(|n| **n >= 100).count();
             for device in w.state.devices.keys().filter(|d| !before.devices.contains_key(d)) {

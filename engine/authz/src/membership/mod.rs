@@ -81,10 +81,10 @@ pub struct IssuedInvite {
 
 /// The fixed-size summary of a chat's chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChatHead {
+pub struct ChatSummary {
     pub chat: ChatId,
     /// Its time is the latest that any statement so far has claimed.
-    pub head: Tip,
+    pub tip: Tip,
     pub kind: ChatKind,
     /// If set, anyone may join and read from this epoch on.
     pub public_from: Option<EpochNo>,
@@ -100,7 +100,7 @@ pub struct ChatHead {
     pub timer: Option<SignedTimer>,
 }
 
-impl ChatHead {
+impl ChatSummary {
     /// Returns how long new messages and objects are kept.
     pub fn ttl_s(&self) -> Option<u32> {
         self.timer.and_then(|timer| timer.ttl_s)
@@ -110,7 +110,7 @@ impl ChatHead {
 /// The rows that one statement changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipDelta {
-    pub head: ChatHead,
+    pub summary: ChatSummary,
     /// `None` removes the member.
     pub members: Vec<(AccountId, Option<Member>)>,
     /// `None` removes the invitation.
@@ -260,7 +260,7 @@ pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> MembershipDe
 
 /// Returns the changes made by the next statement of a chat's chain.
 pub fn advance(
-    chat: &ChatHead,
+    chat: &ChatSummary,
     envelope: &Envelope,
     ctx: &MembershipContext<'_>,
 ) -> MembershipDecision {
@@ -300,9 +300,9 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         None => (Role::Creator, vec![g.creator]),
     };
     let count = accounts.len() as u32;
-    let head = ChatHead {
+    let summary = ChatSummary {
         chat: chat_id(envelope),
-        head: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
+        tip: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
         kind: g.kind,
         public_from: g.public.then_some(0),
         creator: role == Role::Creator,
@@ -312,11 +312,11 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         timer: None,
     };
     let members = accounts.into_iter().map(|id| (id, Some(Member::new(role, 0)))).collect();
-    Ok(MembershipDelta { head, members, invites: Vec::new() })
+    Ok(MembershipDelta { summary, members, invites: Vec::new() })
 }
 
 fn check_statement(
-    chat: &ChatHead,
+    chat: &ChatSummary,
     envelope: &Envelope,
     ctx: &MembershipContext<'_>,
 ) -> Checked<MembershipDelta> {
@@ -327,7 +327,7 @@ fn check_statement(
     require(s.chat == chat.chat, Refusal::OtherChat(s.chat))?;
     let hash = StatementHash(envelope.hash());
     let position =
-        check_position(&chat.head, s.number, s.previous, hash, ctx.reads.standing(s.number)?);
+        check_position(&chat.tip, s.number, s.previous, hash, ctx.reads.standing(s.number)?);
     if let Err(e @ (SequenceError::AlreadyApplied { .. } | SequenceError::Behind { .. })) = position
     {
         return Err(e.into());
@@ -350,9 +350,9 @@ fn check_statement(
         let issuer = ctx.reads.device(&invite.issuer, &invite.device, s.at_ms, false)?;
         require(issuer != DeviceStanding::Revoked, Refusal::INVITE_OF_REVOKED_DEVICE)?;
     }
-    let at_ms = s.at_ms.max(chat.head.at_ms);
-    let head = ChatHead { head: Tip { number: s.number, hash, at_ms }, ..*chat };
-    let delta = MembershipDelta { head, members: Vec::new(), invites: Vec::new() };
+    let at_ms = s.at_ms.max(chat.tip.at_ms);
+    let summary = ChatSummary { tip: Tip { number: s.number, hash, at_ms }, ..*chat };
+    let delta = MembershipDelta { summary, members: Vec::new(), invites: Vec::new() };
     let mut step = ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta };
     step.promote_acting_admin(ctx.source)?;
     step.apply()
@@ -375,7 +375,7 @@ struct ChatStep<'a> {
 impl ChatStep<'_> {
     fn apply(mut self) -> Checked<MembershipDelta> {
         let signer = self.statement.account;
-        let kind = self.delta.head.kind;
+        let kind = self.delta.summary.kind;
         let fits_kind = match self.statement.change {
             ChatChange::SetTimer { .. } => true,
             ChatChange::Leave => kind != ChatKind::Own,
@@ -383,9 +383,9 @@ impl ChatStep<'_> {
         };
         require(fits_kind, Refusal::FixedMembers(kind.name()))?;
         if let ChatChange::Add { .. } | ChatChange::Invite { .. } = self.statement.change
-            && let Some(timer) = &mut self.delta.head.timer
+            && let Some(timer) = &mut self.delta.summary.timer
         {
-            timer.admitted_ms = Some(self.delta.head.head.at_ms);
+            timer.admitted_ms = Some(self.delta.summary.tip.at_ms);
         }
         match self.statement.change {
             ChatChange::Add { account, role, from_epoch } => {
@@ -417,11 +417,11 @@ impl ChatStep<'_> {
                 self.remove_invite(key);
             }
             ChatChange::Join { invite, from_epoch } => {
-                require(self.delta.head.members > 0, Refusal::Empty)?;
+                require(self.delta.summary.members > 0, Refusal::Empty)?;
                 match invite {
                     Some(key) => self.use_invite(key, from_epoch)?,
                     None => {
-                        let first = self.delta.head.public_from.ok_or(Refusal::NotPublic)?;
+                        let first = self.delta.summary.public_from.ok_or(Refusal::NotPublic)?;
                         require_held(first, from_epoch)?;
                     }
                 }
@@ -429,8 +429,8 @@ impl ChatStep<'_> {
             }
             ChatChange::SetPublic { public } => {
                 let admin = self.require_admin()?;
-                require(self.delta.head.public_from.is_some() != public, Refusal::SamePublic)?;
-                self.delta.head.public_from = public.then_some(admin.from_epoch);
+                require(self.delta.summary.public_from.is_some() != public, Refusal::SamePublic)?;
+                self.delta.summary.public_from = public.then_some(admin.from_epoch);
             }
             ChatChange::SetTimer { ttl_s, from_epoch } => self.set_timer(ttl_s, from_epoch)?,
         }
@@ -441,11 +441,11 @@ impl ChatStep<'_> {
         self.require_admin()?;
         let is_in_range = ttl_s.is_none_or(|s| (1..=CHAT_TTL_S_MAX).contains(&s));
         require(is_in_range, Refusal::Timer("run from 1 second to 365 days"))?;
-        let first = self.delta.head.timer.map_or(0, |timer| timer.from_epoch);
+        let first = self.delta.summary.timer.map_or(0, |timer| timer.from_epoch);
         let is_next = (first..EPOCHS_MAX.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
         require(is_next, Refusal::Timer("begin with the chat's next epoch"))?;
         let (number, at_ms) = (self.statement.number, self.statement.at_ms);
-        self.delta.head.timer =
+        self.delta.summary.timer =
             Some(SignedTimer { number, at_ms, ttl_s, from_epoch, admitted_ms: None });
         Ok(())
     }
@@ -462,7 +462,7 @@ impl ChatStep<'_> {
                 || (source == Source::Vouched && self.reads.is_closed(account)?))
         {
             actor.role = Role::Admin;
-            self.delta.head.admins += 1;
+            self.delta.summary.admins += 1;
             self.delta.members.push((*account, Some(*actor)));
         }
         Ok(())
@@ -478,18 +478,18 @@ impl ChatStep<'_> {
         let by_creator = self.actor.is_some_and(|a| a.role == Role::Creator);
         match other.role {
             Role::Member => Ok(()),
-            Role::Admin if by_creator || !self.delta.head.creator => Ok(()),
+            Role::Admin if by_creator || !self.delta.summary.creator => Ok(()),
             Role::Admin | Role::Creator => Err(Refusal::Role("the creator")),
         }
     }
 
     fn require_remaining_admin(&self) -> Result<(), Refusal> {
-        let chat = &self.delta.head;
+        let chat = &self.delta.summary;
         require(chat.members == 0 || chat.admins > 0 || chat.creator, Refusal::LastAdmin)
     }
 
     fn add(&mut self, account: AccountId, member: Member) -> Checked {
-        let chat = &mut self.delta.head;
+        let chat = &mut self.delta.summary;
         require(self.reads.member(&account)?.is_none(), Refusal::AlreadyMember(account))?;
         require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;
         chat.members += 1;
@@ -499,7 +499,7 @@ impl ChatStep<'_> {
     }
 
     fn remove(&mut self, account: AccountId, member: Member) -> Checked {
-        let chat = &mut self.delta.head;
+        let chat = &mut self.delta.summary;
         chat.members = chat.members.saturating_sub(1);
         match member.role {
             Role::Creator => chat.creator = false,
@@ -525,13 +525,13 @@ impl ChatStep<'_> {
         require(member.role != Role::Creator && role != Role::Creator, Refusal::OneCreator)?;
         require(member.role != role, Refusal::SameRole(account))?;
         if role == Role::Admin {
-            self.delta.head.admins += 1;
+            self.delta.summary.admins += 1;
         } else {
             // Admins may demote themselves.
             if account != self.statement.account {
                 self.require_rank_over(member)?;
             }
-            self.delta.head.admins = self.delta.head.admins.saturating_sub(1);
+            self.delta.summary.admins = self.delta.summary.admins.saturating_sub(1);
             self.require_remaining_admin()?;
             self.end_invites_of(account)?;
         }
@@ -546,7 +546,7 @@ impl ChatStep<'_> {
         let expires_in_time = (1..=INVITE_LIFE_MS_MAX).contains(&life_ms);
         require(expires_in_time, Refusal::Invite("must expire within the next 90 days"))?;
         require(invite.uses > 0, Refusal::Invite("must allow at least one use"))?;
-        let chat = &mut self.delta.head;
+        let chat = &mut self.delta.summary;
         require(chat.invites < INVITES_MAX, Refusal::Full { what: "invites", limit: INVITES_MAX })?;
         chat.invites += 1;
         let issued = IssuedInvite {
@@ -562,7 +562,7 @@ impl ChatStep<'_> {
         let mut issued = self.reads.invite(&key)?.ok_or(Refusal::INVITE_UNKNOWN)?;
         let invite = &mut issued.limits;
         require(self.signers.contains(&key.0), Refusal::Unsigned("the invite"))?;
-        require(self.delta.head.head.at_ms < invite.expires_ms, Refusal::INVITE_EXPIRED)?;
+        require(self.delta.summary.tip.at_ms < invite.expires_ms, Refusal::INVITE_EXPIRED)?;
         require(from_epoch >= invite.from_epoch, Refusal::Invite("begins with a later epoch"))?;
         invite.uses -= 1;
         match invite.uses {
@@ -573,7 +573,7 @@ impl ChatStep<'_> {
     }
 
     fn remove_invite(&mut self, key: PublicKey) {
-        self.delta.head.invites = self.delta.head.invites.saturating_sub(1);
+        self.delta.summary.invites = self.delta.summary.invites.saturating_sub(1);
         self.delta.invites.push((key, None));
     }
 }

@@ -77,7 +77,7 @@ impl MembershipReads for Rows {
 
 struct ChatWorld {
     rows: Rows,
-    head: ChatHead,
+    summary: ChatSummary,
     now: u64,
     source: Source,
     genesis: Envelope,
@@ -108,13 +108,13 @@ impl ChatWorld {
         let ctx =
             MembershipContext { deployment: &D, now_ms: T0, source: Source::Client, reads: &rows };
         let delta = super::genesis(&genesis, &ctx).unwrap().unwrap();
-        let mut w = Self { head: delta.head, rows, now: T0, source: Source::Client, genesis };
+        let mut w = Self { summary: delta.summary, rows, now: T0, source: Source::Client, genesis };
         w.take(delta);
         w
     }
     fn take(&mut self, delta: MembershipDelta) {
-        self.head = delta.head;
-        let h = delta.head.head;
+        self.summary = delta.summary;
+        let h = delta.summary.tip;
         self.rows.hashes.insert(h.number, h.hash);
         for (who, member) in delta.members {
             self.rows.members.remove(&who);
@@ -135,9 +135,9 @@ impl ChatWorld {
     }
     fn statement(&self, who: u32, change: ChatChange) -> ChatStatement {
         ChatStatement {
-            chat: self.head.chat,
-            number: self.head.head.number + 1,
-            previous: self.head.head.hash,
+            chat: self.summary.chat,
+            number: self.summary.tip.number + 1,
+            previous: self.summary.tip.hash,
             at_ms: self.now,
             account: account(who),
             device: device_id(&public(who)),
@@ -145,7 +145,7 @@ impl ChatWorld {
         }
     }
     fn offer(&self, e: &Envelope) -> Result<MembershipDelta, MembershipRefusal> {
-        advance(&self.head, e, &self.ctx()).unwrap()
+        advance(&self.summary, e, &self.ctx()).unwrap()
     }
     fn act_signed(&mut self, who: u32, change: ChatChange, by: &[u32]) -> &'static str {
         let e = sign(&ChatPayload::Statement(self.statement(who, change)), by);
@@ -223,7 +223,7 @@ fn a_creator_leaves_and_the_admins_keep_their_rights() {
     assert_eq!(w.act(1, role(2, Admin)), "ok");
     assert_eq!(w.act(1, add(3, Admin)), "ok");
     assert_eq!(w.act(1, ChatChange::Leave), "ok");
-    assert_eq!((w.role(1), w.head.creator), (None, false));
+    assert_eq!((w.role(1), w.summary.creator), (None, false));
     assert_eq!(w.act(1, add(4, Role::Member)), "not_a_member");
     assert_eq!(w.act(2, add(4, Role::Member)), "ok");
     assert_eq!(w.act(2, remove(3)), "ok", "no creator is left to ask");
@@ -231,7 +231,7 @@ fn a_creator_leaves_and_the_admins_keep_their_rights() {
     assert_eq!(w.act(2, role(2, Role::Member)), "last_admin");
     assert_eq!(w.act(2, remove(4)), "ok");
     assert_eq!(w.act(2, ChatChange::Leave), "ok", "nobody else is there");
-    assert_eq!(w.head.members, 0);
+    assert_eq!(w.summary.members, 0);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn invites_count_until_they_are_revoked_used_up_or_over() {
     assert_eq!(w.role(2), Some(Role::Member));
     assert_eq!(w.act_signed(3, join(Some(90), 9), &[3, 90]), "ok");
     assert_eq!(w.act_signed(4, join(Some(90), 9), &[4, 90]), "invite");
-    assert_eq!(w.head.invites, 0);
+    assert_eq!(w.summary.invites, 0);
     assert_eq!(w.act(1, invite(91, 5, T0 + DAY)), "ok");
     let revoke = ChatChange::RevokeInvite { key: public(91) };
     assert_eq!(w.act(2, revoke.clone()), "role");
@@ -311,10 +311,10 @@ fn invites_end_with_their_issuers_rights_and_with_the_removal_of_a_user() {
         for (issuer, link) in [(2, 90), (2, 91), (1, 92)] {
             assert_eq!(w.act(issuer, invite(link, 9, T0 + DAY)), "ok");
         }
-        assert_eq!((w.act(by, change), w.head.invites), ("ok", 1));
+        assert_eq!((w.act(by, change), w.summary.invites), ("ok", 1));
         assert_eq!(w.act_signed(3, join(Some(91), 4), &[3, 91]), "invite");
         assert_eq!(w.act_signed(3, join(Some(92), 4), &[3, 92]), "ok");
-        assert_eq!((w.act(1, remove(3)), w.head.invites), ("ok", 0));
+        assert_eq!((w.act(1, remove(3)), w.summary.invites), ("ok", 0));
         assert_eq!(w.act_signed(3, join(Some(92), 4), &[3, 92]), "invite");
     }
 }
@@ -403,7 +403,7 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
 #[test]
 fn a_genesis_is_the_creators_and_of_this_deployment() {
     let w = ChatWorld::new(false);
-    assert_eq!(chat_id(&w.genesis), w.head.chat);
+    assert_eq!(chat_id(&w.genesis), w.summary.chat);
     let ChatPayload::Genesis(g) = w.genesis.read("t").unwrap() else {
         unreachable!("founded above")
     };
@@ -432,14 +432,14 @@ fn a_join_among_ten_thousand_is_as_small_as_among_two() {
     let size = |w: &ChatWorld, n: u32| {
         let e = sign(&ChatPayload::Statement(w.statement(n, join(None, 1))), &[n]);
         let delta = w.offer(&e).unwrap();
-        (codec::encode(1, &(delta.head, delta.members)).len(), e.payload.len())
+        (codec::encode(1, &(delta.summary, delta.members)).len(), e.payload.len())
     };
     let small = size(&w, 2);
     // Insert the rows of 10,000 members directly.
     for n in 10..10_010 {
         let member = Member::new(Role::Member, 1);
         w.rows.members.insert(account(n), member);
-        w.head.members += 1;
+        w.summary.members += 1;
     }
     let large = size(&w, 3);
     assert!(large.0 <= small.0 + 4, "{} bytes among two, {} among ten thousand", small.0, large.0);
@@ -592,10 +592,10 @@ fn random_statements_agree_with_the_model() {
             let held: BTreeMap<AccountId, Role> =
                 w.rows.members.iter().map(|(a, m)| (*a, m.role)).collect();
             assert_eq!(held, roles, "seed {seed}, step {step}");
-            assert_eq!(w.head.members as usize, roles.len());
+            assert_eq!(w.summary.members as usize, roles.len());
             let admins = roles.values().filter(|r| **r == Role::Admin).count();
-            assert_eq!(w.head.admins as usize, admins);
-            assert_eq!(w.head.invites as usize, model.links.len());
+            assert_eq!(w.summary.admins as usize, admins);
+            assert_eq!(w.summary.invites as usize, model.links.len());
             w.now += 1000;
             if model.roles.is_empty() {
                 // This chat can no longer change, so start a new one.

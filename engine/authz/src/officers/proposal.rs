@@ -157,7 +157,8 @@ pub enum Action {
     #[serde(rename = "accept_head")]
     #[strum(serialize = "accept_head")]
     AcceptCheckpoint {
-        head: CheckpointRef,
+        #[serde(rename = "head")]
+        checkpoint: CheckpointRef,
     },
     /// Agrees that another custodian replaces officers who have lost their quorum.
     EndorseOfficers {

@@ -22,7 +22,7 @@ pub const CHUNKS_MAX: usize = 1 << 16;
 /// Bytes of a wrapped blob key: 24 nonce, 32 key, 16 tag.
 pub const WRAPPED_KEY_LEN: usize = 72;
 /// Bytes of a manifest's plaintext before the tags.
-const MANIFEST_HEAD_LEN: usize = 1 + 8 + 4;
+const MANIFEST_HEADER_LEN: usize = 1 + 8 + 4;
 const MANIFEST_VERSION: u8 = 1;
 
 #[derive(Debug)]
@@ -210,7 +210,7 @@ impl Layout {
 
     /// Returns the size of the sealed manifest in bytes.
     pub fn manifest_len(&self) -> usize {
-        aead::OVERHEAD + MANIFEST_HEAD_LEN + self.chunks() as usize * 16
+        aead::OVERHEAD + MANIFEST_HEADER_LEN + self.chunks() as usize * 16
     }
 }
 
@@ -255,7 +255,7 @@ impl Manifest {
 
     /// Seals it under the blob's key. `nonce` must be fresh and random.
     pub fn seal(&self, key: &BlobKey, blob: &BlobId, nonce: [u8; 24]) -> Vec<u8> {
-        let mut plain = Vec::with_capacity(MANIFEST_HEAD_LEN + self.tags.len() * 16);
+        let mut plain = Vec::with_capacity(MANIFEST_HEADER_LEN + self.tags.len() * 16);
         plain.push(MANIFEST_VERSION);
         plain.extend_from_slice(&self.layout.length.to_le_bytes());
         plain.extend_from_slice(&self.layout.chunk_bytes.to_le_bytes());
@@ -264,7 +264,7 @@ impl Manifest {
     }
 
     pub fn open(key: &BlobKey, blob: &BlobId, sealed: &[u8]) -> Result<Self, BlobError> {
-        if sealed.len() > aead::OVERHEAD + MANIFEST_HEAD_LEN + CHUNKS_MAX * 16 {
+        if sealed.len() > aead::OVERHEAD + MANIFEST_HEADER_LEN + CHUNKS_MAX * 16 {
             return Err(BlobError::Manifest);
         }
         let plain = aead::open(key.0.expose(), &manifest_associated_data(blob), sealed)

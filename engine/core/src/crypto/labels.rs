@@ -112,7 +112,7 @@ labels! {
     /// A disclosure order's id: the hash of its bytes.
     ORDER_ID = "quorate/order-id/1";
     /// A custodian's signed acknowledgement of the tip of a chain.
-    SIGN_HEAD = "quorate/head/1";
+    SIGN_TIP = "quorate/head/1";
     /// An identity authority's signed statement of its own keys.
     SIGN_AUTHORITY = "quorate/authority-keys/1";
     /// Hash of the grant that is the authority of a release.
@@ -219,7 +219,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "c93813e57b4414145c4119db7617ff3b59869e924945b216b074f36807a97c72",
+            "d3f88fac3d9b4f2fcc25d8f796de82f588bb6b0da123b7b491cc05cd55e718f1",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -1,8 +1,8 @@
 //! Basic types: identifiers, secrets, the codec, the key-value interface and its tables.
 
+pub mod checkpoint;
 pub mod codec;
 pub mod content;
-pub mod head;
 pub mod ids;
 pub mod kv;
 pub mod open_enum;
@@ -11,7 +11,7 @@ pub mod secret;
 pub mod structure;
 pub mod table;
 
-pub use head::CheckpointRef;
+pub use checkpoint::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
     EPOCHS_MAX, EpochNo, GrantId, GrantSecretHash, HomeId, IdError, KeyId, LogRoot, MessageId,

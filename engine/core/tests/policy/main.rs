@@ -25,12 +25,12 @@ fn world(input: &str) -> Facts {
     let mut facts = Facts::default();
     for line in input.lines() {
         let mut quoted = line.split('"');
-        let head: Vec<&str> = quoted.next().unwrap().split_whitespace().collect();
+        let header: Vec<&str> = quoted.next().unwrap().split_whitespace().collect();
         let entity = quoted.next().unwrap_or_else(|| panic!("no entity in {line:?}")).to_owned();
         let tail = quoted.next().unwrap_or_default().split_whitespace();
         let option = |key: &str| tail.clone().find_map(|w| w.strip_prefix(key)).map(str::to_owned);
         let (provider, network) = (option("provider="), option("network="));
-        match head.as_slice() {
+        match header.as_slice() {
             ["home"] => facts.home_entity = entity,
             ["home", law] => (facts.home_jurisdiction, facts.home_entity) = ((*law).into(), entity),
             ["custodian", name, law] => {

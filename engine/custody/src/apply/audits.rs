@@ -44,13 +44,14 @@ impl Run<'_> {
 
     fn audit_signed(&mut self, draft: &mut Draft<'_>, c: &AuditSigned) -> Result<Effect, KvError> {
         let note = Note::parse(c.note.as_bytes());
-        let (head, note) = match note.and_then(|note| Ok((Checkpoint::parse(note.text())?, note))) {
-            Ok(read) => read,
-            Err(e) => return Ok(draft.refuse(e.to_string())),
-        };
+        let (checkpoint, note) =
+            match note.and_then(|note| Ok((Checkpoint::parse(note.text())?, note))) {
+                Ok(read) => read,
+                Err(e) => return Ok(draft.refuse(e.to_string())),
+            };
         let own = self.custody.custodian.clone();
         let deployment = self.custody.deployment.as_ref();
-        if deployment.is_none_or(|d| head.origin != log_name(d, &own).as_str()) {
+        if deployment.is_none_or(|d| checkpoint.origin != log_name(d, &own).as_str()) {
             return Ok(draft.refuse("the checkpoint belongs to another log"));
         }
         let now_ms = draft.time_ms();
@@ -61,17 +62,21 @@ impl Run<'_> {
         let Some(by) = signed.first().map(|s| &admitted[s.key]) else {
             return Ok(draft.refuse("no auditor admitted by the officers signed it"));
         };
-        let head = CheckpointRef { log: own, size: head.size, root: LogRoot(head.root) };
+        let checkpoint =
+            CheckpointRef { log: own, size: checkpoint.size, root: LogRoot(checkpoint.root) };
         draft.entry.auditor = Some(by.id());
         draft.entry.reason = Some(by.name.clone());
-        draft.entry.head = Some(head.clone());
-        if head.size == 0 || !witness::has_checkpoint(self.kv, head.size, &head.root.0)? {
+        draft.entry.checkpoint = Some(checkpoint.clone());
+        if checkpoint.size == 0
+            || !witness::has_checkpoint(self.kv, checkpoint.size, &checkpoint.root.0)?
+        {
             return Ok(draft.refuse("this log has no such checkpoint"));
         }
-        if audits::audited(self.kv)?.is_some_and(|a| a.head.size >= head.size) {
+        if audits::audited(self.kv)?.is_some_and(|a| a.checkpoint.size >= checkpoint.size) {
             return Ok(Effect::Unchanged);
         }
-        let row = AuditedRow { head, auditor: by.id(), name: by.name.clone(), time_ms: now_ms };
+        let row =
+            AuditedRow { checkpoint, auditor: by.id(), name: by.name.clone(), time_ms: now_ms };
         tables::AUDITED.put(self.kv, (), &row)?;
         Ok(Effect::Done)
     }
@@ -83,14 +88,14 @@ impl Run<'_> {
         let Some(audit) = audits::audited(self.kv)? else {
             return Ok(draft.refuse("no auditor has signed for this log"));
         };
-        draft.entry.head = Some(audit.head.clone());
+        draft.entry.checkpoint = Some(audit.checkpoint.clone());
         let first = audits::kept_from(self.kv)?;
         let whole = c.kept_from.is_multiple_of(u64::from(WIDTH));
         let count = c.kept_from.saturating_sub(first);
         if !whole || !(1..=PRUNE_ENTRIES_MAX).contains(&count) {
             return Ok(draft.refuse("only the oldest one to four whole bundles can be pruned"));
         }
-        if c.kept_from > audit.head.size {
+        if c.kept_from > audit.checkpoint.size {
             return Ok(draft.refuse("the entries go beyond the last signed audit"));
         }
         let newest_ms = audits::entry_time(self.kv, c.kept_from - 1)?;
@@ -113,25 +118,25 @@ impl Run<'_> {
         c: &RegisterTip,
     ) -> Result<Effect, KvError> {
         draft.entry.home = Some(c.home.clone());
-        draft.entry.number = Some(c.head.number);
-        draft.entry.statement = Some(HexBytes(c.head.hash));
+        draft.entry.number = Some(c.tip.number);
+        draft.entry.statement = Some(HexBytes(c.tip.hash));
         if self.refuse_unapproved_home(draft, (&c.home, &c.ca))? {
             let reason = draft.entry.refused.clone().unwrap_or_default();
             return Ok(Effect::Refused { reason, code: None });
         }
         let known = audits::register_row(self.kv, &c.home)?;
         let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
-        if (c.head.number, c.head.hash) == (number, hash) {
+        if (c.tip.number, c.tip.hash) == (number, hash) {
             return Ok(Effect::Unchanged);
         }
-        if number.checked_add(1) != Some(c.head.number) || c.head.previous != hash {
+        if number.checked_add(1) != Some(c.tip.number) || c.tip.previous != hash {
             return Ok(draft.refuse("the entry does not follow the tip of the home's register"));
         }
         if let Some(refused) = self.spend(draft, REGISTER_BUDGET, 1)? {
             return Ok(refused);
         }
         let row =
-            DisclosureSeen { number: c.head.number, hash: c.head.hash, entry: draft.entry.index };
+            DisclosureSeen { number: c.tip.number, hash: c.tip.hash, entry: draft.entry.index };
         tables::REGISTER.put(self.kv, &c.home, &row)?;
         Ok(Effect::Done)
     }

@@ -270,7 +270,7 @@ impl Run<'_> {
             Command::OrderRelease(c) => self.order_release(draft, c),
             Command::Rewrap(c) => self.rewrap(draft, c),
             Command::MandateRelease(c) => self.mandate_release(draft, c),
-            Command::LoseCheckpoint(c) => self.lose_head(draft, c),
+            Command::LoseCheckpoint(c) => self.lose_checkpoint(draft, c),
             Command::RecoverAlone { at_s } => self.recover_alone(draft, *at_s),
             Command::NodeStarted(c) => self.node_started(draft, c),
             Command::CheckPossession(c) => self.check_possession(draft, *c),

@@ -221,7 +221,9 @@ impl Run<'_> {
                 tables::AUDITOR.put(self.kv, auditor.id(), auditor)?;
             }
             Action::DismissAuditor { auditor } => tables::AUDITOR.delete(self.kv, auditor)?,
-            Action::AcceptCheckpoint { head } => return Ok(self.accept_checkpoint(draft, head)?),
+            Action::AcceptCheckpoint { checkpoint } => {
+                return Ok(self.accept_checkpoint(draft, checkpoint)?);
+            }
             Action::ApproveHome { home, entity, ca } => {
                 tables::HOME_ENTITY.put(self.kv, home, entity)?;
                 tables::HOME.put(self.kv, home, &rows::HomeRow { ca: ca.0, entry })?;

@@ -40,7 +40,7 @@ impl Run<'_> {
         for _ in 0..EARLIER_TIMERS_MAX {
             let Some(later) = timer.filter(|timer| epoch < timer.from_epoch) else { break };
             let before = tables::CHAT_UNDO.get(self.kv, (item.chat, later.number))?;
-            timer = before.and_then(|before| before.head.timer);
+            timer = before.and_then(|before| before.summary.timer);
         }
         let Some(timer) = timer else { return Ok(item.expires_ms.is_none()) };
         if timer.allows(item.expires_ms, now_ms) || replaces_equal_key(self.kv, home, item)? {

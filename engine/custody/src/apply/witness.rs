@@ -31,7 +31,7 @@ impl Run<'_> {
         let effect = match (command.within_limits(), command) {
             (Err(reason), _) => Effect::Refused { reason, code: None },
             (Ok(()), Command::Witness(c)) => match self.witness(c, time_ms)? {
-                Ok(head) => Effect::Witnessed(head),
+                Ok(checkpoint) => Effect::Witnessed(checkpoint),
                 Err(why) => Effect::NotWitnessed(why),
             },
             (Ok(()), Command::Cosigned(c)) => {
@@ -59,19 +59,19 @@ impl Run<'_> {
             Ok(new) => new,
             Err(why) => return Ok(Err(WitnessRefusal::Form(why))),
         };
-        let seen = witnessed(self.kv, &c.log)?.map(|row| row.head);
+        let seen = witnessed(self.kv, &c.log)?.map(|row| row.checkpoint);
         if let Err(why) = decide_checkpoint(seen.as_ref(), c.old, &c.proof, &new) {
             return Ok(Err(why));
         }
         let row = WitnessedRow {
-            head: SeenCheckpoint { size: new.size, root: new.root, time_s: time_ms / 1000 },
+            checkpoint: SeenCheckpoint { size: new.size, root: new.root, time_s: time_ms / 1000 },
             note: c.note.clone(),
         };
         tables::WITNESSED.put(self.kv, &c.log, &row)?;
-        Ok(Ok(row.head))
+        Ok(Ok(row.checkpoint))
     }
 
-    fn own_head(&self, size: u64, root: &Hash) -> Result<bool, KvError> {
+    fn has_own_checkpoint(&self, size: u64, root: &Hash) -> Result<bool, KvError> {
         if size > self.log.size() {
             return Ok(false);
         }
@@ -85,7 +85,7 @@ impl Run<'_> {
             Ok(new) => new,
             Err(why) => return refused(why),
         };
-        if !self.own_head(new.size, &new.root)? {
+        if !self.has_own_checkpoint(new.size, &new.root)? {
             return refused("this log has no such checkpoint".into());
         }
         let known = cosigned(self.kv)?;
@@ -116,29 +116,29 @@ impl Run<'_> {
     }
 
     /// Closes this custodian: it releases nothing until its officers accept the loss.
-    pub(super) fn lose_head(
+    pub(super) fn lose_checkpoint(
         &mut self,
         draft: &mut Draft<'_>,
         c: &LoseCheckpoint,
     ) -> Result<Effect, KvError> {
-        draft.entry.head = Some(CheckpointRef {
+        draft.entry.checkpoint = Some(CheckpointRef {
             log: self.custody.custodian.clone(),
             size: c.size,
             root: LogRoot(c.root),
         });
         draft.entry.reason = Some(format!("shown by {}", c.witness));
-        if self.own_head(c.size, &c.root)? {
+        if self.has_own_checkpoint(c.size, &c.root)? {
             return Ok(draft.refuse("this log contains that checkpoint"));
         }
         // The lost history extends every checkpoint that this witness cosigned before.
         draft.entry.number = cosigned(self.kv)?.and_then(|row| Some(row.by.get(&c.witness)?.size));
         let mut row = lost(self.kv)?.unwrap_or_default();
-        if row.heads.contains(&(c.size, c.root)) {
+        if row.checkpoints.contains(&(c.size, c.root)) {
             return Ok(Effect::Unchanged);
         }
         // Beyond the limit, the custodian closes without remembering the checkpoint.
-        if row.heads.len() < LOST_MAX {
-            row.heads.insert((c.size, c.root));
+        if row.checkpoints.len() < LOST_MAX {
+            row.checkpoints.insert((c.size, c.root));
         }
         self.close(draft, row)
     }
@@ -166,32 +166,32 @@ impl Run<'_> {
         self.close(draft, row)
     }
 
-    /// Reopens this custodian if `head` is of its own log. Otherwise cosigns that log from `head` on.
+    /// Reopens this custodian at `checkpoint`, or cosigns another log from there on.
     pub(super) fn accept_checkpoint(
         &mut self,
         draft: &mut Draft<'_>,
-        head: &CheckpointRef,
+        checkpoint: &CheckpointRef,
     ) -> Result<Effect, KvError> {
-        draft.entry.head = Some(head.clone());
-        if head.log != self.custody.custodian {
-            let Some(row) = witnessed(self.kv, &head.log)? else {
+        draft.entry.checkpoint = Some(checkpoint.clone());
+        if checkpoint.log != self.custody.custodian {
+            let Some(row) = witnessed(self.kv, &checkpoint.log)? else {
                 return Ok(draft.refuse(
                     "this custodian never cosigned that log, so there is nothing to accept",
                 ));
             };
-            if (row.head.size, row.head.root) == (head.size, head.root.0) {
+            if (row.checkpoint.size, row.checkpoint.root) == (checkpoint.size, checkpoint.root.0) {
                 return Ok(Effect::Unchanged);
             }
             let seen = SeenCheckpoint {
-                size: head.size,
-                root: head.root.0,
+                size: checkpoint.size,
+                root: checkpoint.root.0,
                 time_s: draft.time_ms() / 1000,
             };
-            let row = WitnessedRow { head: seen, note: String::new() };
-            tables::WITNESSED.put(self.kv, &head.log, &row)?;
+            let row = WitnessedRow { checkpoint: seen, note: String::new() };
+            tables::WITNESSED.put(self.kv, &checkpoint.log, &row)?;
             return Ok(Effect::Done);
         }
-        if !self.own_head(head.size, &head.root.0)? {
+        if !self.has_own_checkpoint(checkpoint.size, &checkpoint.root.0)? {
             return Ok(draft.refuse("this log has no such checkpoint; use its newest one"));
         }
         let Some(mut row) = lost(self.kv)?.filter(|l| l.closed.is_some()) else {

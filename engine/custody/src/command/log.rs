@@ -37,7 +37,7 @@ pub struct RegisterTip {
     pub home: HomeId,
     /// Hash of the CA that issued the home's certificate.
     pub ca: [u8; 32],
-    pub head: DisclosureTip,
+    pub tip: DisclosureTip,
 }
 
 /// Records a peer's checkpoint before it is cosigned. The leader verified its signature.

@@ -324,7 +324,7 @@ impl Command {
             | Command::PeerFreezes(_)
             | Command::KeepDeletions(_)
             | Command::ForgetDeletions => return None,
-            Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::HeadLost,
+            Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::CheckpointLost,
             Command::NodeStarted(_) => EntryKind::NodeStarted,
             Command::CheckPossession(_) => EntryKind::Possession,
             Command::Audits(Audits::Signed(_)) => EntryKind::AuditSigned,

@@ -101,7 +101,7 @@ pub fn account_branch(
     from: u64,
 ) -> Result<Vec<Envelope>, KvError> {
     let positions: BTreeMap<StatementHash, usize> = history.hashes().zip(0..).collect();
-    let branch = history.branch(&history.head.hash);
+    let branch = history.branch(&history.tip.hash);
     let branch = branch.ok_or_else(|| KvError("an account's tip has no genesis".into()))?;
     let (mut out, mut bytes) = (Vec::new(), 0);
     for hash in branch.hashes().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
@@ -166,7 +166,7 @@ pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvE
 
 /// Whether closed accounts have left a chat without anybody who can read or join it.
 pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
-    let is_private = chains::chat(kv, chat)?.is_some_and(|head| head.public_from.is_none());
+    let is_private = chains::chat(kv, chat)?.is_some_and(|summary| summary.public_from.is_none());
     Ok(is_private && tables::CLOSURES.is_deserted(kv, chat)?)
 }
 

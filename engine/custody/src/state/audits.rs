@@ -23,7 +23,7 @@ const FIELDS_BATCH_MS: u64 = 12 * 60 * 60 * 1000;
 /// The latest signed audit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedRow {
-    pub head: CheckpointRef,
+    pub checkpoint: CheckpointRef,
     pub auditor: AuditorId,
     /// The name under which the officers admitted the auditor.
     pub name: String,
@@ -104,7 +104,7 @@ pub fn due_for_pruning(
     let first = kept_from(kv)?;
     let step = u64::from(WIDTH);
     let mut kept = first;
-    while kept + step <= audit.head.size.min(first + PRUNE_ENTRIES_MAX) {
+    while kept + step <= audit.checkpoint.size.min(first + PRUNE_ENTRIES_MAX) {
         // Entry time never decreases, so a bundle's last entry is its newest.
         if entry_time(kv, kept + step - 1)?.saturating_add(keep_ms) > now_ms {
             break;

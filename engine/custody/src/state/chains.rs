@@ -5,7 +5,7 @@ use crate::state::tables;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
-use quorate_authz::membership::{ChatHead, ChatPayload};
+use quorate_authz::membership::{ChatPayload, ChatSummary};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
@@ -45,8 +45,8 @@ pub fn device(
     Ok(state.map_or(DeviceStanding::Unknown, |s| s.device(id, now_ms)))
 }
 
-pub fn chat(kv: &dyn KvRead, id: &ChatId) -> Result<Option<ChatHead>, KvError> {
-    Ok(tables::CHAT_HEAD.get(kv, id)?.map(|row| row.head))
+pub fn chat(kv: &dyn KvRead, id: &ChatId) -> Result<Option<ChatSummary>, KvError> {
+    Ok(tables::CHAT_SUMMARY.get(kv, id)?.map(|row| row.summary))
 }
 
 /// Returns the account that created a chat, also if it has left.
@@ -66,7 +66,7 @@ pub fn member(
     if tables::FORK.contains(kv, id)? {
         return Ok(MemberStanding::Forked);
     }
-    if !tables::CHAT_HEAD.contains(kv, id)? {
+    if !tables::CHAT_SUMMARY.contains(kv, id)? {
         return Ok(MemberStanding::UnknownChat);
     }
     let mut row = tables::MEMBER.get(kv, (id, account))?;
@@ -88,19 +88,19 @@ pub fn custodians(kv: &dyn KvRead) -> Result<Option<CustodiansRow>, KvError> {
 }
 
 pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, KvError> {
-    let head = match chain {
+    let tip = match chain {
         ChainId::Account(id) => {
-            tables::ACCOUNT.get(kv, id)?.map(|r| (r.state.head, r.last, r.digest))
+            tables::ACCOUNT.get(kv, id)?.map(|r| (r.state.tip, r.last, r.digest))
         }
-        ChainId::Chat(id) => self::chat(kv, id)?.map(|c| (c.head, c.head.number, c.head.hash.0)),
+        ChainId::Chat(id) => self::chat(kv, id)?.map(|c| (c.tip, c.tip.number, c.tip.hash.0)),
     };
-    let Some((head, last, digest)) = head else { return Ok(None) };
+    let Some((tip, last, digest)) = tip else { return Ok(None) };
     let link = tables::CHAIN.get(kv, (chain, last))?;
     let link = link.ok_or_else(|| KvError("a chain's newest statement is missing".into()))?;
     Ok(Some(ChainTip {
         chain: *chain,
-        number: head.number,
-        hash: head.hash,
+        number: tip.number,
+        hash: tip.hash,
         entry: link.entry,
         time_ms: link.time_ms,
         forked: matches!(chain, ChainId::Chat(chat) if tables::FORK.contains(kv, chat)?),
@@ -112,8 +112,8 @@ pub fn chain_tip(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<ChainTip>, K
 pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<ChainTip>, KvError> {
     let mut out = Vec::new();
     for chain in tables::CHANGED.all().from(since).values(kv, limit)? {
-        let head = chain_tip(kv, &chain)?;
-        out.push(head.ok_or_else(|| KvError("a changed chain has no tip".into()))?);
+        let tip = chain_tip(kv, &chain)?;
+        out.push(tip.ok_or_else(|| KvError("a changed chain has no tip".into()))?);
     }
     Ok(out)
 }

@@ -61,7 +61,7 @@ pub fn held_chats(
     home: &HomeId,
     after: Option<ChatId>,
 ) -> Result<HeldChats, KvError> {
-    let chats = tables::CHAT_HEAD.all().after(after.unwrap_or_default()).before(HeldChats::END);
+    let chats = tables::CHAT_SUMMARY.all().after(after.unwrap_or_default()).before(HeldChats::END);
     let mut page = HeldChats { chats: Vec::new(), until: HeldChats::END };
     for (count, chat) in (1..).zip(chats.keys(kv, CHATS_PER_PAGE)?) {
         if !keys_of(kv, home, &chat)?.is_empty() {

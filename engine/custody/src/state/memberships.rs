@@ -109,14 +109,14 @@ pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
 
 /// Remembers who loses the right to write by `delta`. Call it before storing `delta`.
 pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> Result<(), KvError> {
-    let chat = &delta.head.chat;
-    let writes = |m: &Member| delta.head.kind.permits(Some(m.role), ChatAction::Write).is_ok();
+    let chat = &delta.summary.chat;
+    let writes = |m: &Member| delta.summary.kind.permits(Some(m.role), ChatAction::Write).is_ok();
     for (account, _) in delta.members.iter().filter(|(_, next)| !next.as_ref().is_some_and(writes))
     {
         let Some(old) = stored_member(&*kv, (account, chat))?.filter(writes) else { continue };
         let mut ended = tables::FORMER_WRITER.get(kv, (chat, account))?.unwrap_or_default();
         if ended.values().all(|from_epoch| old.from_epoch < *from_epoch) {
-            ended.insert(delta.head.head.number, old.from_epoch);
+            ended.insert(delta.summary.tip.number, old.from_epoch);
             tables::FORMER_WRITER.put(kv, (chat, account), &ended)?;
         }
     }

@@ -6,7 +6,7 @@ use crate::command::{NewerShare, Operator, Wrapped};
 use crate::state::tables;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountState, AuthorityRecord};
-use quorate_authz::membership::ChatHead;
+use quorate_authz::membership::ChatSummary;
 use quorate_authz::officers::ApprovedCustodian;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -205,7 +205,7 @@ pub struct AccountRow {
 /// A chat. Its members and invitations have their own rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatRow {
-    pub head: ChatHead,
+    pub summary: ChatSummary,
     pub entry: u64,
 }
 

@@ -85,13 +85,13 @@ quorate_core::tables! {
     pub(crate) PRUNED: Table<(), PrunedRow> = Table::new(0x59, "pruned-entries"),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The newest recorded checkpoint of each peer.
-    pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> = Table::new(0x41, "witnessed-head"),
+    pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> = Table::new(0x41, "witnessed-checkpoint"),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// This log's newest cosigned checkpoint.
     pub(crate) COSIGNED: Table<(), CosignedRow> = Table::new(0x42, "cosigned-checkpoint"),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The checkpoints that this log lost in rollbacks.
-    pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-heads"),
+    pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-checkpoints"),
         { about: About::Custodian,
           kept: for_ever("it outdates permissions that were signed before a rollback") };
 
@@ -253,7 +253,7 @@ quorate_core::tables! {
     pub(crate) CLOSURE: Table<u64, AccountId> = Table::new(0x7a, "closing-order"),
         { about: About::Account, kept: for_ever("homes read the list by position") };
     /// The tip of each chat's chain.
-    pub(crate) CHAT_HEAD: Table<ChatId, ChatRow> = Table::new(0x22, "chat-head"),
+    pub(crate) CHAT_SUMMARY: Table<ChatId, ChatRow> = Table::new(0x22, "chat-summary"),
         { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
     /// The members of each chat.
     pub(crate) MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x23, "member"),

@@ -17,7 +17,7 @@ pub const COSIGNED_AGAIN_MS: u64 = 10_000;
 /// The newest recorded checkpoint of a peer custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessedRow {
-    pub head: SeenCheckpoint,
+    pub checkpoint: SeenCheckpoint,
     /// The signed checkpoint, as evidence for the peer. Empty if officers accepted it.
     pub note: String,
 }
@@ -45,7 +45,7 @@ pub struct CosignedRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRow {
     /// Size and root of each.
-    pub heads: BTreeSet<(u64, Hash)>,
+    pub checkpoints: BTreeSet<(u64, Hash)>,
     /// The entry that stopped releases. `None` once the officers have resumed them.
     pub closed: Option<u64>,
     /// When the newest loss was noticed.

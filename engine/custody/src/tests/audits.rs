@@ -71,7 +71,7 @@ fn only_an_admitted_auditor_signs_for_a_log_and_only_for_what_it_has() {
     assert_eq!(b.effect(signed("ch", 600, good, 9)), Effect::Done);
     let entry = b.last_entry();
     assert_eq!(entry.kind, EntryKind::AuditSigned);
-    assert_eq!(entry.head.map(|h| h.size), Some(600));
+    assert_eq!(entry.checkpoint.map(|h| h.size), Some(600));
     assert_eq!(audited(&b.kv).unwrap().unwrap().name, "Treuhand");
     // The audited size never decreases, and an expired auditor cannot sign.
     let less = signed("ch", 300, root(&b, 300), 9);
@@ -79,7 +79,7 @@ fn only_an_admitted_auditor_signs_for_a_log_and_only_for_what_it_has() {
     b.clock += 301 * DAY;
     let late = signed("ch", 700, root(&b, 700), 9);
     assert!(refused(&b.effect(late)).contains("no auditor"));
-    assert_eq!(audited(&b.kv).unwrap().unwrap().head.size, 600);
+    assert_eq!(audited(&b.kv).unwrap().unwrap().checkpoint.size, 600);
 }
 
 #[test]
@@ -136,9 +136,9 @@ fn rows_about_people_expire_although_their_entries_were_pruned_early() {
 fn a_register_only_goes_on_from_what_was_recorded() {
     let mut b = Bench::ready();
     let grew = |ca, number, previous: u8, hash: u8| {
-        let head = DisclosureTip { number, previous: [previous; 32], hash: [hash; 32] };
+        let tip = DisclosureTip { number, previous: [previous; 32], hash: [hash; 32] };
         let home = home("ae");
-        Command::Audits(Audits::Register(RegisterTip { home, ca, head }))
+        Command::Audits(Audits::Register(RegisterTip { home, ca, tip }))
     };
     assert!(refused(&b.effect(grew([0; 32], 1, 0, 1))).contains("home_not_approved"));
     assert!(refused(&b.effect(grew(CA, 2, 0, 2))).contains("follow"));

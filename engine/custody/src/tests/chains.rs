@@ -116,11 +116,11 @@ impl World {
     }
     /// The next statement of `chat`, by the first account's device.
     pub(super) fn next(&self, chat: ChatId, change: ChatChange) -> Envelope {
-        let head = crate::chat(&self.b.kv, &chat).unwrap().unwrap().head;
+        let tip = crate::chat(&self.b.kv, &chat).unwrap().unwrap().tip;
         let s = ChatStatement {
             chat,
-            number: head.number + 1,
-            previous: head.hash,
+            number: tip.number + 1,
+            previous: tip.hash,
             at_ms: self.b.clock,
             account: self.accounts[0],
             device: device_id(&public(1)),
@@ -134,11 +134,11 @@ impl World {
         self.next(chat, change)
     }
     pub(super) fn account_next(&self, change: AccountChange, by: &[u8]) -> Envelope {
-        let head = account(&self.b.kv, &self.accounts[0]).unwrap().unwrap().head;
+        let tip = account(&self.b.kv, &self.accounts[0]).unwrap().unwrap().tip;
         let s = AccountStatement {
             account: self.accounts[0],
-            number: head.number + 1,
-            previous: head.hash,
+            number: tip.number + 1,
+            previous: tip.hash,
             at_ms: self.b.clock,
             change,
         };
@@ -252,8 +252,8 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let next = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
     assert_eq!(w.b.effect(of_chat(next, Source::Client)), marked);
     assert!(w.b.last_entry().refused.unwrap().starts_with("forked"));
-    let head = chain_tip(&w.b.kv, &ChainId::Chat(chat)).unwrap().unwrap();
-    assert!(head.forked && head.number == 1);
+    let tip = chain_tip(&w.b.kv, &ChainId::Chat(chat)).unwrap().unwrap();
+    assert!(tip.forked && tip.number == 1);
     // Other chains are unaffected.
     let renew = AccountChange::Renew { device: device_id(&public(1)), expires_ms: T0 + 20 * DAY };
     let renew = w.account_next(renew, &[1, 100]);
@@ -361,11 +361,11 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
         let effect = behind.b.effect(of_chat(e.clone(), Source::Vouched));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }
-    let heads = [&ahead, &behind].map(|w| {
+    let tips = [&ahead, &behind].map(|w| {
         let h = chain_tip(&w.b.kv, &chain).unwrap().unwrap();
         (h.number, h.hash)
     });
-    assert_eq!(heads[0], heads[1]);
+    assert_eq!(tips[0], tips[1]);
     assert_eq!(behind.stands(chat), ahead.stands(chat));
 }
 

@@ -157,8 +157,9 @@ fn a_permission_that_was_held_back_undoes_nothing_later() {
     let mut b = Bench::ready();
     let log = quorate_log::Log::load(&b.kv).unwrap();
     let root = quorate_core::types::LogRoot(log.root());
-    let head = quorate_core::types::CheckpointRef { log: custodian("ch"), size: log.size(), root };
-    let acceptance = Action::AcceptCheckpoint { head };
+    let checkpoint =
+        quorate_core::types::CheckpointRef { log: custodian("ch"), size: log.size(), root };
+    let acceptance = Action::AcceptCheckpoint { checkpoint };
     b.clock = T0 + DAY;
     b.effect(Command::LoseCheckpoint(rollback));
     assert!(refused(&b.effect(signed(1, &acceptance, T0))).contains("lost a part of its log"));

@@ -54,8 +54,8 @@ pub(super) fn watched(mut b: Bench) -> Bench {
 pub(super) fn cosign(b: &mut Bench, by: &[&str]) {
     let log = Log::load(&b.kv).unwrap();
     let name = log_name(&DEPLOYMENT, &custodian("ch"));
-    let head = Checkpoint::new(&name, log.size(), log.root());
-    let mut note = head.to_note().unwrap();
+    let checkpoint = Checkpoint::new(&name, log.size(), log.root());
+    let mut note = checkpoint.to_note().unwrap();
     note.add(note.sign(&name, &log_key())).unwrap();
     let by = by.iter().map(|n| (custodian(n), b.clock / 1000)).collect();
     let note = note.to_string();

@@ -14,8 +14,8 @@ pub(super) fn log_key() -> SigningKey {
 
 fn signed(log: &str, leaves: &[Hash]) -> Note {
     let name = log_name(&DEPLOYMENT, &custodian(log));
-    let head = Checkpoint::new(&name, leaves.len() as u64, naive(leaves));
-    let mut note = head.to_note().unwrap();
+    let checkpoint = Checkpoint::new(&name, leaves.len() as u64, naive(leaves));
+    let mut note = checkpoint.to_note().unwrap();
     note.add(note.sign(&name, &log_key())).unwrap();
     note
 }
@@ -88,7 +88,7 @@ proptest! {
         let mut signatures: Vec<(Vec<Hash>, u64)> = Vec::new();
         for t in tried {
             b.clock += 1_000;
-            let seen = witnessed(&b.kv, &custodian("is")).unwrap().map(|r| r.head);
+            let seen = witnessed(&b.kv, &custodian("is")).unwrap().map(|r| r.checkpoint);
             let have = seen.map_or(0, |s| s.size);
             let old = t.old.unwrap_or(have);
             let leaves = history(t.history, &forks, t.size);
@@ -99,10 +99,10 @@ proptest! {
             let last = signatures.last().map(|(l, _)| l.as_slice()).unwrap_or_default();
             let follows = leaves.starts_with(last);
             match effect {
-                Effect::Witnessed(head) => {
+                Effect::Witnessed(checkpoint) => {
                     prop_assert!(follows, "{t:?}");
                     let mut note = note.clone();
-                    note.add(head.cosign(&note, &name, &key).unwrap()).unwrap();
+                    note.add(checkpoint.cosign(&note, &name, &key).unwrap()).unwrap();
                     let time_s = note.verify(std::slice::from_ref(&vkey)).unwrap()[0].time_s;
                     signatures.push((leaves, time_s.unwrap()));
                 }
@@ -110,7 +110,7 @@ proptest! {
                     let honest = follows && old == have && t.proof == t.history;
                     prop_assert!(!honest, "{t:?}: {why}");
                     // The refused request left no record.
-                    let now = witnessed(&b.kv, &custodian("is")).unwrap().map(|r| r.head);
+                    let now = witnessed(&b.kv, &custodian("is")).unwrap().map(|r| r.checkpoint);
                     prop_assert_eq!(now, seen);
                 }
                 other => prop_assert!(false, "{other:?}"),
@@ -132,7 +132,7 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     assert_eq!(again, Effect::NotWitnessed(WitnessRefusal::OldSize { seen: 9 }));
     let accept = |leaves: &[Hash], log: &str| {
         by_quorum(Action::AcceptCheckpoint {
-            head: CheckpointRef {
+            checkpoint: CheckpointRef {
                 log: custodian(log),
                 size: leaves.len() as u64,
                 root: LogRoot(naive(leaves)),
@@ -144,7 +144,7 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     assert_eq!(b.effect(accept(&new, "is")), Effect::Done);
     let entry = b.last_entry();
     assert_eq!(entry.acts, ["accept_head", "carried"].map(quorate_log::LoggedName::from));
-    assert_eq!(entry.head.unwrap().size, 6);
+    assert_eq!(entry.checkpoint.unwrap().size, 6);
     assert_eq!(b.effect(accept(&new, "is")), Effect::Unchanged);
     let grown = history(1, &forks, 8);
     let proof = consistency_proof(&Naive(&grown), 6, 8).unwrap();
@@ -152,16 +152,16 @@ fn a_log_that_people_accepted_is_witnessed_anew_and_stands_in_the_log() {
     assert!(matches!(next, Effect::Witnessed(SeenCheckpoint { size: 8, .. })));
 }
 
-fn own_head(b: &Bench) -> CheckpointRef {
+fn own_checkpoint(b: &Bench) -> CheckpointRef {
     let log = Log::load(&b.kv).unwrap();
     CheckpointRef { log: custodian("ch"), size: log.size(), root: LogRoot(log.root()) }
 }
 
 #[test]
-fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
+fn a_custodian_that_lost_a_checkpoint_releases_nothing_until_its_officers_accept_it() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 1)]));
-    let had = own_head(&b);
+    let had = own_checkpoint(&b);
     let lose = |size, root| {
         Command::LoseCheckpoint(LoseCheckpoint { witness: custodian("is"), size, root })
     };
@@ -171,10 +171,10 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     assert!(matches!(shown, Effect::Refused { .. }));
     assert_eq!(results(&b.effect(release(1, keys.clone()))), [Ok(1)]);
 
-    let size = own_head(&b).size + 3;
+    let size = own_checkpoint(&b).size + 3;
     assert_eq!(b.effect(lose(size, [7; 32])), Effect::Done);
     let closed = b.last_entry();
-    assert_eq!(closed.kind, EntryKind::HeadLost);
+    assert_eq!(closed.kind, EntryKind::CheckpointLost);
     assert_eq!(b.effect(lose(size, [7; 32])), Effect::Unchanged);
     let frozen = [Err(Refusal::Frozen)];
     assert_eq!(results(&b.effect(release(2, keys.clone()))), frozen);
@@ -184,11 +184,11 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(release(3, keys.clone()))), frozen);
 
-    let accept = |head| by_quorum(Action::AcceptCheckpoint { head });
-    let wrong = CheckpointRef { root: LogRoot([8; 32]), ..own_head(&b) };
+    let accept = |checkpoint| by_quorum(Action::AcceptCheckpoint { checkpoint });
+    let wrong = CheckpointRef { root: LogRoot([8; 32]), ..own_checkpoint(&b) };
     assert!(matches!(b.effect(accept(wrong)), Effect::Refused { .. }));
-    let head = own_head(&b);
-    assert_eq!(b.effect(accept(head)), Effect::Done);
+    let checkpoint = own_checkpoint(&b);
+    assert_eq!(b.effect(accept(checkpoint)), Effect::Done);
     assert_eq!(results(&b.effect(release(4, keys.clone()))), [Ok(1)]);
     assert_eq!(feed(&b.kv).unwrap().freezes, []);
     // Only a different checkpoint closes the custodian again.
@@ -202,15 +202,16 @@ fn a_custodian_that_lost_a_head_releases_nothing_until_its_people_accept_it() {
 fn the_newest_cosigned_checkpoint_is_kept_and_a_poorer_one_waits() {
     let mut b = Bench::ready();
     let keep = |b: &mut Bench, by: &[&str]| {
-        let head = own_head(b);
-        let name = log_name(&DEPLOYMENT, &head.log);
-        let mut note = Checkpoint::new(&name, head.size, head.root.0).to_note().unwrap();
+        let checkpoint = own_checkpoint(b);
+        let name = log_name(&DEPLOYMENT, &checkpoint.log);
+        let mut note =
+            Checkpoint::new(&name, checkpoint.size, checkpoint.root.0).to_note().unwrap();
         note.add(note.sign(&name, &log_key())).unwrap();
         let by = by.iter().map(|n| (custodian(n), b.clock / 1000)).collect();
         let note = note.to_string();
         let effect = beside(b, Command::Cosigned(Cosigned { note, by }));
         assert_eq!(effect, Effect::Done);
-        (head.size, cosigned(&b.kv).unwrap().unwrap())
+        (checkpoint.size, cosigned(&b.kv).unwrap().unwrap())
     };
     let (first, row) = keep(&mut b, &["is", "br"]);
     assert_eq!((row.size, row.witnesses), (first, 2));

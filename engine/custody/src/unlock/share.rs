@@ -17,7 +17,7 @@ use std::fmt::Write as _;
 use std::str::FromStr;
 use zeroize::{Zeroize, Zeroizing};
 
-const HEAD: &str = "quorate share 1";
+const HEADER: &str = "quorate share 1";
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +51,7 @@ impl HeldShare {
         let mut out = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX));
         let _ = write!(
             out,
-            "{HEAD}\ndeployment {}\ncustodian {}\nslot {}\nceremony {}\nholder {}\nshare ",
+            "{HEADER}\ndeployment {}\ncustodian {}\nslot {}\nceremony {}\nholder {}\nshare ",
             self.deployment,
             self.custodian,
             self.slot,
@@ -72,7 +72,7 @@ impl HeldShare {
             return Err(wrong("it is too long"));
         }
         let mut lines = text.lines().map(str::trim).filter(|l| !l.is_empty());
-        if lines.next() != Some(HEAD) {
+        if lines.next() != Some(HEADER) {
             return Err(wrong("it does not begin with `quorate share 1`"));
         }
         let mut field = |name: &str| {

@@ -49,7 +49,7 @@ pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply
 /// Ends a chat that no open account can read any more, and that nobody can join.
 pub(super) fn end_if_orphaned(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Reply> {
     if CLOSURES.is_deserted(cx.kv, chat)?
-        && cx.chat(chat)?.is_some_and(|row| row.head.public_from.is_none())
+        && cx.chat(chat)?.is_some_and(|row| row.summary.public_from.is_none())
     {
         deletions::end_chat(cx, chat, None)?;
     }

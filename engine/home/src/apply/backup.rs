@@ -211,13 +211,13 @@ fn drop_object(cx: &mut Context<'_>, of: ObjectRef) -> KvResult<u64> {
 fn exceeds_rights(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
     let must_be_own = matches!(d.what, DeletionScope::Own | DeletionScope::Former);
     for id in d.messages.iter().filter(|id| must_be_own && **id > 0) {
-        if read::head(cx.kv, &d.chat, *id)?.is_some_and(|row| row.account != d.account) {
+        if read::header(cx.kv, &d.chat, *id)?.is_some_and(|row| row.account != d.account) {
             return Ok(true);
         }
     }
     for blob in &d.objects {
         if let Some(row) = read::object(cx.kv, &ObjectRef { chat: d.chat, blob: *blob })?
-            && (!d.covers(row.head.epoch) || must_be_own && row.head.account != d.account)
+            && (!d.covers(row.header.epoch) || must_be_own && row.header.account != d.account)
         {
             return Ok(true);
         }
@@ -310,7 +310,7 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             for id in &d.messages {
                 // Custodians have checked that an admin may read the named epochs.
                 let is_unnamed =
-                    read::head(cx.kv, &d.chat, *id)?.is_some_and(|row| !d.covers(row.epoch));
+                    read::header(cx.kv, &d.chat, *id)?.is_some_and(|row| !d.covers(row.epoch));
                 if is_unnamed && d.what == DeletionScope::Anyone {
                     continue;
                 }
@@ -371,9 +371,9 @@ fn settle_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
         row.deleted = row.deleted.saturating_add(skipped).min(row.next.saturating_sub(1));
         cx.put_chat(chat, &row)?;
     }
-    // Pages would count the heads of large records that are gone.
-    let mut heads = table::LARGE_RECORD.under(chat);
-    while let Some((key, _)) = heads.next_page(cx.kv, 1)?.pop() {
+    // Pages would count the headers of large records that are gone.
+    let mut headers = table::LARGE_RECORD.under(chat);
+    while let Some((key, _)) = headers.next_page(cx.kv, 1)?.pop() {
         if !table::RECORD.contains(cx.kv, key)? {
             table::LARGE_RECORD.delete(cx.kv, key)?;
         }
@@ -389,7 +389,7 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
         match item {
             ListItem::Object(blob) => count += drop_object(cx, ObjectRef { chat, blob })?,
             ListItem::Record(id, _) => {
-                if read::head(cx.kv, &chat, id)?.is_some_and(|head| head.epoch == epoch) {
+                if read::header(cx.kv, &chat, id)?.is_some_and(|header| header.epoch == epoch) {
                     count += u64::from(remove::remove_message(cx, &chat, id)?.is_some());
                 }
             }

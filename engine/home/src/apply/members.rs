@@ -89,9 +89,9 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         Ok(delta) => delta,
         Err(e) => return Ok(refused(&e)),
     };
-    let head = delta.head;
+    let summary = delta.summary;
     let row = ChatRow {
-        head,
+        summary,
         created_ms: cx.now,
         next: 0,
         deleted: 0,
@@ -121,7 +121,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     let reads = MemberReader { kv: cx.kv, chat, by: c };
     let context = reads.context(cx.now, Source::Client);
     let hash = StatementHash(c.statement.hash());
-    let delta = match membership::advance(&row.head, &c.statement, &context)? {
+    let delta = match membership::advance(&row.summary, &c.statement, &context)? {
         Ok(delta) => delta,
         Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => {
             return Ok(Reply::Chained { number, hash, repeated: true });
@@ -155,7 +155,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         return Ok(Reply::refused(StatementCode::RemovalPending, why, None));
     }
     note_removal(cx, &statement)?;
-    let mut undo = MembershipDelta { head: row.head, ..delta.clone() };
+    let mut undo = MembershipDelta { summary: row.summary, ..delta.clone() };
     for (account, member) in &mut undo.members {
         *member = table::MEMBER.get(cx.kv, (chat, *account))?;
     }
@@ -164,7 +164,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     }
     table::UNDO.put(cx.kv, chat, &undo)?;
     store_statement(cx, &chat, &c.statement, &delta)?;
-    row.head = delta.head;
+    row.summary = delta.summary;
     cx.put_chat(&chat, &row)?;
     Ok(Reply::Chained { number, hash, repeated: false })
 }
@@ -177,7 +177,7 @@ pub(super) fn adopt(
     statement: Envelope,
 ) -> KvResult<bool> {
     let Ok(ChatPayload::Statement(s)) = statement.read("chat statement") else { return Ok(false) };
-    let Some(tip) = cx.chat(chat)?.map(|row| row.head.head) else { return Ok(false) };
+    let Some(tip) = cx.chat(chat)?.map(|row| row.summary.tip) else { return Ok(false) };
     // The backup's newest statement was refused and undone later.
     if tip.number == s.number && tip.hash.0 != statement.hash() {
         undo(cx, &UndoStatement { chat: *chat, number: tip.number, hash: tip.hash })?;
@@ -188,7 +188,7 @@ pub(super) fn adopt(
     let c = ChatStatement { deployment, statement, account: s.account, device };
     let reads = MemberReader { kv: cx.kv, chat: *chat, by: &c };
     let delta = match membership::advance(
-        &row.head,
+        &row.summary,
         &c.statement,
         &reads.context(cx.now, Source::Vouched),
     )? {
@@ -202,7 +202,7 @@ pub(super) fn adopt(
     };
     table::UNDO.delete(cx.kv, chat)?;
     store_statement(cx, chat, &c.statement, &delta)?;
-    cx.put_chat(chat, &ChatRow { head: delta.head, ..row }).map(|()| true)
+    cx.put_chat(chat, &ChatRow { summary: delta.summary, ..row }).map(|()| true)
 }
 
 /// Returns the role that the chat's next number is reserved for, if any.
@@ -241,7 +241,7 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
         return Ok(Reply::NotFound);
     };
     let undo: Option<MembershipDelta> = table::UNDO.get(cx.kv, c.chat)?;
-    let newest = row.head.head.number == c.number && row.head.head.hash == c.hash;
+    let newest = row.summary.tip.number == c.number && row.summary.tip.hash == c.hash;
     let Some(undo) = undo.filter(|_| newest) else {
         let why = format!("statement {} of chat {} can no longer be undone", c.number, c.chat);
         return Ok(Reply::invalid(why));
@@ -249,7 +249,7 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
     write(cx, &c.chat, &undo)?;
     table::STATEMENT.delete(cx.kv, (c.chat, c.number))?;
     table::UNDO.delete(cx.kv, c.chat)?;
-    row.head = undo.head;
+    row.summary = undo.summary;
     cx.put_chat(&c.chat, &row)?;
     Ok(Reply::Done)
 }
@@ -262,7 +262,7 @@ fn store_statement(
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
     write(cx, chat, delta)?;
-    let key = (chat, delta.head.head.number);
+    let key = (chat, delta.summary.tip.number);
     table::STATEMENT.put(cx.kv, key, statement)
 }
 

@@ -7,7 +7,7 @@ use crate::deletion::timers::{Timer, Writing};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::placement::Placement;
 use crate::objects::{
-    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHead,
+    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHeader,
     ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
     UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
 };
@@ -61,7 +61,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
         Err(why) => return Ok(conflict(&chat, why)),
     };
     let row = UploadRow {
-        head: ObjectHead {
+        header: ObjectHeader {
             account: c.account,
             device: c.device,
             epoch,
@@ -107,8 +107,8 @@ fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
 
 fn has_room(cx: &Context<'_>, chat: &ChatId, c: &BeginUpload) -> KvResult<bool> {
     let found = table::UPLOAD.under::<ChatId>(chat).values(cx.kv, UPLOADS_OF_CHAT_MAX)?;
-    let own = found.iter().filter(|row| row.head.device == c.device).count();
-    let of_account = found.iter().filter(|row| row.head.account == c.account).count();
+    let own = found.iter().filter(|row| row.header.device == c.device).count();
+    let of_account = found.iter().filter(|row| row.header.account == c.account).count();
     Ok(found.len() < UPLOADS_OF_CHAT_MAX
         && of_account < UPLOADS_OF_ACCOUNT_MAX
         && own < UPLOADS_OF_DEVICE_MAX)
@@ -126,7 +126,7 @@ fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {
             Reply::NotFound
         });
     };
-    let chunks = row.head.layout.chunks();
+    let chunks = row.header.layout.chunks();
     if c.chunks.iter().any(|(index, _)| *index >= chunks) {
         return Ok(Reply::invalid("a chunk index is out of range"));
     }
@@ -155,18 +155,18 @@ fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
     let Some(row) = live(cx, &c.upload)? else {
         return Ok(Reply::NotFound);
     };
-    if row.stored < row.head.layout.chunks() {
+    if row.stored < row.header.layout.chunks() {
         return Ok(Reply::Upload(UploadReply::Incomplete));
     }
     if row.changes != c.changes {
         return Ok(Reply::Upload(UploadReply::Changed));
     }
-    if c.manifest.len() != row.head.layout.manifest_len() {
+    if c.manifest.len() != row.header.layout.manifest_len() {
         return Ok(Reply::invalid("the manifest has the wrong length"));
     }
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, c.upload))?;
     table::UPLOAD.delete(cx.kv, c.upload)?;
-    let object = ObjectRow { head: row.head, idempotency: row.idempotency, at_ms: cx.now };
+    let object = ObjectRow { header: row.header, idempotency: row.idempotency, at_ms: cx.now };
     table::OBJECT.put(cx.kv, c.upload, &object)?;
     table::MANIFEST.put(cx.kv, c.upload, &c.manifest)?;
     Ok(Reply::Upload(UploadReply::Complete))
@@ -188,11 +188,11 @@ pub(super) fn end_uploads(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
 }
 
 fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
-    let name = (of.chat, row.head.device, &row.idempotency);
+    let name = (of.chat, row.header.device, &row.idempotency);
     table::UPLOAD_KEY.delete(cx.kv, name)?;
     table::UPLOAD.delete(cx.kv, of)?;
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, of))?;
-    discard(cx, of, row.head.epoch)
+    discard(cx, of, row.header.epoch)
 }
 
 /// Takes an upload or object out of its epoch. Later sweeps delete its chunk rows.

@@ -22,7 +22,7 @@ pub fn refusal(
     };
     let role = read::member(kv, chat, account)?.map(|member| member.role);
     let ending = is_ending(kv, chat)?.then_some(ChatRefusal::BeingDeleted);
-    Ok(row.head.kind.permits(role, action).err().or(ending))
+    Ok(row.summary.kind.permits(role, action).err().or(ending))
 }
 
 /// Returns the action of writing record `id`. `author` wrote its current revision, if it has one.

@@ -92,8 +92,8 @@ pub(super) fn end_due(
         match timer {
             Timer::Message(chat, id) => {
                 table::DEADLINE.delete(cx.kv, (chat, id))?;
-                if let Some(head) = read::head(cx.kv, &chat, id)? {
-                    bytes += head.bytes;
+                if let Some(header) = read::header(cx.kv, &chat, id)? {
+                    bytes += header.bytes;
                     remove::remove_message(cx, &chat, id)?;
                     removals.entry(chat).or_default().messages.push((id, id));
                 }

@@ -151,7 +151,7 @@ impl Comparison {
             table::EPOCH.under(chat).filter_map(kv, INVENTORY_KEYS_MAX, |(_, epoch), row| {
                 Ok((row.opened_ms.is_some() && !row.ended).then_some((epoch, row)))
             })?;
-        let tip = read::chat(kv, &chat)?.map(|row| row.head.head);
+        let tip = read::chat(kv, &chat)?.map(|row| row.summary.tip);
         let request = InventoryRequest {
             chat,
             keys: epochs.iter().map(|(_, row)| row.key_id).collect(),

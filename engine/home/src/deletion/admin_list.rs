@@ -108,11 +108,11 @@ impl UnsealedKeys {
         if read::is_cleared(kv, &chat, epoch)? {
             return Ok(all);
         }
-        for ((.., id, revision), head) in
+        for ((.., id, revision), header) in
             table::UNSEALED.under((chat, epoch)).rows(kv, TEXTS_MAX)?
         {
             if let Some(removed) = table::REMOVED.get(kv, (chat, id, revision))?
-                && let Some(key) = opener.record_key(kv, Ciphertext::head(id, &head))?
+                && let Some(key) = opener.record_key(kv, Ciphertext::header(id, &header))?
             {
                 all.keys.push(((id, revision), key));
                 all.until_ms = all.until_ms.max(removed.until_ms);

@@ -3,7 +3,7 @@
 use super::rows::{BLOCK_IDS, ListPartRow, RekeyRow, block_bit};
 use crate::command::{EpochIntent, ListPart, RekeyIntent};
 use crate::limits::{EPOCH_RECORDS_MAX, LIST_PARTS_MAX};
-use crate::objects::{ObjectHead, ObjectRef};
+use crate::objects::{ObjectHeader, ObjectRef};
 use crate::read;
 use crate::rows::{self, KvResult, RecordRow, missing, table};
 use quorate_core::crypto::message::record_keys::{
@@ -33,12 +33,16 @@ impl<'a> Ciphertext<'a> {
     }
 
     /// Has only as many bytes as the record key is derived from.
-    pub(super) fn head(id: MessageId, head: &'a rows::RecordHead) -> Self {
-        Self { item: ListItem::Record(id, head.revision), key_id: head.key_id, bytes: &head.nonce }
+    pub(super) fn header(id: MessageId, header: &'a rows::RecordHeader) -> Self {
+        Self {
+            item: ListItem::Record(id, header.revision),
+            key_id: header.key_id,
+            bytes: &header.nonce,
+        }
     }
 
-    pub fn object(blob: BlobId, head: &'a ObjectHead) -> Self {
-        Self { item: ListItem::Object(blob), key_id: head.key_id, bytes: &head.wrapped_key }
+    pub fn object(blob: BlobId, header: &'a ObjectHeader) -> Self {
+        Self { item: ListItem::Object(blob), key_id: header.key_id, bytes: &header.wrapped_key }
     }
 }
 
@@ -159,17 +163,17 @@ impl Survivors {
                 ListItem::Object(blob) => {
                     let of = ObjectRef { chat, blob };
                     let object = table::OBJECT.get(kv, of)?;
-                    let upload = read::upload(kv, &of)?.map(|row| row.head);
-                    if let Some(head) = object.map(|row| row.head).or(upload) {
-                        add(Ciphertext::object(blob, &head))?;
+                    let upload = read::upload(kv, &of)?.map(|row| row.header);
+                    if let Some(header) = object.map(|row| row.header).or(upload) {
+                        add(Ciphertext::object(blob, &header))?;
                     }
                 }
             }
         }
         for ids in ranges {
-            let found = read::heads(kv, &chat, ids, BLOCK_IDS as usize)?;
+            let found = read::headers(kv, &chat, ids, BLOCK_IDS as usize)?;
             let mut own = found.iter().filter(|(_, row)| row.epoch == epoch);
-            own.try_for_each(|(id, head)| add(Ciphertext::head(*id, head)))?;
+            own.try_for_each(|(id, header)| add(Ciphertext::header(*id, header)))?;
         }
         let mut keys = std::mem::take(&mut opener.part);
         if !planted(Fault::ListKeepsDeleted) {

@@ -9,7 +9,7 @@ use super::read::deletion;
 use super::rows::DeletionId;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
-use crate::rows::{ChatRow, ClearedRow, KvResult, Meta, RecordHead, RecordRow, table};
+use crate::rows::{ChatRow, ClearedRow, KvResult, Meta, RecordHeader, RecordRow, table};
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
@@ -127,7 +127,7 @@ pub fn is_ending(kv: &dyn KvRead, chat: &ChatId) -> KvResult<bool> {
 /// Counts a chat's deleted messages, including those that a pending `clear` or `chat` hides.
 pub fn deleted_count(kv: &dyn KvRead, row: &ChatRow) -> KvResult<u64> {
     let count = |(hidden, later): (ClearedRow, u64)| hidden.next.min(row.next).max(1) - 1 + later;
-    Ok(whole(kv, &row.head.chat)?.map_or(0, count).max(row.deleted))
+    Ok(whole(kv, &row.summary.chat)?.map_or(0, count).max(row.deleted))
 }
 
 /// Returns the first range of hidden messages that ends at or after `from`.
@@ -153,23 +153,27 @@ pub fn shown_record(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<O
     if is_withheld(kv, chat, id)? { Ok(None) } else { read::record(kv, chat, id) }
 }
 
-/// Like [`read::head`], unless a pending deletion hides the record.
-pub fn shown_head(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Option<RecordHead>> {
-    if is_withheld(kv, chat, id)? { Ok(None) } else { read::head(kv, chat, id) }
+/// Like [`read::header`], unless a pending deletion hides the record.
+pub fn shown_header(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<Option<RecordHeader>> {
+    if is_withheld(kv, chat, id)? { Ok(None) } else { read::header(kv, chat, id) }
 }
 
 /// Like [`read::object`], unless a pending deletion hides the object.
 pub fn shown_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
     let Some(row) = read::object(kv, of)? else { return Ok(None) };
 
-    let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.head.epoch <= all.last_epoch)
+    let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.header.epoch <= all.last_epoch)
         || table::WITHHELD_OBJECT.under(of).any(kv)?;
     Ok((!is_hidden).then_some(row))
 }
 
 /// Whether a chat has other members, or had them during the last day.
 pub(crate) fn is_shared(kv: &dyn KvRead, chat: &ChatId, now_ms: WallMs) -> KvResult<bool> {
-    let members = read::chat(kv, chat)?.map_or(0, |row| row.head.members);
+    let members = read::chat(kv, chat)?.map_or(0, |row| row.summary.members);
     Ok(pending::is_shared(members, table::DEPARTED.get(kv, chat)?, now_ms))
 }
 

@@ -4,7 +4,7 @@ use super::read::{hidden_range, hides, rekey};
 use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{CLOSURES, ChatRow, ClearedRow, KvResult, RecordHead, table};
+use crate::rows::{CLOSURES, ChatRow, ClearedRow, KvResult, RecordHeader, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
@@ -141,7 +141,7 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
         return Ok(Err(PlanError::NotFound));
     }
     // These texts are copied to the admin list.
-    let are_listed = s.what == DeletionScope::Own && !chat.head.kind.has_fixed_members();
+    let are_listed = s.what == DeletionScope::Own && !chat.summary.kind.has_fixed_members();
     if plan.messages.len() > DELETED_AT_ONCE_MAX || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
         return Ok(Err(PlanError::TooLarge));
     }
@@ -154,7 +154,7 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
 }
 
 impl Plan {
-    fn add(&mut self, s: &Selection, id: MessageId, row: &RecordHead) {
+    fn add(&mut self, s: &Selection, id: MessageId, row: &RecordHeader) {
         self.messages.push(id);
         self.bytes += row.bytes;
         self.epochs.insert(row.epoch);
@@ -164,25 +164,25 @@ impl Plan {
     /// Returns whether all named messages and objects exist.
     fn add_named(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
         for (id, _) in &s.ranges {
-            let Some(row) = read::head(kv, &s.chat, *id)? else { return Ok(false) };
+            let Some(row) = read::header(kv, &s.chat, *id)? else { return Ok(false) };
             self.add(s, *id, &row);
         }
         for blob in &s.objects {
             let of = ObjectRef { chat: s.chat, blob: *blob };
             let Some(row) = read::object(kv, &of)? else { return Ok(false) };
-            self.epochs.insert(row.head.epoch);
-            self.foreign += usize::from(row.head.account != s.account);
+            self.epochs.insert(row.header.epoch);
+            self.foreign += usize::from(row.header.account != s.account);
         }
         Ok(true)
     }
 
     /// Returns whether each range has a message, and the deletion changes anything.
     fn add_hidden(&mut self, kv: &dyn KvRead, s: &Selection, chat: &ChatRow) -> KvResult<bool> {
-        let others = OtherReaders::new(&chat.head.kind, active_partner(kv, s)?);
+        let others = OtherReaders::new(&chat.summary.kind, active_partner(kv, s)?);
         for &(first, last) in &s.ranges {
             // Messages that arrive later stay visible.
             let end = last.saturating_add(1).min(chat.next);
-            if read::heads(kv, &s.chat, first..end, 1)?.is_empty() {
+            if read::headers(kv, &s.chat, first..end, 1)?.is_empty() {
                 return Ok(false);
             }
             if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
@@ -193,8 +193,8 @@ impl Plan {
                 let hidden_by = |partner: &AccountId| hidden_range(kv, &s.chat, partner, at);
                 let unseen = others.first_unseen(at..end, hidden_by)?;
                 let Range { start: from, end: to } = unseen.unwrap_or(end..end);
-                self.kept_by_others |= !read::heads(kv, &s.chat, at..from, 1)?.is_empty();
-                let step = read::heads(kv, &s.chat, from..to, STEP)?;
+                self.kept_by_others |= !read::headers(kv, &s.chat, at..from, 1)?.is_empty();
+                let step = read::headers(kv, &s.chat, from..to, STEP)?;
                 at = step.get(STEP - 1).map_or(to, |(id, _)| id + 1);
                 step.iter().for_each(|(id, row)| self.add(s, *id, row));
             }

@@ -70,7 +70,7 @@ pub fn record_for(
 
 /// Reads up to `limit` records with `read`, and leaves out those that are hidden from `account`.
 ///
-/// `read` is [`read::records`] or [`read::heads`].
+/// `read` is [`read::records`] or [`read::headers`].
 pub fn page_for<T>(
     kv: &dyn KvRead,
     chat: &ChatId,

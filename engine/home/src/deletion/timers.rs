@@ -47,9 +47,9 @@ impl Writing {
         now_ms: WallMs,
     ) -> KvResult<Option<Deadline>> {
         if let Self::Again(id) = self {
-            return table::DEADLINE.get(kv, (chat.head.chat, id));
+            return table::DEADLINE.get(kv, (chat.summary.chat, id));
         }
-        Ok(chat.head.ttl_s().map(|ttl_s| {
+        Ok(chat.summary.ttl_s().map(|ttl_s| {
             let ttl_ms = u64::from(ttl_s) * 1000;
             let slack_ms = key_slack_ms(ttl_ms);
             Deadline { at_ms: now_ms.saturating_add(ttl_ms), slack_ms }

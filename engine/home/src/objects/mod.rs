@@ -140,7 +140,7 @@ pub enum UploadReply {
 
 /// The fields that uploads and objects share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectHead {
+pub struct ObjectHeader {
     pub account: AccountId,
     pub device: DeviceId,
     pub epoch: EpochNo,
@@ -157,7 +157,7 @@ pub struct ObjectHead {
 /// An upload in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRow {
-    pub head: ObjectHead,
+    pub header: ObjectHeader,
     pub idempotency: String,
     /// In entry time.
     pub expires_ms: WallMs,
@@ -170,7 +170,7 @@ pub struct UploadRow {
 /// An object. Its manifest has a row of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRow {
-    pub head: ObjectHead,
+    pub header: ObjectHeader,
     pub idempotency: String,
     /// Entry time of its completion.
     pub at_ms: WallMs,

@@ -6,7 +6,7 @@ pub mod rules;
 pub mod table;
 
 use crate::limits::SMALL_RECORD_BYTES_MAX;
-use quorate_authz::membership::{ChatHead, ClosureTables};
+use quorate_authz::membership::{ChatSummary, ClosureTables};
 use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
@@ -111,7 +111,7 @@ pub struct PolicyRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatRow {
     /// The tip of the chat's chain, and the settings that follow from it.
-    pub head: ChatHead,
+    pub summary: ChatSummary,
     pub created_ms: WallMs,
     /// Id of its next record; 0 until the profile is written.
     pub next: MessageId,
@@ -129,7 +129,7 @@ impl ChatRow {
     /// Returns the number of the epoch that opens next. A timer's statement can skip numbers.
     pub fn next_epoch(&self) -> EpochNo {
         let after_last = self.last.map_or(0, |(epoch, _)| epoch.saturating_add(1));
-        after_last.max(self.head.timer.map_or(0, |timer| timer.from_epoch))
+        after_last.max(self.summary.timer.map_or(0, |timer| timer.from_epoch))
     }
 
     /// Returns the first epoch that has no key yet, and so can follow a new timer.
@@ -207,7 +207,7 @@ impl RecordRow {
 
 /// What deletions and pages must know about a record before, or without, loading its ciphertext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordHead {
+pub struct RecordHeader {
     pub revision: Revision,
     pub account: AccountId,
     pub epoch: EpochNo,
@@ -218,7 +218,7 @@ pub struct RecordHead {
     pub nonce: [u8; 16],
 }
 
-impl From<&RecordRow> for RecordHead {
+impl From<&RecordRow> for RecordHeader {
     fn from(row: &RecordRow) -> Self {
         let RecordRow { revision, account, epoch, key_id, .. } = *row;
         let nonce = row.sealed.first_chunk().copied().unwrap_or_default();
@@ -234,21 +234,21 @@ pub(crate) fn put_record(
     is_new: bool,
 ) -> KvResult<()> {
     if row.sealed.len() > SMALL_RECORD_BYTES_MAX {
-        table::LARGE_RECORD.put(kv, (chat, id), &RecordHead::from(row))?;
+        table::LARGE_RECORD.put(kv, (chat, id), &RecordHeader::from(row))?;
     } else if !is_new {
         table::LARGE_RECORD.delete(kv, (chat, id))?;
     }
     table::RECORD.put(kv, (chat, id), row)
 }
 
-/// Reads a record's head, even if its chat was cleared.
-pub(crate) fn record_head(
+/// Reads a record's header, even if its chat was cleared.
+pub(crate) fn record_header(
     kv: &dyn KvRead,
     chat: &ChatId,
     id: MessageId,
-) -> KvResult<Option<RecordHead>> {
+) -> KvResult<Option<RecordHeader>> {
     match table::LARGE_RECORD.get(kv, (chat, id))? {
-        None => Ok(table::RECORD.get(kv, (chat, id))?.as_ref().map(RecordHead::from)),
+        None => Ok(table::RECORD.get(kv, (chat, id))?.as_ref().map(RecordHeader::from)),
         large => Ok(large),
     }
 }

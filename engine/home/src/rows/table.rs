@@ -6,7 +6,7 @@
 use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
     ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeyList, KeySplitRow, Meta, OutboxRow,
-    PolicyRow, PrecedenceRow, RecordHead, RecordRow, ServiceRow,
+    PolicyRow, PrecedenceRow, RecordHeader, RecordRow, ServiceRow,
 };
 use crate::backup::RestoreRow;
 use crate::backup::incarnation::Incarnation;
@@ -185,7 +185,7 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// Describes each large record, so that its ciphertext need not be loaded.
-    pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHead> = Table::new(0x2d, "large-record"), {
+    pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHeader> = Table::new(0x2d, "large-record"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// The first result of each write.
@@ -469,7 +469,7 @@ quorate_core::tables! {
         expiry: Expiry::custom("`admin_list::keep` sets a timer"),
     };
     /// The texts that have no admin key yet.
-    pub UNSEALED: Table<(ChatId, EpochNo, MessageId, Revision), RecordHead> =
+    pub UNSEALED: Table<(ChatId, EpochNo, MessageId, Revision), RecordHeader> =
         Table::new(0x85, "unsealed"), {
         owner: Owner::chat(),
         backup: Backup::included(),

@@ -18,8 +18,8 @@ const NOW: WallMs = 1_000;
 
 /// Builds account `by`'s next chat statement, as the leader proposes it.
 fn next(shard: &Shard, chat: ChatId, by: u8, change: ChatChange) -> ChatStatement {
-    let head = read::chat(&shard.kv, &chat).unwrap().unwrap().head.head;
-    at(chat, by, head.number + 1, head.hash, change)
+    let tip = read::chat(&shard.kv, &chat).unwrap().unwrap().summary.tip;
+    at(chat, by, tip.number + 1, tip.hash, change)
 }
 
 fn at(
@@ -114,13 +114,13 @@ fn members_come_and_go_and_their_chats_are_listed() {
 fn what_is_not_the_next_statement_of_one_who_may_changes_nothing() {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
-    let head = read::chat(&shard.kv, &chat).unwrap().unwrap().head.head;
+    let tip = read::chat(&shard.kv, &chat).unwrap().unwrap().summary.tip;
     let good = next(&shard, chat, 1, add(2));
     take(&mut shard, &good);
     let before = shard.kv.clone();
     let refused = |shard: &mut Shard, c: &ChatStatement| refusal(take(shard, c));
 
-    let fork = at(chat, 1, 1, head.hash, add(3));
+    let fork = at(chat, 1, 1, tip.hash, add(3));
     assert_eq!(refused(&mut shard, &fork).0, "fork");
     let ahead = at(chat, 1, 5, StatementHash([9; 32]), add(3));
     assert_eq!(refused(&mut shard, &ahead), ("behind".into(), Some(1)));
@@ -191,7 +191,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
         let member = Member::new(Role::Member, 0);
         table::MEMBER.put(&mut shard.kv, (chat, who), &member).unwrap();
     }
-    row.head.members += 10_000;
+    row.summary.members += 10_000;
     table::CHAT.put(&mut shard.kv, chat, &row).unwrap();
 
     let before = shard.kv.clone();

@@ -108,7 +108,7 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
         assert_eq!(complete(&mut shard, now, at, 3, 2), done);
     }
     let object = read::object(&shard.kv, &at).unwrap().unwrap();
-    assert_eq!((object.at_ms, object.head.epoch), (36, 0));
+    assert_eq!((object.at_ms, object.header.epoch), (36, 0));
     assert_eq!(read::objects(&shard.kv, &key.chat, None, 9).unwrap(), [(at.blob, object)]);
     assert_eq!(read::objects(&shard.kv, &key.chat, Some(&at.blob), 9).unwrap(), []);
     assert_eq!(read::chunks(&shard.kv, &at, 0, 9).unwrap(), [(0, [4; 16]), (1, [6; 16])]);

@@ -58,10 +58,10 @@ fn entries_follow_each_other_and_stay() {
     assert_eq!(register_tip(&shard.kv).unwrap(), (2, second.hash()));
     assert_eq!(disclosures(&shard.kv, 0).unwrap(), [first.clone(), second.clone()]);
     assert_eq!(disclosures(&shard.kv, 1).unwrap(), std::slice::from_ref(&second));
-    let head = disclosure_head(&shard.kv, 2).unwrap().unwrap();
-    assert_eq!((head.previous, head.hash), (first.hash().0, second.hash().0));
-    assert_eq!(disclosure_head(&shard.kv, 0).unwrap(), None);
-    assert_eq!(disclosure_head(&shard.kv, 3).unwrap(), None);
+    let tip = disclosure_tip(&shard.kv, 2).unwrap().unwrap();
+    assert_eq!((tip.previous, tip.hash), (first.hash().0, second.hash().0));
+    assert_eq!(disclosure_tip(&shard.kv, 0).unwrap(), None);
+    assert_eq!(disclosure_tip(&shard.kv, 3).unwrap(), None);
     let bad = SignedDisclosure { payload: "{}".into(), ..first };
     assert!(matches!(enter(&mut shard, bad), Reply::Invalid { .. }));
 }

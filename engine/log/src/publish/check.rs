@@ -77,8 +77,8 @@ fn read(log: &dyn PublishedLog, tile: &Tile) -> Result<Vec<Hash>, Fault> {
 }
 
 /// Checks all hash tiles. No faults means that the leaf hashes match the checkpoint's root.
-pub fn check_log(head: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault> {
-    let size = head.size;
+pub fn check_log(checkpoint: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault> {
+    let size = checkpoint.size;
     let mut found = Findings::default();
     let mut edge = TileSource::new(size);
     let mut parent: Option<(Tile, Vec<Hash>)> = None;
@@ -114,7 +114,7 @@ pub fn check_log(head: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault>
         }
     }
     match root_at(&edge, size) {
-        Ok(root) if root == head.root => {}
+        Ok(root) if root == checkpoint.root => {}
         Err(_) if !whole => {}
         _ => found.add(0..size, Fault::Root),
     }

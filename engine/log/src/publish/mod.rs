@@ -1,7 +1,7 @@
 //! The standard formats in which a log is published.
 //!
 //! ```text
-//!  Log ──▶ Checkpoint ──▶ Note (signed by the log, cosigned by witnesses) ──▶ TlogPolicy ──▶ TrustedHead
+//!  Log ──▶ Checkpoint ──▶ Note (signed by the log, cosigned by witnesses) ──▶ TlogPolicy ──▶ TrustedCheckpoint
 //!   │                                                                                            │
 //!   └──▶ tiles of hashes, bundles of entries ──────────────────────────▶ check, proofs ◀─────────┘
 //! ```

@@ -39,9 +39,9 @@ impl TlogProof {
         let form = NoteError::Form;
         require(bytes.len() <= TLOG_PROOF_BYTES_MAX, form("a proof over 320 KiB"))?;
         let text = std::str::from_utf8(bytes).map_err(|_| form("a proof is not UTF-8"))?;
-        let (head, note) =
+        let (header, note) =
             text.split_once("\n\n").ok_or(form("no empty line before the proof's checkpoint"))?;
-        let mut lines = head.split('\n').peekable();
+        let mut lines = header.split('\n').peekable();
         if lines.next() != Some(FIRST_LINE) {
             return Err(form("a proof does not begin with c2sp.org/tlog-proof@v1"));
         }
@@ -69,10 +69,10 @@ impl TlogProof {
         policy: &TlogPolicy,
         now: Option<(u64, u64)>,
     ) -> Result<TrustedCheckpoint, TlogProofError> {
-        let head = policy.verify(&self.checkpoint, now)?;
-        let (size, root) = (head.checkpoint.size, &head.checkpoint.root);
+        let trusted = policy.verify(&self.checkpoint, now)?;
+        let (size, root) = (trusted.checkpoint.size, &trusted.checkpoint.root);
         verify_inclusion(leaf, self.index, size, &self.path, root)?;
-        Ok(head)
+        Ok(trusted)
     }
 }
 

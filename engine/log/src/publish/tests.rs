@@ -138,9 +138,9 @@ fn what_is_no_note_is_refused() {
 #[test]
 fn a_checkpoint_in_operation_and_its_witnesses_hold() {
     let note = Note::parse(REAL.as_bytes()).unwrap();
-    let head = Checkpoint::parse(note.text()).unwrap();
-    assert_eq!((head.size, head.extensions.len()), (1_432_088_532, 0));
-    assert_eq!(head.to_string(), note.text());
+    let checkpoint = Checkpoint::parse(note.text()).unwrap();
+    assert_eq!((checkpoint.size, checkpoint.extensions.len()), (1_432_088_532, 0));
+    assert_eq!(checkpoint.to_string(), note.text());
     let keys: Vec<_> = REAL_WITNESSES.iter().map(|k| vkey(k)).collect();
     let found = note.verify(&keys).unwrap();
     assert_eq!(found.len(), 4);
@@ -169,8 +169,8 @@ fn policy(quorum: &str) -> TlogPolicy {
 fn a_policy_believes_what_its_quorum_saw() {
     let note = Note::parse(REAL.as_bytes()).unwrap();
     let all = policy("group g all a b c d\nquorum g\n");
-    let head = all.verify(&note, Some((REAL_TIME_S, 60))).unwrap();
-    assert_eq!((head.log, head.cosigned.len()), (vkey(REAL_LOG), 4));
+    let checkpoint = all.verify(&note, Some((REAL_TIME_S, 60))).unwrap();
+    assert_eq!((checkpoint.log, checkpoint.cosigned.len()), (vkey(REAL_LOG), 4));
     assert_eq!(all.url(&vkey(REAL_LOG)), Some("https://log.example/"));
     assert_eq!(all.url(&vkey(REAL_WITNESSES[0])), None);
     let early = all.verify(&note, Some((REAL_TIME_S - 61, 60)));
@@ -422,17 +422,17 @@ fn honest(n: u64) -> Vec<Vec<u8>> {
     (0..n).map(|i| entry(i, 1_000 + i / 3)).collect()
 }
 
-fn all_faults(head: &Checkpoint, shelf: &Shelf) -> Vec<LocatedFault> {
-    let mut found = check_log(head, shelf);
+fn all_faults(checkpoint: &Checkpoint, shelf: &Shelf) -> Vec<LocatedFault> {
+    let mut found = check_log(checkpoint, shelf);
     let of = custodian();
-    let range = LogRange { custodian: &of, size: head.size, from: 0, previous_ms: 0 };
+    let range = LogRange { custodian: &of, size: checkpoint.size, from: 0, previous_ms: 0 };
     found.extend(check_entries(&range, shelf, |_, _, _| {}));
     found
 }
 
-fn source_of(head: &Checkpoint, shelf: &Shelf) -> TileSource {
-    let mut out = TileSource::new(head.size);
-    for tile in tiles_of(head.size) {
+fn source_of(checkpoint: &Checkpoint, shelf: &Shelf) -> TileSource {
+    let mut out = TileSource::new(checkpoint.size);
+    for tile in tiles_of(checkpoint.size) {
         out.add(tile, &shelf.0[&tile]).unwrap();
     }
     out
@@ -442,11 +442,11 @@ fn source_of(head: &Checkpoint, shelf: &Shelf) -> TileSource {
 fn large_trees_check_out_and_prove() {
     // More than 256 full tiles, to cross a level boundary.
     let entries = honest(65_536 + 700);
-    let (head, shelf) = publish(&entries);
+    let (checkpoint, shelf) = publish(&entries);
     let mut seen = 0;
     let of = custodian();
-    let range = LogRange { custodian: &of, size: head.size, from: 65_000, previous_ms: 0 };
-    assert_eq!(check_log(&head, &shelf), []);
+    let range = LogRange { custodian: &of, size: checkpoint.size, from: 65_000, previous_ms: 0 };
+    assert_eq!(check_log(&checkpoint, &shelf), []);
     assert_eq!(
         check_entries(&range, &shelf, |i, e, _| {
             assert_eq!(e.index, i);
@@ -454,21 +454,21 @@ fn large_trees_check_out_and_prove() {
         }),
         []
     );
-    assert_eq!(seen, head.size - 65_000);
-    let source = source_of(&head, &shelf);
-    for index in [0, 255, 256, 65_535, 65_536, head.size - 1] {
-        let wanted = TileRecorder::new(head.size);
-        inclusion_proof(&wanted, index, head.size).unwrap();
+    assert_eq!(seen, checkpoint.size - 65_000);
+    let source = source_of(&checkpoint, &shelf);
+    for index in [0, 255, 256, 65_535, 65_536, checkpoint.size - 1] {
+        let wanted = TileRecorder::new(checkpoint.size);
+        inclusion_proof(&wanted, index, checkpoint.size).unwrap();
         let tiles = wanted.into_tiles();
         assert!(tiles.len() <= 5, "{index}: {tiles:?}");
-        let mut few = TileSource::new(head.size);
+        let mut few = TileSource::new(checkpoint.size);
         for tile in &tiles {
             few.add(*tile, &shelf.0[tile]).unwrap();
         }
-        let path = inclusion_proof(&few, index, head.size).unwrap();
-        assert_eq!(path, inclusion_proof(&source, index, head.size).unwrap());
+        let path = inclusion_proof(&few, index, checkpoint.size).unwrap();
+        assert_eq!(path, inclusion_proof(&source, index, checkpoint.size).unwrap());
         let leaf = leaf_hash(&entries[index as usize]);
-        verify_inclusion(&leaf, index, head.size, &path, &head.root).unwrap();
+        verify_inclusion(&leaf, index, checkpoint.size, &path, &checkpoint.root).unwrap();
     }
 }
 
@@ -478,31 +478,31 @@ proptest! {
     #[test]
     fn honest_logs_have_no_findings_and_prove_everything(n in 0u64..700, a in 0u64..700, b in 0u64..700) {
         let entries = honest(n);
-        let (head, shelf) = publish(&entries);
-        prop_assert_eq!(all_faults(&head, &shelf), vec![]);
-        let source = source_of(&head, &shelf);
+        let (checkpoint, shelf) = publish(&entries);
+        prop_assert_eq!(all_faults(&checkpoint, &shelf), vec![]);
+        let source = source_of(&checkpoint, &shelf);
         let leaves: Vec<Hash> = entries.iter().map(|e| leaf_hash(e)).collect();
         let (old, index) = (a.min(n), b % n.max(1));
         let proof = consistency_proof(&source, old, n).unwrap();
         prop_assert_eq!(&proof, &consistency_proof(&Leaves(&leaves), old, n).unwrap());
         let old_root = crate::testkit::naive(&leaves[..old as usize]);
-        verify_consistency(old, &old_root, n, &head.root, &proof).unwrap();
+        verify_consistency(old, &old_root, n, &checkpoint.root, &proof).unwrap();
         if n > 0 {
             let path = inclusion_proof(&source, index, n).unwrap();
-            verify_inclusion(&leaves[index as usize], index, n, &path, &head.root).unwrap();
+            verify_inclusion(&leaves[index as usize], index, n, &path, &checkpoint.root).unwrap();
         }
     }
 
     /// Flipping one bit of a published file gives a finding for the affected entries.
     #[test]
     fn a_changed_byte_is_found_where_it_is(n in 1u64..700, at in any::<prop::sample::Index>(), byte in any::<prop::sample::Index>(), bit in 0u8..8) {
-        let (head, mut shelf) = publish(&honest(n));
+        let (checkpoint, mut shelf) = publish(&honest(n));
         let files: Vec<Tile> = shelf.0.keys().copied().collect();
         let tile = files[at.index(files.len())];
         let bytes = shelf.0.get_mut(&tile).unwrap();
         let byte = byte.index(bytes.len());
         bytes[byte] ^= 1 << bit;
-        let found = all_faults(&head, &shelf);
+        let found = all_faults(&checkpoint, &shelf);
         prop_assert!(!found.is_empty());
         let (level, at) = match tile.kind {
             TileKind::Hashes(level) => (u32::from(level), byte as u64 / 32),
@@ -524,7 +524,7 @@ proptest! {
     #[test]
     fn a_rewritten_log_differs_from_the_entry_on(n in 2u64..700, at in any::<prop::sample::Index>(), how in 0u8..4) {
         let good = honest(n);
-        let (old_head, old_shelf) = publish(&good);
+        let (old_checkpoint, old_shelf) = publish(&good);
         let i = at.index(good.len() - 1);
         let mut bad = good.clone();
         match how {
@@ -533,16 +533,16 @@ proptest! {
             2 => bad.swap(i, i + 1),
             _ => bad[i] = entry(i as u64, 1),
         }
-        let (head, shelf) = publish(&bad);
-        prop_assert_ne!(head.root, old_head.root);
-        prop_assert_eq!(check_log(&head, &shelf), vec![]);
-        let (old, new) = (source_of(&old_head, &old_shelf), source_of(&head, &shelf));
+        let (checkpoint, shelf) = publish(&bad);
+        prop_assert_ne!(checkpoint.root, old_checkpoint.root);
+        prop_assert_eq!(check_log(&checkpoint, &shelf), vec![]);
+        let (old, new) = (source_of(&old_checkpoint, &old_shelf), source_of(&checkpoint, &shelf));
         prop_assert_eq!(first_difference(&old, &new, n), Ok(Some(i as u64)));
         prop_assert_eq!(first_difference(&old, &old, n), Ok(None));
         let proof = consistency_proof(&new, n - 1, n).unwrap();
         let before = crate::testkit::naive(&good[..n as usize - 1].iter().map(|e| leaf_hash(e)).collect::<Vec<_>>());
-        prop_assert_eq!(verify_consistency(n - 1, &before, n, &head.root, &proof).is_ok(), false);
-        let found = all_faults(&head, &shelf);
+        prop_assert_eq!(verify_consistency(n - 1, &before, n, &checkpoint.root, &proof).is_ok(), false);
+        let found = all_faults(&checkpoint, &shelf);
         let names = |index: u64, is: fn(&Fault) -> bool| found.iter().any(|f| f.entries == (index..index + 1) && is(&f.fault));
         let named = match how {
             // The rewritten log is self-consistent, so only an earlier copy reveals it.
@@ -566,8 +566,8 @@ fn the_rows_of_a_stored_log_give_the_same_tiles() {
         log.append(&mut kv, &e, &[]).unwrap();
         entries.push(e.to_json().unwrap());
     }
-    let (head, shelf) = publish(&entries);
-    assert_eq!((head.size, head.root), (log.size(), log.root()));
+    let (checkpoint, shelf) = publish(&entries);
+    assert_eq!((checkpoint.size, checkpoint.root), (log.size(), log.root()));
     for tile in tiles_of(600) {
         assert_eq!(tile_hashes(&NodeRows(&kv), &tile).unwrap(), shelf.0[&tile], "{tile}");
     }
@@ -575,10 +575,10 @@ fn the_rows_of_a_stored_log_give_the_same_tiles() {
 
 #[test]
 fn a_missing_tile_is_a_finding_of_its_own() {
-    let (head, mut shelf) = publish(&honest(300));
+    let (checkpoint, mut shelf) = publish(&honest(300));
     let gone: Tile = "tile/0/000".parse().unwrap();
     shelf.0.remove(&gone);
-    let found = check_log(&head, &shelf);
+    let found = check_log(&checkpoint, &shelf);
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!(found[0].entries, 0..256);
     assert!(matches!(&found[0].fault, Fault::Missing { tile, .. } if *tile == gone));

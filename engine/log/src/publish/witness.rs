@@ -1,8 +1,8 @@
 //! Requests for cosignatures, and a witness's decision on them (C2SP tlog-witness).
 //!
 //! ```text
-//!  Submission (old size, consistency proof, checkpoint) ─▶ decide_checkpoint ─▶ record it ─▶ SeenHead::cosign
-//!                                                              ▲ SeenHead: the newest one that was recorded
+//!  Submission (old size, consistency proof, checkpoint) ─▶ decide_checkpoint ─▶ record it ─▶ SeenCheckpoint::cosign
+//!                                                              ▲ SeenCheckpoint: the newest one that was recorded
 //! ```
 //!
 //! Cosigning needs a [`SeenCheckpoint`], so a witness records a checkpoint before it signs. It cannot
@@ -111,8 +111,8 @@ impl Submission {
         }
         let at = bytes.windows(2).position(|w| w == b"\n\n");
         let at = at.ok_or_else(|| form("no empty line before the checkpoint"))?;
-        let head = std::str::from_utf8(&bytes[..at]).map_err(|_| form("not UTF-8"))?;
-        let mut lines = head.split('\n');
+        let header = std::str::from_utf8(&bytes[..at]).map_err(|_| form("not UTF-8"))?;
+        let mut lines = header.split('\n');
         let old = lines.next().and_then(|l| decimal(l.strip_prefix("old ")?));
         let old = old.ok_or_else(|| form("its first line is not `old` and a size"))?;
         let mut proof = Vec::new();

@@ -31,8 +31,8 @@ fn the_example_of_the_witness_standard_is_read_and_printed() {
 
 #[test]
 fn what_is_no_request_is_refused() {
-    let (head, note) = ASKED.split_once("\n\n").unwrap();
-    let line = head.lines().nth(1).unwrap();
+    let (header, note) = ASKED.split_once("\n\n").unwrap();
+    let line = header.lines().nth(1).unwrap();
     let most = [line; PROOF_HASHES_MAX].join("\n");
     let most = format!("old 1\n{most}\n\n{note}");
     assert!(Submission::parse(most.as_bytes()).is_ok());
@@ -47,7 +47,7 @@ fn what_is_no_request_is_refused() {
         ASKED.replace("pkaw=\n", "\n"),
         ASKED.replace("old 20852014\n", "old 20852014\nAAAA\n"),
         most.replace("old 1\n", &format!("old 1\n{line}\n")),
-        format!("{head}\n\n"),
+        format!("{header}\n\n"),
     ] {
         let read = Submission::parse(bad.as_bytes());
         assert!(matches!(read, Err(WitnessRefusal::Form(_))), "{bad}");
@@ -59,7 +59,7 @@ fn leaves(count: u64, fork: u64) -> Vec<Hash> {
     (0..count).map(leaf).collect()
 }
 
-fn head(leaves: &[Hash]) -> Checkpoint {
+fn checkpoint_of(leaves: &[Hash]) -> Checkpoint {
     let name = KeyName::new("example.com/log").unwrap();
     Checkpoint::new(&name, leaves.len() as u64, naive(leaves))
 }
@@ -67,7 +67,7 @@ fn head(leaves: &[Hash]) -> Checkpoint {
 #[test]
 fn each_refusal_has_its_reason_and_the_honest_log_goes_on() {
     let log = leaves(12, 99);
-    let of = |n: usize| head(&log[..n]);
+    let of = |n: usize| checkpoint_of(&log[..n]);
     let proof = |old, new: u64| consistency_proof(&Naive(&log), old, new).unwrap();
     let (size, root) = (of(7).size, of(7).root);
     let seen = SeenCheckpoint { size, root, time_s: 5 };
@@ -85,9 +85,9 @@ fn each_refusal_has_its_reason_and_the_honest_log_goes_on() {
     assert_eq!(decide(7, &[], &of(12)), no("inconsistent with the"));
     assert_eq!(decide(7, &[root], &of(7)), no("inconsistent with the"));
     let other = leaves(12, 3);
-    assert_eq!(decide(7, &[], &head(&other[..7])), no("another root was"));
+    assert_eq!(decide(7, &[], &checkpoint_of(&other[..7])), no("another root was"));
     let forged = consistency_proof(&Naive(&other), 7, 12).unwrap();
-    assert_eq!(decide(7, &forged, &head(&other)), no("inconsistent with the"));
+    assert_eq!(decide(7, &forged, &checkpoint_of(&other)), no("inconsistent with the"));
 
     // The first checkpoint needs no consistency proof.
     assert_eq!(decide_checkpoint(None, 0, &[], &of(9)), Ok(()));
@@ -102,7 +102,7 @@ fn only_what_was_recorded_is_cosigned() {
     let key = SigningKey::from_seed(&Secret::take(&mut [7; 32]));
     let name = KeyName::new("example.com/witness").unwrap();
     let log = leaves(4, 99);
-    let new = head(&log);
+    let new = checkpoint_of(&log);
     let seen = SeenCheckpoint { size: 4, root: new.root, time_s: 1_700_000_000 };
     let mut note = new.to_note().unwrap();
     let line = seen.cosign(&note, &name, &key).unwrap();
@@ -110,7 +110,7 @@ fn only_what_was_recorded_is_cosigned() {
     let of = VerifierKey::new(name.clone(), SignatureKind::CosignatureV1, key.public());
     let signed = note.verify(&[of]).unwrap();
     assert_eq!(signed[0].time_s, Some(1_700_000_000));
-    for other in [head(&log[..3]), head(&leaves(4, 2))] {
+    for other in [checkpoint_of(&log[..3]), checkpoint_of(&leaves(4, 2))] {
         let other = other.to_note().unwrap();
         assert_eq!(seen.cosign(&other, &name, &key), None);
     }

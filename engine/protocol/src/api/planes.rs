@@ -40,7 +40,7 @@ macro_rules! planes {
 planes! {
     /// Adds the operations of clients, whose handlers are in `node/home`.
     client_operations {
-        AddChat, ListChats, GetChat, GetChatHead, ResealProfile,
+        AddChat, ListChats, GetChat, GetChatTip, ResealProfile,
         ListMembers, ListInvites,
         SubmitChatStatement, SubmitAccountStatement, GetAccountChain,
         AppendMessages, ListMessages, GetMessage, EditMessage,

@@ -134,8 +134,8 @@ impl From<&AccountState> for Account {
         let revoked = state.revoked.iter().map(|(id, r)| device(id, &r.record, Some(r.revoked_ms)));
         Self {
             id: state.account.to_string(),
-            number: state.head.number,
-            hash: state.head.hash.to_string(),
+            number: state.tip.number,
+            hash: state.tip.hash.to_string(),
             fork: state.fork.iter().map(AccountFork::from).collect(),
             authorities: state.authorities.iter().map(ToString::to_string).collect(),
             devices: live.chain(revoked).collect(),

@@ -54,7 +54,7 @@ pub(crate) struct LogRead {
     pub(crate) replay: Replay,
     pub(crate) key: VerifierKey,
     pub(crate) note: Note,
-    pub(crate) head: Checkpoint,
+    pub(crate) checkpoint: Checkpoint,
     /// Whether the hashes match the checkpoint.
     pub(crate) intact: bool,
     /// False for a copy from an earlier audit, which cannot be compared with today's inputs.
@@ -76,7 +76,8 @@ pub(crate) fn read(
     let bytes =
         notes.ok(Check::Logs, whom, request.files.read(&log_file(custodian, "checkpoint")))??;
     let key = log_vkey(&about.deployment, custodian, party.log?);
-    let (Ok(note), Some(head)) = (Note::parse(&bytes), signed_checkpoint(&bytes, key.clone()))
+    let (Ok(note), Some(checkpoint)) =
+        (Note::parse(&bytes), signed_checkpoint(&bytes, key.clone()))
     else {
         let what = "its checkpoint is malformed, or not signed by the key in its descriptor";
         notes.found.add(Code::LogNotBelieved, whom, Vec::new(), what);
@@ -84,19 +85,19 @@ pub(crate) fn read(
     };
     let files = LogFiles { files: request.files, custodian };
     // Stopping at the first gap also bounds the work for an invented size.
-    if let Some(tile) = tiles_of(head.size).find(|tile| files.tile(tile).is_err()) {
+    if let Some(tile) = tiles_of(checkpoint.size).find(|tile| files.tile(tile).is_err()) {
         notes.missing(Check::Logs, whom, format!("{tile} of its log is not here"));
         return None;
     }
-    let broken = check_log(&head, &files);
+    let broken = check_log(&checkpoint, &files);
     let intact = broken.is_empty();
-    let since = check_consistency(&files, &key, &head, notes);
+    let since = check_consistency(&files, &key, &checkpoint, notes);
     record_faults(custodian, broken, notes);
     let provided = signed_orders.is_some();
     let mut replay =
         Replay::new(about.deployment, custodian, signed_orders.unwrap_or_default(), request.period);
     let mut retention = Retention::default();
-    let read = provided && entries(&files, head.size, &mut replay, &mut retention, notes);
+    let read = provided && entries(&files, checkpoint.size, &mut replay, &mut retention, notes);
     // Otherwise a bundle's author could hide whom a recent release was for.
     if let Some(ms) =
         retention.expired_ms.filter(|ms| about.made_ms.saturating_sub(*ms) < EXPIRY_MS)
@@ -113,8 +114,8 @@ pub(crate) fn read(
     }
     replay.end(read);
     let view = LogView {
-        size: head.size,
-        root: HexBytes(head.root),
+        size: checkpoint.size,
+        root: HexBytes(checkpoint.root),
         last_ms: replay.time_ms,
         cosigned: Vec::new(),
         trusted: false,
@@ -127,21 +128,22 @@ pub(crate) fn read(
         officers: std::mem::take(&mut replay.governance.names.officers),
         auditors: std::mem::take(&mut replay.governance.names.auditors),
     };
-    Some(LogRead { view, replay, key, note, head, intact, current })
+    Some(LogRead { view, replay, key, note, checkpoint, intact, current })
 }
 
 /// Parses a stored checkpoint, or returns `None` unless it is of `log` and signed by it.
 pub fn signed_checkpoint(bytes: &[u8], log: VerifierKey) -> Option<Checkpoint> {
     let note = Note::parse(bytes).ok()?;
-    let head = Checkpoint::parse(note.text()).ok().filter(|c| c.origin == log.name().as_str());
-    note.verify(&[log]).ok().filter(|signers| !signers.is_empty()).and(head)
+    let checkpoint =
+        Checkpoint::parse(note.text()).ok().filter(|c| c.origin == log.name().as_str());
+    note.verify(&[log]).ok().filter(|signers| !signers.is_empty()).and(checkpoint)
 }
 
 /// Checks that the log extends the one of the previous audit, and returns that one's size.
 fn check_consistency(
     files: &LogFiles<'_>,
     key: &VerifierKey,
-    head: &Checkpoint,
+    checkpoint: &Checkpoint,
     notes: &mut Notes,
 ) -> Option<u64> {
     let whom = files.custodian.as_str();
@@ -158,7 +160,7 @@ fn check_consistency(
         was.ok_or("the checkpoint of the last audit is damaged".into()),
     )?;
     notes.done(Check::History, "each log that the last audit accepted");
-    match check_growth(&was, head, &load_hashes(files, head.size)) {
+    match check_growth(&was, checkpoint, &load_hashes(files, checkpoint.size)) {
         Ok(()) => Some(was.size),
         Err(what) => {
             notes.found.add_about(Code::LogRewritten, whom, HexBytes(was.root), what);
@@ -214,10 +216,10 @@ fn entries(
 fn explain_missing(from: u64, replay: &Replay) -> String {
     let newest = from - 1;
     match &replay.pruned {
-        Some((kept_from, head)) if *kept_from >= from => format!(
+        Some((kept_from, checkpoint)) if *kept_from >= from => format!(
             "entries 0 to {newest} were pruned after an auditor had signed for the first {}; checking \
                          them, and entries that depend on them, needs an earlier copy (`audit run --keep`)",
-            head.size
+            checkpoint.size
         ),
         _ => format!("entries 0 to {newest} are missing, and no later one says they were pruned"),
     }

@@ -61,17 +61,17 @@ pub(crate) fn check(
     for (custodian, (log, _)) in logs {
         let own = log.registers.iter().filter(|h| h.home == *home);
         let mut newest = 0;
-        for head in own {
-            newest = newest.max(head.number);
-            let at = usize::try_from(head.number - 1).unwrap_or(usize::MAX);
+        for tip in own {
+            newest = newest.max(tip.number);
+            let at = usize::try_from(tip.number - 1).unwrap_or(usize::MAX);
             let what = match entered.get(at) {
-                Some((hash, _)) if hash.0 == head.hash => continue,
+                Some((hash, _)) if hash.0 == tip.hash => continue,
                 Some(_) => "differs from the custodian's record",
-                None if Some(head.time_ms) > about.journal_ms => continue,
+                None if Some(tip.time_ms) > about.journal_ms => continue,
                 None => "is in the custodian's log, but not in the register",
             };
-            let what = format!("metadata disclosure {} of the home {what}", head.number);
-            notes.found.add(Code::RegisterWithdrawn, custodian.as_str(), vec![head.entry], what);
+            let what = format!("metadata disclosure {} of the home {what}", tip.number);
+            notes.found.add(Code::RegisterWithdrawn, custodian.as_str(), vec![tip.entry], what);
         }
         // The pruned part of the log may have recorded them.
         if log.from > 0 && newest == 0 {

@@ -120,7 +120,7 @@ fn compare(
     answers: &BTreeMap<CustodianId, WitnessAnswer>,
     notes: &mut Notes,
 ) -> bool {
-    let (whom, size) = (files.custodian.as_str(), log.head.size);
+    let (whom, size) = (files.custodian.as_str(), log.checkpoint.size);
     let hashes = load_hashes(files, size);
     let (mut longer, mut other) = (Vec::new(), Vec::new());
     for (witness, WitnessAnswer { checkpoint: seen, time_ms, .. }) in answers {
@@ -131,7 +131,7 @@ fn compare(
         let said = format!("{witness} had cosigned {} entries by {}", seen.size, time(*time_ms));
         if seen.size > size {
             longer.push(format!("{said} ({} more)", seen.size - size));
-        } else if log.intact && check_growth(seen, &log.head, &hashes).is_err() {
+        } else if log.intact && check_growth(seen, &log.checkpoint, &hashes).is_err() {
             other.push(said);
         }
     }

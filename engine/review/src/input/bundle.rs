@@ -158,8 +158,8 @@ impl<B: Bytes> Bundle<B> {
         let total = bytes.size();
         let end = total.checked_sub(TRAILER_BYTES).filter(|n| *n >= HEADER_BYTES as u64);
         let end = end.ok_or_else(|| BundleError::Form("too short".into()))?;
-        let head = bytes.at(0, HEADER_BYTES).map_err(BundleError::Read)?;
-        let (magic, length) = head.split_at(MAGIC.len());
+        let header = bytes.at(0, HEADER_BYTES).map_err(BundleError::Read)?;
+        let (magic, length) = header.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(BundleError::Form("wrong magic bytes".into()));
         }

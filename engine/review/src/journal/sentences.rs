@@ -78,7 +78,7 @@ impl Narrator {
         let key = format!("{} key version {}", list(&entry.key_kind), list(entry.version));
         let (order, reason) = (self.named("order", entry.order), list(&entry.reason));
         let (size, authority) =
-            (list(entry.head.as_ref().map(|h| h.size)), list(&entry.identity_authority));
+            (list(entry.checkpoint.as_ref().map(|h| h.size)), list(&entry.identity_authority));
         match entry.kind {
             K::Store => format!("{shares} from home {home}"),
             K::Release | K::MandateRelease => {
@@ -133,10 +133,10 @@ impl Narrator {
                 self.officers(entry, &chats)
             }
             K::Order => format!("received {order} for {chats}"),
-            K::HeadLost if entry.head.is_none() => {
+            K::CheckpointLost if entry.checkpoint.is_none() => {
                 "recovered without a majority of its nodes".into()
             }
-            K::HeadLost => format!("noticed a rollback: its log once had {size} entries"),
+            K::CheckpointLost => format!("noticed a rollback: its log once had {size} entries"),
             K::Possession => {
                 format!("checked {} for an auditor", counted(entry.checked.unwrap_or(0), "share"))
             }

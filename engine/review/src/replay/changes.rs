@@ -174,10 +174,10 @@ impl Names {
             Action::ApproveSlot { slot, keys } => {
                 format!("approved key slot {slot} ({})", list(keys.iter().map(short)))
             }
-            Action::AcceptCheckpoint { head } => {
+            Action::AcceptCheckpoint { checkpoint } => {
                 format!(
                     "accepted the log of {} with {} entries after a rollback",
-                    head.log, head.size
+                    checkpoint.log, checkpoint.size
                 )
             }
             Action::EndorseOfficers { appointment } => {

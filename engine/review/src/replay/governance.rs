@@ -328,8 +328,8 @@ impl Governance {
                 self.custodians_min = lowest(self.custodians_min, custodians.len());
                 self.custodians = custodians.into_keys().collect();
             }
-            Action::AcceptCheckpoint { head } if head.log != change.custodian => {
-                self.accepted_for_others.push((head.log, change.clone()));
+            Action::AcceptCheckpoint { checkpoint } if checkpoint.log != change.custodian => {
+                self.accepted_for_others.push((checkpoint.log, change.clone()));
             }
             Action::AcceptCheckpoint { .. } => {
                 if let Some(rollback) = self.rollbacks.last_mut() {
@@ -373,11 +373,11 @@ impl Governance {
 
     /// Records a lost checkpoint. `kept_ms` is the time of the last entry known to have survived.
     pub(super) fn lose(&mut self, entry: &Entry, kept_ms: Option<WallMs>) {
-        let Some(head) = &entry.head else { return };
-        if !self.lost.insert((head.size, head.root.0)) {
+        let Some(checkpoint) = &entry.checkpoint else { return };
+        if !self.lost.insert((checkpoint.size, checkpoint.root.0)) {
             return;
         }
-        let (kept, size) = (entry.number.unwrap_or(0), head.size);
+        let (kept, size) = (entry.number.unwrap_or(0), checkpoint.size);
         match self.rollbacks.last_mut().filter(|rollback| rollback.accepted.is_none()) {
             Some(open) => {
                 open.size = open.size.max(size);

@@ -280,10 +280,10 @@ impl Replay {
                     self.find(Code::DecisionUnauthorised, entry, what);
                 }
             }
-            EntryKind::HeadLost if entry.head.is_none() => {
+            EntryKind::CheckpointLost if entry.checkpoint.is_none() => {
                 self.change(entry, "recovered without a majority of its nodes".to_owned());
             }
-            EntryKind::HeadLost => {
+            EntryKind::CheckpointLost => {
                 let last = entry.number.and_then(|kept| kept.checked_sub(self.from + 1));
                 let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
                 self.governance.lose(entry, kept_ms.copied());
@@ -310,7 +310,9 @@ impl Replay {
                 let asked = entry.statement.map(|asked| (entry.index, asked.0));
                 self.checks.extend(asked);
             }
-            EntryKind::AuditSigned => self.audited.extend(entry.head.as_ref().map(|h| h.size)),
+            EntryKind::AuditSigned => {
+                self.audited.extend(entry.checkpoint.as_ref().map(|h| h.size))
+            }
             EntryKind::FieldsExpired => self.expire_fields(entry),
             EntryKind::Pruned => self.prune(entry),
             EntryKind::MetadataDisclosed => self.registers.extend(registered(entry)),
@@ -440,15 +442,15 @@ impl Replay {
     }
 
     fn prune(&mut self, entry: &Entry) {
-        let (Some(kept_from), Some(head)) = (entry.number, &entry.head) else {
+        let (Some(kept_from), Some(checkpoint)) = (entry.number, &entry.checkpoint) else {
             return;
         };
-        let known = self.from > 0 || self.audited.contains(&head.size);
-        if kept_from > head.size || !known {
+        let known = self.from > 0 || self.audited.contains(&checkpoint.size);
+        if kept_from > checkpoint.size || !known {
             let what = format!("entries before {kept_from} were pruned without an audit");
             self.find(Code::PrunedUnaudited, entry, what);
         }
-        self.pruned = Some((kept_from, head.clone()));
+        self.pruned = Some((kept_from, checkpoint.clone()));
     }
 
     fn freeze(&mut self, entry: &Entry, fields: &DisclosedFields, on: bool) {

@@ -80,14 +80,14 @@ fn what_is_no_bundle_is_refused() {
 
 fn proof(w: &World, receipt: &ReceiptLine) -> ReceiptProof {
     let note = w.logs[0].checkpoint();
-    let head = Checkpoint::parse(note.text()).unwrap();
+    let checkpoint = Checkpoint::parse(note.text()).unwrap();
     let files = w.files();
-    let mut source = TileSource::new(head.size);
-    for tile in tiles_of(head.size) {
+    let mut source = TileSource::new(checkpoint.size);
+    for tile in tiles_of(checkpoint.size) {
         let ch = CustodianId::new("ch").unwrap();
         source.add(tile, &files.0[&log_file(&ch, &tile.to_string())]).unwrap();
     }
-    ReceiptProof::make(receipt.clone(), &source, (note, head.size)).unwrap()
+    ReceiptProof::make(receipt.clone(), &source, (note, checkpoint.size)).unwrap()
 }
 
 #[test]

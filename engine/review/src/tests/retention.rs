@@ -9,7 +9,7 @@ use quorate_protocol::api::register::{DisclosedMetadata, Disclosure, SignedDiscl
 
 const LATE: u64 = T0 + 12 * DAY;
 
-fn head(log: &Made, size: u64) -> CheckpointRef {
+fn checkpoint_of(log: &Made, size: u64) -> CheckpointRef {
     CheckpointRef { log: custodian(log.name), size, root: LogRoot([1; 32]) }
 }
 
@@ -20,12 +20,12 @@ fn pruned(kept_from: u64) -> World {
     while log.lines.len() < 300 {
         log.put(EntryKind::Expire, LATE, |_| {});
     }
-    let audited = head(log, 300);
+    let audited = checkpoint_of(log, 300);
     log.put(EntryKind::AuditSigned, LATE, |l| {
-        l.entry.head = Some(audited.clone());
+        l.entry.checkpoint = Some(audited.clone());
     });
     log.put(EntryKind::Pruned, LATE, |l| {
-        l.entry.head = Some(audited.clone());
+        l.entry.checkpoint = Some(audited.clone());
         l.entry.number = Some(kept_from);
     });
     log.read(LATE + 1, 7, &[1, 2]);

@@ -110,11 +110,11 @@ fn replaced_officers_are_compared_with_the_logs_of_the_endorsers() {
 
 #[test]
 fn a_rollback_that_a_log_conceals_is_found_in_the_logs_of_its_witnesses() {
-    let head = CheckpointRef { log: custodian("ch"), size: 99, root: LogRoot([1; 32]) };
-    let accept = || Action::AcceptCheckpoint { head: head.clone() };
+    let checkpoint = CheckpointRef { log: custodian("ch"), size: 99, root: LogRoot([1; 32]) };
+    let accept = || Action::AcceptCheckpoint { checkpoint: checkpoint.clone() };
     let mut w = World::honest();
-    w.logs[0].put(EntryKind::HeadLost, LATE, |l| {
-        (l.entry.head, l.entry.number) = (Some(head.clone()), Some(20));
+    w.logs[0].put(EntryKind::CheckpointLost, LATE, |l| {
+        (l.entry.checkpoint, l.entry.number) = (Some(checkpoint.clone()), Some(20));
     });
     w.logs[1].decide(LATE, accept(), &[1, 2]);
     let found = w.audit().findings;

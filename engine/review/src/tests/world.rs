@@ -434,8 +434,8 @@ impl World {
 
     /// Saves the current checkpoints as those of the last audit.
     pub(super) fn audited(&mut self) {
-        let heads = self.logs.iter().map(|l| (l.name, l.checkpoint()));
-        self.former = heads.collect();
+        let checkpoints = self.logs.iter().map(|l| (l.name, l.checkpoint()));
+        self.former = checkpoints.collect();
     }
 
     pub(super) fn files(&self) -> Named {

@@ -47,39 +47,43 @@ pub(super) fn roots(log: &[Leaf]) -> Result<BTreeMap<&str, Vec<String>>, String>
 }
 
 fn judge(test: &TestRecord) -> Judgement {
-    let heads: Vec<CheckpointRecord> = records::read(test, "heads")?;
+    let checkpoints: Vec<CheckpointRecord> = records::read(test, "heads")?;
     let log: Vec<Leaf> = records::read(test, "log")?;
     let logs = roots(&log)?;
     let rollbacks: Vec<RollbackRecord> = records::read_optional(test, "rollbacks")?;
-    let lost = |head: &CheckpointRecord| {
-        let accepted = |r: &RollbackRecord| r.closed_ms.is_some() && r.custodian == head.custodian;
-        rollbacks.iter().any(|r| accepted(r) && head.at_ms <= r.at_ms && head.size > r.kept)
+    let lost = |checkpoint: &CheckpointRecord| {
+        let accepted =
+            |r: &RollbackRecord| r.closed_ms.is_some() && r.custodian == checkpoint.custodian;
+        rollbacks
+            .iter()
+            .any(|r| accepted(r) && checkpoint.at_ms <= r.at_ms && checkpoint.size > r.kept)
     };
     let mut found = Vec::new();
     let mut longest: BTreeMap<(&str, u64), &CheckpointRecord> = BTreeMap::new();
     let mut told = BTreeSet::new();
-    for head in heads.iter().filter(|head| !lost(head)) {
-        let CheckpointRecord { custodian, node, size, at_ms, .. } = head;
+    for checkpoint in checkpoints.iter().filter(|checkpoint| !lost(checkpoint)) {
+        let CheckpointRecord { custodian, node, size, at_ms, .. } = checkpoint;
         let mut add = |what: String| {
             found.push(format!("{custodian} node {node} at {at_ms} ms: {what}").into())
         };
-        let before = longest.entry((custodian, *node)).or_insert(head);
+        let before = longest.entry((custodian, *node)).or_insert(checkpoint);
         if *size < before.size && told.insert((custodian, node)) {
             let (had, then) = (before.size, before.at_ms);
             add(format!("the log has {size} entries, it had {had} at {then} ms"));
         }
         if *size > before.size {
-            *before = head;
+            *before = checkpoint;
         }
         let roots = logs.get(&**custodian);
         let roots = roots.ok_or_else(|| format!("the log of {custodian} was not recorded"))?;
         match usize::try_from(*size).ok().and_then(|size| roots.get(size)) {
-            Some(root) if *root == head.root => {}
+            Some(root) if *root == checkpoint.root => {}
             Some(_) => add(format!("the checkpoint of {size} entries is not of this log")),
             None => add(format!("a checkpoint of {size} entries, the log has {}", roots.len() - 1)),
         }
     }
-    let details = json!({"heads": heads.len(), "entries": log.len(), "findings": found.len()});
+    let details =
+        json!({"heads": checkpoints.len(), "entries": log.len(), "findings": found.len()});
     Ok(CheckResult::from_findings(found, details))
 }
 
@@ -91,7 +95,7 @@ mod tests {
     use quorate_log::leaf_hash;
 
     #[test]
-    fn heads_are_of_one_growing_log() {
+    fn checkpoints_are_of_one_growing_log() {
         let dir = Directory::new("audit-truth");
         let leaves: Vec<Hash> = (0..4_u8).map(|i| leaf_hash(&[i])).collect();
         let log: String = leaves
@@ -103,26 +107,35 @@ mod tests {
             leaves[..size].iter().for_each(|l| range.append(*l, |_, _, _| {}));
             hex::encode(range.root())
         };
-        let head = |node: u64, size: usize, root: String| {
+        let checkpoint = |node: u64, size: usize, root: String| {
             format!(
                 "{{\"custodian\":\"ch\",\"node\":{node},\"size\":{size},\"root\":\"{root}\",\"at_ms\":{size}}}\n"
             )
         };
-        let check = |heads: &[String]| {
-            let test = with_records(&dir, &[("heads", &heads.concat()), ("log", &log)]);
+        let check = |checkpoints: &[String]| {
+            let test = with_records(&dir, &[("heads", &checkpoints.concat()), ("log", &log)]);
             CHECKER.check(&test).verdict
         };
         assert_eq!(
-            check(&[head(1, 2, root(2)), head(2, 1, root(1)), head(1, 4, root(4))]),
+            check(&[
+                checkpoint(1, 2, root(2)),
+                checkpoint(2, 1, root(1)),
+                checkpoint(1, 4, root(4))
+            ]),
             Verdict::True
         );
-        assert_eq!(check(&[head(1, 3, root(3)), head(1, 2, root(2))]), Verdict::False, "shorter");
-        assert_eq!(check(&[head(1, 3, root(2))]), Verdict::False, "another log");
-        assert_eq!(check(&[head(1, 5, root(4))]), Verdict::False, "entries are gone");
+        assert_eq!(
+            check(&[checkpoint(1, 3, root(3)), checkpoint(1, 2, root(2))]),
+            Verdict::False,
+            "shorter"
+        );
+        assert_eq!(check(&[checkpoint(1, 3, root(2))]), Verdict::False, "another log");
+        assert_eq!(check(&[checkpoint(1, 5, root(4))]), Verdict::False, "entries are gone");
         assert_eq!(check(&[]), Verdict::Unknown);
         // Lost entries count as missing, unless the custodian later closed itself because of the loss.
         let gone = |at_ms: u64, closed: &str| {
-            let seen = head(1, 5, root(4)).replace("\"at_ms\":5", &format!("\"at_ms\":{at_ms}"));
+            let seen =
+                checkpoint(1, 5, root(4)).replace("\"at_ms\":5", &format!("\"at_ms\":{at_ms}"));
             let told = format!(
                 "{{\"custodian\":\"ch\",\"kept\":4,\"lost\":1,\"at_ms\":9,\"closed_ms\":{closed}}}"
             );

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Magic number for microseconds, version 2.4, local time zone, accuracy.
-const HEAD: [u32; 4] = [0xa1b2_c3d4, 2 | 4 << 16, 0, 0];
+const HEADER: [u32; 4] = [0xa1b2_c3d4, 2 | 4 << 16, 0, 0];
 /// `LINKTYPE_RAW` of the registry of link types.
 const RAW_IP: u32 = 101;
 /// Limit per port.
@@ -21,9 +21,9 @@ impl Capture {
     /// Returns `None` if the file cannot be written. The run then continues without it.
     pub(super) fn begin(path: &Path) -> Option<Self> {
         let mut to = BufWriter::new(File::create(path).ok()?);
-        let head = HEAD.into_iter().chain([super::MTU as u32 + 100, RAW_IP]);
-        let head: Vec<u8> = head.flat_map(u32::to_le_bytes).collect();
-        to.write_all(&head).ok()?;
+        let header = HEADER.into_iter().chain([super::MTU as u32 + 100, RAW_IP]);
+        let header: Vec<u8> = header.flat_map(u32::to_le_bytes).collect();
+        to.write_all(&header).ok()?;
         Some(Self { to, left: BYTES_MAX })
     }
 
@@ -34,9 +34,9 @@ impl Capture {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default();
         let size = packet.len() as u32;
-        let head = [now.as_secs() as u32, now.subsec_micros(), size, size];
-        let head = head.map(u32::to_le_bytes).concat();
-        let written = self.to.write_all(&head);
+        let header = [now.as_secs() as u32, now.subsec_micros(), size, size];
+        let header = header.map(u32::to_le_bytes).concat();
+        let written = self.to.write_all(&header);
         // Readers tolerate a truncated last packet.
         let written = written.and_then(|()| self.to.write_all(packet));
         self.left = if written.is_ok() { left } else { 0 };

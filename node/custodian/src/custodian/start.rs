@@ -103,7 +103,7 @@ impl Custodian {
             Unlocking { cache, replica, proposer, keys, transfers, rotation }
             default { ceremonies }
         );
-        let publisher = part!(Publisher { signing, replica, trust } default { head, full });
+        let publisher = part!(Publisher { signing, replica, trust } default { newest, full });
         let cosigning = part!(
             Cosigning { options, signing, replica, proposer, trust, publisher }
             with { readers: Semaphore::new(READERS_MAX) }

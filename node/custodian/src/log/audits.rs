@@ -38,10 +38,13 @@ impl AuditRecords {
         self.replica.require_leader()?;
         let read = Note::parse(note.as_bytes()).and_then(|n| Checkpoint::parse(n.text()));
         let size = match read {
-            Ok(head) => head.size,
+            Ok(checkpoint) => checkpoint.size,
             Err(e) => return Ok(Err(e.to_string())),
         };
-        if self.replica.view(quorate_custody::audited)?.is_some_and(|known| known.head.size >= size)
+        if self
+            .replica
+            .view(quorate_custody::audited)?
+            .is_some_and(|known| known.checkpoint.size >= size)
         {
             return Ok(Ok(()));
         }

@@ -173,17 +173,17 @@ impl Cosigning {
                 self.proposer.execute(Command::RecoverAlone { at_s }).await?;
             }
         }
-        let head = self.publisher.publish()?;
+        let published = self.publisher.publish()?;
         let mut others = self.trust.directory.custodians();
-        others.retain(|n| fresh || self.is_due(&n.id, head.checkpoint.size));
-        let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &head))).await;
+        others.retain(|n| fresh || self.is_due(&n.id, published.checkpoint.size));
+        let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &published))).await;
         if fresh {
             self.term.store(term, Ordering::Release);
         }
         let lines: Vec<_> =
             others.iter().zip(asked).filter_map(|(n, line)| Some((n.id.clone(), line?))).collect();
         if !lines.is_empty() {
-            self.keep_cosigned(&head, lines).await?;
+            self.keep_cosigned(&published, lines).await?;
         }
         Ok(!others.is_empty())
     }
@@ -205,14 +205,14 @@ impl Cosigning {
     async fn cosigned_by(
         &self,
         n: &PeerCustodian,
-        head: &SignedCheckpoint,
+        published: &SignedCheckpoint,
     ) -> Option<(SignatureLine, u64)> {
         let mut other = self.others.lock().get(&n.id).cloned().unwrap_or_default();
         let tried = other.failed.as_ref().map_or(0, |f| f.2);
         // After a failure, start with another node: the previous one may be down.
         let (first, mut n) = (tried % n.nodes.len().max(1), n.clone());
         n.nodes.rotate_left(first);
-        let request = self.ask_cosignature(&n, &mut other.leader, other.seen, head);
+        let request = self.ask_cosignature(&n, &mut other.leader, other.seen, published);
         let result = tokio::time::timeout(ROUND_MAX, request).await.unwrap_or_else(|_| {
             other.leader = None;
             Err("it does not answer".into())
@@ -224,8 +224,8 @@ impl Cosigning {
             other.seen = None;
             other.failed = Some((Instant::now(), why, tried + 1));
         } else {
-            other.seen = Some(head.checkpoint.size);
-            other.done = Some((head.checkpoint.size, Instant::now()));
+            other.seen = Some(published.checkpoint.size);
+            other.done = Some((published.checkpoint.size, Instant::now()));
             other.failed = None;
         }
         self.others.lock().insert(n.id, other);
@@ -237,13 +237,13 @@ impl Cosigning {
         n: &PeerCustodian,
         leader: &mut Option<NodeId>,
         seen: Option<u64>,
-        head: &SignedCheckpoint,
+        published: &SignedCheckpoint,
     ) -> TaskResult<(SignatureLine, u64)> {
         let mut old = match seen {
             Some(seen) => seen,
             None => self.compare(n, leader).await?,
         };
-        let size = head.checkpoint.size;
+        let size = published.checkpoint.size;
         // The first reply may only correct the old size, so try twice.
         for _ in 0..2 {
             if old > size {
@@ -251,13 +251,13 @@ impl Cosigning {
             }
             let proof =
                 self.replica.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
-            let asked = Submission { old, proof, note: head.note.clone() };
+            let asked = Submission { old, proof, note: published.note.clone() };
             let asked = to_peer::AddCheckpoint(asked.to_string());
             match self.trust.ask_leader(n, leader, asked).await {
                 Some(Err(WitnessRefusal::OldSize { seen })) if seen != old => {
                     old = seen;
                 }
-                Some(answer) => return verified(n, &head.note, answer),
+                Some(answer) => return verified(n, &published.note, answer),
                 None => return Err("it does not answer".into()),
             }
         }
@@ -283,7 +283,7 @@ impl Cosigning {
         // A witness has many checkpoints of a lost history. Once the officers have accepted that
         // loss, none of them may close this custodian again.
         let is_known = lost.is_some_and(|lost| {
-            lost.heads.contains(&(size, root)) || shown.reopened_ms() < lost.reopened_ms
+            lost.checkpoints.contains(&(size, root)) || shown.reopened_ms() < lost.reopened_ms
         });
         if !is_known {
             let witness = n.id.clone();
@@ -301,20 +301,20 @@ impl Cosigning {
         let public = self.signing.log.public();
         let own = log_vkey(&place.deployment, &place.custodian, public);
         let note = Note::parse(text.as_bytes()).ok()?;
-        let head = Checkpoint::parse(note.text()).ok()?;
+        let checkpoint = Checkpoint::parse(note.text()).ok()?;
         let signed = note.verify(std::slice::from_ref(&own)).ok()?;
-        (!signed.is_empty() && head.origin == own.name().as_str()).then_some(head)
+        (!signed.is_empty() && checkpoint.origin == own.name().as_str()).then_some(checkpoint)
     }
 
     /// Commits new cosignatures, together with earlier ones of the same checkpoint.
     async fn keep_cosigned(
         &self,
-        head: &SignedCheckpoint,
+        published: &SignedCheckpoint,
         lines: Vec<(CustodianId, (SignatureLine, u64))>,
     ) -> TaskResult {
         let known = self.replica.view(quorate_custody::cosigned)?;
-        let (mut note, mut by) = (head.note.clone(), BTreeMap::new());
-        if let Some(known) = known.filter(|k| k.size == head.checkpoint.size)
+        let (mut note, mut by) = (published.note.clone(), BTreeMap::new());
+        if let Some(known) = known.filter(|k| k.size == published.checkpoint.size)
             && let Ok(kept) = Note::parse(known.note.as_bytes())
         {
             let renewed =

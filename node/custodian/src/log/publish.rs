@@ -34,7 +34,7 @@ pub(crate) struct Publisher {
     pub signing: Arc<SigningKeys>,
     pub replica: Arc<Replica>,
     pub trust: Arc<Trust>,
-    pub head: RwLock<Option<Arc<SignedCheckpoint>>>,
+    pub newest: RwLock<Option<Arc<SignedCheckpoint>>>,
     pub full: Mutex<BTreeMap<Tile, Bytes>>,
 }
 
@@ -43,7 +43,7 @@ impl Publisher {
     pub(crate) fn publish(&self) -> Result<Arc<SignedCheckpoint>, KvError> {
         let (log, lost) =
             self.replica.view(|kv| Ok((Log::load(kv)?, quorate_custody::lost(kv)?)))?;
-        let known = self.head.read().clone();
+        let known = self.newest.read().clone();
         if let Some(known) = known.filter(|h| h.checkpoint.size >= log.size()) {
             return Ok(known);
         }
@@ -53,13 +53,13 @@ impl Publisher {
         let mut note = checkpoint.to_note().map_err(|e| KvError(e.to_string()))?;
         let line = note.sign(&name, &self.signing.log);
         note.add(line).map_err(|e| KvError(e.to_string()))?;
-        let head = Arc::new(SignedCheckpoint { checkpoint, note });
-        let mut newest = self.head.write();
+        let published = Arc::new(SignedCheckpoint { checkpoint, note });
+        let mut newest = self.newest.write();
         let size = |h: &Arc<SignedCheckpoint>| h.checkpoint.size;
-        if newest.as_ref().is_none_or(|h| size(h) < size(&head)) {
-            *newest = Some(head.clone());
+        if newest.as_ref().is_none_or(|h| size(h) < size(&published)) {
+            *newest = Some(published.clone());
         }
-        Ok(newest.clone().unwrap_or(head))
+        Ok(newest.clone().unwrap_or(published))
     }
 
     pub(crate) async fn tile_bytes(&self, tile: Tile) -> AuditResult<Bytes> {
@@ -130,7 +130,7 @@ impl Publisher {
         };
         Err(AuditError::Pruned(format!(
             "the entries before {} were pruned, after {} had signed an audit of the first {}; their hashes remain, so proofs are still valid",
-            row.kept_from, row.audit.name, row.audit.head.size
+            row.kept_from, row.audit.name, row.audit.checkpoint.size
         )))
     }
 }

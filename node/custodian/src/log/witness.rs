@@ -44,7 +44,7 @@ impl Witnessing {
             return Err(busy("this custodian lost a part of its log and is closed"));
         }
         let row = self.replica.view(|kv| quorate_custody::witnessed(kv, &log))?;
-        let seen = row.as_ref().map(|row| row.head);
+        let seen = row.as_ref().map(|row| row.checkpoint);
         // This check only saves a commit. `apply` makes the binding decision.
         if let Err(why) = decide_checkpoint(seen.as_ref(), asked.old, &asked.proof, &new) {
             return Ok(Err(why));
@@ -54,13 +54,13 @@ impl Witnessing {
         };
         // A checkpoint that officers accepted has no signed note yet, and auditors need one.
         let signed = row.filter(|row| !row.note.is_empty());
-        if let Some(seen) = signed.map(|row| row.head).filter(fresh) {
+        if let Some(seen) = signed.map(|row| row.checkpoint).filter(fresh) {
             return self.cosignature(&seen, &asked.note);
         }
         let Submission { old, proof, note } = asked;
         let command = Command::Witness(Witness { log, old, proof, note: note.to_string() });
         match self.proposer.submit(command).await?.into_value().effect {
-            Effect::Witnessed(head) => self.cosignature(&head, &note),
+            Effect::Witnessed(checkpoint) => self.cosignature(&checkpoint, &note),
             Effect::NotWitnessed(why) => Ok(Err(why)),
             other => Err(unexpected(other)),
         }
@@ -116,10 +116,10 @@ impl Witnessing {
         Ok((of.id.clone(), asked, new))
     }
 
-    fn cosignature(&self, head: &SeenCheckpoint, note: &Note) -> RequestResult<Cosignature> {
+    fn cosignature(&self, checkpoint: &SeenCheckpoint, note: &Note) -> RequestResult<Cosignature> {
         let place = &self.replica.place;
         let name = witness_name(&place.deployment, &place.custodian);
-        let line = head.cosign(note, &name, &self.signing.witness);
+        let line = checkpoint.cosign(note, &name, &self.signing.witness);
         Ok(Ok(line.ok_or_else(|| invalid("another checkpoint was recorded"))?.to_string()))
     }
 

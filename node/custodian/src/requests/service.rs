@@ -477,12 +477,12 @@ impl HomeService {
         self.replica.consensus.read_index().await?;
         let known = read()?;
         let (number, hash) = known.map_or((0, [0; 32]), |k| (k.number, k.hash));
-        let next = r.head.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
-        let Some(head) = next else {
+        let next = r.tip.filter(|h| number.checked_add(1) == Some(h.number) && h.previous == hash);
+        let Some(tip) = next else {
             return Ok(known);
         };
-        let tip = RegisterTip { home: r.home.clone(), ca: *who.ca(), head };
-        let command = Command::Audits(Audits::Register(tip));
+        let register = RegisterTip { home: r.home.clone(), ca: *who.ca(), tip };
+        let command = Command::Audits(Audits::Register(register));
         match proposer.submit(command).await?.into_value().effect {
             Effect::Refused { reason, .. } => Err(invalid(reason)),
             Effect::OverBudget { .. } => Err(busy("the budget for register entries is exhausted")),

@@ -89,13 +89,13 @@ impl Exchange {
         tip: &ChainTip,
     ) -> Result<Option<(ChatBranch, Vec<Envelope>)>, KvError> {
         let own = |number| self.replica.view(|kv| chat_statement_hash(kv, &chat, number));
-        let head = self.replica.view(|kv| quorate_custody::chat(kv, &chat))?;
-        let (Some(head), false) = (head, own(tip.number)? == Some(tip.hash)) else {
+        let summary = self.replica.view(|kv| quorate_custody::chat(kv, &chat))?;
+        let (Some(summary), false) = (summary, own(tip.number)? == Some(tip.hash)) else {
             return Ok(None);
         };
         let page = |from| self.fetch_page(other, ChainId::Chat(chat), from);
         // Each statement has the hash of the one before, so the common ones are a prefix.
-        let (mut common, mut from) = (0, tip.number.min(head.head.number.saturating_add(1)));
+        let (mut common, mut from) = (0, tip.number.min(summary.tip.number.saturating_add(1)));
         let mut next = from.saturating_sub(1);
         while common < next {
             let Some(theirs) = page(next).await.first().map(Envelope::hash) else {

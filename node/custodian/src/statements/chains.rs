@@ -320,9 +320,9 @@ impl Chains {
         self.replica.metrics.statement(kind.as_str(), code);
     }
 
-    fn sign_tip(&self, chain: ChainId, head: (u64, [u8; 32]), entry: &EntryRef) -> SignedTip {
+    fn sign_tip(&self, chain: ChainId, tip: (u64, [u8; 32]), entry: &EntryRef) -> SignedTip {
         let (place, key) = (&self.replica.place, &self.signing.log);
-        SignedTip::sign(&place.deployment, place.custodian.clone(), chain, head, entry, key)
+        SignedTip::sign(&place.deployment, place.custodian.clone(), chain, tip, entry, key)
     }
 
     fn sign_stored_tip(&self, tip: &ChainTip) -> SignedTip {
@@ -369,7 +369,7 @@ impl Chains {
                 return Ok(None);
             };
             Ok(Some(ChainReply {
-                head: self.sign_stored_tip(&tip),
+                tip: self.sign_stored_tip(&tip),
                 state: Box::new(AccountState::clone(&history)),
                 statements: quorate_custody::account_branch(kv, &history, r.from)?,
             }))
@@ -440,8 +440,8 @@ impl Registry {
             .chains
             .submit_statement(&self.proposer, Kind::Account, by_client(), statement)
             .await?;
-        let head = answer.map_err(registry_error)?;
-        Ok(AccountTip { account: account.to_string(), tip: (&head).into() })
+        let tip = answer.map_err(registry_error)?;
+        Ok(AccountTip { account: account.to_string(), tip: (&tip).into() })
     }
 
     pub(crate) async fn account_for(

@@ -158,8 +158,8 @@ impl Exchange {
         let (asked, freezes) = tokio::join!(asked, self.freezes.poll_freezes(&others));
         let mut result = freezes.map_err(|e| format!("cannot update the inherited freezes: {e}"));
         for (other, reported) in polled.iter().zip(asked) {
-            for head in reported {
-                tips.entry(head.chain).or_default().insert(other.id.clone(), head);
+            for tip in reported {
+                tips.entry(tip.chain).or_default().insert(other.id.clone(), tip);
             }
         }
         let mut open = self.open();
@@ -301,9 +301,9 @@ impl Exchange {
         let last = statements.last()?;
         let number = position_of(Kind::of(&chain), last).ok()?.number;
         let hash = quorate_core::types::StatementHash(last.hash());
-        let head =
+        let tip =
             ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false, digest: hash.0 };
-        Some((other.id.clone(), head))
+        Some((other.id.clone(), tip))
     }
 
     pub(super) async fn fetch_statements(
@@ -343,12 +343,12 @@ impl Exchange {
         let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();
         by_length.sort_by_key(|(_, h)| std::cmp::Reverse(h.number));
         let mut current = true;
-        for (id, head) in by_length {
+        for (id, tip) in by_length {
             let Some(other) = others.iter().find(|n| n.id == *id) else { continue };
             let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
             let have = own.map(|h| h.number);
-            if have.is_none_or(|n| n < head.number) {
-                let same = |tip: &ChainTip| (tip.number, tip.hash) == (head.number, head.hash);
+            if have.is_none_or(|n| n < tip.number) {
+                let same = |t: &ChainTip| (t.number, t.hash) == (tip.number, tip.hash);
                 let is_vouched = self.blocking_set(reported, others, same)?.is_some();
                 if is_vouched {
                     self.chains.set_behind(chain, true);
@@ -363,8 +363,7 @@ impl Exchange {
                     }
                     Ok(statements) => {
                         // A long chain takes several rounds.
-                        current &=
-                            !is_vouched || statements.iter().any(|s| s.hash() == head.hash.0);
+                        current &= !is_vouched || statements.iter().any(|s| s.hash() == tip.hash.0);
                         let statements = self.with_origins(statements, other, reported, others)?;
                         current &= self.propose_all(&chain, statements).await;
                     }
@@ -377,10 +376,10 @@ impl Exchange {
                         tracing::warn!(custodian = %id, "peer sent statements of another chain");
                     }
                 }
-            } else if self.contradicts(&chain, head)? {
-                let shown = self.fetch_statements(other, chain, head.number).await;
+            } else if self.contradicts(&chain, tip)? {
+                let shown = self.fetch_statements(other, chain, tip.number).await;
                 current &= self
-                    .propose_conflict(&chain, (head.number, shown), other, reported, others)
+                    .propose_conflict(&chain, (tip.number, shown), other, reported, others)
                     .await?;
             }
         }
@@ -409,9 +408,9 @@ impl Exchange {
     }
 
     /// Returns whether the local statement with the tip's number differs from the tip.
-    fn contradicts(&self, chain: &ChainId, head: &ChainTip) -> Result<bool, KvError> {
-        let here = self.replica.view(|kv| quorate_custody::statements(kv, chain, head.number))?;
-        Ok(here.first().is_some_and(|s| s.hash() != head.hash.0))
+    fn contradicts(&self, chain: &ChainId, tip: &ChainTip) -> Result<bool, KvError> {
+        let here = self.replica.view(|kv| quorate_custody::statements(kv, chain, tip.number))?;
+        Ok(here.first().is_some_and(|s| s.hash() != tip.hash.0))
     }
 
     /// Returns whether the signer's account is behind here, which could explain a refusal.
@@ -532,16 +531,16 @@ fn is_ahead(chain: ChainId, tip: &ChainTip, own: Option<ChainTip>) -> bool {
     }
 }
 
-/// Returns the longest prefix of `statements` that continues from `head`.
+/// Returns the longest prefix of `statements` that continues from `tip`.
 ///
-/// If the first statement does not fit, the error holds it when it conflicts with `head`, and is
+/// If the first statement does not fit, the error holds it when it conflicts with `tip`, and is
 /// `None` when it has the wrong chain or number.
 pub(super) fn linked(
     chain: &ChainId,
-    head: Option<(u64, [u8; 32])>,
+    tip: Option<(u64, [u8; 32])>,
     statements: Vec<Envelope>,
 ) -> Result<Vec<Envelope>, Option<Envelope>> {
-    let (mut number, mut hash) = head.map_or((0, None), |(n, hash)| (n + 1, Some(hash)));
+    let (mut number, mut hash) = tip.map_or((0, None), |(n, hash)| (n + 1, Some(hash)));
     let mut out = Vec::new();
     for statement in statements {
         let place = position_of(Kind::of(chain), &statement);

@@ -87,10 +87,10 @@ impl Site {
         site
     }
 
-    pub(super) fn head(&self, chain: ChainId) -> Option<(u64, bool)> {
+    pub(super) fn tip(&self, chain: ChainId) -> Option<(u64, bool)> {
         let read = |kv: &dyn KvRead| quorate_custody::chain_tip(kv, &chain);
-        let head = consensus::view(&*self.c.replica.consensus, read).unwrap();
-        head.map(|h| (h.number, h.forked))
+        let tip = consensus::view(&*self.c.replica.consensus, read).unwrap();
+        tip.map(|h| (h.number, h.forked))
     }
 
     pub(super) async fn tell(
@@ -142,13 +142,13 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let ch = Site::start(&world, "ch", T0).await;
     let genesis = founded(1);
     let account = account_id(&genesis);
-    let head = ch.c.registry.statement(by("bank"), None, genesis.clone()).await;
-    let head = head.unwrap();
-    assert_eq!((head.tip.number, head.account), (0, account.to_string()));
-    assert_eq!(head.tip.hash, hex::encode(genesis.hash()));
+    let tip = ch.c.registry.statement(by("bank"), None, genesis.clone()).await;
+    let tip = tip.unwrap();
+    assert_eq!((tip.tip.number, tip.account), (0, account.to_string()));
+    assert_eq!(tip.tip.hash, hex::encode(genesis.hash()));
     // A retry changes nothing and also succeeds.
     let again = ch.c.registry.statement(by("bank"), None, genesis.clone()).await;
-    assert_eq!(again.unwrap().tip.entry, head.tip.entry);
+    assert_eq!(again.unwrap().tip.entry, tip.tip.entry);
 
     let shown = ch.c.registry.account(by("bank"), account).await.unwrap();
     assert_eq!(shown.devices[0].id, device_id(&public(1)).to_string(), "{shown:?}");
@@ -182,11 +182,11 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     assert_eq!(code(told), "through_home");
     assert_eq!(ch.bench.log_size(), before);
     // Control: with the device's signature it is accepted through the home.
-    let head = ch.tell("account", &elsewhere).await.unwrap();
+    let tip = ch.tell("account", &elsewhere).await.unwrap();
     let chain = ChainId::Account(account);
     let verified =
-        head.verify(&place().deployment, &place().custodian, &chain, &signing().log.public());
-    assert_eq!((verified, head.number), (Ok(()), 1));
+        tip.verify(&place().deployment, &place().custodian, &chain, &signing().log.public());
+    assert_eq!((verified, tip.number), (Ok(()), 1));
     let behind = of_account(&genesis, &elsewhere, 3, AccountChange::Veto, &[1]);
     let told = ch.tell("account", &behind).await.unwrap_err();
     assert_eq!((told.code.to_string().as_str(), told.have), ("behind", Some(1)));
@@ -247,7 +247,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     // The first round of a new custodian runs before its officers have approved any peer.
     ch.bench.until(|| ch.c.trust.approved_peers().len() == 2).await;
     ch.c.exchange.exchange_round().await.unwrap();
-    assert_eq!(ch.head(ChainId::Chat(chat)), None);
+    assert_eq!(ch.tip(ChainId::Chat(chat)), None);
     assert_eq!(ch.c.why_behind([chat], None), None);
     let release = ReleaseRequest {
         keys: vec![KeyRef { chat, key_id: key(1) }],
@@ -264,7 +264,7 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
 
     world.cut.write().unwrap().clear();
     ch.c.exchange.exchange_round().await.unwrap();
-    assert_eq!(ch.head(ChainId::Chat(chat)), Some((1, false)));
+    assert_eq!(ch.tip(ChainId::Chat(chat)), Some((1, false)));
     assert_eq!(ch.c.why_behind([chat], None), None);
     let reply = ask().await;
     assert!(matches!(reply, CustodianReply::Release(_)), "{reply:?}");
@@ -342,14 +342,14 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     assert_eq!(check().await, CustodianReply::Reshare(refused.into()));
     ch.c.exchange.exchange_round().await.unwrap();
     let chain = ChainId::Chat(chat_id(&chat_of(1)));
-    assert_eq!(ch.head(chain), None);
+    assert_eq!(ch.tip(chain), None);
 
     // One peer blocks the old policy, so it vouches for old statements. The other may have more.
     decide(&ch.c, kit::approve_policy(&policy()).moving_from(from.id())).await.unwrap();
     assert!(
         matches!(check().await, CustodianReply::Busy { reason, .. } if reason.contains("fetching"))
     );
-    ch.bench.until(|| ch.head(chain).is_some()).await;
+    ch.bench.until(|| ch.tip(chain).is_some()).await;
     world.cut.write().unwrap().clear();
     ch.bench.until(|| ch.c.exchange.compared_to.borrow().values().all(|end| *end > 0)).await;
     let reply = check().await;
@@ -392,7 +392,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
         disputed.contains(&chain) && ch.c.why_behind([chat], None).is_none()
     };
     ch.bench.until(refused).await;
-    assert_eq!(ch.head(chain), Some((0, false)), "not taken here");
+    assert_eq!(ch.tip(chain), Some((0, false)), "not taken here");
     // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
     for _ in 0..3 {
@@ -404,7 +404,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     // Two of three are a blocking set, so the statement is accepted despite the revocation.
     br.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().clear();
-    ch.bench.until(|| ch.head(chain) == Some((1, false))).await;
+    ch.bench.until(|| ch.tip(chain) == Some((1, false))).await;
     assert_eq!(ch.c.why_behind([chat], None), None);
     assert!(!ch.c.exchange.open().contains(&chain));
 }
@@ -427,7 +427,7 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
     let chat = chat_id(&chat_of(1));
     let chain = ChainId::Chat(chat);
     for site in [&is, &br, &ch] {
-        site.bench.until(|| site.head(chain).is_some_and(|(_, forked)| forked)).await;
+        site.bench.until(|| site.tip(chain).is_some_and(|(_, forked)| forked)).await;
         let member = site.lookup(1, account_id(&founded(1)), chat).await;
         assert_eq!(member.chats, [MemberStanding::Forked]);
         let told = site.tell("chat", &added(2)).await.unwrap_err();
@@ -436,7 +436,7 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
         assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
     }
     // The fork does not affect accounts.
-    assert_eq!(ch.head(ChainId::Account(account_id(&founded(1)))), Some((0, false)));
+    assert_eq!(ch.tip(ChainId::Account(account_id(&founded(1)))), Some((0, false)));
 }
 
 #[tokio::test]
@@ -491,7 +491,7 @@ async fn every_reported_chain_is_compared_although_the_peer_times_out() {
 }
 
 #[tokio::test]
-async fn a_claimed_head_that_nobody_can_show_stops_nothing() {
+async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
     struct Liar;
     impl TrustDirectory for Liar {
         fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
@@ -563,7 +563,7 @@ async fn a_revocation_waits_for_a_reserved_statement_and_for_no_later_one() {
         }
         let (revoked, submitted) = tokio::join!(ch.tell("account", &revocation), async {
             // Wait until the revocation is either applied, or waiting and refusing reservations.
-            while ch.head(ChainId::Account(account)) == Some((0, false))
+            while ch.tip(ChainId::Account(account)) == Some((0, false))
                 && (!is_reserved || reserve(statement.clone()).await.is_ok())
             {
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await;

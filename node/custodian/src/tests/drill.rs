@@ -49,7 +49,7 @@ async fn a_drill_changes_nothing_at_a_custodian() {
         R::ChatStatement(signed.clone()),
         R::AccountStatement(signed),
         R::KeepDeletions(vec![statement.clone()]),
-        R::Disclosure(DisclosureRequest { home: home.clone(), deployment, head: None }),
+        R::Disclosure(DisclosureRequest { home: home.clone(), deployment, tip: None }),
         R::Lookup(LookupRequest {
             home: home.clone(),
             deployment,

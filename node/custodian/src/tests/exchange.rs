@@ -119,7 +119,7 @@ impl Scene {
 
     /// Returns the number of the chat's tip, and whether the chat is marked as forked.
     fn tip(&self) -> (u64, bool) {
-        self.ch.head(ChainId::Chat(chat())).unwrap()
+        self.ch.tip(ChainId::Chat(chat())).unwrap()
     }
 
     fn is_behind(&self) -> bool {
@@ -183,7 +183,7 @@ async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_th
         rounds.changed().await.unwrap();
     }
     assert_eq!((s.tip(), s.is_behind()), ((2, false), false));
-    assert!(s.ch.head(ChainId::Account(account_id(&account))).is_some());
+    assert!(s.ch.tip(ChainId::Account(account_id(&account))).is_some());
 }
 
 #[tokio::test]

@@ -25,9 +25,9 @@ fn size(site: &Site) -> u64 {
 
 async fn until_cosigned(site: &Site, by: usize) -> Checkpoint {
     for _ in 0..100 {
-        let (head, signed) = served(site).await;
-        if signed == by && head.size == size(site) {
-            return head;
+        let (checkpoint, signed) = served(site).await;
+        if signed == by && checkpoint.size == size(site) {
+            return checkpoint;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -40,8 +40,8 @@ fn made_up(size: u64) -> Note {
     signed(&name, &Checkpoint::new(&name, size, [7; 32]))
 }
 
-fn signed(name: &KeyName, head: &Checkpoint) -> Note {
-    let mut note = head.to_note().unwrap();
+fn signed(name: &KeyName, checkpoint: &Checkpoint) -> Note {
+    let mut note = checkpoint.to_note().unwrap();
     note.add(note.sign(name, &signing().log)).unwrap();
     note
 }
@@ -54,18 +54,18 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     let _br = Site::start(&world, "br", T0).await;
     let first = until_cosigned(&ch, 2).await;
     ch.tell("account", &founded(1)).await.unwrap();
-    let head = until_cosigned(&ch, 2).await;
-    assert!(head.size > first.size);
+    let checkpoint = until_cosigned(&ch, 2).await;
+    assert!(checkpoint.size > first.size);
     // Witnessing must add no log entries, or it would never end.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert_eq!(size(&ch), head.size);
+    assert_eq!(size(&ch), checkpoint.size);
 
     // With ch's own key: another log of the same size, a longer one, and the log as it was.
     let submit = async |old, proof, note| {
         let asked = Submission { old, proof, note }.to_string();
         is.c.witness.add_checkpoint(asked.as_bytes()).await.unwrap()
     };
-    let n = head.size;
+    let n = checkpoint.size;
     let told = submit(n, vec![], made_up(n)).await;
     assert_eq!(told, Err(WitnessRefusal::TwoRoots { size: n }));
     let told = submit(n, vec![[1; 32]], made_up(n + 1)).await;
@@ -79,7 +79,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     let own = log_name(&place().deployment, &custodian_id("is"));
     let told = submit(0, vec![], signed(&own, &Checkpoint::new(&own, 1, [1; 32]))).await;
     assert_eq!(told, Err(WitnessRefusal::UnknownLog));
-    let honest = signed(&name, &head).to_string();
+    let honest = signed(&name, &checkpoint).to_string();
     let signature = honest.split_once("\n\n").unwrap().1;
     let forged = format!("{}\n{signature}", made_up(n).text());
     let forged = Note::parse(forged.as_bytes()).unwrap();
@@ -87,7 +87,7 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     assert_eq!(told, Err(WitnessRefusal::Signature));
 
     // Control: the honest log is accepted when resubmitted and when extended.
-    let again = submit(n, vec![], signed(&name, &head)).await.unwrap();
+    let again = submit(n, vec![], signed(&name, &checkpoint)).await.unwrap();
     let is_name = witness_name(&place().deployment, &custodian_id("is"));
     assert!(again.starts_with(&format!("\u{2014} {is_name} ")), "{again}");
     ch.tell("account", &founded(2)).await.unwrap();
@@ -189,17 +189,17 @@ async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_
     assert!(ch.c.witness.add_checkpoint(asked.as_bytes()).await.is_err());
     assert!(served(&ch).await.0.size > 0 && lost.size > 0);
 
-    let head = |site: &Site| {
+    let checkpoint = |site: &Site| {
         let state = site.bench.shared.state.lock().unwrap();
         let log = Log::load(&state.0).unwrap();
         CheckpointRef { log: custodian_id("ch"), size: log.size(), root: LogRoot(log.root()) }
     };
-    let accepted = decide(&ch.c, Action::AcceptCheckpoint { head: head(&ch) }).await;
+    let accepted = decide(&ch.c, Action::AcceptCheckpoint { checkpoint: checkpoint(&ch) }).await;
     assert!(accepted.unwrap().changed);
     assert_eq!(ch.c.status().unwrap().closed, None);
     // Peers cosign the new history once their own officers have accepted it.
-    let now = head(&ch);
-    let accepted = decide(&is.c, Action::AcceptCheckpoint { head: now.clone() }).await;
+    let now = checkpoint(&ch);
+    let accepted = decide(&is.c, Action::AcceptCheckpoint { checkpoint: now.clone() }).await;
     assert!(accepted.unwrap().changed);
     ch.tell("account", &founded(2)).await.unwrap();
     let by = |site: &Site, name: &str| {
@@ -275,8 +275,8 @@ async fn checkpoints_of_an_accepted_loss_do_not_close_a_custodian_again() {
     };
     assert!(is_closed_by(1_000, None).await);
     let Checkpoint { size, root, .. } = ch.publisher.publish().unwrap().checkpoint;
-    let head = CheckpointRef { log: custodian_id("ch"), size, root: LogRoot(root) };
-    assert!(decide(&ch, Action::AcceptCheckpoint { head }).await.unwrap().changed);
+    let checkpoint = CheckpointRef { log: custodian_id("ch"), size, root: LogRoot(root) };
+    assert!(decide(&ch, Action::AcceptCheckpoint { checkpoint }).await.unwrap().changed);
     assert!(!is_closed_by(1_001, None).await);
     // Control: a second rollback loses checkpoints that were signed after the reopening.
     let reopened_ms = ch.publisher.publish().unwrap().checkpoint.reopened_ms();

@@ -63,7 +63,7 @@ pub async fn writable_key_from(
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
         let row = known.take().map_or_else(|| shard.chat(chat), Ok)?;
-        let deadline = match (what, row.head.ttl_s()) {
+        let deadline = match (what, row.summary.ttl_s()) {
             (Writing::New(_), None) => None,
             _ => shard
                 .view(|kv| what.deadline(kv, &row, cx.clock.wall().max(read::meta(kv)?.time_ms)))?,
@@ -89,14 +89,14 @@ pub async fn writable_key_from(
             None => None,
         };
         // Custodians refuse the new key while they lack the timer's statement, or have refused it.
-        if row.head.timer.is_some_and(|timer| timer.number == row.head.head.number) {
+        if row.summary.timer.is_some_and(|timer| timer.number == row.summary.tip.number) {
             let mut settled = data_keys.chains.get(*chat).lock_owned().await;
             Box::pin(settle(&data_keys.access, chat, &mut settled)).await?;
         }
         let _guard = data_keys.openings.chats.get(*chat).lock_owned().await;
         let again = shard.chat(chat)?;
         let moved = again.open.as_ref().map(|o| o.key_id) != row.open.as_ref().map(|o| o.key_id);
-        if moved || again.head.timer != row.head.timer {
+        if moved || again.summary.timer != row.summary.timer {
             continue;
         }
         if again.intent.is_none() {

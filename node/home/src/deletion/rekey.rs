@@ -249,7 +249,7 @@ impl RekeyJob<'_> {
     fn exemption(&self) -> Result<Option<Envelope>> {
         let chat = &self.old.chat;
         let row = self.shard.view(|kv| read::chat(kv, chat))?;
-        let has_timer = row.is_some_and(|row| row.head.timer.is_some());
+        let has_timer = row.is_some_and(|row| row.summary.timer.is_some());
         let Some(id) = self.pending.causes.last().filter(|_| has_timer) else { return Ok(None) };
         Ok(self.shard.view(|kv| deletion(kv, chat, id))?.map(|row| row.statement))
     }

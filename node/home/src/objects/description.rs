@@ -9,7 +9,7 @@ use crate::objects::damaged;
 use quorate_core::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
 use quorate_core::types::{DeploymentId, KeyId};
 use quorate_home::deletion::list::Ciphertext;
-use quorate_home::objects::{ObjectHead, ObjectRef};
+use quorate_home::objects::{ObjectHeader, ObjectRef};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde::{Deserialize, Serialize};
 
@@ -47,12 +47,12 @@ pub fn binding(deployment: DeploymentId, of: &ObjectRef, key_id: KeyId) -> BlobB
 pub fn unwrap_key(
     cx: &Context,
     of: &ObjectRef,
-    head: &ObjectHead,
+    header: &ObjectHeader,
     lease: &LeasedKey,
 ) -> Result<BlobKey> {
-    let binding = binding(cx.config.deployment, of, head.key_id);
-    let key = cx.record_key(&mut cx.opener(lease), Ciphertext::object(of.blob, head))?;
-    key.unwrap_blob_key(&binding, &head.wrapped_key).map_err(|e| damaged(of, &e))
+    let binding = binding(cx.config.deployment, of, header.key_id);
+    let key = cx.record_key(&mut cx.opener(lease), Ciphertext::object(of.blob, header))?;
+    key.unwrap_blob_key(&binding, &header.wrapped_key).map_err(|e| damaged(of, &e))
 }
 
 /// Obtains the epoch's data key and unwraps an object's key.
@@ -60,9 +60,9 @@ pub async fn fetch_key(
     data_keys: &DataKeys,
     who: &AuthorizedCaller,
     of: &ObjectRef,
-    head: &ObjectHead,
+    header: &ObjectHeader,
     reason: Reason,
 ) -> Result<BlobKey> {
-    let key = KeyRef { chat: of.chat, key_id: head.key_id };
-    unwrap_key(&data_keys.cx, of, head, &data_keys.key(key, head.epoch, reason, who).await?)
+    let key = KeyRef { chat: of.chat, key_id: header.key_id };
+    unwrap_key(&data_keys.cx, of, header, &data_keys.key(key, header.epoch, reason, who).await?)
 }

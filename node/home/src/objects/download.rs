@@ -26,23 +26,23 @@ pub async fn describe(
     of: &ObjectRef,
     row: ObjectRow,
 ) -> Result<Object> {
-    let key = description::fetch_key(data_keys, who, of, &row.head, Reason::Read).await?;
+    let key = description::fetch_key(data_keys, who, of, &row.header, Reason::Read).await?;
     to_api(of, &row, Some(key))
 }
 
 fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Object> {
-    let head = &row.head;
-    let about = key.map(|key| Description::open(&key, of, &head.about));
+    let header = &row.header;
+    let about = key.map(|key| Description::open(&key, of, &header.about));
     let about = about.transpose().map_err(|e| damaged(of, &e))?;
     let opened = about.is_some();
     let about = about.unwrap_or_default();
     Ok(Object {
         id: of.blob.to_string(),
-        length: head.layout.length(),
-        chunk_bytes: head.layout.chunk_bytes(),
-        account: head.account.to_string(),
-        device: head.device.to_string(),
-        epoch: head.epoch,
+        length: header.layout.length(),
+        chunk_bytes: header.layout.chunk_bytes(),
+        account: header.account.to_string(),
+        device: header.device.to_string(),
+        epoch: header.epoch,
         at_ms: row.at_ms,
         opened,
         name: about.name,
@@ -61,16 +61,18 @@ pub async fn list(
     limit: usize,
 ) -> Result<ObjectList> {
     let rows = shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
-    let epochs = rows.iter().map(|(_, row)| (row.head.key_id, row.head.epoch)).collect();
+    let epochs = rows.iter().map(|(_, row)| (row.header.key_id, row.header.epoch)).collect();
     let leases = BTreeMap::from_iter(data_keys.keys(*chat, epochs, who).await);
     let next = rows.last().filter(|_| rows.len() == limit).map(|(blob, _)| blob.to_string());
     let objects = rows.iter().map(|(blob, row)| {
         let of = ObjectRef { chat: *chat, blob: *blob };
-        let lease = leases.get(&row.head.key_id).and_then(|lease| lease.as_ref().ok());
+        let lease = leases.get(&row.header.key_id).and_then(|lease| lease.as_ref().ok());
         to_api(
             &of,
             row,
-            lease.map(|l| description::unwrap_key(&data_keys.cx, &of, &row.head, l)).transpose()?,
+            lease
+                .map(|l| description::unwrap_key(&data_keys.cx, &of, &row.header, l))
+                .transpose()?,
         )
     });
     Ok(ObjectList { objects: objects.collect::<Result<_>>()?, next })
@@ -86,7 +88,8 @@ pub async fn chunk(
     let _permit = objects.permits.acquire().await;
     let found = shard.view(|kv| Ok(shown_object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
     let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
-    let key = description::fetch_key(&objects.data_keys, who, &of, &row.head, Reason::Read).await?;
+    let key =
+        description::fetch_key(&objects.data_keys, who, &of, &row.header, Reason::Read).await?;
     let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;
     let Some(tag) = manifest.tag(index) else {
         return Err(not_found(format!("chunk {index} of object {}", of.blob)));

@@ -57,13 +57,14 @@ impl SealedChunk {
 
     /// Parses a chunk's file, unless it is damaged.
     pub fn from_file(chunk: &ChunkRef, file: &[u8]) -> Option<Self> {
-        let (head, bytes) = file.split_first_chunk()?;
-        Self::verified(chunk, head, bytes.to_vec())
+        let (header, bytes) = file.split_first_chunk()?;
+        Self::verified(chunk, header, bytes.to_vec())
     }
 
-    fn verified(chunk: &ChunkRef, head: &[u8; HEADER_BYTES], bytes: Vec<u8>) -> Option<Self> {
-        let sealed = Self { sealed_ms: sealed_ms(head), bytes };
-        let whole = *head == header(chunk, &sealed) && chunk_tag(&sealed.bytes) == Some(chunk.tag);
+    fn verified(chunk: &ChunkRef, stored: &[u8; HEADER_BYTES], bytes: Vec<u8>) -> Option<Self> {
+        let sealed = Self { sealed_ms: sealed_ms(stored), bytes };
+        let whole =
+            *stored == header(chunk, &sealed) && chunk_tag(&sealed.bytes) == Some(chunk.tag);
         whole.then_some(sealed)
     }
 }
@@ -217,14 +218,14 @@ impl ChunkStore {
     /// Deletes a chunk's file if it was encrypted before `before_ms` or its header is cut off.
     pub fn delete_older(&self, chunk: &ChunkRef, before_ms: WallMs) -> io::Result<bool> {
         let path = self.path(chunk);
-        let mut head = [0; HEADER_BYTES];
-        let read = File::open(&path).and_then(|mut f| f.read_exact(&mut head));
+        let mut header = [0; HEADER_BYTES];
+        let read = File::open(&path).and_then(|mut f| f.read_exact(&mut header));
         match read {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(false),
             Err(e) if e.kind() != ErrorKind::UnexpectedEof => return Err(e),
             _ => {}
         }
-        if sealed_ms(&head) >= before_ms {
+        if sealed_ms(&header) >= before_ms {
             return Ok(false);
         }
         fs::remove_file(&path)?;
@@ -263,9 +264,9 @@ fn entries(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     found.map(|entry| entry.map(|e| (e.file_name().to_string_lossy().into(), e.path()))).collect()
 }
 
-fn hash(head: &[u8], chunk: &ChunkRef, sealed: &[u8]) -> [u8; 32] {
+fn hash(header: &[u8], chunk: &ChunkRef, sealed: &[u8]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(head);
+    hasher.update(header);
     hasher.update(&chunk.of.chat.0).update(&chunk.of.blob.0);
     hasher.update(&chunk.index.to_le_bytes()).update(sealed);
     *hasher.finalize().as_bytes()
@@ -273,19 +274,19 @@ fn hash(head: &[u8], chunk: &ChunkRef, sealed: &[u8]) -> [u8; 32] {
 
 fn header(chunk: &ChunkRef, sealed: &SealedChunk) -> [u8; HEADER_BYTES] {
     let len = u32::try_from(sealed.bytes.len()).expect("a sealed chunk is a few mebibytes at most");
-    let mut head = [0; HEADER_BYTES];
-    head[..8].copy_from_slice(MAGIC);
-    head[8..12].copy_from_slice(&VERSION.to_le_bytes());
-    head[12..16].copy_from_slice(&len.to_le_bytes());
-    head[16..24].copy_from_slice(&sealed.sealed_ms.to_le_bytes());
-    let hash = hash(&head[..HASHED_BYTES], chunk, &sealed.bytes);
-    head[24..].copy_from_slice(&hash);
-    head
+    let mut header = [0; HEADER_BYTES];
+    header[..8].copy_from_slice(MAGIC);
+    header[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    header[12..16].copy_from_slice(&len.to_le_bytes());
+    header[16..24].copy_from_slice(&sealed.sealed_ms.to_le_bytes());
+    let hash = hash(&header[..HASHED_BYTES], chunk, &sealed.bytes);
+    header[24..].copy_from_slice(&hash);
+    header
 }
 
-fn sealed_ms(head: &[u8; HEADER_BYTES]) -> WallMs {
+fn sealed_ms(header: &[u8; HEADER_BYTES]) -> WallMs {
     let mut bytes = [0; 8];
-    bytes.copy_from_slice(&head[16..24]);
+    bytes.copy_from_slice(&header[16..24]);
     WallMs::from_le_bytes(bytes)
 }
 
@@ -300,8 +301,8 @@ fn read(path: &Path, chunk: &ChunkRef) -> io::Result<ChunkFile> {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(ChunkFile::Nothing),
         file => file?,
     };
-    let mut head = [0; HEADER_BYTES];
-    match file.read_exact(&mut head) {
+    let mut header = [0; HEADER_BYTES];
+    match file.read_exact(&mut header) {
         Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Ok(ChunkFile::Damaged),
         read => read?,
     }
@@ -313,7 +314,7 @@ fn read(path: &Path, chunk: &ChunkRef) -> io::Result<ChunkFile> {
     }
     let mut bytes = Vec::with_capacity(len);
     file.read_to_end(&mut bytes)?;
-    Ok(SealedChunk::verified(chunk, &head, bytes).map_or(ChunkFile::Damaged, ChunkFile::Whole))
+    Ok(SealedChunk::verified(chunk, &header, bytes).map_or(ChunkFile::Damaged, ChunkFile::Whole))
 }
 
 #[cfg(test)]

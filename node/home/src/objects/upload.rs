@@ -17,7 +17,7 @@ use quorate_home::deletion::pending::shown_object;
 use quorate_home::deletion::timers::Writing;
 use quorate_home::objects::placement::Placement;
 use quorate_home::objects::{
-    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHead, ObjectRef, UploadReply, UploadRow,
+    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHeader, ObjectRef, UploadReply, UploadRow,
     UploadStep,
 };
 use quorate_home::{Command, read};
@@ -66,9 +66,9 @@ pub async fn begin(
     for _ in 0..ATTEMPTS_MAX {
         let named = shard.view(|kv| read::upload_id(kv, &chat, &device, &idempotency))?;
         if let Some(of) = named.map(|blob| ObjectRef { chat, blob })
-            && let Some(head) = find_head(shard, &of)?
+            && let Some(header) = find_header(shard, &of)?
         {
-            compare(data_keys, &author, &of, &head, (layout, &about)).await?;
+            compare(data_keys, &author, &of, &header, (layout, &about)).await?;
             return Ok((0, show(shard, who, &of)?));
         }
         if shard.view(|kv| read::is_deleted_upload(kv, &chat, &device, &idempotency))? {
@@ -79,7 +79,7 @@ pub async fn begin(
             return Err(no_chat(&chat));
         }
         require_right(shard, &chat, who.account(), ChatAction::Write).await?;
-        if about.seen_ttl_s.is_some() && shard.chat(&chat)?.head.kind.partner().is_none() {
+        if about.seen_ttl_s.is_some() && shard.chat(&chat)?.summary.kind.partner().is_none() {
             return Err(invalid("only objects in a dialogue can expire after being seen"));
         }
         let (key, lease) =
@@ -123,11 +123,11 @@ fn live_upload(shard: &Shard, of: &ObjectRef) -> Result<Option<UploadRow>> {
 }
 
 /// Looks up an id as an object, then as an upload.
-fn find_head(shard: &Shard, of: &ObjectRef) -> Result<Option<ObjectHead>> {
+fn find_header(shard: &Shard, of: &ObjectRef) -> Result<Option<ObjectHeader>> {
     let object = shard.view(|kv| read::object(kv, of))?;
     Ok(match object {
-        Some(object) => Some(object.head),
-        None => live_upload(shard, of)?.map(|upload| upload.head),
+        Some(object) => Some(object.header),
+        None => live_upload(shard, of)?.map(|upload| upload.header),
     })
 }
 
@@ -136,20 +136,20 @@ async fn compare(
     data_keys: &Arc<DataKeys>,
     who: &Author,
     of: &ObjectRef,
-    head: &ObjectHead,
+    header: &ObjectHeader,
     (layout, about): (Layout, &Description),
 ) -> Result<()> {
     let other = || OperationError::Home(HomeError::IdempotencyMismatch);
-    if head.layout.length() != layout.length() {
+    if header.layout.length() != layout.length() {
         return Err(other());
     }
-    let key = KeyRef { chat: of.chat, key_id: head.key_id };
-    match data_keys.key_to_write(key, head.epoch, who).await {
+    let key = KeyRef { chat: of.chat, key_id: header.key_id };
+    match data_keys.key_to_write(key, header.epoch, who).await {
         Ok(lease) => {
             let opened = Description::open(
-                &description::unwrap_key(&data_keys.cx, of, head, &lease)?,
+                &description::unwrap_key(&data_keys.cx, of, header, &lease)?,
                 of,
-                &head.about,
+                &header.about,
             );
             let same = opened.map_err(|e| damaged(of, &e))? == *about;
             same.then_some(()).ok_or_else(other)
@@ -165,12 +165,12 @@ async fn compare(
 pub fn show(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<Upload> {
     let upload = live_upload(shard, of)?;
     let object = shard.view(|kv| read::object(kv, of))?;
-    let (head, expires_ms) = match (object, upload) {
-        (Some(object), _) => (object.head, None),
-        (None, Some(upload)) => (upload.head, Some(upload.expires_ms)),
+    let (header, expires_ms) = match (object, upload) {
+        (Some(object), _) => (object.header, None),
+        (None, Some(upload)) => (upload.header, Some(upload.expires_ms)),
         (None, None) => return Err(no_upload(of)),
     };
-    if head.device != who.device() {
+    if header.device != who.device() {
         return Err(no_upload(of));
     }
     let chunks = shard.view(|kv| read::chunks(kv, of, 0, CHUNKS_MAX))?;
@@ -183,9 +183,9 @@ pub fn show(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<Upl
     }
     Ok(Upload {
         id: of.blob.to_string(),
-        length: head.layout.length(),
-        chunk_bytes: head.layout.chunk_bytes(),
-        chunks: head.layout.chunks(),
+        length: header.layout.length(),
+        chunk_bytes: header.layout.chunk_bytes(),
+        chunks: header.layout.chunks(),
         stored,
         complete: expires_ms.is_none(),
         expires_ms,
@@ -195,10 +195,10 @@ pub fn show(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<Upl
 /// Returns an incomplete upload of the caller's device.
 fn own_upload(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<UploadRow> {
     match live_upload(shard, of)? {
-        Some(row) if row.head.device == who.device() => Ok(row),
+        Some(row) if row.header.device == who.device() => Ok(row),
         Some(_) => Err(no_upload(of)),
         None => match shard.view(|kv| read::object(kv, of))? {
-            Some(object) if object.head.device == who.device() => Err(complete_already(of)),
+            Some(object) if object.header.device == who.device() => Err(complete_already(of)),
             _ => Err(no_upload(of)),
         },
     }
@@ -219,7 +219,7 @@ pub async fn put_chunk(
 ) -> Result<u64> {
     require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
     let row = own_upload(shard, who, &of)?;
-    let layout = row.head.layout;
+    let layout = row.header.layout;
     if layout.chunk_len(index) != Some(plain.len()) {
         let detail = match layout.chunk_len(index) {
             Some(len) => format!("chunk {index} has {len} bytes, {} were sent", plain.len()),
@@ -229,7 +229,7 @@ pub async fn put_chunk(
     }
     let permit = objects.permits.clone().acquire_owned().await.map_err(not_done)?;
     let blob_key =
-        description::fetch_key(&objects.data_keys, who, &of, &row.head, Reason::Write).await?;
+        description::fetch_key(&objects.data_keys, who, &of, &row.header, Reason::Write).await?;
     let sealed = blocking(move || {
         let last = layout.is_last(index);
         blob::seal_chunk(&blob_key, &of.blob, index, last, rand::random(), &plain)
@@ -271,20 +271,20 @@ pub async fn complete(
     let mut at = 0;
     for _ in 0..ATTEMPTS_MAX {
         if let Some(object) = shard.view(|kv| shown_object(kv, of))? {
-            if object.head.device != who.device() {
+            if object.header.device != who.device() {
                 return Err(no_object(of));
             }
             return Ok((at, download::describe(data_keys, who, of, object).await?));
         }
         require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
         let row = own_upload(shard, who, of)?;
-        let chunks = row.head.layout.chunks();
+        let chunks = row.header.layout.chunks();
         if row.stored < chunks {
             let detail = format!("only {} of {chunks} chunks are stored", row.stored);
             return Err(refusal(UploadRefusal::Incomplete, detail));
         }
-        let key = description::fetch_key(data_keys, who, of, &row.head, Reason::Write).await?;
-        let manifest = manifest(shard, of, row.head.layout)?.seal(&key, &of.blob, rand::random());
+        let key = description::fetch_key(data_keys, who, of, &row.header, Reason::Write).await?;
+        let manifest = manifest(shard, of, row.header.layout)?.seal(&key, &of.blob, rand::random());
         let step =
             UploadStep::Complete(CompleteUpload { upload: *of, changes: row.changes, manifest });
         match shard.propose(Command::Upload(step)).await? {
@@ -306,8 +306,8 @@ fn manifest(shard: &Shard, of: &ObjectRef, layout: Layout) -> Result<Manifest> {
 
 /// Ends an upload. Succeeds if it does not exist.
 pub async fn abandon(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<u64> {
-    if let Some(head) = find_head(shard, of)?
-        && head.device != who.device()
+    if let Some(header) = find_header(shard, of)?
+        && header.device != who.device()
     {
         return Err(no_upload(of));
     }

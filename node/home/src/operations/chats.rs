@@ -14,11 +14,11 @@ use quorate_authz::membership::{ChatAction, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
 use quorate_home::command::{ChatStatement, Reply};
-use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_head};
+use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_header};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::{
-    AddChat, Chat, ChatHead, ChatsQuery, GetChat, GetChatHead, ResealProfile,
+    AddChat, Chat, ChatTip, ChatsQuery, GetChat, GetChatTip, ResealProfile,
 };
 use quorate_protocol::operation::Nothing;
 use quorate_protocol::peer::ChainId;
@@ -103,12 +103,12 @@ impl LeaderOperation for ResealProfile {
 
 /// Returns `None` if a restore has lost the profile, or a pending deletion hides it.
 fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
-    let profile = shard.view(|kv| shown_head(kv, chat, 0))?;
+    let profile = shard.view(|kv| shown_header(kv, chat, 0))?;
     Ok(profile.map(|row| row.epoch))
 }
 
-impl LeaderOperation for GetChatHead {
-    type Reply = ChatHead;
+impl LeaderOperation for GetChatTip {
+    type Reply = ChatTip;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -125,10 +125,10 @@ impl LeaderOperation for GetChatHead {
             Ok((read::chat(kv, chat)?, member, invite))
         })?;
         let counts = invite.is_some_and(|i| leader.cx.clock.wall() < i.limits.expires_ms);
-        let row = row.filter(|row| member.is_some() || row.head.public_from.is_some() || counts);
+        let row = row.filter(|row| member.is_some() || row.summary.public_from.is_some() || counts);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
-        let (head, public_from) = (row.head.head, row.head.public_from);
-        Ok((leader.index, ChatHead { number: head.number, hash: head.hash, public_from }))
+        let (tip, public_from) = (row.summary.tip, row.summary.public_from);
+        Ok((leader.index, ChatTip { number: tip.number, hash: tip.hash, public_from }))
     }
 }
 
@@ -221,13 +221,13 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         shard.view(|kv| Ok((deleted_count(kv, row)?, next_due_ms(kv, id)?)))?;
     Ok(Chat {
         id: id.to_string(),
-        kind: row.head.kind.name().into(),
-        public: row.head.public_from.is_some(),
+        kind: row.summary.kind.name().into(),
+        public: row.summary.public_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         deleted,
         pending_until_ms,
-        ttl_s: row.head.ttl_s(),
+        ttl_s: row.summary.ttl_s(),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
@@ -271,10 +271,10 @@ async fn with_profiles(
     leader.access.directory.warm(&leader.cx, who.account(), device, &granted).await;
     let _place = leader.data_keys.large_reads.place(who.account()).await;
     let mut left = LISTED_PROFILES_BYTES_MAX;
-    let mut fits = |id: &ChatId| match leader.shard.view(|kv| read::head(kv, id, 0)) {
-        Ok(Some(head)) if head.bytes <= SMALL_RECORD_BYTES_MAX => true,
-        Ok(Some(head)) if head.bytes <= left.min(LISTED_PROFILE_BYTES_MAX) => {
-            left -= head.bytes;
+    let mut fits = |id: &ChatId| match leader.shard.view(|kv| read::header(kv, id, 0)) {
+        Ok(Some(header)) if header.bytes <= SMALL_RECORD_BYTES_MAX => true,
+        Ok(Some(header)) if header.bytes <= left.min(LISTED_PROFILE_BYTES_MAX) => {
+            left -= header.bytes;
             true
         }
         _ => false,

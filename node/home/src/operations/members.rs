@@ -29,7 +29,7 @@ impl LeaderOperation for ListMembers {
             }
             Ok((read::chat(kv, chat)?, rows))
         })?;
-        let head = row.ok_or_else(|| no_chat(chat))?.head.head;
+        let tip = row.ok_or_else(|| no_chat(chat))?.summary.tip;
         let next = rows.last().filter(|_| rows.len() == limit).map(|(id, ..)| id.to_string());
         let member = |(account, from_epoch, role): (AccountId, _, _)| Member {
             account: account.to_string(),
@@ -43,7 +43,7 @@ impl LeaderOperation for ListMembers {
             from_epoch,
         };
         let members = rows.into_iter().map(member).collect();
-        Ok((leader.index, Members { number: head.number, hash: head.hash, members, next }))
+        Ok((leader.index, Members { number: tip.number, hash: tip.hash, members, next }))
     }
 }
 
@@ -106,7 +106,7 @@ pub async fn reserve_inviter(
 /// Conflicts and acknowledgements reveal the tip.
 pub fn require_visible_tip(leader: &Leader, statement: &ChatStatement) -> Result<()> {
     let (chat, account) = (&statement.chat, statement.account);
-    if leader.shard.chat(chat)?.head.public_from.is_some()
+    if leader.shard.chat(chat)?.summary.public_from.is_some()
         || leader.shard.view(|kv| read::member(kv, chat, &account))?.is_some()
     {
         return Ok(());

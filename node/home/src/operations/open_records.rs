@@ -96,22 +96,22 @@ pub async fn message(
     // The loop repeats only if the message is edited while its key is fetched.
     loop {
         let ids = id..id.saturating_add(1);
-        let head =
-            cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::heads));
-        let (_, head) = head?.pop().ok_or_else(missing)?;
-        let key = KeyRef { chat, key_id: head.key_id };
-        let lease = data_keys.key(key, head.epoch, Reason::Read, who).await?;
-        let is_large = head.bytes > SMALL_READ_BYTES_MAX;
+        let header =
+            cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::headers));
+        let (_, header) = header?.pop().ok_or_else(missing)?;
+        let key = KeyRef { chat, key_id: header.key_id };
+        let lease = data_keys.key(key, header.epoch, Reason::Read, who).await?;
+        let is_large = header.bytes > SMALL_READ_BYTES_MAX;
         let own = cx.clone();
         let work = move || {
             let cx = &own;
             let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
-            let has_same_key = (row.epoch, row.key_id) == (head.epoch, head.key_id);
+            let has_same_key = (row.epoch, row.key_id) == (header.epoch, header.key_id);
             has_same_key.then(|| open(cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
         };
         // Decrypting a small record is cheaper than a thread hop.
-        let opened = match head.bytes < 16 << 10 {
+        let opened = match header.bytes < 16 << 10 {
             true => work()?,
             false => in_turn(data_keys, account, is_large, move |_| work()).await??,
         };
@@ -134,11 +134,12 @@ pub fn prefetch(
     // Best effort: the reader requests any key that is still missing.
     quorate_net::platform::spawn_blocking(move || {
         let cx = &data_keys.cx;
-        let heads = cx.shard(&chat).view(|kv| {
+        let headers = cx.shard(&chat).view(|kv| {
             let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
-            page_for(kv, &chat, &grant.claims().account, ids, limit, read::heads)
+            page_for(kv, &chat, &grant.claims().account, ids, limit, read::headers)
         });
-        let epochs: BTreeSet<_> = heads.iter().flatten().map(|(_, head)| head.epoch).collect();
+        let epochs: BTreeSet<_> =
+            headers.iter().flatten().map(|(_, header)| header.epoch).collect();
         // Custodians would refuse and log each epoch from before the membership.
         let member = cx.shard(&chat).view(|kv| read::member(kv, &chat, &grant.claims().account));
         let first = member.ok().flatten().map_or(0, |member| member.from_epoch);

@@ -75,14 +75,10 @@ impl LeaderOperation for SubmitChatStatement {
             );
         }
         let hash = StatementHash(statement.hash());
-        let visible_head = || {
-            let head = leader.shard.chat(&chat)?.head.head;
+        let visible_tip = || {
+            let tip = leader.shard.chat(&chat)?.summary.tip;
             // An account that has just left must be able to repeat that statement.
-            if hash == head.hash {
-                Ok(head)
-            } else {
-                require_visible_tip(leader, &s).map(|()| head)
-            }
+            if hash == tip.hash { Ok(tip) } else { require_visible_tip(leader, &s).map(|()| tip) }
         };
         let command = |device| {
             let (deployment, statement) = (leader.cx.config.deployment, statement.clone());
@@ -94,16 +90,16 @@ impl LeaderOperation for SubmitChatStatement {
             })
         };
         // A later number is checked after the tip is settled, because that can undo the tip.
-        if s.number <= visible_head()?.number {
+        if s.number <= visible_tip()?.number {
             check_locally(leader, &chat, &command(who.public)).await?;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;
         let mut settled = leader.data_keys.chains.get(chat).lock_owned().await;
-        let head = visible_head()?;
+        let tip = visible_tip()?;
         let mut behind = BTreeSet::new();
         // Only one statement can be undone, so the previous one must be settled first.
-        if s.number > head.number {
+        if s.number > tip.number {
             behind = settle(&leader.access, &chat, &mut settled).await?;
             if leader.cx.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
@@ -115,7 +111,7 @@ impl LeaderOperation for SubmitChatStatement {
         }
         check_locally(leader, &chat, &command(who.public)).await?;
         let signer = reserve_signer(&leader.cx, s.account, s.device, hash, &behind);
-        let inviter = reserve_inviter(leader, &s, hash, head.number, &behind);
+        let inviter = reserve_inviter(leader, &s, hash, tip.number, &behind);
         let (signer, ()) = futures::try_join!(signer, inviter)?;
         // An epoch that is being opened has the expiry of the former timer.
         let no_opening = match s.change {
@@ -132,7 +128,7 @@ impl LeaderOperation for SubmitChatStatement {
             other => return Err(rejected("statement", other)),
         };
         let replies = broadcast(&leader.access, ChainId::Chat(chat), &statement).await;
-        if !repeated || s.number == head.number {
+        if !repeated || s.number == tip.number {
             conclude(
                 &leader.cx,
                 UndoStatement { chat, number: s.number, hash },
@@ -172,16 +168,16 @@ pub async fn settle(
     settled: &mut Option<u64>,
 ) -> Result<BTreeSet<CustodianId>> {
     let cx = &access.cx;
-    let head = cx.shard(chat).chat(chat)?.head.head;
+    let tip = cx.shard(chat).chat(chat)?.summary.tip;
     // The custodians accepted the genesis before this home did.
-    if *settled == Some(head.number) || head.number == 0 {
+    if *settled == Some(tip.number) || tip.number == 0 {
         return Ok(BTreeSet::new());
     }
-    let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, head.number))?;
+    let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, tip.number))?;
     let newest =
         newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
     let replies = broadcast(access, ChainId::Chat(*chat), newest).await;
-    let undo = UndoStatement { chat: *chat, number: head.number, hash: head.hash };
+    let undo = UndoStatement { chat: *chat, number: tip.number, hash: tip.hash };
     conclude(cx, undo, &replies, settled).await?;
     if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
         let (policy, behind) = (cx.current_policy(), replies.lacking());
@@ -384,7 +380,7 @@ where
         if let Some(reply) = reply {
             replies.silent.remove(&custodian);
             match reply {
-                Ok(head) => drop(replies.acks.insert(custodian, head)),
+                Ok(tip) => drop(replies.acks.insert(custodian, tip)),
                 Err(why) => drop(replies.refused.insert(custodian, why)),
             }
         }
@@ -425,13 +421,13 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         };
         silent.remove(&custodian);
         let Some(reply) = reply else { continue };
-        if !verify_tip(cx, &custodian, &chain, &reply.head) {
+        if !verify_tip(cx, &custodian, &chain, &reply.tip) {
             tracing::warn!(%custodian, "invalid signature on the tip of an account chain");
             continue;
         }
         custodians.insert(custodian.to_string(), Account::from(&*reply.state));
-        chains.insert((reply.head.number, reply.head.hash), reply.statements);
-        replies.acks.insert(custodian, reply.head);
+        chains.insert((reply.tip.number, reply.tip.hash), reply.statements);
+        replies.acks.insert(custodian, reply.tip);
         if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.current_policy()) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
@@ -529,7 +525,7 @@ async fn ask(
     wait_ms: u64,
 ) -> Option<StatementReply> {
     match cx.custodians.ask(custodian, request, wait_ms).await {
-        Ok(Ok(head)) if verify_tip(cx, custodian, chain, &head) => Some(Ok(head)),
+        Ok(Ok(tip)) if verify_tip(cx, custodian, chain, &tip) => Some(Ok(tip)),
         Ok(Err(why)) => Some(Err(why)),
         Ok(Ok(_)) => {
             tracing::warn!(%custodian, "invalid acknowledgement of a statement");
@@ -542,7 +538,7 @@ async fn ask(
     }
 }
 
-fn verify_tip(cx: &Context, custodian: &CustodianId, chain: &ChainId, head: &SignedTip) -> bool {
+fn verify_tip(cx: &Context, custodian: &CustodianId, chain: &ChainId, tip: &SignedTip) -> bool {
     let log_key = cx.custodians.log_key(custodian);
-    log_key.is_some_and(|key| head.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
+    log_key.is_some_and(|key| tip.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
 }

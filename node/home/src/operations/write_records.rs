@@ -19,7 +19,7 @@ use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
     WriteMessages, WriteResult,
 };
-use quorate_home::deletion::pending::{shown_head, shown_record};
+use quorate_home::deletion::pending::{shown_header, shown_record};
 use quorate_home::deletion::timers::Writing;
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
@@ -502,12 +502,12 @@ pub async fn edit(
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
             return Ok((0, compare(data_keys, who, &chat, &row, &digested).await?));
         }
-        let author = shard.view(|kv| shown_head(kv, &chat, id))?.map(|row| row.account);
+        let author = shard.view(|kv| shown_header(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());
         require_right(shard, &chat, who.account(), action).await?;
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
         let (row, what) = (shard.chat(&chat)?, Writing::Again(id));
-        let exemption = row.head.timer.map(|_| &former.statement);
+        let exemption = row.summary.timer.map(|_| &former.statement);
         // An edit that will be refused must not open an epoch that is exempt from the timer.
         if exemption.is_some() {
             shard.read_index().await?;
@@ -537,7 +537,7 @@ pub async fn edit(
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         // A deletion does not cover a version that follows it in the raft log.
         let _deletions = data_keys.deleters.chats.get(chat).lock_owned().await;
-        if shard.view(|kv| shown_head(kv, &chat, id))?.is_none() {
+        if shard.view(|kv| shown_header(kv, &chat, id))?.is_none() {
             continue;
         }
         let (index, reply) = shard.propose(command).await?;
@@ -575,7 +575,7 @@ pub async fn reseal_profile(
     let (shard, revision) = (cx.shard(&chat), profile.revision);
     let content = encode_content(&profile.content)?;
     let (row, what) = (shard.chat(&chat)?, Writing::Again(0));
-    let exemption = row.head.timer.and(deletion);
+    let exemption = row.summary.timer.and(deletion);
     let (key, lease) =
         create_epoch::writable_key_from(data_keys, shard, &chat, Some(row), what, admin, exemption)
             .await?;

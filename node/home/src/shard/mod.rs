@@ -227,8 +227,8 @@ impl Shard {
 
 /// Maps a chat to its shard. Shards hold equal, consecutive ranges of ids.
 pub fn shard_of(chat: &ChatId, shards: u32) -> u32 {
-    let head = u32::from(u16::from_be_bytes([chat.0[0], chat.0[1]]));
-    (head * shards.max(1)) >> 16
+    let prefix = u32::from(u16::from_be_bytes([chat.0[0], chat.0[1]]));
+    (prefix * shards.max(1)) >> 16
 }
 
 pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
@@ -248,8 +248,8 @@ mod tests {
         };
         assert_eq!((at(0, 0), at(0x1f, 0xff), at(0x20, 0), at(0xff, 0xff)), (0, 0, 1, 7));
         let mut count = [0; 7];
-        for head in 0..=u16::MAX {
-            let [a, b] = head.to_be_bytes();
+        for prefix in 0..=u16::MAX {
+            let [a, b] = prefix.to_be_bytes();
             let mut id = [0; 32];
             (id[0], id[1]) = (a, b);
             count[shard_of(&ChatId(id), 7) as usize] += 1;

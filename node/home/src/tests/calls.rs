@@ -89,13 +89,13 @@ impl Home {
         let query = MembersQuery { after, limit: PageLimit(limit) };
         self.perform(caller, ListMembers { chat, query }).await
     }
-    pub async fn head(
+    pub async fn tip(
         &self,
         caller: Caller,
         chat: ChatId,
         invite: Option<PublicKey>,
-    ) -> HomeResult<ChatHead> {
-        self.perform(caller, GetChatHead { chat, query: HeadQuery { invite } }).await
+    ) -> HomeResult<ChatTip> {
+        self.perform(caller, GetChatTip { chat, query: TipQuery { invite } }).await
     }
     pub async fn renew_events(
         &self,

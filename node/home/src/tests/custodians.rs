@@ -139,7 +139,7 @@ impl TestCustodian {
     }
     /// Returns the number of the chat's newest statement here.
     pub fn tip(&self, chat: &ChatId) -> Option<u64> {
-        quorate_custody::chat(&self.state().0, chat).unwrap().map(|chat| chat.head.number)
+        quorate_custody::chat(&self.state().0, chat).unwrap().map(|chat| chat.tip.number)
     }
 
     /// Advances the custodian's own clock. Homes are still told the real time.

@@ -15,7 +15,7 @@ use quorate_custody::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
 use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError, HomeResult};
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{ChatHead, StatementAcks};
+use quorate_protocol::api::{ChatTip, StatementAcks};
 use quorate_protocol::peer::ChainId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,8 +45,8 @@ pub(crate) fn add(who: Person, from_epoch: EpochNo) -> ChatChange {
 pub(crate) fn next(w: &World, by: Person, chat: ChatId, change: ChatChange) -> Envelope {
     let shard = w.home().parts.cx.shard(&chat);
     let row = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap();
-    let head = row.head.head;
-    by.says(chat, head.number + 1, head.hash, change)
+    let tip = row.summary.tip;
+    by.says(chat, tip.number + 1, tip.hash, change)
 }
 
 pub(crate) async fn say(
@@ -308,7 +308,7 @@ async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
     let accepted = next(&w, ANNA, chat, add(BORIS, 0));
     say(&w, ANNA, chat, accepted.clone()).await.unwrap();
     w.net.all().for_each(|c| c.faults().refuses = Some("forked"));
-    let number = async || w.home().head(caller(), chat, None).await.unwrap().value.number;
+    let number = async || w.home().tip(caller(), chat, None).await.unwrap().value.number;
     let _ = say(&w, ANNA, chat, accepted).await;
     assert_eq!(number().await, 1);
     // One new statement waits for the officers, and later ones are refused.
@@ -475,28 +475,28 @@ async fn cut_off_from_custodians_what_they_said_last_holds_for_a_while() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_a_chat_stands_is_told_to_who_may_join_it() {
     let (w, chat) = ready().await;
-    let head = async |who: Person, invite| w.home().head(who.calls(&[]), chat, invite).await;
-    let hidden = |r: HomeResult<ChatHead>| matches!(r, Err(HomeError::NotFound { .. }));
+    let tip = async |who: Person, invite| w.home().tip(who.calls(&[]), chat, invite).await;
+    let hidden = |r: HomeResult<ChatTip>| matches!(r, Err(HomeError::NotFound { .. }));
     let key = PublicKey([7; 32]);
-    assert!(hidden(head(BORIS, None).await));
-    assert!(hidden(head(BORIS, Some(key)).await));
+    assert!(hidden(tip(BORIS, None).await));
+    assert!(hidden(tip(BORIS, Some(key)).await));
     let invite = |expires_ms| Invite { from_epoch: 0, expires_ms, uses: 1 };
     let invited = ChatChange::Invite { key, invite: invite(wall() + 60_000) };
     say(&w, ANNA, chat, next(&w, ANNA, chat, invited)).await.unwrap();
-    let known = head(ANNA, None).await.unwrap().value;
+    let known = tip(ANNA, None).await.unwrap().value;
     assert_eq!(known.number, 1);
-    assert_eq!(head(BORIS, Some(key)).await.unwrap().value, known);
-    assert!(hidden(head(BORIS, None).await));
-    assert!(hidden(head(BORIS, Some(PublicKey([8; 32]))).await));
+    assert_eq!(tip(BORIS, Some(key)).await.unwrap().value, known);
+    assert!(hidden(tip(BORIS, None).await));
+    assert!(hidden(tip(BORIS, Some(PublicKey([8; 32]))).await));
     // Another account joined meanwhile; the invite resolves to the current tip.
     say(&w, ANNA, chat, next(&w, ANNA, chat, add(Person(3), 0))).await.unwrap();
-    assert_eq!(head(BORIS, Some(key)).await.unwrap().value.number, 2);
+    assert_eq!(tip(BORIS, Some(key)).await.unwrap().value.number, 2);
     let revoked = ChatChange::RevokeInvite { key };
     say(&w, ANNA, chat, next(&w, ANNA, chat, revoked)).await.unwrap();
-    assert!(hidden(head(BORIS, Some(key)).await));
+    assert!(hidden(tip(BORIS, Some(key)).await));
     let open = ChatChange::SetPublic { public: true };
     say(&w, ANNA, chat, next(&w, ANNA, chat, open)).await.unwrap();
-    assert_eq!(head(BORIS, None).await.unwrap().value.number, 4);
+    assert_eq!(tip(BORIS, None).await.unwrap().value.number, 4);
 }
 
 /// A cold read runs the access check and the key request concurrently.

@@ -105,7 +105,7 @@ async fn it_appends_and_custodians_release_nothing_for_it() {
         home.chat(service.clone(), chat, true).await.map(drop),
         home.list_chats(service.clone(), None, 9, true).await.map(drop),
         home.members(service.clone(), chat, None, 9).await.map(drop),
-        home.head(service.clone(), chat, None).await.map(drop),
+        home.tip(service.clone(), chat, None).await.map(drop),
         home.edit(service.clone(), chat, 2, 0, edit).await.map(drop),
         home.create_chat(service.clone(), ANNA.founds("b")).await.map(drop),
         home.open_session(service.clone()).await.map(drop),

@@ -6,7 +6,7 @@ use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{ChatId, Outcome};
 use quorate_protocol::api::{
-    AccountChain, Chat, ChatHead, ChatList, Deletion, DeletionLevel, Members, Message, Page,
+    AccountChain, Chat, ChatList, ChatTip, Deletion, DeletionLevel, Members, Message, Page,
     QuorumProblem, StatementAcks, Status, Written,
 };
 
@@ -223,9 +223,9 @@ async fn members_are_paged_and_statements_passed_on() {
     for (query, hash) in [(String::new(), "01".repeat(32)), (format!("?invite={key}"), key.clone())]
     {
         let path = format!("{base}/head{query}");
-        let head: ChatHead =
+        let tip: ChatTip =
             serde_json::from_slice(&bench.call("GET", &path, "").await.body).unwrap();
-        assert_eq!((head.number, head.hash.to_string()), (7, hash));
+        assert_eq!((tip.number, tip.hash.to_string()), (7, hash));
     }
     for query in ["invite=zz", "key=1"] {
         let reply = bench.call("GET", &format!("{base}/head?{query}"), "").await;

@@ -326,13 +326,13 @@ impl Perform<ListMembers> for FakeHome {
     }
 }
 
-impl Perform<GetChatHead> for FakeHome {
-    async fn perform(&self, caller: Caller, o: GetChatHead) -> HomeResult<ChatHead> {
+impl Perform<GetChatTip> for FakeHome {
+    async fn perform(&self, caller: Caller, o: GetChatTip) -> HomeResult<ChatTip> {
         let (chat, invite) = (o.chat, o.query.invite);
         self.run(caller, move |chats, _| {
             let known = chats.get(&chat);
             known.ok_or_else(|| missing(format!("chat {chat}")))?;
-            Ok(ChatHead {
+            Ok(ChatTip {
                 number: 7,
                 hash: StatementHash(invite.map_or([1; 32], |key| key.0)),
                 public_from: None,
@@ -435,7 +435,7 @@ pub(super) fn plane() -> ClientPlane<FakeHome> {
         .with::<AddChat>()
         .with::<ListChats>()
         .with::<GetChat>()
-        .with::<GetChatHead>()
+        .with::<GetChatTip>()
         .with::<AppendMessages>()
         .with::<ListMessages>()
         .with::<GetMessage>()

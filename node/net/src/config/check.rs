@@ -51,10 +51,10 @@ pub(super) fn format_first(text: &str) -> Result<(), String> {
     struct Format {
         format: Option<toml::Value>,
     }
-    let Ok(head) = toml::from_str::<Format>(text) else {
+    let Ok(header) = toml::from_str::<Format>(text) else {
         return Ok(()); // The full parse gives a better error.
     };
-    match head.format {
+    match header.format {
         None => Err(format!("format: missing; begin the file with `format = {CONFIG_FORMAT}`")),
         Some(toml::Value::Integer(n)) if n == i64::from(CONFIG_FORMAT) => Ok(()),
         Some(other) => Err(format!(

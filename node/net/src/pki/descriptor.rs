@@ -191,12 +191,12 @@ impl Descriptor {
             reason: e.to_string(),
         };
         #[derive(Deserialize)]
-        struct Head {
+        struct Header {
             format: u64,
         }
-        let head: Head = serde_json::from_slice(text).map_err(parse)?;
-        if head.format != u64::from(DESCRIPTOR_FORMAT) {
-            return Err(DescriptorError::Format { path: path.to_owned(), got: head.format });
+        let header: Header = serde_json::from_slice(text).map_err(parse)?;
+        if header.format != u64::from(DESCRIPTOR_FORMAT) {
+            return Err(DescriptorError::Format { path: path.to_owned(), got: header.format });
         }
         serde_json::from_slice::<FileForm>(text).map_err(parse)?.try_into()
     }

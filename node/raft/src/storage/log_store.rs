@@ -5,7 +5,7 @@
 //! position, and a lost purge only leaves extra entries.
 
 use crate::planted;
-use crate::wal::{EntryHead, EntryKind, GroupWal, LogPos, WalError};
+use crate::wal::{EntryHeader, EntryKind, GroupWal, LogPos, WalError};
 use crate::{Command, Entry, LeaderId, LogId, TypeConfig, Vote};
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -38,8 +38,8 @@ pub fn to_pos(id: &LogId) -> LogPos {
     LogPos { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
-fn decode_entry((head, bytes): (EntryHead, Bytes)) -> io::Result<Entry> {
-    let payload = match head.kind {
+fn decode_entry((header, bytes): (EntryHeader, Bytes)) -> io::Result<Entry> {
+    let payload = match header.kind {
         // Commands are stored without further encoding.
         EntryKind::Command => EntryPayload::Normal(Command(bytes.to_vec())),
         EntryKind::Blank => EntryPayload::Blank,
@@ -47,7 +47,7 @@ fn decode_entry((head, bytes): (EntryHead, Bytes)) -> io::Result<Entry> {
             codec::decode("membership entry", PAYLOAD_VERSION, &bytes).map_err(io::Error::other)?,
         ),
     };
-    Ok(openraft::Entry { log_id: to_log_id(head.pos), payload })
+    Ok(openraft::Entry { log_id: to_log_id(header.pos), payload })
 }
 
 fn encode_entry(e: Entry) -> io::Result<(LogPos, EntryKind, Vec<u8>)> {

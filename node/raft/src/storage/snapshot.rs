@@ -22,9 +22,9 @@ pub const EXT: &str = "snap";
 /// Row bytes gathered before a block is written.
 const BLOCK_BYTES: usize = 128 << 10;
 const BLOCK_BYTES_MAX: usize = 64 << 20;
-const HEAD_BYTES_MAX: usize = 1 << 20;
-const HEAD_FIXED_BYTES: usize = 24;
-const HEAD_VERSION: u8 = 1;
+const HEADER_BYTES_MAX: usize = 1 << 20;
+const HEADER_FIXED_BYTES: usize = 24;
+const HEADER_VERSION: u8 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
@@ -55,10 +55,10 @@ pub struct AppliedState {
 
 impl AppliedState {
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(HEAD_VERSION, self)
+        codec::encode(HEADER_VERSION, self)
     }
     pub fn decode(bytes: &[u8]) -> Result<Self, codec::CodecError> {
-        codec::decode("applied position", HEAD_VERSION, bytes)
+        codec::decode("applied position", HEADER_VERSION, bytes)
     }
     pub fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() }
@@ -109,18 +109,18 @@ pub fn write(
     let file = File::create(&path).map_err(io)?;
     let to = BufWriter::with_capacity(BLOCK_BYTES, file);
     let mut out = HashingWriter { to, hash: blake3::Hasher::new(), len: 0 };
-    let head = state.encode();
-    let mut fixed = Vec::with_capacity(HEAD_FIXED_BYTES);
+    let header = state.encode();
+    let mut fixed = Vec::with_capacity(HEADER_FIXED_BYTES);
     fixed.extend_from_slice(&MAGIC);
     fixed.extend_from_slice(&VERSION.to_le_bytes());
     fixed.extend_from_slice(&[0, 0]);
     fixed.extend_from_slice(&group.to_le_bytes());
-    fixed.extend_from_slice(&(head.len() as u32).to_le_bytes());
+    fixed.extend_from_slice(&(header.len() as u32).to_le_bytes());
     let mut crc = crc32fast::Hasher::new();
     crc.update(&fixed);
-    crc.update(&head);
+    crc.update(&header);
     fixed.extend_from_slice(&crc.finalize().to_le_bytes());
-    out.put(&fixed).and_then(|()| out.put(&head)).map_err(io)?;
+    out.put(&fixed).and_then(|()| out.put(&header)).map_err(io)?;
     let (mut block, mut in_block) = (Vec::with_capacity(2 * BLOCK_BYTES), 0u32);
     let rows = walk::<SnapshotError>(view, |k, v| {
         block.extend_from_slice(&(k.len() as u32).to_le_bytes());
@@ -202,7 +202,7 @@ impl Reader {
             rows: 0,
             ended: false,
         };
-        let fixed: [u8; HEAD_FIXED_BYTES] = r.take()?;
+        let fixed: [u8; HEADER_FIXED_BYTES] = r.take()?;
         if fixed[..8] != MAGIC {
             return Err(r.damaged("not a snapshot"));
         }
@@ -213,15 +213,15 @@ impl Reader {
         let word = |at: usize| {
             u32::from_le_bytes([fixed[at], fixed[at + 1], fixed[at + 2], fixed[at + 3]])
         };
-        let head = r.take_vec(word(16) as usize, HEAD_BYTES_MAX)?;
+        let header = r.take_vec(word(16) as usize, HEADER_BYTES_MAX)?;
         let mut crc = crc32fast::Hasher::new();
         crc.update(&fixed[..20]);
-        crc.update(&head);
+        crc.update(&header);
         if crc.finalize() != word(20) {
             return Err(r.damaged("the header does not match its checksum"));
         }
         r.group = word(12);
-        r.state = AppliedState::decode(&head).map_err(|e| r.damaged(&e.to_string()))?;
+        r.state = AppliedState::decode(&header).map_err(|e| r.damaged(&e.to_string()))?;
         Ok(r)
     }
 

@@ -189,7 +189,7 @@ pub enum EntryKind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntryHead {
+pub struct EntryHeader {
     pub pos: LogPos,
     /// What it carries.
     pub kind: EntryKind,
@@ -203,14 +203,14 @@ pub struct EntryHead {
 pub struct EntriesBody {
     bytes: Vec<u8>,
     /// Head and payload offset of every entry added.
-    pub heads: Vec<(EntryHead, usize)>,
+    pub headers: Vec<(EntryHeader, usize)>,
 }
 
 impl EntriesBody {
     pub fn new(prefix: &[u8]) -> Self {
         let mut bytes = prefix.to_vec();
         bytes.extend_from_slice(&0u32.to_le_bytes());
-        Self { bytes, heads: Vec::new() }
+        Self { bytes, headers: Vec::new() }
     }
 
     pub fn push(&mut self, pos: LogPos, kind: EntryKind, payload: &[u8]) {
@@ -222,7 +222,7 @@ impl EntriesBody {
         self.bytes.extend_from_slice(&[kind as u8, 0, 0, 0]);
         self.bytes.extend_from_slice(&len.to_le_bytes());
         self.bytes.extend_from_slice(&crc.to_le_bytes());
-        self.heads.push((EntryHead { pos, kind, len, crc }, self.bytes.len()));
+        self.headers.push((EntryHeader { pos, kind, len, crc }, self.bytes.len()));
         self.bytes.extend_from_slice(payload);
     }
 
@@ -231,19 +231,19 @@ impl EntriesBody {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.headers.is_empty()
     }
 
     /// The body, with the count of entries filled in at `prefix_len`.
-    pub fn finish(mut self, prefix_len: usize) -> (Vec<u8>, Vec<(EntryHead, usize)>) {
-        let count = self.heads.len() as u32;
+    pub fn finish(mut self, prefix_len: usize) -> (Vec<u8>, Vec<(EntryHeader, usize)>) {
+        let count = self.headers.len() as u32;
         self.bytes[prefix_len..prefix_len + 4].copy_from_slice(&count.to_le_bytes());
-        (self.bytes, self.heads)
+        (self.bytes, self.headers)
     }
 }
 
-/// Decodes the entry heads starting at `at`, each with its payload's offset in `body`.
-pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHead, usize)>, CodecError> {
+/// Decodes the entry headers starting at `at`, each with its payload's offset in `body`.
+pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHeader, usize)>, CodecError> {
     let bad = |reason: &str| CodecError::Malformed { what: "wal entries", reason: reason.into() };
     let mut rest = body.get(at..).ok_or_else(|| bad("too short"))?;
     if rest.len() < 4 {
@@ -254,28 +254,28 @@ pub fn decode_entries(body: &[u8], at: usize) -> Result<Vec<(EntryHead, usize)>,
     if count > rest.len() / ENTRY_HEADER_BYTES {
         return Err(bad("count beyond the body"));
     }
-    let mut heads: Vec<(EntryHead, usize)> = Vec::with_capacity(count);
+    let mut headers: Vec<(EntryHeader, usize)> = Vec::with_capacity(count);
     for _ in 0..count {
         if rest.len() < ENTRY_HEADER_BYTES {
             return Err(bad("entry header cut short"));
         }
         let pos = LogPos { term: u64_at(rest, 0), node: u64_at(rest, 8), index: u64_at(rest, 16) };
         let kind = EntryKind::from_repr(rest[24]).ok_or_else(|| bad("unknown entry kind"))?;
-        let head = EntryHead { pos, kind, len: u32_at(rest, 28), crc: u32_at(rest, 32) };
+        let header = EntryHeader { pos, kind, len: u32_at(rest, 28), crc: u32_at(rest, 32) };
         rest = &rest[ENTRY_HEADER_BYTES..];
-        if rest.len() < head.len as usize {
+        if rest.len() < header.len as usize {
             return Err(bad("payload cut short"));
         }
-        if heads.last().is_some_and(|(h, _)| h.pos.index.checked_add(1) != Some(pos.index)) {
+        if headers.last().is_some_and(|(h, _)| h.pos.index.checked_add(1) != Some(pos.index)) {
             return Err(bad("entries are not consecutive"));
         }
-        heads.push((head, body.len() - rest.len()));
-        rest = &rest[head.len as usize..];
+        headers.push((header, body.len() - rest.len()));
+        rest = &rest[header.len as usize..];
     }
     if !rest.is_empty() {
         return Err(bad("bytes left over"));
     }
-    Ok(heads)
+    Ok(headers)
 }
 
 /// A group's small state: body of [`Kind::Meta`] and start of [`Kind::Checkpoint`].
@@ -432,9 +432,9 @@ mod tests {
             for (i, p) in payloads.iter().enumerate() {
                 b.push(LogPos { term: 1, node: 2, index: first + i as u64 }, EntryKind::Command, p);
             }
-            let (bytes, heads) = b.finish(3);
+            let (bytes, headers) = b.finish(3);
             let read = decode_entries(&bytes, 3).unwrap();
-            prop_assert_eq!(&read, &heads);
+            prop_assert_eq!(&read, &headers);
             for ((h, at), p) in read.iter().zip(&payloads) {
                 prop_assert_eq!(&bytes[*at..at + h.len as usize], &p[..]);
             }

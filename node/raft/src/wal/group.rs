@@ -3,7 +3,7 @@
 //! An operation updates the index and enters the writer's queue under the group's lock. Entries are
 //! therefore readable as soon as `append` returns, and the file has the same order.
 
-use super::format::{EntryHead, LogPos, MetaBody};
+use super::format::{EntryHeader, LogPos, MetaBody};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -16,10 +16,10 @@ pub struct Loc {
     pub offset: u64,
 }
 
-/// One entry: its head, and where its payload is (memory, file, or both).
+/// One entry: its header, and where its payload is (memory, file, or both).
 #[derive(Debug)]
 pub struct Cell {
-    pub head: EntryHead,
+    pub header: EntryHeader,
     place: Mutex<Place>,
 }
 
@@ -32,11 +32,11 @@ pub struct Place {
 }
 
 impl Cell {
-    pub fn pending(head: EntryHead, data: Bytes) -> Arc<Self> {
-        Arc::new(Self { head, place: Mutex::new(Place { loc: None, data: Some(data) }) })
+    pub fn pending(header: EntryHeader, data: Bytes) -> Arc<Self> {
+        Arc::new(Self { header, place: Mutex::new(Place { loc: None, data: Some(data) }) })
     }
-    pub fn on_disk(head: EntryHead, loc: Loc) -> Arc<Self> {
-        Arc::new(Self { head, place: Mutex::new(Place { loc: Some(loc), data: None }) })
+    pub fn on_disk(header: EntryHeader, loc: Loc) -> Arc<Self> {
+        Arc::new(Self { header, place: Mutex::new(Place { loc: Some(loc), data: None }) })
     }
     pub fn place(&self) -> Place {
         self.place.lock().clone()
@@ -123,12 +123,12 @@ impl GroupLog {
     }
 
     fn next_index(&self) -> Option<u64> {
-        self.entries.back().map(|c| c.head.pos.index + 1)
+        self.entries.back().map(|c| c.header.pos.index + 1)
     }
 
     /// Position of the last entry, or of the last purged one.
     pub fn last(&self) -> Option<LogPos> {
-        let last = self.entries.back().map(|c| c.head.pos);
+        let last = self.entries.back().map(|c| c.header.pos);
         last.into_iter().chain(self.purged).max_by_key(|p| p.index)
     }
 
@@ -145,7 +145,7 @@ impl GroupLog {
     /// Adds entries. They must continue the log.
     pub fn push(&mut self, cells: &[Arc<Cell>]) {
         for c in cells {
-            self.live_bytes += u64::from(c.head.len);
+            self.live_bytes += u64::from(c.header.len);
             self.entries.push_back(c.clone());
         }
     }
@@ -154,10 +154,10 @@ impl GroupLog {
     pub fn truncate_after(&mut self, keep: Option<LogPos>) -> bool {
         let mut any = false;
         while let Some(c) = self.entries.back() {
-            if keep.is_some_and(|k| c.head.pos.index <= k.index) {
+            if keep.is_some_and(|k| c.header.pos.index <= k.index) {
                 break;
             }
-            self.live_bytes -= u64::from(c.head.len);
+            self.live_bytes -= u64::from(c.header.len);
             self.entries.pop_back();
             any = true;
         }
@@ -187,10 +187,10 @@ impl GroupLog {
             self.purged = Some(upto);
         }
         while let Some(c) = self.entries.front() {
-            if c.head.pos.index > upto.index {
+            if c.header.pos.index > upto.index {
                 break;
             }
-            self.live_bytes -= u64::from(c.head.len);
+            self.live_bytes -= u64::from(c.header.len);
             self.entries.pop_front();
         }
     }
@@ -198,7 +198,7 @@ impl GroupLog {
     /// Readable entries with `start <= index < end`.
     pub fn range(&self, start: u64, end: u64) -> Vec<Arc<Cell>> {
         let start = self.purged.map_or(start, |p| start.max(p.index + 1));
-        let Some(front) = self.entries.front().map(|c| c.head.pos.index) else {
+        let Some(front) = self.entries.front().map(|c| c.header.pos.index) else {
             return Vec::new();
         };
         let from = usize::try_from(start.saturating_sub(front)).unwrap_or(usize::MAX);
@@ -227,7 +227,7 @@ impl GroupLog {
 
     pub fn replay_entries(&mut self, cells: &[Arc<Cell>]) -> Result<(), LogOrderError> {
         if let Some(first) = cells.first() {
-            self.check_append(first.head.pos.index)?;
+            self.check_append(first.header.pos.index)?;
         }
         self.push(cells);
         Ok(())

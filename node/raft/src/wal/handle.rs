@@ -1,6 +1,6 @@
 //! One group's handle to the log, used by raft's log store.
 
-use super::format::{self, EntriesBody, EntryHead, EntryKind, Kind, LogPos};
+use super::format::{self, EntriesBody, EntryHeader, EntryKind, Kind, LogPos};
 use super::group::{Cell, Floor, GroupLog};
 use super::writer::{GroupSlot, Op, WriteCallback};
 use super::{Fatal, GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
@@ -177,7 +177,7 @@ impl GroupWal {
     /// Payload bytes of the entries after the index `after`.
     pub fn bytes_after(&self, after: u64) -> u64 {
         let g = self.slot.lock();
-        g.on_disk().filter(|c| c.head.pos.index > after).map(|c| u64::from(c.head.len)).sum()
+        g.on_disk().filter(|c| c.header.pos.index > after).map(|c| u64::from(c.header.len)).sum()
     }
 
     /// Counts back from the index `last`, and returns the first entry beyond `bytes_max`.
@@ -187,9 +187,9 @@ impl GroupWal {
             return None;
         }
         let mut bytes = 0;
-        g.on_disk().rev().filter(|c| c.head.pos.index <= last).find_map(|c| {
-            bytes += u64::from(c.head.len);
-            (bytes > bytes_max).then_some(c.head.pos.index)
+        g.on_disk().rev().filter(|c| c.header.pos.index <= last).find_map(|c| {
+            bytes += u64::from(c.header.len);
+            (bytes > bytes_max).then_some(c.header.pos.index)
         })
     }
 
@@ -204,26 +204,26 @@ impl GroupWal {
         start: u64,
         end: u64,
         bytes_max: usize,
-    ) -> Result<Vec<(EntryHead, Bytes)>, WalError> {
+    ) -> Result<Vec<(EntryHeader, Bytes)>, WalError> {
         let cells = self.slot.lock().range(start, end);
         let mut out = Vec::with_capacity(cells.len());
         let mut bytes = 0;
         for c in cells {
-            if !out.is_empty() && bytes + c.head.len as usize > bytes_max {
+            if !out.is_empty() && bytes + c.header.len as usize > bytes_max {
                 break;
             }
-            bytes += c.head.len as usize;
-            out.push((c.head, self.shared().payload(&c)?));
+            bytes += c.header.len as usize;
+            out.push((c.header, self.shared().payload(&c)?));
         }
         Ok(out)
     }
 }
 
 fn entries_op(group: GroupId, body: EntriesBody) -> Op {
-    let (bytes, heads) = body.finish(0);
+    let (bytes, headers) = body.finish(0);
     let crc = crc32fast::hash(&bytes);
     let bytes = Bytes::from(bytes);
-    let cells = heads
+    let cells = headers
         .into_iter()
         .map(|(h, at)| (Cell::pending(h, bytes.slice(at..at + h.len as usize)), at))
         .collect();

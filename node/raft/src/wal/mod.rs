@@ -30,7 +30,7 @@ mod tests;
 
 pub use self::disk::{Disk, DiskFile, RealDisk};
 pub use self::fatal::Fatal;
-pub use self::format::{EntryHead, EntryKind, LogPos};
+pub use self::format::{EntryHeader, EntryKind, LogPos};
 pub use self::group::Floor;
 pub use self::handle::{GroupWal, NewEntry};
 pub use self::recovery::Report;
@@ -319,14 +319,14 @@ impl Shared {
                 gone = Some(path);
                 continue;
             };
-            let mut bytes = vec![0u8; cell.head.len as usize];
+            let mut bytes = vec![0u8; cell.header.len as usize];
             file.read_exact_at(&mut bytes, loc.offset)
                 .map_err(|e| WalError::io("read", &path, e))?;
-            if crc32fast::hash(&bytes) != cell.head.crc {
+            if crc32fast::hash(&bytes) != cell.header.crc {
                 return Err(WalError::Corrupt {
                     file: path,
                     offset: loc.offset,
-                    reason: format!("entry {} does not match its checksum", cell.head.pos),
+                    reason: format!("entry {} does not match its checksum", cell.header.pos),
                 });
             }
             return Ok(Bytes::from(bytes));

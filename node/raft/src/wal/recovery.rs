@@ -321,8 +321,8 @@ fn replay(groups: &mut BTreeMap<GroupId, GroupLog>, r: &Record<'_>) -> Result<()
         Ok(format::decode_entries(r.body, at)
             .map_err(|e| e.to_string())?
             .into_iter()
-            .map(|(head, at)| {
-                Cell::on_disk(head, Loc { segment: r.segment, offset: body_at + at as u64 })
+            .map(|(header, at)| {
+                Cell::on_disk(header, Loc { segment: r.segment, offset: body_at + at as u64 })
             })
             .collect())
     };

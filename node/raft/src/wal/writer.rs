@@ -356,7 +356,7 @@ impl Writer {
 
     fn cache(&mut self, batch: &[Op]) {
         for (cell, _) in batch.iter().flat_map(|op| &op.cells) {
-            let len = cell.head.len as usize;
+            let len = cell.header.len as usize;
             self.cached_bytes += len;
             self.cached.push_back((cell.clone(), len));
         }
@@ -443,11 +443,11 @@ impl Writer {
         };
         let mut body = EntriesBody::new(&prefix);
         for c in &cells {
-            body.push(c.head.pos, c.head.kind, &self.shared.payload(c)?);
+            body.push(c.header.pos, c.header.kind, &self.shared.payload(c)?);
         }
-        let (bytes, heads) = body.finish(prefix.len());
+        let (bytes, headers) = body.finish(prefix.len());
         let crc = crc32fast::hash(&bytes);
-        let cells = cells.into_iter().zip(heads).map(|(c, (_, at))| (c, at)).collect();
+        let cells = cells.into_iter().zip(headers).map(|(c, (_, at))| (c, at)).collect();
         let op = Op {
             group: id,
             kind: Kind::Checkpoint,

@@ -74,10 +74,10 @@ fn an_outsider_reads_hashes_and_no_names() {
     let at = world.d.node(&node("ch", 1)).audit.unwrap();
     let (status, note) = world.wait(ask(at, "/checkpoint"));
     assert_eq!(status, 200);
-    let head = Checkpoint::parse(Note::parse(&note).unwrap().text()).unwrap();
-    assert!(head.size > 3, "{head:?}");
+    let checkpoint = Checkpoint::parse(Note::parse(&note).unwrap().text()).unwrap();
+    assert!(checkpoint.size > 3, "{checkpoint:?}");
     let mut all = note.to_vec();
-    for tile in tiles_of(head.size) {
+    for tile in tiles_of(checkpoint.size) {
         let (status, bytes) = world.wait(ask(at, &format!("/{tile}")));
         assert_eq!((status, bytes.len()), (200, usize::from(tile.width) * 32));
         all.extend(bytes);

@@ -5,7 +5,7 @@ use super::verdicts::{
     BundleFiles, WAIT, assert_private, audited_world, clean, run, select, until, verify_edited,
 };
 use crate::custody::officers::{Officers, refused};
-use crate::failures::old_disks::{head, image, not_ready, put_back};
+use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
 use crate::world::{CUSTODIANS, World, eventually, node};
 use quorate_cli::audit::AuditorKey;
 use quorate_review::{ACKNOWLEDGEMENTS, Finding};
@@ -36,7 +36,7 @@ pub(super) fn lose_a_freeze(world: &mut World, frozen: impl FnOnce(&World)) {
     put_back(world, &ch, &old);
     not_ready(world, &ch, "closed");
     for custodian in CUSTODIANS {
-        let [size, root] = head(world, "ch");
+        let [size, root] = log_checkpoint(world, "ch");
         world.decide(custodian, &["accept-checkpoint", "ch", &size, &root]);
     }
     world.wait_ready();

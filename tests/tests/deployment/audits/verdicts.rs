@@ -5,7 +5,7 @@ use super::forger::Forger;
 use super::possession::edit_store;
 use crate::custody::officers::{Officers, done};
 use crate::custody::rotation::copy;
-use crate::failures::old_disks::{head, image, not_ready, put_back};
+use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
 use crate::world::{CUSTODIANS, Ran, World, eventually, node, topology};
 use quorate_authz::officers::{Action, Officer};
 use quorate_log::{Entry, EntryKind};
@@ -188,7 +188,7 @@ fn a_rollback_and_an_officer_written_into_the_database_are_reported() {
     put_back(&mut world, &ch, &old);
     not_ready(&world, &ch, "closed");
     for custodian in CUSTODIANS {
-        let [size, root] = head(&world, "ch");
+        let [size, root] = log_checkpoint(&world, "ch");
         world.decide(custodian, &["accept-checkpoint", "ch", &size, &root]);
     }
     // A first audit has no earlier copy to compare with.

@@ -251,7 +251,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     .unwrap();
     let ran = world.quorate(&["message", "get", &chat, "1"]);
     assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
-    let [size, root] = crate::failures::old_disks::head(&world, "is");
+    let [size, root] = crate::failures::old_disks::log_checkpoint(&world, "is");
     world.decide("is", &["accept-checkpoint", "is", &size, &root]);
     eventually(WAIT, || reads(&world, &chat)).unwrap();
     // After the current node gets new key holders, they can unlock it and the old root key cannot.

@@ -92,7 +92,7 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
 }
 
 /// Returns the size and root of the newest checkpoint as CLI arguments.
-pub(crate) fn head(world: &World, custodian: &str) -> [String; 2] {
+pub(crate) fn log_checkpoint(world: &World, custodian: &str) -> [String; 2] {
     let shown = world.quorate_ok(&["--json", "log", "checkpoint", custodian]);
     let shown: Value = serde_json::from_str(&shown).unwrap();
     let root = shown["root"].as_str().unwrap();
@@ -114,7 +114,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     world.send(&chat, &["kept".into()]);
     let is = node("is", 1);
     let old = image(&mut world, &is);
-    let then: u64 = head(&world, "is")[0].parse().unwrap();
+    let then: u64 = log_checkpoint(&world, "is")[0].parse().unwrap();
     let lost = world.chat("after the image");
     world.send(&lost, &["lost at is".into()]);
     let seen = eventually(WAIT, || {
@@ -134,7 +134,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
         refused(ran, "unrecognized subcommand");
     }
     let propose = |at: &str, by: &[&str]| {
-        let [size, root] = head(&world, "is");
+        let [size, root] = log_checkpoint(&world, "is");
         let act = ["--reason", "the disk was lost", "accept-checkpoint", "is", &size, &root];
         world.quorate(&[&["officer", "propose", at][..], by, &act].concat())
     };

@@ -4,7 +4,7 @@ use super::mandates::deletion_by;
 use super::taken::{Dealt, Hostile, draw, home, share};
 use crate::audits::audit::{auditor, text, value};
 use crate::custody::officers::Officers;
-use crate::failures::old_disks::{head, image, not_ready, put_back};
+use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
 use anyhow::ensure;
 use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, MandateRefusal};
@@ -272,7 +272,7 @@ fn restore_after_deletion(world: &mut World, chat: &str) {
     put_back(world, &ch, &old);
     not_ready(world, &ch, "closed");
     assert!(attestation(world, chat.parse().unwrap(), key).is_err(), "the share is back");
-    let [size, root] = head(world, "ch");
+    let [size, root] = log_checkpoint(world, "ch");
     world.decide("ch", &["accept-checkpoint", "ch", &size, &root]);
     assert!(attested(world).time_ms > first.time_ms);
 }

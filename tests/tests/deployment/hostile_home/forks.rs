@@ -17,7 +17,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, DeviceId};
 use quorate_custody::REFUSAL_BUDGET;
 use quorate_protocol::api::{
-    GetChatHead, HeadQuery, PostStatement, SubmitAccountStatement, SubmitChatStatement,
+    GetChatTip, PostStatement, SubmitAccountStatement, SubmitChatStatement, TipQuery,
 };
 use quorate_protocol::peer::{ChainReply, ChainRequest, CustodianReply, CustodianRequest};
 use serde_json::Value;
@@ -99,7 +99,7 @@ impl Device {
             for custodian in ["is", "sg"] {
                 let other = self.chain(h, custodian)?.state;
                 ensure!(
-                    (first.head, &first.devices) == (other.head, &other.devices),
+                    (first.tip, &first.devices) == (other.tip, &other.devices),
                     "{first:?} {other:?}"
                 );
             }
@@ -116,7 +116,7 @@ impl Device {
         change: AccountChange,
         keys: &[&SigningKey],
     ) -> Envelope {
-        let (account, tip) = (self.account, self.agreed(h).head);
+        let (account, tip) = (self.account, self.agreed(h).tip);
         let s =
             AccountStatement { account, number: tip.number + 1, previous: tip.hash, at_ms, change };
         Envelope::sign(SIGN_ACCOUNT, &h.deployment, &AccountPayload::Statement(s), keys)
@@ -152,7 +152,7 @@ fn two_devices_that_sign_at_once_do_not_fork_their_account() {
         }
     });
     let state = laptop.agreed(&h);
-    assert_eq!((state.head.number, state.fork), (3, Vec::new()));
+    assert_eq!((state.tip.number, state.fork), (3, Vec::new()));
 
     // The home gives a number to one statement, and to none that a stranger signed.
     let anonymous = Deployment::find(Some(world.dir())).unwrap().client(None).unwrap();
@@ -186,7 +186,7 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
 
     // Its statements are refused and counted, but only some are logged.
     let counted = || world.metric(&node("ch", 1), "quorate_custodian_statements_total");
-    let entry = || laptop.chain(&h, "ch").unwrap().head.entry;
+    let entry = || laptop.chain(&h, "ch").unwrap().tip.entry;
     let (before, attempts) = ((counted(), entry()), 4 * REFUSAL_BUDGET.capacity);
     for _ in 0..attempts {
         assert_eq!(
@@ -272,7 +272,7 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     // The repeated command submits the same statement.
     emil.0.done(&["device", "renew"]);
     let state = emil.0.agreed(&h);
-    assert_eq!((state.head.hash.0, state.fork), (renewal.hash(), Vec::new()));
+    assert_eq!((state.tip.hash.0, state.fork), (renewal.hash(), Vec::new()));
     assert!(!emil.0.run(&["device", "list"]).out.contains("fork"));
 
     // Renewals merge. A revocation wins, also over the device that the thief added meanwhile.
@@ -328,7 +328,7 @@ fn revoking_a_device_while_it_leaves_a_chat_does_not_block_the_chat() {
         let signer = Deployment::find(Some(world.dir())).unwrap().signer(&keystore).unwrap();
         let client = world.client().with_signer(signer.clone());
         let tip =
-            world.wait(client.call(&GetChatHead { chat, query: HeadQuery::default() })).unwrap();
+            world.wait(client.call(&GetChatTip { chat, query: TipQuery::default() })).unwrap();
         let leave = signer.chat_statement(chat, (tip.number, tip.hash), ChatChange::Leave, None);
         let body = PostStatement { statement: (&leave).into() };
         std::thread::scope(|scope| {

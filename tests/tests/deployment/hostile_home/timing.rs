@@ -232,13 +232,13 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
         let genesis = StatementHash(person.genesis.hash());
         let begun = account_statement(&h, &person, (1, genesis), (now_ms(), change), &by);
         h.account_statement("ch", &begun).unwrap();
-        let head = (2, StatementHash(begun.hash()));
+        let tip = (2, StatementHash(begun.hash()));
         let finish = |h: &Hostile<'_>, at_ms| {
             let change = AccountChange::RecoverFinish {
                 public: public(&new),
                 expires_ms: at_ms + 24 * 60 * 60 * 1000,
             };
-            account_statement(h, &person, head, (at_ms, change), &[&new, &h.authority])
+            account_statement(h, &person, tip, (at_ms, change), &[&new, &h.authority])
         };
         let told = h.account_statement("ch", &finish(&h, now_ms())).unwrap_err();
         assert_eq!(told.code.to_string(), "too_early", "{told:?}");

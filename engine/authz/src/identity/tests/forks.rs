@@ -23,7 +23,7 @@ impl World {
     /// Signs changes that follow each other with the phone, without submitting them.
     fn chain(&self, changes: Vec<AccountChange>) -> Vec<Envelope> {
         let (account, at_ms) = (self.state.account, self.now);
-        let Tip { mut number, hash: mut previous, .. } = self.state.head;
+        let Tip { mut number, hash: mut previous, .. } = self.state.tip;
         let sign = |change| {
             number += 1;
             let s = AccountStatement { account, number, previous, at_ms, change };
@@ -209,7 +209,7 @@ fn custodians_agree_on_a_tip_after_each_got_another_restriction() {
             assert!(w.offer(&split[1]).is_err());
             w.source = Source::Peer;
             w.accept(&split[1..]);
-            w.state.head
+            w.state.tip
         });
         assert!(a == b && b == c);
     }
@@ -274,7 +274,7 @@ proptest! {
             w.accept(&accepted[(n + 2) % 3]);
             prop_assert!(revoked.iter().all(|d| w.state.device(d, T0) == DeviceStanding::Revoked));
         }
-        let [a, b, c] = sites.map(|w| (w.state.digest(), w.state.head, w.state.devices.clone(), w.state.fork.clone()));
+        let [a, b, c] = sites.map(|w| (w.state.digest(), w.state.tip, w.state.devices.clone(), w.state.fork.clone()));
         prop_assert!(a == b && b == c);
     }
 }

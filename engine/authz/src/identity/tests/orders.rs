@@ -92,7 +92,7 @@ impl Scenario {
 
     /// Adds a statement that follows the common tip.
     fn branch(self, change: AccountChange, signers: &[u8]) -> Self {
-        let Tip { number, hash, .. } = self.world.state.head;
+        let Tip { number, hash, .. } = self.world.state.tip;
         self.after((number, hash), change, signers)
     }
 

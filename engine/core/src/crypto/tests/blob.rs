@@ -188,7 +188,7 @@ fn limits_hold() {
     assert!(Manifest::new(1, u32::MAX, vec![[0; 16]; 1]).is_err());
     let over = vec![[0; 16]; CHUNKS_MAX + 1];
     assert!(Manifest::new(CHUNKS_MAX as u64 + 1, 1, over).is_err());
-    let huge = vec![0; aead::OVERHEAD + MANIFEST_HEAD_LEN + CHUNKS_MAX * 16 + 1];
+    let huge = vec![0; aead::OVERHEAD + MANIFEST_HEADER_LEN + CHUNKS_MAX * 16 + 1];
     assert_eq!(Manifest::open(&key(1), &BLOB, &huge).unwrap_err(), BlobError::Manifest);
     assert_eq!(chunk_tag(&[0; 39]), None);
 }

@@ -140,7 +140,7 @@ impl Run<'_> {
         if kept.is_none() && tables::FORK.contains(self.kv, chat)? {
             return Ok(forked(draft));
         }
-        let row = tables::CHAT_HEAD.get(self.kv, chat)?;
+        let row = tables::CHAT_SUMMARY.get(self.kv, chat)?;
         let reads = Reads { kv: &*self.kv, chat };
         let ctx = MembershipContext {
             deployment: &deployment,
@@ -152,7 +152,7 @@ impl Run<'_> {
             (Some(_), 0) => return Ok(Effect::Unchanged),
             (None, 0) => membership::genesis(&c.envelope, &ctx)?,
             (None, got) => return Ok(behind(draft, None, got)),
-            (Some(row), _) => membership::advance(&row.head, &c.envelope, &ctx)?,
+            (Some(row), _) => membership::advance(&row.summary, &c.envelope, &ctx)?,
         };
         if let (ChatPayload::Statement(s), Some(row), None) = (&payload, &row, kept) {
             match &next {
@@ -161,7 +161,7 @@ impl Run<'_> {
                         return Ok(draft.refuse_statement(StatementCode::Unvouched, reason));
                     }
                 }
-                Err(_) => self.remember_refusal(&deployment, &row.head.head, (c, s))?,
+                Err(_) => self.remember_refusal(&deployment, &row.summary.tip, (c, s))?,
             }
         }
         let delta = match next {
@@ -182,7 +182,7 @@ impl Run<'_> {
             self.announce(&chain)?;
         }
         self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
-        Ok(Effect::Chained { chain, number, hash: delta.head.head.hash })
+        Ok(Effect::Chained { chain, number, hash: delta.summary.tip.hash })
     }
 
     fn write_membership(
@@ -190,7 +190,7 @@ impl Run<'_> {
         draft: &Draft<'_>,
         delta: &MembershipDelta,
     ) -> Result<(), KvError> {
-        let chat = delta.head.chat;
+        let chat = delta.summary.chat;
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
             match member {
@@ -198,7 +198,7 @@ impl Run<'_> {
                 None => tables::MEMBER.delete(self.kv, (chat, who))?,
             }
             tables::CLOSURES.update(self.kv, &chat, who)?;
-            let times = (delta.head.head.at_ms, draft.time_ms());
+            let times = (delta.summary.tip.at_ms, draft.time_ms());
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }
         for (key, invite) in &delta.invites {
@@ -207,8 +207,8 @@ impl Run<'_> {
                 None => tables::INVITE.delete(self.kv, (chat, key))?,
             }
         }
-        let row = ChatRow { head: delta.head, entry: draft.entry.index };
-        tables::CHAT_HEAD.put(self.kv, chat, &row)
+        let row = ChatRow { summary: delta.summary, entry: draft.entry.index };
+        tables::CHAT_SUMMARY.put(self.kv, chat, &row)
     }
 
     /// Stores the statement for peers and moves its chain to the end of the change list.

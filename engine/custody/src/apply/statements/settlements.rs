@@ -27,7 +27,7 @@ impl Run<'_> {
         draft.entry.change = Some(LoggedName::SettleChat);
         draft.chat(&branch.chat);
         let chat = chains::chat(self.kv, &branch.chat)?;
-        let tip = chat.ok_or_else(|| impossible("the chat is not known here"))?.head.number;
+        let tip = chat.ok_or_else(|| impossible("the chat is not known here"))?.tip.number;
         let (first, last) = (tip.saturating_sub(DISCARDED_MAX) + 1, tip + 1);
         if !(first..=last).contains(&branch.from) {
             return Err(impossible(format!(
@@ -73,16 +73,16 @@ impl Run<'_> {
 
     /// Stores the present values of the rows that `delta` is about to change.
     pub(super) fn save_undo(&mut self, delta: &MembershipDelta) -> Result<(), KvError> {
-        let chat = &delta.head.chat;
-        let Some(head) = chains::chat(self.kv, chat)? else { return Ok(()) };
-        let mut undo = MembershipDelta { head, ..delta.clone() };
+        let chat = &delta.summary.chat;
+        let Some(summary) = chains::chat(self.kv, chat)? else { return Ok(()) };
+        let mut undo = MembershipDelta { summary, ..delta.clone() };
         for (account, member) in &mut undo.members {
             *member = tables::MEMBER.get(self.kv, (chat, *account))?;
         }
         for (key, invite) in &mut undo.invites {
             *invite = tables::INVITE.get(self.kv, (chat, *key))?;
         }
-        tables::CHAT_UNDO.put(self.kv, (chat, delta.head.head.number), &undo)
+        tables::CHAT_UNDO.put(self.kv, (chat, delta.summary.tip.number), &undo)
     }
 
     fn discard_tip(

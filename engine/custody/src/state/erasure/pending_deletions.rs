@@ -54,7 +54,7 @@ pub(crate) fn obstacle(
     }
     let key = PeriodKey { chat: d.chat, statement: mandate.id() };
     let Some(period) = tables::PENDING_PERIOD.get(kv, key)? else {
-        let members = chains::chat(kv, &d.chat)?.map_or(0, |head| head.members);
+        let members = chains::chat(kv, &d.chat)?.map_or(0, |summary| summary.members);
         let departed_ms = tables::DEPARTED.get(kv, d.chat)?;
         let must_wait = d.pending || is_shared(members, departed_ms, now_ms);
         return Ok(must_wait.then_some(KeptReason::Pending { until_ms: None }));

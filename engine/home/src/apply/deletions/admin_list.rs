@@ -10,7 +10,7 @@ use crate::deletion::rows::{DeletionId, EndingKeys};
 use crate::deletion::timers::{Timer, Writing};
 use crate::limits::ADMIN_LIST_MS;
 use crate::read;
-use crate::rows::{EpochRow, KvResult, RecordHead, RecordRow, table};
+use crate::rows::{EpochRow, KvResult, RecordHeader, RecordRow, table};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, MessageId};
 
 /// Admin keys of an epoch that one command retires. A command may end many epochs.
@@ -23,7 +23,7 @@ pub fn keep(
     id: MessageId,
     record: &RecordRow,
 ) -> KvResult<()> {
-    let Some(row) = cx.chat(chat)?.filter(|row| id > 0 && !row.head.kind.has_fixed_members())
+    let Some(row) = cx.chat(chat)?.filter(|row| id > 0 && !row.summary.kind.has_fixed_members())
     else {
         return Ok(());
     };
@@ -37,7 +37,7 @@ pub fn keep(
     table::REMOVED.put(cx.kv, text, &removed)?;
     table::REMOVED_TEXT.put(cx.kv, text, record)?;
     cx.forget_at(until_ms, table::REMOVED_TEXT, text)?;
-    table::UNSEALED.put(cx.kv, unsealed, &RecordHead::from(record))?;
+    table::UNSEALED.put(cx.kv, unsealed, &RecordHeader::from(record))?;
     cx.forget_at(until_ms, table::UNSEALED, unsealed)
 }
 

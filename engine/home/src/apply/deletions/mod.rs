@@ -165,7 +165,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
     });
     let joined = match check_signer(cx, c, &mandate)
-        .and_then(|()| mandate.decide_member(chat.head.kind, member))
+        .and_then(|()| mandate.decide_member(chat.summary.kind, member))
     {
         Err(why) => return Ok(Err(refused(why))),
         Ok(joined) => joined,
@@ -250,7 +250,7 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
         }
         return Ok(());
     }
-    let has_list = cx.chat(&d.chat)?.is_some_and(|chat| !chat.head.kind.has_fixed_members());
+    let has_list = cx.chat(&d.chat)?.is_some_and(|chat| !chat.summary.kind.has_fixed_members());
     for id in &plan.messages {
         let is_listed = has_list && d.what == DeletionScope::Own;
         let text = if is_listed { read::record(cx.kv, &d.chat, *id)? } else { None };

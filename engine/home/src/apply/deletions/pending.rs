@@ -9,7 +9,7 @@ use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
     EVERYTHING, PENDING_MAX, PendingRow, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
-    shown_head, shown_object,
+    shown_header, shown_object,
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
@@ -66,7 +66,7 @@ fn check_limits(cx: &Context<'_>, d: &Deletion) -> KvResult<Option<Reply>> {
     }
     let mut hides_more = d.what.ends_epochs();
     for id in &d.messages {
-        hides_more = hides_more || shown_head(cx.kv, &d.chat, *id)?.is_some();
+        hides_more = hides_more || shown_header(cx.kv, &d.chat, *id)?.is_some();
     }
     for &blob in &d.objects {
         hides_more =
@@ -93,8 +93,8 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
     };
     for id in &d.messages {
         // In a restore, custodians have checked only that the signer may read the named epochs.
-        let head = read::head(cx.kv, &chat, *id)?.filter(|head| d.covers(head.epoch));
-        row.messages.extend(head.map(|_| *id));
+        let header = read::header(cx.kv, &chat, *id)?.filter(|header| d.covers(header.epoch));
+        row.messages.extend(header.map(|_| *id));
     }
     for &blob in &d.objects {
         row.objects.extend(read::object(cx.kv, &ObjectRef { chat, blob })?.map(|_| blob));
@@ -245,7 +245,7 @@ pub(in crate::apply) fn end(
     let lost = retire_lost_epochs(cx, &mandate)?;
     if cx.chat(&chat)?.is_some() {
         for id in row.messages {
-            plan.messages.extend(read::head(cx.kv, &chat, id)?.map(|_| id));
+            plan.messages.extend(read::header(cx.kv, &chat, id)?.map(|_| id));
         }
         for &epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
             if read::epoch(cx.kv, &chat, epoch)?.is_some() {
@@ -280,7 +280,7 @@ pub(super) fn count_deleted(cx: &mut Context<'_>, chat: &ChatId, id: MessageId) 
 
 /// Notes who leaves a chat or stops being an admin. Call it before storing `delta`.
 pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelta) -> KvResult<()> {
-    let chat = &delta.head.chat;
+    let chat = &delta.summary.chat;
     for (account, next) in &delta.members {
         let role = read::member(cx.kv, chat, account)?.map(|member| member.role);
         if role >= Some(Role::Admin) && next.as_ref().map(|member| member.role) < role {

@@ -14,7 +14,7 @@ use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::rules::Owner;
 use crate::rows::table::TABLES;
-use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordHead, table};
+use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordHeader, table};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
@@ -30,13 +30,13 @@ const STEP: usize = 4;
 /// Rows of a closed account that go at once, in each table.
 const ACCOUNT_ROWS_MAX: usize = 16;
 
-/// Removes a record without an event, and returns its head.
+/// Removes a record without an event, and returns its header.
 pub fn remove_message(
     cx: &mut Context<'_>,
     chat: &ChatId,
     id: MessageId,
-) -> KvResult<Option<RecordHead>> {
-    let Some(row) = rows::record_head(cx.kv, chat, id)? else { return Ok(None) };
+) -> KvResult<Option<RecordHeader>> {
+    let Some(row) = rows::record_header(cx.kv, chat, id)? else { return Ok(None) };
     table::RECORD.delete(cx.kv, (chat, id))?;
     if row.bytes > SMALL_RECORD_BYTES_MAX {
         table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
@@ -57,13 +57,13 @@ pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     let Some(row) = table::OBJECT.get(cx.kv, of)? else { return Ok(()) };
     table::OBJECT.delete(cx.kv, of)?;
     table::MANIFEST.delete(cx.kv, of)?;
-    let name = (of.chat, row.head.device, &row.idempotency);
+    let name = (of.chat, row.header.device, &row.idempotency);
     if table::UPLOAD_KEY.get(cx.kv, name)? == Some(of.blob) {
         // Until then, a repeated upload cannot bring the object back.
         cx.forget_at(cx.now.saturating_add(IDEMPOTENCY_MS_MAX), table::UPLOAD_KEY, name)?;
     }
-    objects::discard(cx, of, row.head.epoch)?;
-    cx.count_removal(&of.chat, row.head.epoch, None)
+    objects::discard(cx, of, row.header.epoch)?;
+    cx.count_removal(&of.chat, row.header.epoch, None)
 }
 
 /// Hides messages from one account. Ranges that touch are merged.
@@ -96,7 +96,7 @@ pub fn clear(
     }
     let Some((cleared, deleted_later)) = until else { return Ok(None) };
     hide_until(cx, chat, cleared, deleted_later)?;
-    let profile = rows::record_head(cx.kv, chat, 0)?.map(|row| row.epoch);
+    let profile = rows::record_header(cx.kv, chat, 0)?.map(|row| row.epoch);
     let profile = profile.filter(|epoch| *epoch <= cleared.last_epoch);
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;

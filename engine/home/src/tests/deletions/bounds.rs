@@ -9,7 +9,7 @@ use crate::deletion::status::old_admin_keys;
 use crate::deletion::timers::any_due;
 use crate::limits::{COMMAND_BYTES_MAX, PAGE_BYTES_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::read;
-use crate::rows::{self, KvResult, RecordHead, table};
+use crate::rows::{self, KvResult, RecordHeader, table};
 use crate::tests::fixtures::{account, fake_intent, record, write};
 use proptest::prelude::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -201,15 +201,15 @@ fn timers_end_in_small_steps_and_for_one_chat_alone() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
     #[test]
-    fn heads_describe_the_same_records_as_rows(
+    fn headers_describe_the_same_records_as_rows(
         sizes in prop::collection::vec(prop::sample::select(vec![40, SMALL_RECORD_BYTES_MAX + 1]), 0..12),
         (from, to, limit) in (0..14u64, 0..14u64, 1..14usize),
     ) {
         let mut s = Scene::dialogue();
         fill(&mut s, &sizes);
-        let head = |(id, row): (u64, rows::RecordRow)| (id, RecordHead::from(&row));
+        let header = |(id, row): (u64, rows::RecordRow)| (id, RecordHeader::from(&row));
         let rows = read::records(&s.shard.kv, &s.chat, from..to, limit).unwrap();
-        let expected = Vec::from_iter(rows.into_iter().map(head));
-        prop_assert_eq!(read::heads(&s.shard.kv, &s.chat, from..to, limit).unwrap(), expected);
+        let expected = Vec::from_iter(rows.into_iter().map(header));
+        prop_assert_eq!(read::headers(&s.shard.kv, &s.chat, from..to, limit).unwrap(), expected);
     }
 }

@@ -14,7 +14,7 @@ fn a_chat_of_any_kind_ends_with_its_last_account_unless_anybody_may_join() {
         let mut s = Scene::new(kind);
         s.write(1, "note");
         if public {
-            let (tip, key) = (s.row().head.head, fixtures::public(1));
+            let (tip, key) = (s.row().summary.tip, fixtures::public(1));
             let statement = ChatPayload::Statement(ChatStatement {
                 chat: s.chat,
                 number: 1,

@@ -96,7 +96,7 @@ impl Scene {
     /// Lets account 1 sign a timer that begins with `from_epoch`.
     pub fn sign_timer(&mut self, ttl_s: Option<u32>, from_epoch: EpochNo) -> Reply {
         use quorate_authz::membership::{ChatChange, ChatStatement};
-        let tip = self.row().head.head;
+        let tip = self.row().summary.tip;
         let statement = ChatStatement {
             chat: self.chat,
             number: tip.number + 1,

@@ -34,8 +34,8 @@ fn group() -> Scene {
 pub(super) fn change_members(s: &mut Scene, change: ChatChange) {
     let payload = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
-        number: s.row().head.head.number + 1,
-        previous: s.row().head.head.hash,
+        number: s.row().summary.tip.number + 1,
+        previous: s.row().summary.tip.hash,
         at_ms: s.now,
         account: account(1),
         device: device_id(&public(1)),

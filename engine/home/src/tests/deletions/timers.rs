@@ -37,10 +37,10 @@ fn a_timer_begins_with_the_next_epoch_and_ends_if_its_statement_is_undone() {
         assert!(format!("{reply:?}").contains("must begin with epoch 1"), "{reply:?}");
     }
     s.set_timer(Some(60));
-    assert_eq!((s.row().head.ttl_s(), s.row().next_epoch()), (Some(60), 1));
-    let (chat, tip) = (s.chat, s.row().head.head);
+    assert_eq!((s.row().summary.ttl_s(), s.row().next_epoch()), (Some(60), 1));
+    let (chat, tip) = (s.chat, s.row().summary.tip);
     s.apply(Command::UndoStatement(UndoStatement { chat, number: tip.number, hash: tip.hash }));
-    assert_eq!(s.row().head.timer, None);
+    assert_eq!(s.row().summary.timer, None);
 }
 
 #[test]

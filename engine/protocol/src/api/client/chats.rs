@@ -64,7 +64,8 @@ pub struct ChatList {
 
 /// `GET /v1/chats/{chat}/head?invite=KEY`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ChatHead {
+#[schema(as = ChatHead)]
+pub struct ChatTip {
     /// Number of the chat's last statement at this home.
     pub number: u64,
     /// Its hash, hex: the next statement's `previous`.
@@ -148,7 +149,7 @@ operation! {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct HeadQuery {
+pub struct TipQuery {
     /// Public key of an invitation, 64 hex characters. Not needed for a public chat.
     #[param(value_type = Option<String>)]
     pub invite: Option<PublicKey>,
@@ -156,14 +157,14 @@ pub struct HeadQuery {
 
 operation! {
     /// Get the tip of a chat chain, in order to join the chat.
-    GetChatHead "head" GET "/v1/chats/{chat}/head" {
+    GetChatTip "head" GET "/v1/chats/{chat}/head" {
         /// Chat id, 64 hex characters
         chat: ChatId,
     }
     tag: "members",
-    query: HeadQuery,
+    query: TipQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 ChatHead, "The tip that the next statement must follow",
+    reply: 200 ChatTip, "The tip that the next statement must follow",
 }
 
 operation! {

@@ -159,7 +159,9 @@ pub fn follow_up(
     data_keys.deleters.insert(chat, who);
     let to_replace = data_keys.cx.shard(&chat).view(|kv| {
         let epochs = match d.what {
-            DeletionScope::Clear => Vec::from_iter(read::head(kv, &chat, 0)?.map(|row| row.epoch)),
+            DeletionScope::Clear => {
+                Vec::from_iter(read::header(kv, &chat, 0)?.map(|row| row.epoch))
+            }
             _ => d.epochs.clone(),
         };
         let mut keys = Vec::new();

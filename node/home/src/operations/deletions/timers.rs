@@ -35,7 +35,7 @@ impl LeaderOperation for GetChatTimer {
         let row = leader.shard.chat(&self.chat)?;
         Ok((
             leader.index,
-            ChatTimer { ttl_s: row.head.ttl_s(), next_epoch: row.first_unsplit_epoch() },
+            ChatTimer { ttl_s: row.summary.ttl_s(), next_epoch: row.first_unsplit_epoch() },
         ))
     }
 }

@@ -60,7 +60,7 @@ async fn part(
 ) -> Result<Part> {
     let cx = &objects.cx;
     let (found, open, next) = scan(shard, &scope, &chat, after)?;
-    let under = found.iter().map(|(_, r, _)| r.head.epoch);
+    let under = found.iter().map(|(_, r, _)| r.header.epoch);
     let (opened, withheld) = obtain_keys(cx, scope.id, chat, open, under.collect()).await?;
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
@@ -99,7 +99,7 @@ fn scan(
         let mut next = rows.last().map(|(blob, _)| *blob).filter(|_| full);
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (blob, row) in rows {
-            if !scope.contains(&row.head.device, row.at_ms) {
+            if !scope.contains(&row.header.device, row.at_ms) {
                 continue;
             }
             let of = ObjectRef { chat: *chat, blob };
@@ -129,23 +129,23 @@ fn seal(
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
     let (mut records, mut openers) = (Vec::new(), openers(cx, place.chat, opened));
     for (blob, row, chunks) in found {
-        let head = &row.head;
-        let Some(opener) = openers.get_mut(&head.epoch) else {
+        let header = &row.header;
+        let Some(opener) = openers.get_mut(&header.epoch) else {
             continue;
         };
         let of = ObjectRef { chat: place.chat, blob };
-        let binding = description::binding(place.deployment, &of, head.key_id);
+        let binding = description::binding(place.deployment, &of, header.key_id);
         let broken = |e| damaged(&of, &e);
-        let key = cx.record_key(opener, Ciphertext::object(blob, head)).map_err(unavailable)?;
-        let key = key.unwrap_blob_key(&binding, &head.wrapped_key).map_err(broken)?;
+        let key = cx.record_key(opener, Ciphertext::object(blob, header)).map_err(unavailable)?;
+        let key = key.unwrap_blob_key(&binding, &header.wrapped_key).map_err(broken)?;
         // Detect damage here, not at the recipient.
         Manifest::open(&key, &blob, &chunks).map_err(broken)?;
-        let about = Description::open(&key, &of, &head.about).map_err(broken)?;
+        let about = Description::open(&key, &of, &header.about).map_err(broken)?;
         let value = DisclosedObject {
             chat: place.chat,
             object: blob,
             at_ms: row.at_ms,
-            device: head.device.to_string(),
+            device: header.device.to_string(),
             name: about.name,
             media_type: about.media_type,
             key: SecretText(hex::encode(key.0.expose())),
@@ -156,10 +156,10 @@ fn seal(
         let sealed = sender.seal_object(&blob, rand::random(), &value);
         manifest.objects.push(ListedObject {
             object: blob,
-            epoch: head.epoch,
+            epoch: header.epoch,
             at_ms: row.at_ms,
-            length: head.layout.length(),
-            chunk_bytes: head.layout.chunk_bytes(),
+            length: header.layout.length(),
+            chunk_bytes: header.layout.chunk_bytes(),
             sealed: HexBytes(hash(&sealed)),
         });
         records.push(STANDARD.encode(sealed));

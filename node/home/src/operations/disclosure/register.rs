@@ -9,7 +9,7 @@ use futures::future::join_all;
 use quorate_core::types::CustodianId;
 use quorate_home::Command;
 use quorate_home::command::{RegisterStep, Reply};
-use quorate_home::register::{disclosure_head, disclosures, register_seen, register_tip};
+use quorate_home::register::{disclosure_tip, disclosures, register_seen, register_tip};
 use quorate_protocol::api::register::{RegisterPage, SignedDisclosure};
 use quorate_protocol::peer::{DisclosureRequest, DisclosureSeen, DisclosureTip, to_custodian};
 use serde::{Deserialize, Serialize};
@@ -93,8 +93,8 @@ async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<()
         if have >= newest {
             break;
         }
-        let head = shard.view(|kv| disclosure_head(kv, have + 1))?;
-        let now = ask(cx, custodian, head).await?;
+        let tip = shard.view(|kv| disclosure_tip(kv, have + 1))?;
+        let now = ask(cx, custodian, tip).await?;
         if now.map_or(0, |s| s.number) <= have {
             return Err(not_done(format!("its entry {have} differs: the register was changed")));
         }
@@ -114,12 +114,12 @@ async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<()
 async fn ask(
     cx: &Context,
     custodian: &CustodianId,
-    head: Option<DisclosureTip>,
+    tip: Option<DisclosureTip>,
 ) -> Result<Option<DisclosureSeen>> {
     let request = to_custodian::Disclosure(DisclosureRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
-        head,
+        tip,
     });
     cx.custodians.ask(custodian, request, SYNC_MS_MAX).await.map_err(not_done)
 }

@@ -118,7 +118,11 @@ fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: Custod
         size: overview.log_size,
         root: hex::encode(overview.log_root),
         time_ms: overview.log_time_ms,
-        audited: audited.map(|a| AuditStatus { by: a.name, size: a.head.size, time_ms: a.time_ms }),
+        audited: audited.map(|a| AuditStatus {
+            by: a.name,
+            size: a.checkpoint.size,
+            time_ms: a.time_ms,
+        }),
         kept_from: pruned.map_or(0, |p| p.kept_from),
     });
     out.versions = Some(VersionsStatus {

@@ -17,7 +17,7 @@ use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, List
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
-    DeletionTarget, Edit, EditMessage, GetChatHead, GetDeletion, GetDeletionProof, ListInvites,
+    DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
     PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SubmitDeletion,
 };
 use serde_json::Value;
@@ -242,7 +242,7 @@ impl Scene {
                 other => outcome(other),
             },
             "show_chat" => outcome(client.chat(id, true).await),
-            "head" => outcome(client.call(&GetChatHead { chat, query: Default::default() }).await),
+            "head" => outcome(client.call(&GetChatTip { chat, query: Default::default() }).await),
             "members" => outcome(client.members(id, None, 9).await),
             "invites" => outcome(client.call(&ListInvites { chat }).await),
             "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),

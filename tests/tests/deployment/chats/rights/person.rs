@@ -6,7 +6,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_client::accounts::Tip;
 use quorate_client::{Client, ClientError, Deployment, Keystore, Signer};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_protocol::api::{GetChatHead, HeadQuery, PostStatement, SubmitChatStatement};
+use quorate_protocol::api::{GetChatTip, PostStatement, SubmitChatStatement, TipQuery};
 use std::sync::Arc;
 
 pub const OK: &str = "ok";
@@ -28,8 +28,8 @@ impl Person {
     }
 
     pub async fn tip(&self, chat: ChatId) -> Tip {
-        let head = self.client.call(&GetChatHead { chat, query: HeadQuery::default() }).await;
-        head.map(|head| (head.number, head.hash)).unwrap()
+        let tip = self.client.call(&GetChatTip { chat, query: TipQuery::default() }).await;
+        tip.map(|tip| (tip.number, tip.hash)).unwrap()
     }
 
     /// Submits a statement, and returns its [`outcome`].
