@@ -316,7 +316,7 @@ fn bytes(node: &OneNode, size: u64) {
     .unwrap();
     let of = |table: u8| by.get(&table).copied().unwrap_or(0) as f64 / size as f64;
     println!(
-        "bytes an entry: {:.0} of entry, {:.0} of hashes, {:.0} of openings; {:.0} of everything else that a stored share takes",
+        "bytes an entry: {:.0} of entry, {:.0} of hashes, {:.0} of disclosed fields; {:.0} of everything else that a stored share takes",
         of(ENTRIES.id.number) + of(TIP.id.number),
         of(NODES.id.number),
         of(DISCLOSED_FIELDS.id.number),

@@ -4,7 +4,7 @@ use super::files::{Dir, SUPERSEDED, damaged};
 use crate::output::time;
 use quorate_client::exit::Failure;
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::{BundleOpenings, WIDTH};
+use quorate_log::publish::{BundleFields, WIDTH};
 use quorate_review::{Audit, Expiry, counted, expiry_file, log_file, read_json};
 use serde::Serialize;
 use std::fmt;
@@ -78,9 +78,10 @@ pub fn erase(dir: &Dir, custodian: &CustodianId) -> Result<usize, Failure> {
         }
         for name in (0..expiry.size.div_ceil(WIDTH.into())).map(|n| format!("{folder}/{n}")) {
             // A custodian's malformed file is for the audit to report.
-            let Ok(Some(mut file)) = read_json::<BundleOpenings>(dir, &name) else { continue };
+            let Ok(Some(mut file)) = read_json::<BundleFields>(dir, &name) else { continue };
             let before = file.entries.len();
-            file.entries.retain(|e| !e.openings.iter().any(|f| expired.contains(&f.commitment())));
+            file.entries
+                .retain(|e| !e.disclosed_fields.iter().any(|f| expired.contains(&f.commitment())));
             if file.entries.len() < before {
                 erased += before - file.entries.len();
                 dir.write_json(&name, &file)?;

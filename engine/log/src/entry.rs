@@ -77,7 +77,9 @@ pub enum EntryKind {
     /// The cluster's voters changed.
     Voters,
     /// Disclosed fields of earlier entries were erased.
-    EraseOpenings,
+    #[serde(rename = "erase_openings")]
+    #[strum(serialize = "erase_openings")]
+    EraseFields,
     /// Operators added the descriptor of an unapproved identity authority. Always refused.
     RegisterAuthority,
     /// An authority has a new statement key.
@@ -553,11 +555,11 @@ impl EntryRandomness {
     }
 
     pub fn chat(&self, n: u16, chat: &ChatId) -> DisclosedField {
-        self.opening(n, DisclosedKind::Chat, chat.0)
+        self.disclosed_field(n, DisclosedKind::Chat, chat.0)
     }
 
     /// Returns the entry's `n`-th disclosed field. Each `n` has its own salt.
-    pub fn opening(&self, n: u16, kind: DisclosedKind, value: [u8; 32]) -> DisclosedField {
+    pub fn disclosed_field(&self, n: u16, kind: DisclosedKind, value: [u8; 32]) -> DisclosedField {
         DisclosedField {
             kind,
             salt: HexBytes(mac(&self.salt_seed, labels::LOG_SALT, &n.to_be_bytes())),

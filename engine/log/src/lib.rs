@@ -4,7 +4,7 @@
 //!  command ──apply──▶ Entry (JSON) ──leaf hash──▶ CompactRange ──▶ root, size
 //!                        │                            │
 //!                     ENTRY row                  NODE rows ──▶ inclusion, consistency proofs
-//!                     OPENING row (salts and values, erasable, never hashed)
+//!                     DISCLOSED_FIELDS row (salts and values, erasable, never hashed)
 //! ```
 //!
 //! Hashes follow RFC 6962, section 2.1, so any Certificate Transparency verifier can check them.
@@ -27,8 +27,8 @@ pub use entry::{
     HexBytes, KeyLine, KeyOutcome, OperatorMark, RESTORE_DRILL, Subject,
 };
 pub use log::{
-    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, TIME_MS_MAX, TIP, entry_bytes,
-    erase_openings, openings, prune,
+    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, TIME_MS_MAX, TIP, disclosed_fields,
+    entry_bytes, erase_fields, prune,
 };
 pub use merkle::{CompactRange, Hash, empty_root, leaf_hash, node_hash};
 pub use name::LoggedName;

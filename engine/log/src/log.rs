@@ -18,7 +18,8 @@ pub const ENTRIES: Table<u64, Raw> = Table::new(0x02, "log-entry");
 /// The hashes of perfect subtrees, by level and index. Level 0 has pruned entries only.
 pub const NODES: Table<(u8, u64), RawArray<32>> = Table::new(0x03, "log-node");
 /// The salts and values of each entry's commitments.
-pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> = Table::new(0x04, "log-opening");
+pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> =
+    Table::new(0x04, "log-disclosed-fields");
 
 /// The latest possible entry time: the year 2200.
 ///
@@ -83,14 +84,14 @@ impl Log {
         &mut self,
         kv: &mut dyn Kv,
         entry: &Entry,
-        openings: &[DisclosedField],
+        disclosed_fields: &[DisclosedField],
     ) -> Result<EntryRef, KvError> {
         debug_assert_eq!(entry.index, self.size());
         let json = entry.to_json().map_err(|e| KvError(e.to_string()))?;
         let leaf = leaf_hash(&json);
         ENTRIES.put(kv, entry.index, &json)?;
-        if !openings.is_empty() {
-            DISCLOSED_FIELDS.put(kv, entry.index, &openings.to_vec())?;
+        if !disclosed_fields.is_empty() {
+            DISCLOSED_FIELDS.put(kv, entry.index, &disclosed_fields.to_vec())?;
         }
         let mut written = Ok(());
         self.range.append(leaf, |level, index, hash| {
@@ -110,17 +111,13 @@ pub fn entry_bytes(kv: &dyn KvRead, index: u64) -> Result<Option<Vec<u8>>, KvErr
 }
 
 /// Returns the disclosed fields of entry `index` that have not been erased.
-pub fn openings(kv: &dyn KvRead, index: u64) -> Result<Vec<DisclosedField>, KvError> {
+pub fn disclosed_fields(kv: &dyn KvRead, index: u64) -> Result<Vec<DisclosedField>, KvError> {
     Ok(DISCLOSED_FIELDS.get(kv, index)?.unwrap_or_default())
 }
 
 /// Erases all disclosed fields of an entry, or those of `chat`, and returns their number.
-pub fn erase_openings(
-    kv: &mut dyn Kv,
-    index: u64,
-    chat: Option<&ChatId>,
-) -> Result<usize, KvError> {
-    let mut left = openings(kv, index)?;
+pub fn erase_fields(kv: &mut dyn Kv, index: u64, chat: Option<&ChatId>) -> Result<usize, KvError> {
+    let mut left = disclosed_fields(kv, index)?;
     let before = left.len();
     left.retain(|o| chat.is_some_and(|c| o.value.0 != c.0));
     if left.is_empty() {

@@ -176,8 +176,8 @@ fn entry_json_is_frozen() {
     entry.reason = Some("read".into());
     entry.node = Some(2);
     let blinds = EntryRandomness { blinding: [0xab; 16], salt_seed: [1; 32] };
-    let opening = blinds.chat(0, &ChatId([9; 32]));
-    entry.chats = vec![HexBytes(opening.commitment())];
+    let field = blinds.chat(0, &ChatId([9; 32]));
+    entry.chats = vec![HexBytes(field.commitment())];
     entry.keys = vec![KeyLine {
         stored_ms: None,
         epoch: None,
@@ -199,7 +199,7 @@ fn entry_json_is_frozen() {
                 r#""keys":[{{"key":"04040404040404040404040404040404","chat":0,"outcome":"released","version":3}}],"#,
                 r#""blinding":"abababababababababababababababab"}}"#
             ),
-            hex::encode(opening.commitment())
+            hex::encode(field.commitment())
         )
     );
     assert_eq!(Entry::from_json(&json).unwrap(), entry);
@@ -207,7 +207,7 @@ fn entry_json_is_frozen() {
 }
 
 #[test]
-fn openings_open_and_are_erased_without_touching_the_hash() {
+fn disclosed_fields_match_and_are_erased_without_touching_the_hash() {
     let (chat_a, chat_b) = (ChatId([1; 32]), ChatId([2; 32]));
     let blinds = EntryRandomness { blinding: [0; 16], salt_seed: [5; 32] };
     let open = vec![blinds.chat(0, &chat_a), blinds.chat(1, &chat_b)];
@@ -218,12 +218,12 @@ fn openings_open_and_are_erased_without_touching_the_hash() {
     entry.chats = open.iter().map(|o| HexBytes(o.commitment())).collect();
     log.append(&mut kv, &entry, &open).unwrap();
     let root = log.root();
-    assert_eq!(openings(&kv, 0).unwrap(), open);
-    assert_eq!(erase_openings(&mut kv, 0, Some(&chat_a)).unwrap(), 1);
-    assert_eq!(openings(&kv, 0).unwrap(), open[1..]);
-    assert_eq!(erase_openings(&mut kv, 0, None).unwrap(), 1);
-    assert_eq!(erase_openings(&mut kv, 0, None).unwrap(), 0);
-    assert_eq!(openings(&kv, 0).unwrap(), []);
+    assert_eq!(disclosed_fields(&kv, 0).unwrap(), open);
+    assert_eq!(erase_fields(&mut kv, 0, Some(&chat_a)).unwrap(), 1);
+    assert_eq!(disclosed_fields(&kv, 0).unwrap(), open[1..]);
+    assert_eq!(erase_fields(&mut kv, 0, None).unwrap(), 1);
+    assert_eq!(erase_fields(&mut kv, 0, None).unwrap(), 0);
+    assert_eq!(disclosed_fields(&kv, 0).unwrap(), []);
     let bytes = entry_bytes(&kv, 0).unwrap().unwrap();
     assert_eq!(leaf_hash(&bytes), root);
     let text = String::from_utf8(bytes).unwrap();

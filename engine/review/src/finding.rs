@@ -106,10 +106,10 @@ codes! {
     LogBackdated: "log_backdated", Breach, Proven,
         "ask the officers why an entry was written after the fact";
     /// A disclosed field does not match the entry's commitment.
-    OpeningFalse: "opening_false", Breach, Declared,
+    FieldFalse: "opening_false", Breach, Declared,
         "fetch the log again, because your copy may have been changed; if the finding stays, ask the officers for the right account or chat";
     /// Disclosed fields are missing, but no entry records their erasure.
-    OpeningWithheld: "opening_withheld", Warning, Declared,
+    FieldWithheld: "opening_withheld", Warning, Declared,
         "ask the custodian for the fields; without them the entry cannot be checked";
     /// A release has no grant, mandate or order.
     ReleaseUnjustified: "release_unjustified", Breach, Proven,

@@ -27,7 +27,7 @@ use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
-use quorate_protocol::api::audit::{self, BundleOpenings, SubmitRevocation, SubmittedOrders};
+use quorate_protocol::api::audit::{self, BundleFields, SubmitRevocation, SubmittedOrders};
 use quorate_protocol::api::planes;
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ pub trait AuditApi: Send + Sync + 'static {
     /// Returns a tile of hashes or a bundle of entries under the newest checkpoint.
     fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>>;
     /// Returns the disclosed fields that are still stored for a bundle.
-    fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>>;
+    fn disclosed_fields(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleFields>>;
     /// Unwraps the shares that the auditor names, and signs the result.
     fn possession(
         &self,
@@ -98,7 +98,7 @@ pub fn router(api: Arc<dyn AuditApi>) -> Router {
         .route(audit::WITNESSED.0, get(witnessed))
         .route("/tile/entries/{*path}", get(entries))
         .route("/tile/{level}/{*path}", get(tile))
-        .route(audit::OPENINGS.0, get(openings))
+        .route(audit::DISCLOSED_FIELDS.0, get(disclosed_fields))
         .route(audit::ORDERS.0, get(orders))
         .route(audit::POSSESSION.0, post(possession))
         .route(audit::AUDITED.0, post(audited))
@@ -198,8 +198,8 @@ async fn entries(api: Api, Path(rest): Path<String>, _: Auditor) -> HttpResult<R
     Ok(reply("application/octet-stream", ENTRIES_CACHE, api.tile(tile).await?))
 }
 
-async fn openings(api: Api, Path(bundle): Path<u64>, _: Auditor) -> HttpResult<Response> {
-    Ok(reply("application/json", "no-store", Json(api.openings(bundle).await?)))
+async fn disclosed_fields(api: Api, Path(bundle): Path<u64>, _: Auditor) -> HttpResult<Response> {
+    Ok(reply("application/json", "no-store", Json(api.disclosed_fields(bundle).await?)))
 }
 
 /// Records how far the log was audited. Entries up to there can be pruned once they are old enough.

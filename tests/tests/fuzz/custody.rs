@@ -247,7 +247,7 @@ fn script() -> Vec<Vec<u8>> {
             agreed: [name("ch"), name("is")].into(),
         })],
         vec![Command::DropVersion(DropVersion { kind, version })],
-        vec![Command::EraseOpenings(EraseOpenings {
+        vec![Command::EraseFields(EraseFields {
             operator: operator.clone(),
             reason: reason(),
             entries: vec![0, 3],

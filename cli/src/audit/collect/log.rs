@@ -5,10 +5,10 @@ use crate::audit::client::{LogClient, is_pruned};
 use crate::audit::files::Dir;
 use quorate_client::exit::Failure;
 use quorate_log::publish::{
-    BundleOpenings, Checkpoint, PublishedLog, Tile, TileKind, WIDTH, check_growth, check_log,
+    BundleFields, Checkpoint, PublishedLog, Tile, TileKind, WIDTH, check_growth, check_log,
     tiles_of,
 };
-use quorate_protocol::api::audit::{OPENINGS, ORDERS, SubmittedOrders};
+use quorate_protocol::api::audit::{DISCLOSED_FIELDS, ORDERS, SubmittedOrders};
 use quorate_review::{
     Files, entry_tiles, load_hashes, log_file, read_json, signed_checkpoint, witness_file,
 };
@@ -82,7 +82,10 @@ impl KeptLog<'_> {
         self.renew(ORDERS.relative(), |file: SubmittedOrders| file.orders).await?;
         // Disclosed fields may have been erased since the last audit, so fetch them all again.
         for bundle in 0..size.div_ceil(WIDTH.into()) {
-            match self.renew(&OPENINGS.with(bundle), |file: BundleOpenings| file.entries).await {
+            match self
+                .renew(&DISCLOSED_FIELDS.with(bundle), |file: BundleFields| file.entries)
+                .await
+            {
                 // The copy from an earlier audit stays.
                 Err(e) if is_pruned(&e) => {}
                 other => other?,

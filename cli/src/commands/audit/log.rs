@@ -9,11 +9,11 @@ use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_log::publish::{
-    BundleOpenings, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy,
+    BundleFields, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy,
     TrustedCheckpoint, check_entries, check_growth, check_log, decode_bundle,
 };
 use quorate_log::{Entry, inclusion_proof, leaf_hash, verify_inclusion};
-use quorate_protocol::api::audit::OPENINGS;
+use quorate_protocol::api::audit::DISCLOSED_FIELDS;
 use quorate_review::{Files, Narrator, entry_tiles, load_hashes, short, signed_checkpoint};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -203,9 +203,9 @@ async fn show(
     for tile in read().filter(|t| wanted(t) || tiles.has_tile(t)) {
         let wrong = |e: &dyn std::fmt::Display| log.refused(format!("{tile}: {e}"));
         let bytes = tiles.tile(&tile).map_err(|e| wrong(&e))?;
-        let mut fields = BundleOpenings::default();
+        let mut fields = BundleFields::default();
         if !json && wanted(&tile) {
-            let served = log.client.get(&OPENINGS.with(tile.index), true).await?;
+            let served = log.client.get(&DISCLOSED_FIELDS.with(tile.index), true).await?;
             fields = serde_json::from_slice(&served).map_err(|e| wrong(&e))?;
         }
         for (index, entry) in
@@ -214,8 +214,11 @@ async fn show(
             let proof = inclusion_proof(&source, index, checkpoint.size).map_err(|e| wrong(&e))?;
             verify_inclusion(&leaf_hash(entry), index, checkpoint.size, &proof, &checkpoint.root)
                 .map_err(|e| wrong(&format!("entry {index}: {e}")))?;
-            let own =
-                fields.entries.iter().find(|f| f.entry == index).map_or(&[][..], |f| &f.openings);
+            let own = fields
+                .entries
+                .iter()
+                .find(|f| f.entry == index)
+                .map_or(&[][..], |f| &f.disclosed_fields);
             let line = match Entry::from_json(entry) {
                 _ if json => String::from_utf8_lossy(entry).into_owned(),
                 Ok(entry) => format!(

@@ -145,7 +145,7 @@ struct Draft<'a> {
     entry: Entry,
     blinds: &'a EntryRandomness,
     chats: BTreeMap<ChatId, u16>,
-    openings: Vec<DisclosedField>,
+    disclosed_fields: Vec<DisclosedField>,
 }
 
 impl Draft<'_> {
@@ -162,16 +162,16 @@ impl Draft<'_> {
 
     /// Commits to `value` under a salt of its own.
     fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) {
-        let n = u16::try_from(self.openings.len())
+        let n = u16::try_from(self.disclosed_fields.len())
             .expect("a command names at most a few hundred subjects");
-        let opening = self.blinds.opening(n, kind, value);
-        let commitment = HexBytes(opening.commitment());
+        let field = self.blinds.disclosed_field(n, kind, value);
+        let commitment = HexBytes(field.commitment());
         match kind {
             DisclosedKind::Account => self.entry.accounts.push(commitment),
             DisclosedKind::Device => self.entry.devices.push(commitment),
             DisclosedKind::Chat => self.entry.chats.push(commitment),
         }
-        self.openings.push(opening);
+        self.disclosed_fields.push(field);
     }
 
     fn link(&mut self, number: u64, change: &str) {
@@ -234,7 +234,7 @@ impl Run<'_> {
             return Ok(Applied { entry, effect });
         }
         let restored = planted::log_to_restore(&self.log, &effect);
-        let entry = self.log.append(self.kv, &draft.entry, &draft.openings)?;
+        let entry = self.log.append(self.kv, &draft.entry, &draft.disclosed_fields)?;
         if let Some(log) = restored {
             self.log = log;
         }
@@ -254,7 +254,7 @@ impl Run<'_> {
             Command::Erase(c) => self.erase(draft, c),
             Command::ExpireShares(c) => self.expire(draft, *c),
             Command::Freeze(c) => self.freeze(draft, c),
-            Command::EraseOpenings(c) => self.erase_openings(draft, c),
+            Command::EraseFields(c) => self.erase_fields(draft, c),
             Command::AttestKey(c) => self.attest_key(draft, c),
             Command::UseVersion(c) => self.use_version(draft, c),
             Command::DropVersion(c) => self.drop_version(draft, *c),

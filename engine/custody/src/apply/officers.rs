@@ -4,7 +4,7 @@ use super::decisions::{ActionResult, impossible};
 use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
-use crate::command::{EraseOpenings, Freeze, Operator};
+use crate::command::{EraseFields, Freeze, Operator};
 use crate::state::erasure::budget::HomeErasures;
 use crate::state::erasure::pending::Cancellation;
 use crate::state::erasure::{HoldRow, frozen_periods};
@@ -264,10 +264,10 @@ impl Run<'_> {
         Ok(Effect::Done)
     }
 
-    pub(super) fn erase_openings(
+    pub(super) fn erase_fields(
         &mut self,
         draft: &mut Draft<'_>,
-        c: &EraseOpenings,
+        c: &EraseFields,
     ) -> Result<Effect, KvError> {
         record_operator(draft, &c.operator, &c.reason);
         draft.entry.entries = c.entries.clone();
@@ -278,7 +278,7 @@ impl Run<'_> {
         });
         let mut erased = 0;
         for index in &c.entries {
-            erased += quorate_log::erase_openings(self.kv, *index, c.chat.as_ref())?;
+            erased += quorate_log::erase_fields(self.kv, *index, c.chat.as_ref())?;
         }
         if erased > 0 {
             self.schedule_sweep(draft.entry.index)?;

@@ -230,7 +230,7 @@ impl Run<'_> {
             entry: Entry::new(custodian, index, time_ms, kind, blinds.blinding),
             blinds,
             chats: BTreeMap::new(),
-            openings: Vec::new(),
+            disclosed_fields: Vec::new(),
         }
     }
 }

@@ -107,7 +107,7 @@ pub enum Command {
     DropVersion(DropVersion),
     Voters(Voters),
     ExpireShares(ExpireShares),
-    EraseOpenings(EraseOpenings),
+    EraseFields(EraseFields),
     /// Replaces an authority's statement key. Its identity key signs the envelope.
     RotateAuthority(Envelope),
     AccountStatement(Chained),
@@ -219,7 +219,7 @@ pub struct InheritFreeze {
 
 /// Erases the disclosed fields (salts and values) of earlier log entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EraseOpenings {
+pub struct EraseFields {
     pub operator: Operator,
     pub reason: String,
     pub entries: Vec<u64>,
@@ -296,7 +296,7 @@ impl Command {
             Command::DropVersion(_) => EntryKind::DropVersion,
             Command::Voters(_) => EntryKind::Voters,
             Command::ExpireShares(_) => EntryKind::Expire,
-            Command::EraseOpenings(_) => EntryKind::EraseOpenings,
+            Command::EraseFields(_) => EntryKind::EraseFields,
             Command::RotateAuthority(_) => EntryKind::RotateAuthority,
             Command::AccountStatement(_) => EntryKind::AccountStatement,
             Command::ChatStatement(_) => EntryKind::ChatStatement,
@@ -363,7 +363,7 @@ impl Command {
                 at_most("statements", c.statements.len(), DELETIONS_PER_PAGE)?;
                 c.statements.iter().try_for_each(enveloped)
             }
-            Command::EraseOpenings(c) => {
+            Command::EraseFields(c) => {
                 signed_off(&c.operator, &c.reason)?;
                 count("entries", c.entries.len())
             }

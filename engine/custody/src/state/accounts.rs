@@ -185,7 +185,7 @@ pub fn account_releases(
         if index - from == ENTRIES_SEARCHED_MAX || releases.len() == RELEASES_PER_PAGE {
             return Ok(KeyReleases { releases, next: Some(index) });
         }
-        let fields = quorate_log::openings(kv, index)?;
+        let fields = quorate_log::disclosed_fields(kv, index)?;
         let of = |kind| fields.iter().filter(move |f| f.kind == kind).map(|f| f.value);
         if of(DisclosedKind::Account).next().is_none_or(|id| id.0 != account.0) {
             continue;

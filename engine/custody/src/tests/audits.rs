@@ -103,7 +103,7 @@ fn entries_go_when_they_are_old_and_audited_and_their_hashes_stay() {
     assert_eq!(kept_from(&b.kv).unwrap(), 512);
     for gone in [0, 511] {
         assert_eq!(quorate_log::entry_bytes(&b.kv, gone).unwrap(), None);
-        assert!(quorate_log::openings(&b.kv, gone).unwrap().is_empty());
+        assert!(quorate_log::disclosed_fields(&b.kv, gone).unwrap().is_empty());
     }
     assert!(quorate_log::entry_bytes(&b.kv, 512).unwrap().is_some());
     assert_eq!(due_for_pruning(&b.kv, b.clock, YEAR).unwrap(), None);

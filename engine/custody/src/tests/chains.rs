@@ -178,9 +178,9 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     ];
     assert!(names.iter().all(|n| !json.contains(n.as_str())));
     // The disclosed fields match exactly these commitments.
-    let openings = quorate_log::openings(&w.b.kv, entry.index).unwrap();
+    let disclosed_fields = quorate_log::disclosed_fields(&w.b.kv, entry.index).unwrap();
     let of = |kind| -> Vec<_> {
-        let found = openings.iter().filter(|o| o.kind == kind);
+        let found = disclosed_fields.iter().filter(|o| o.kind == kind);
         found.map(|o| (o.value.0, o.commitment())).collect()
     };
     let accounts = of(DisclosedKind::Account);
@@ -191,8 +191,8 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     );
     assert_eq!(of(DisclosedKind::Device), [(device.0, entry.devices[0].0)]);
     assert_eq!(of(DisclosedKind::Chat), [(chat.0, entry.chats[0].0)]);
-    let salts: BTreeSet<_> = openings.iter().map(|o| o.salt.0).collect();
-    assert_eq!(salts.len(), openings.len());
+    let salts: BTreeSet<_> = disclosed_fields.iter().map(|o| o.salt.0).collect();
+    assert_eq!(salts.len(), disclosed_fields.len());
 
     let member = MemberStanding::Member { role: Role::Member, from_epoch: 3 };
     assert_eq!(w.stands(chat), member);

@@ -243,7 +243,7 @@ fn a_stolen_device_runs_dry_and_is_told_when_to_come_back() {
 }
 
 #[test]
-fn the_log_names_people_by_commitments_that_openings_open() {
+fn the_log_names_accounts_by_commitments_to_disclosed_fields() {
     let mut b = stored();
     let Command::Release(c) = release(9, vec![key_ref(1, 1), key_ref(2, 3)]) else {
         panic!("a release")
@@ -255,8 +255,8 @@ fn the_log_names_people_by_commitments_that_openings_open() {
     for secret in [person().to_string(), phone().to_string(), chat(1).to_string()] {
         assert!(!json.contains(&secret), "{secret} in {json}");
     }
-    let openings = quorate_log::openings(&b.kv, entry.index).unwrap();
-    let kinds: Vec<_> = openings.iter().map(|o| (o.kind, o.value.0)).collect();
+    let disclosed_fields = quorate_log::disclosed_fields(&b.kv, entry.index).unwrap();
+    let kinds: Vec<_> = disclosed_fields.iter().map(|o| (o.kind, o.value.0)).collect();
     assert_eq!(
         kinds,
         [
@@ -266,7 +266,7 @@ fn the_log_names_people_by_commitments_that_openings_open() {
             (DisclosedKind::Chat, chat(2).0)
         ]
     );
-    let commitments: Vec<_> = openings.iter().map(|o| o.commitment()).collect();
+    let commitments: Vec<_> = disclosed_fields.iter().map(|o| o.commitment()).collect();
     assert_eq!(commitments[..2], [entry.accounts[0].0, entry.devices[0].0]);
     assert_eq!(commitments[2..], [entry.chats[0].0, entry.chats[1].0]);
 }

@@ -151,12 +151,13 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
 
     // The entry commits to the account and to every chat that it led to.
     let size = Log::load(&w.b.kv).unwrap().size();
-    let entry =
-        (0..size).map(|i| (i, quorate_log::openings(&w.b.kv, i).unwrap())).find(|(i, _)| {
+    let entry = (0..size).map(|i| (i, quorate_log::disclosed_fields(&w.b.kv, i).unwrap())).find(
+        |(i, _)| {
             let bytes = quorate_log::entry_bytes(&w.b.kv, *i).unwrap().unwrap();
             let entry: Entry = serde_json::from_slice(&bytes).unwrap();
             entry.order == Some(id)
-        });
+        },
+    );
     let found: Vec<_> = entry.unwrap().1.iter().map(|o| (o.kind, o.value.0)).collect();
     let want = [(DisclosedKind::Account, his.0), (DisclosedKind::Chat, shared.0)];
     assert_eq!(found, want);

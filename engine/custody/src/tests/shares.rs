@@ -28,9 +28,9 @@ fn stores_are_write_once() {
             (0, KeyOutcome::Tombstoned)
         ]
     );
-    let openings = quorate_log::openings(&b.kv, entry.index).unwrap();
-    assert_eq!(openings[1].value.0, chat(2).0);
-    assert_eq!(openings[1].commitment(), entry.chats[1].0);
+    let disclosed_fields = quorate_log::disclosed_fields(&b.kv, entry.index).unwrap();
+    assert_eq!(disclosed_fields[1].value.0, chat(2).0);
+    assert_eq!(disclosed_fields[1].commitment(), entry.chats[1].0);
 
     let row = b.kv.0[&tables::SHARE.key(key(1))].clone();
     let other_chat = StoreItem { chat: chat(3), ..item(1, 1, 1) };

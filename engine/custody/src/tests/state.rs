@@ -210,7 +210,7 @@ fn the_largest_entries_fit() {
             },
             &"\"".repeat(REASON_BYTES_MAX),
         ),
-        Command::EraseOpenings(EraseOpenings {
+        Command::EraseFields(EraseFields {
             operator: nasty.clone(),
             reason: reason.clone(),
             entries: vec![u64::MAX; 256],
@@ -230,11 +230,11 @@ fn the_largest_entries_fit() {
 }
 
 #[test]
-fn erased_openings_leave_the_log_as_it_was() {
+fn erased_fields_leave_the_log_as_it_was() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 1), item(2, 2, 2)]));
     let index = b.last_entry().index;
-    let erase = Command::EraseOpenings(EraseOpenings {
+    let erase = Command::EraseFields(EraseFields {
         operator: operator(),
         reason: "retention".into(),
         entries: vec![index, 9999],
@@ -242,7 +242,7 @@ fn erased_openings_leave_the_log_as_it_was() {
     });
     assert_eq!(b.effect(erase.clone()), Effect::Erased(1));
     assert_eq!(b.effect(erase), Effect::Erased(0));
-    let left = quorate_log::openings(&b.kv, index).unwrap();
+    let left = quorate_log::disclosed_fields(&b.kv, index).unwrap();
     assert_eq!(left.len(), 1);
     assert_eq!(left[0].value.0, chat(2).0);
 }

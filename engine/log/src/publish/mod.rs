@@ -28,7 +28,7 @@ pub use checkpoint::{
     CHECKPOINT_BYTES_MAX, Checkpoint, auditor_name, auditor_vkey, log_name, log_vkey, witness_name,
     witness_vkey,
 };
-pub use disclosed::{BundleOpenings, EntryOpenings};
+pub use disclosed::{BundleFields, EntryFields};
 pub use hashes::PathHashes;
 pub use note::{
     KEY_NAME_BYTES_MAX, KeyName, NOTE_BYTES_MAX, NOTE_SIGNATURES_MAX, Note, NoteError,

@@ -1,6 +1,6 @@
 //! The audit plane's routes and JSON. Checkpoints, tiles and bundles use the C2SP formats instead.
 
-pub use quorate_log::publish::{BundleOpenings, EntryOpenings};
+pub use quorate_log::publish::{BundleFields, EntryFields};
 
 use super::registry::{AccountTip, Statement};
 use quorate_authz::envelope::Envelope;
@@ -15,7 +15,7 @@ pub struct AuditRoute(pub &'static str);
 pub const CHECKPOINT: AuditRoute = AuditRoute("/checkpoint");
 pub const ADD_CHECKPOINT: AuditRoute = AuditRoute("/add-checkpoint");
 pub const WITNESSED: AuditRoute = AuditRoute("/witnessed/{log}");
-pub const OPENINGS: AuditRoute = AuditRoute("/openings/{bundle}");
+pub const DISCLOSED_FIELDS: AuditRoute = AuditRoute("/openings/{bundle}");
 pub const ORDERS: AuditRoute = AuditRoute("/orders");
 pub const POSSESSION: AuditRoute = AuditRoute("/possession");
 pub const AUDITED: AuditRoute = AuditRoute("/audited");

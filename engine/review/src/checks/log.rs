@@ -10,7 +10,7 @@ use crate::replay::{Replay, tally::Tally};
 use quorate_authz::orders::Order;
 use quorate_core::types::{AuditorId, CustodianId, OfficerId, OrderId, WallMs};
 use quorate_log::publish::{
-    BundleOpenings, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog, VerifierKey,
+    BundleFields, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog, VerifierKey,
     WIDTH, check_entries, check_growth, check_log, log_vkey, tiles_of,
 };
 use quorate_log::{DisclosedField, HexBytes};
@@ -196,7 +196,8 @@ fn entries(
             return;
         }
         if index.is_multiple_of(WIDTH.into()) {
-            fields = notes.ok(Check::Entries, whom, openings(files, index / u64::from(WIDTH)));
+            fields =
+                notes.ok(Check::Entries, whom, disclosed_fields(files, index / u64::from(WIDTH)));
         }
         if let Some(all) = &fields {
             let own = all.get(&index).map_or(&[][..], Vec::as_slice);
@@ -227,10 +228,10 @@ fn explain_missing(from: u64, replay: &Replay) -> String {
 
 type ByEntry = BTreeMap<u64, Vec<DisclosedField>>;
 
-pub(crate) fn openings(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
+pub(crate) fn disclosed_fields(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
     let name = log_file(files.custodian, &format!("openings/{bundle}"));
-    let read: BundleOpenings = input::required_json(files.files, &name)?;
-    Ok(read.entries.into_iter().map(|e| (e.entry, e.openings)).collect())
+    let read: BundleFields = input::required_json(files.files, &name)?;
+    Ok(read.entries.into_iter().map(|e| (e.entry, e.disclosed_fields)).collect())
 }
 
 /// Records missing data as inconclusive, and inconsistent data as findings.

@@ -1,7 +1,7 @@
 //! Reads the entries of audited logs again, and says where they are incomplete.
 
 use crate::checklist::Check;
-use crate::checks::log::openings;
+use crate::checks::log::disclosed_fields;
 use crate::examine::Audit;
 use crate::finding::Code;
 use crate::input::{Files, LogFiles};
@@ -25,7 +25,7 @@ pub(super) fn each_entry(
         let mut fields = std::collections::BTreeMap::new();
         check_entries(&range, &files, |index, entry, _| {
             if index.is_multiple_of(WIDTH.into()) {
-                fields = openings(&files, index / u64::from(WIDTH)).unwrap_or_default();
+                fields = disclosed_fields(&files, index / u64::from(WIDTH)).unwrap_or_default();
             }
             each(entry, &fields.remove(&index).unwrap_or_default());
         });

@@ -119,7 +119,7 @@ impl Narrator {
             K::NodeLocked => format!("{operator} locked node {node}"),
             K::NodeStarted => format!("node {node} started with version {}", list(&entry.build)),
             K::Voters => format!("set the voting nodes to {}", list(&entry.voters)),
-            K::EraseOpenings => {
+            K::EraseFields => {
                 format!("{operator} erased disclosed fields of entries {}", list(&entry.entries))
             }
             K::RegisterAuthority => format!("{operator} added identity authority {authority}"),

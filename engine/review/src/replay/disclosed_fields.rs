@@ -48,8 +48,8 @@ pub(crate) struct DisclosedFields {
 }
 
 impl DisclosedFields {
-    /// Returns the verified fields, and whether every opening matched a commitment.
-    pub(crate) fn verify(entry: &Entry, openings: &[DisclosedField]) -> (Self, bool) {
+    /// Returns the verified fields, and whether every field matched a commitment.
+    pub(crate) fn verify(entry: &Entry, disclosed_fields: &[DisclosedField]) -> (Self, bool) {
         let mut out = Self {
             accounts: vec![None; entry.accounts.len()],
             devices: vec![None; entry.devices.len()],
@@ -57,19 +57,19 @@ impl DisclosedFields {
         };
         let mut from = [0; 3];
         let mut all = true;
-        for opening in openings {
-            let commitment = HexBytes(opening.commitment());
-            let (kind, commitments, values) = match opening.kind {
+        for field in disclosed_fields {
+            let commitment = HexBytes(field.commitment());
+            let (kind, commitments, values) = match field.kind {
                 DisclosedKind::Account => (0, &entry.accounts, &mut out.accounts),
                 DisclosedKind::Device => (1, &entry.devices, &mut out.devices),
                 DisclosedKind::Chat => (2, &entry.chats, &mut out.chats),
             };
-            // Openings are ordered like the commitments, so search after the last match.
+            // Fields are ordered like the commitments, so search after the last match.
             let rest = commitments.get(from[kind]..).unwrap_or_default();
             match rest.iter().position(|c| *c == commitment) {
                 None => all = false,
                 Some(n) => {
-                    values[from[kind] + n] = Some(opening.value.0);
+                    values[from[kind] + n] = Some(field.value.0);
                     from[kind] += n + 1;
                 }
             }

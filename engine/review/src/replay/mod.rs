@@ -206,18 +206,23 @@ impl Replay {
         self.homes.get(usize::from(release.home)) == Some(home)
     }
 
-    /// Applies the next entry. `openings` is `None` if they were not provided to the auditor.
+    /// Applies the next entry. `disclosed_fields` is `None` if the auditor did not get them.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub fn entry(&mut self, entry: &Entry, leaf: &Hash, openings: Option<&[DisclosedField]>) {
-        let (fields, valid) = DisclosedFields::verify(entry, openings.unwrap_or_default());
+    pub fn entry(
+        &mut self,
+        entry: &Entry,
+        leaf: &Hash,
+        disclosed_fields: Option<&[DisclosedField]>,
+    ) {
+        let (fields, valid) = DisclosedFields::verify(entry, disclosed_fields.unwrap_or_default());
         if !valid {
-            self.find(Code::OpeningFalse, entry, "a disclosed field does not match its commitment");
-        } else if openings.is_some() && fields.is_incomplete() {
+            self.find(Code::FieldFalse, entry, "a disclosed field does not match its commitment");
+        } else if disclosed_fields.is_some() && fields.is_incomplete() {
             self.withheld.insert(entry.index);
         }
         if lacks_commitment(entry) {
             let what = "the entry leaves out an account, device or chat that it must name";
-            self.find(Code::OpeningWithheld, entry, what);
+            self.find(Code::FieldWithheld, entry, what);
         }
         self.time_ms = self.time_ms.max(entry.time_ms);
         if self.from > 0 && self.times.is_empty() {
@@ -316,7 +321,7 @@ impl Replay {
             EntryKind::FieldsExpired => self.expire_fields(entry),
             EntryKind::Pruned => self.prune(entry),
             EntryKind::MetadataDisclosed => self.registers.extend(registered(entry)),
-            EntryKind::EraseOpenings => {
+            EntryKind::EraseFields => {
                 for erased in &entry.entries {
                     self.withheld.remove(erased);
                 }
@@ -351,7 +356,7 @@ impl Replay {
     pub(crate) fn end(&mut self, complete: bool) {
         for entry in std::mem::take(&mut self.withheld).into_iter().filter(|_| complete) {
             let what = "disclosed fields are missing, but no entry records their erasure";
-            self.found.add(Code::OpeningWithheld, &self.name, vec![entry], what);
+            self.found.add(Code::FieldWithheld, &self.name, vec![entry], what);
         }
         if complete {
             self.find_timer_mismatches();

@@ -284,16 +284,16 @@ fn shares_that_are_silently_lost_and_policies_that_nobody_approved_are_found() {
 }
 
 #[test]
-fn openings_are_erased_openly_or_they_are_withheld() {
+fn disclosed_fields_are_erased_openly_or_they_are_withheld() {
     let mut w = World::honest();
     let at = w.logs[0].lines.len() - 1;
-    w.logs[0].lines[at].openings.clear();
+    w.logs[0].lines[at].disclosed_fields.clear();
     assert_eq!(w.codes(), ["opening_withheld"]);
-    w.logs[0].put(EntryKind::EraseOpenings, LATE, |l| {
+    w.logs[0].put(EntryKind::EraseFields, LATE, |l| {
         l.entry.entries = vec![at as u64];
     });
     assert_eq!(w.codes(), ["fields_erased"]);
-    w.logs[1].lines[at].openings[0].value = HexBytes([1; 32]);
+    w.logs[1].lines[at].disclosed_fields[0].value = HexBytes([1; 32]);
     assert_eq!(w.codes(), ["fields_erased", "opening_false"]);
 }
 

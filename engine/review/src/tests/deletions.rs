@@ -116,7 +116,7 @@ fn a_field_that_was_left_out_does_not_pass_for_an_erased_one() {
             l.read(LATE, 7, &[1]);
             let line = l.lines.last_mut().unwrap();
             line.entry.devices.clear();
-            line.openings.retain(|field| field.kind != DisclosedKind::Device);
+            line.disclosed_fields.retain(|field| field.kind != DisclosedKind::Device);
         },
     ];
     for (n, act) in cases.into_iter().enumerate() {
@@ -141,7 +141,7 @@ fn only_a_legal_hold_excuses_an_overdue_deletion() {
     // The hold also counts once the log no longer shows the share's chat.
     let mut w = world(|l| hold(l, "hold"));
     let stores = w.logs[0].lines.iter_mut().filter(|line| line.entry.kind == EntryKind::Store);
-    stores.for_each(|line| line.openings.clear());
+    stores.for_each(|line| line.disclosed_fields.clear());
     assert!(!w.codes().contains(&"deletion_overdue"));
     // The home fetched the key for a deletion, and never had it destroyed.
     let mut w = World::honest();
@@ -209,7 +209,7 @@ fn disclosed_fields_may_expire_after_364_days_and_no_earlier() {
         let mut w = World::honest();
         let log = &mut w.logs[0];
         let size = log.lines.len() as u64;
-        log.lines.iter_mut().for_each(|line| line.openings.clear());
+        log.lines.iter_mut().for_each(|line| line.disclosed_fields.clear());
         log.put(EntryKind::FieldsExpired, T0 + (10 + days) * DAY, |l| l.entry.number = Some(size));
         // The world's possession answer is older than this entry.
         let found = w.codes().into_iter().filter(|code| *code != "possession_unrecorded");

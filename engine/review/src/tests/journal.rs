@@ -78,7 +78,7 @@ fn only_requests_that_are_12_months_old_may_lack_their_fields() {
     let cited = Expiry { evidence: (0..size).collect(), ..expiry.clone() };
     assert!(cited.commitments(&w.files(), &custodian("ch")).is_empty());
     for line in &mut w.logs[0].lines {
-        line.openings.retain(|field| !expired.contains(&field.commitment()));
+        line.disclosed_fields.retain(|field| !expired.contains(&field.commitment()));
     }
     assert_eq!(w.codes(), ["opening_withheld"]);
 

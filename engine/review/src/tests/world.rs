@@ -59,21 +59,21 @@ pub(super) fn home() -> HomeId {
 #[derive(Clone)]
 pub(super) struct Line {
     pub(super) entry: Entry,
-    pub(super) openings: Vec<DisclosedField>,
+    pub(super) disclosed_fields: Vec<DisclosedField>,
     blinds: EntryRandomness,
 }
 
 impl Line {
     fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) -> usize {
-        let n = u16::try_from(self.openings.len()).unwrap();
-        let opening = self.blinds.opening(n, kind, value);
+        let n = u16::try_from(self.disclosed_fields.len()).unwrap();
+        let field = self.blinds.disclosed_field(n, kind, value);
         let list = match kind {
             DisclosedKind::Account => &mut self.entry.accounts,
             DisclosedKind::Device => &mut self.entry.devices,
             DisclosedKind::Chat => &mut self.entry.chats,
         };
-        list.push(HexBytes(opening.commitment()));
-        self.openings.push(opening);
+        list.push(HexBytes(field.commitment()));
+        self.disclosed_fields.push(field);
         list.len() - 1
     }
     pub(super) fn person(&mut self, account: AccountId, device: DeviceId) {
@@ -116,8 +116,8 @@ impl Made {
         let drawn = u8::try_from(index % 251).unwrap();
         let blinds = EntryRandomness { blinding: [drawn; 16], salt_seed: [drawn; 32] };
         let entry = Entry::new(custodian(self.name), index, at_ms, kind, blinds.blinding);
-        let openings = Vec::new();
-        let mut line = Line { entry, openings, blinds };
+        let disclosed_fields = Vec::new();
+        let mut line = Line { entry, disclosed_fields, blinds };
         if kind == EntryKind::OfficerProposal {
             // A shred, unless `fill` changes it: the log has only the signers of these.
             line.entry.acts = vec!["shred".into(), "carried".into()];
@@ -244,7 +244,7 @@ impl Made {
     fn kv(&self) -> (MemKv, Log) {
         let (mut kv, mut log) = (MemKv::default(), Log::default());
         for line in &self.lines {
-            log.append(&mut kv, &line.entry, &line.openings).unwrap();
+            log.append(&mut kv, &line.entry, &line.disclosed_fields).unwrap();
         }
         (kv, log)
     }
@@ -291,11 +291,13 @@ impl Made {
             let all: Vec<_> = lines.iter().map(|l| l.entry.to_json().unwrap()).collect();
             let bundle = encode_bundle(all.iter().map(Vec::as_slice));
             put(&Tile { kind, ..tile }.to_string(), bundle);
-            let opened = lines.iter().filter(|l| !l.openings.is_empty());
-            let entries = opened
-                .map(|l| EntryOpenings { entry: l.entry.index, openings: l.openings.clone() });
-            let openings = BundleOpenings { entries: entries.collect() };
-            put(&format!("openings/{}", tile.index), json(&openings));
+            let opened = lines.iter().filter(|l| !l.disclosed_fields.is_empty());
+            let entries = opened.map(|l| EntryFields {
+                entry: l.entry.index,
+                disclosed_fields: l.disclosed_fields.clone(),
+            });
+            let disclosed_fields = BundleFields { entries: entries.collect() };
+            put(&format!("openings/{}", tile.index), json(&disclosed_fields));
         }
     }
 }

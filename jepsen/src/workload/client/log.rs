@@ -7,7 +7,7 @@ use quorate_authz::auditor::{AuditorClaims, AuditorToken};
 use quorate_client::now_ms;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, Secret};
-use quorate_protocol::api::audit::BundleOpenings;
+use quorate_protocol::api::audit::BundleFields;
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -89,12 +89,13 @@ impl LogReader {
             // Three digits cover 256,000 entries, more than any run has.
             let path = format!("/tile/entries/{bundle:03}{part}");
             let entries = client.get(&path, token).await?;
-            let openings = client.get(&format!("/openings/{bundle}"), token).await?;
-            let openings: BundleOpenings = serde_json::from_slice(&openings).map_err(not_read)?;
+            let disclosed_fields = client.get(&format!("/openings/{bundle}"), token).await?;
+            let disclosed_fields: BundleFields =
+                serde_json::from_slice(&disclosed_fields).map_err(not_read)?;
             let entries = split(&entries).ok_or_else(|| not_read("a bundle is truncated"))?;
             for (entry, bytes) in (bundle * BUNDLE..).zip(entries) {
-                let of = openings.entries.iter().find(|o| o.entry == entry);
-                let of = of.iter().flat_map(|o| &o.openings);
+                let of = disclosed_fields.entries.iter().find(|o| o.entry == entry);
+                let of = of.iter().flat_map(|o| &o.disclosed_fields);
                 // The commitments that stand for this chat in the entry.
                 let marks = of.filter(|o| hex::encode(o.value.0) == chat);
                 let marks: Vec<String> = marks.map(|o| hex::encode(o.commitment())).collect();

@@ -12,8 +12,8 @@ use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
 use quorate_log::publish::{Tile, WIDTH, WitnessRefusal};
-use quorate_log::{Log, openings};
-use quorate_protocol::api::audit::{BundleOpenings, EntryOpenings, SubmittedOrders};
+use quorate_log::{Log, disclosed_fields};
+use quorate_protocol::api::audit::{BundleFields, EntryFields, SubmittedOrders};
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::atomic::Ordering;
 
@@ -87,7 +87,7 @@ impl AuditApi for Custodian {
         Box::pin(self.publisher.tile_bytes(tile))
     }
 
-    fn openings(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleOpenings>> {
+    fn disclosed_fields(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleFields>> {
         Box::pin(async move {
             let size = self.publisher.publish().map_err(unavailable)?.checkpoint.size;
             let from = bundle.saturating_mul(WIDTH.into());
@@ -101,15 +101,15 @@ impl AuditApi for Custodian {
             let read = move |kv: &dyn KvRead| {
                 let mut out = Vec::new();
                 for entry in from..to {
-                    let openings = openings(kv, entry)?;
-                    if !openings.is_empty() {
-                        out.push(EntryOpenings { entry, openings });
+                    let disclosed_fields = disclosed_fields(kv, entry)?;
+                    if !disclosed_fields.is_empty() {
+                        out.push(EntryFields { entry, disclosed_fields });
                     }
                 }
                 Ok(out)
             };
             let entries = self.publisher.blocking(read).await?;
-            Ok(BundleOpenings { entries })
+            Ok(BundleFields { entries })
         })
     }
 

@@ -10,7 +10,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::AuditorId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleOpenings, SubmittedOrders};
+use quorate_protocol::api::audit::{BundleFields, SubmittedOrders};
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
 use tower::ServiceExt;
@@ -39,7 +39,7 @@ impl AuditApi for FakeLog {
     fn witnessed(&self, _: String) -> Answer<'_, Option<String>> {
         unreachable!()
     }
-    fn openings(&self, _: u64) -> Answer<'_, BundleOpenings> {
+    fn disclosed_fields(&self, _: u64) -> Answer<'_, BundleFields> {
         unreachable!()
     }
     fn possession(

@@ -77,17 +77,18 @@ impl<'a> Forger<'a> {
         let bytes = read(&bundle.to_string());
         let entries = decode_bundle(&bundle, &bytes).unwrap().into_iter();
         let mut entries: Vec<Entry> = entries.map(|e| Entry::from_json(e).unwrap()).collect();
-        let fields: BundleOpenings = serde_json::from_slice(&read("openings/0")).unwrap();
+        let fields: BundleFields = serde_json::from_slice(&read("openings/0")).unwrap();
         edit(&mut entries);
 
         let (mut kv, mut log) = (MemKv::default(), Log::default());
-        let mut moved = BundleOpenings::default();
+        let mut moved = BundleFields::default();
         for entry in &mut entries {
             let own = fields.entries.iter().filter(|f| f.entry == entry.index);
-            let openings: Vec<DisclosedField> = own.flat_map(|f| f.openings.clone()).collect();
+            let disclosed_fields: Vec<DisclosedField> =
+                own.flat_map(|f| f.disclosed_fields.clone()).collect();
             entry.index = log.size();
-            log.append(&mut kv, entry, &openings).unwrap();
-            moved.entries.push(EntryOpenings { entry: entry.index, openings });
+            log.append(&mut kv, entry, &disclosed_fields).unwrap();
+            moved.entries.push(EntryFields { entry: entry.index, disclosed_fields });
         }
         let json: Vec<_> = entries.iter().map(|e| e.to_json().unwrap()).collect();
         let [bundle, hashes] =

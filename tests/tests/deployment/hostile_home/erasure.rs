@@ -56,7 +56,7 @@ fn restart(world: &mut World, hours: u64) -> Vec<(quorate_log::Entry, usize)> {
         let read = |index| {
             let entry =
                 quorate_log::Entry::from_json(&quorate_log::entry_bytes(kv, index).unwrap()?);
-            Some((entry.unwrap(), quorate_log::openings(kv, index).unwrap().len()))
+            Some((entry.unwrap(), quorate_log::disclosed_fields(kv, index).unwrap().len()))
         };
         (0..).map_while(read).collect()
     });

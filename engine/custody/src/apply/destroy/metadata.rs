@@ -52,13 +52,13 @@ impl Run<'_> {
         let mut expired = tables::FIELDS_KEPT.get(self.kv, ())?.unwrap_or(0);
         let metadata = metadata_tables();
         while next < end && entry_time(self.kv, next)? + FIELDS_KEEP_MS <= now_ms {
-            let fields = quorate_log::openings(self.kv, next)?;
+            let fields = quorate_log::disclosed_fields(self.kv, next)?;
             if !fields.is_empty() {
                 let named = subjects(&fields);
                 for (table, expiry) in &metadata {
                     expiry.forget_named(self.kv, *table, &named, Age { now_ms })?;
                 }
-                quorate_log::erase_openings(self.kv, next, None)?;
+                quorate_log::erase_fields(self.kv, next, None)?;
             }
             next += 1;
             expired = next;

@@ -94,7 +94,7 @@ impl Run<'_> {
         draft: &Draft<'_>,
         statement: &Envelope,
     ) -> Result<Option<AccountId>, KvError> {
-        let named = draft.openings.iter().find(|o| o.kind == DisclosedKind::Account);
+        let named = draft.disclosed_fields.iter().find(|o| o.kind == DisclosedKind::Account);
         let Some(account) = named.map(|field| AccountId(field.value.0)) else { return Ok(None) };
         let Some(state) = chains::account(self.kv, &account)? else { return Ok(None) };
         let keys = statement.signatures.iter().filter_map(|s| s.key.parse().ok());

@@ -211,7 +211,7 @@ fn a_closed_account_with_many_epochs_delays_only_the_chats_that_it_created() {
         };
         let (cause, keys) = (EraseCause::AccountsClosed, epochs.clone().map(key).collect());
         w.b.effect(Command::Erase(Erase { home: home("ae"), ca: CA, chat, cause, keys }));
-        let fields = quorate_log::openings(&w.b.kv, w.b.last_entry().index).unwrap();
+        let fields = quorate_log::disclosed_fields(&w.b.kv, w.b.last_entry().index).unwrap();
         assert_eq!((fields[0].kind, fields[0].value.0), (DisclosedKind::Account, creator.0));
         waiting.push(epochs.len() - destroyed(&w.b, epochs));
     }

@@ -147,7 +147,8 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
     );
     assert_eq!(kept(b, erase(&d, 1, Some(3))), None, "it is attested for ever");
 
-    let has_fields = |b: &Bench, index| !quorate_log::openings(&b.kv, index).unwrap().is_empty();
+    let has_fields =
+        |b: &Bench, index| !quorate_log::disclosed_fields(&b.kv, index).unwrap().is_empty();
     let names_account = |key: &&Vec<u8>| key.windows(32).any(|part| part == account.0);
     let rows_of_account = |b: &Bench, tables: &[TableId]| {
         let is_listed = |key: &&Vec<u8>| tables.iter().any(|table| key[0] == table.number);

@@ -298,8 +298,8 @@ fn the_log_names_people_by_commitments_and_the_mandate_by_its_hash() {
     for secret in [person().to_string(), phone().to_string(), chat(1).to_string()] {
         assert!(!json.contains(&secret), "{secret} in {json}");
     }
-    let openings = quorate_log::openings(&b.kv, entry.index).unwrap();
-    let kinds: Vec<_> = openings.iter().map(|o| (o.kind, o.value.0)).collect();
+    let disclosed_fields = quorate_log::disclosed_fields(&b.kv, entry.index).unwrap();
+    let kinds: Vec<_> = disclosed_fields.iter().map(|o| (o.kind, o.value.0)).collect();
     let account = (DisclosedKind::Account, person().0);
     let device = (DisclosedKind::Device, phone().0);
     assert_eq!(kinds, [account, device, (DisclosedKind::Chat, chat(1).0)]);
