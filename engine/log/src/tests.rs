@@ -175,8 +175,8 @@ fn entry_json_is_frozen() {
     let mut entry = Entry::new(custodian(), 5, 1000, EntryKind::Release, [0xab; 16]);
     entry.reason = Some("read".into());
     entry.node = Some(2);
-    let blinds = EntryRandomness { blinding: [0xab; 16], salt_seed: [1; 32] };
-    let field = blinds.chat(0, &ChatId([9; 32]));
+    let randomness = EntryRandomness { blinding: [0xab; 16], salt_seed: [1; 32] };
+    let field = randomness.chat(0, &ChatId([9; 32]));
     entry.chats = vec![HexBytes(field.commitment())];
     entry.keys = vec![KeyLine {
         stored_ms: None,
@@ -209,8 +209,8 @@ fn entry_json_is_frozen() {
 #[test]
 fn disclosed_fields_match_and_are_erased_without_touching_the_hash() {
     let (chat_a, chat_b) = (ChatId([1; 32]), ChatId([2; 32]));
-    let blinds = EntryRandomness { blinding: [0; 16], salt_seed: [5; 32] };
-    let open = vec![blinds.chat(0, &chat_a), blinds.chat(1, &chat_b)];
+    let randomness = EntryRandomness { blinding: [0; 16], salt_seed: [5; 32] };
+    let open = vec![randomness.chat(0, &chat_a), randomness.chat(1, &chat_b)];
     assert_ne!(open[0].salt, open[1].salt);
     let mut kv = MemKv::default();
     let mut log = Log::default();

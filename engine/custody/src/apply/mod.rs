@@ -143,7 +143,7 @@ struct Run<'a> {
 /// The log entry under construction for the current command.
 struct Draft<'a> {
     entry: Entry,
-    blinds: &'a EntryRandomness,
+    randomness: &'a EntryRandomness,
     chats: BTreeMap<ChatId, u16>,
     disclosed_fields: Vec<DisclosedField>,
 }
@@ -164,7 +164,7 @@ impl Draft<'_> {
     fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) {
         let n = u16::try_from(self.disclosed_fields.len())
             .expect("a command names at most a few hundred subjects");
-        let field = self.blinds.disclosed_field(n, kind, value);
+        let field = self.randomness.disclosed_field(n, kind, value);
         let commitment = HexBytes(field.commitment());
         match kind {
             DisclosedKind::Account => self.entry.accounts.push(commitment),
@@ -224,7 +224,7 @@ impl Run<'_> {
         let Some(kind) = command.kind() else {
             return self.apply_unlogged(stamped, time_ms);
         };
-        let mut draft = self.draft(&stamped.blinds, self.log.size(), time_ms, kind);
+        let mut draft = self.draft(&stamped.randomness, self.log.size(), time_ms, kind);
         let mut effect = match command.within_limits() {
             Err(reason) => draft.refuse(format!("over a limit: {reason}")),
             Ok(()) => self.decide(&mut draft, command)?,

@@ -135,7 +135,7 @@ impl Run<'_> {
         if matches!(act, Action::ApproveCustodians { .. }) && all.iter().any(overdue) {
             // The custodians that should have cosigned it are gone.
             let effect = self.perform(draft, roster, act)?;
-            self.perform_cosigned(draft.blinds, time_ms)?;
+            self.perform_cosigned(draft.randomness, time_ms)?;
             return Ok(effect);
         }
         if all.len() >= WAITING_MAX {
@@ -172,7 +172,7 @@ impl Run<'_> {
     /// Carries out the waiting permissions that have enough cosignatures, oldest first.
     pub(super) fn perform_cosigned(
         &mut self,
-        blinds: &EntryRandomness,
+        randomness: &EntryRandomness,
         time_ms: WallMs,
     ) -> Result<(), KvError> {
         for (entry, row) in waiting(self.kv)? {
@@ -182,7 +182,7 @@ impl Run<'_> {
             }
             let act = row.act()?;
             // This draft is never appended: the deciding entry already records the action.
-            let mut draft = self.draft(blinds, entry, time_ms, EntryKind::OfficerDecision);
+            let mut draft = self.draft(randomness, entry, time_ms, EntryKind::OfficerDecision);
             let result = self.current_roster().and_then(|roster| {
                 self.check_approvals(&row.proposal, &roster)?;
                 self.check_action(&mut draft, &roster, &act)?;
@@ -220,15 +220,15 @@ impl Run<'_> {
     /// Starts a log entry.
     pub(super) fn draft<'b>(
         &self,
-        blinds: &'b EntryRandomness,
+        randomness: &'b EntryRandomness,
         index: u64,
         time_ms: WallMs,
         kind: EntryKind,
     ) -> Draft<'b> {
         let custodian = self.custody.custodian.clone();
         Draft {
-            entry: Entry::new(custodian, index, time_ms, kind, blinds.blinding),
-            blinds,
+            entry: Entry::new(custodian, index, time_ms, kind, randomness.blinding),
+            randomness,
             chats: BTreeMap::new(),
             disclosed_fields: Vec::new(),
         }

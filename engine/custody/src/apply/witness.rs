@@ -36,7 +36,7 @@ impl Run<'_> {
             },
             (Ok(()), Command::Cosigned(c)) => {
                 let effect = self.cosigned(c, time_ms)?;
-                self.perform_cosigned(&stamped.blinds, time_ms)?;
+                self.perform_cosigned(&stamped.randomness, time_ms)?;
                 effect
             }
             (Ok(()), Command::PeerFreezes(c)) => self.store_peer_freezes(c)?,

@@ -52,7 +52,7 @@ pub struct Proposal {
 /// A command with the salts of its log entry. The leader generates them: `apply` has no RNG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamped {
-    pub blinds: EntryRandomness,
+    pub randomness: EntryRandomness,
     pub command: Command,
     /// The cluster whose request caused the command.
     pub caller: Option<HomeCluster>,
@@ -72,7 +72,8 @@ impl Proposal {
         commands: Vec<Command>,
         rng: &mut R,
     ) -> Self {
-        let stamp = |command| Stamped { blinds: EntryRandomness::draw(rng), command, caller: None };
+        let stamp =
+            |command| Stamped { randomness: EntryRandomness::draw(rng), command, caller: None };
         Self { clock_ms, commands: commands.into_iter().map(stamp).collect() }
     }
 

@@ -60,13 +60,13 @@ pub(super) fn home() -> HomeId {
 pub(super) struct Line {
     pub(super) entry: Entry,
     pub(super) disclosed_fields: Vec<DisclosedField>,
-    blinds: EntryRandomness,
+    randomness: EntryRandomness,
 }
 
 impl Line {
     fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) -> usize {
         let n = u16::try_from(self.disclosed_fields.len()).unwrap();
-        let field = self.blinds.disclosed_field(n, kind, value);
+        let field = self.randomness.disclosed_field(n, kind, value);
         let list = match kind {
             DisclosedKind::Account => &mut self.entry.accounts,
             DisclosedKind::Device => &mut self.entry.devices,
@@ -114,10 +114,10 @@ impl Made {
     pub(super) fn put(&mut self, kind: EntryKind, at_ms: u64, fill: impl FnOnce(&mut Line)) -> u64 {
         let index = self.lines.len() as u64;
         let drawn = u8::try_from(index % 251).unwrap();
-        let blinds = EntryRandomness { blinding: [drawn; 16], salt_seed: [drawn; 32] };
-        let entry = Entry::new(custodian(self.name), index, at_ms, kind, blinds.blinding);
+        let randomness = EntryRandomness { blinding: [drawn; 16], salt_seed: [drawn; 32] };
+        let entry = Entry::new(custodian(self.name), index, at_ms, kind, randomness.blinding);
         let disclosed_fields = Vec::new();
-        let mut line = Line { entry, disclosed_fields, blinds };
+        let mut line = Line { entry, disclosed_fields, randomness };
         if kind == EntryKind::OfficerProposal {
             // A shred, unless `fill` changes it: the log has only the signers of these.
             line.entry.acts = vec!["shred".into(), "carried".into()];
