@@ -184,7 +184,7 @@ impl TrustDirectory for Witnesses {
         _: NodeId,
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-        let told = match codec::decode("ask", CODEC, &body).unwrap() {
+        let answer = match codec::decode("ask", CODEC, &body).unwrap() {
             ExchangeRequest::AddCheckpoint(asked) => {
                 let note = Submission::parse(asked.as_bytes()).unwrap().note;
                 let seed = if custodian.as_str() == "br" { 1 } else { 3 };
@@ -195,7 +195,7 @@ impl TrustDirectory for Witnesses {
             ExchangeRequest::Witnessed => ExchangeReply::Witnessed(None),
             _ => ExchangeReply::Changed(Vec::new()),
         };
-        Box::pin(async move { Ok(codec::encode(CODEC, &told)) })
+        Box::pin(async move { Ok(codec::encode(CODEC, &answer)) })
     }
 }
 

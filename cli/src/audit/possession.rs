@@ -91,8 +91,8 @@ pub async fn ask(
 type Shares = BTreeMap<(CustodianId, KeyId), (ShareAnswer, Option<HexBytes<32>>)>;
 
 /// Ranks results by how conclusive they are, so that the best of several reads is kept.
-fn weight((told, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
-    match (told, proof) {
+fn weight((answer, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
+    match (answer, proof) {
         (_, Some(_)) => 4,
         (ShareAnswer::False | ShareAnswer::Lost, _) => 3,
         (ShareAnswer::Good, None) => 2,
@@ -110,7 +110,7 @@ fn record_shares(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> 
                 let read = hex::decode_to_slice(text, &mut out);
                 read.map(|()| HexBytes(out)).map_err(|e| malformed(e.to_string()))
             });
-            let new = (share.told, proof.transpose()?);
+            let new = (share.answer, proof.transpose()?);
             let old = shares.entry((share.custodian.clone(), key.key)).or_insert(new);
             if weight(&new) > weight(old) {
                 *old = new;
@@ -154,7 +154,8 @@ impl PossessionCheck {
                 }
             }
         }
-        let one = |((custodian, key), (told, proof))| DecoyShare { custodian, key, told, proof };
+        let one =
+            |((custodian, key), (answer, proof))| DecoyShare { custodian, key, answer, proof };
         Ok(shares.into_iter().map(one).collect())
     }
 

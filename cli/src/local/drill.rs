@@ -28,7 +28,8 @@ const QUIET: Duration = Duration::from_secs(3);
 #[serde(rename_all = "snake_case")]
 pub enum FreezeCase {
     /// The custodians notify the home.
-    Told,
+    #[serde(rename = "told")]
+    Notified,
     /// The home cannot reach the custodians that freeze.
     CutOff,
     /// The home restarts right after the freeze.
@@ -148,7 +149,7 @@ impl FreezeDrill {
         Ok(Self { deployment, user, chat, message: 1, custodians, freeze })
     }
 
-    /// Measures one case, then runs `thaw`. All cases but [`FreezeCase::Told`] need `embedded`.
+    /// Measures one case, then runs `thaw`. All cases but [`FreezeCase::Notified`] need `embedded`.
     pub async fn measure(
         &self,
         case: FreezeCase,

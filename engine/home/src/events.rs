@@ -279,7 +279,7 @@ mod tests {
         ) {
             let mut nodes: [Node; 3] = Default::default();
             let mut reader = Watcher::at(Cursor::default());
-            let (mut told, mut on) = (Vec::new(), 0);
+            let (mut events, mut on) = (Vec::new(), 0);
             let everywhere = (0..3).map(|n| (n, ops.len(), usize::MAX));
             for (n, further, limit) in visits.into_iter().chain(everywhere) {
                 let node = &mut nodes[n];
@@ -293,16 +293,16 @@ mod tests {
                 let news = reader.next_events(&node.kv, &CHAT, limit).unwrap();
                 prop_assert!(news.len() <= limit);
                 prop_assert_eq!(news.last().map_or(reader.cursor(), |n| n.1), reader.cursor());
-                told.extend(news.into_iter().map(|(n, _)| n));
+                events.extend(news.into_iter().map(|(n, _)| n));
             }
-            let written: Vec<u64> = told.iter().filter_map(|n| match n { ChatEvent::Written(id) => Some(*id), _ => None }).collect();
-            let edits: Vec<u64> = told.iter().filter_map(|n| match n { ChatEvent::Edited(e) => Some(e.message), _ => None }).collect();
+            let written: Vec<u64> = events.iter().filter_map(|n| match n { ChatEvent::Written(id) => Some(*id), _ => None }).collect();
+            let edits: Vec<u64> = events.iter().filter_map(|n| match n { ChatEvent::Edited(e) => Some(e.message), _ => None }).collect();
             let writes = ops.iter().filter(|o| **o == Op::Write).count() as u64;
             let expected: Vec<u64> = ops.iter().filter_map(|o| match o { Op::Edit(m) => Some(*m), _ => None }).collect();
             prop_assert_eq!(written, (1..=writes).collect::<Vec<_>>());
             prop_assert_eq!(edits, expected);
             // Membership events may be coalesced but are never repeated.
-            let members: Vec<u64> = told.iter().filter_map(|n| match n { ChatEvent::Members(n) => Some(*n), _ => None }).collect();
+            let members: Vec<u64> = events.iter().filter_map(|n| match n { ChatEvent::Members(n) => Some(*n), _ => None }).collect();
             let last = ops.iter().filter(|o| **o == Op::Members).count() as u64;
             prop_assert!(members.windows(2).all(|w| w[0] < w[1]), "{:?}", members);
             prop_assert_eq!(members.last().copied().unwrap_or(0), last);

@@ -38,12 +38,12 @@ fn pairs_are_found_across_processes() {
         op(9, 2, Fail, "write"),
     ])
     .unwrap();
-    let told: Vec<(u64, Option<u64>, Kind)> = history
+    let actual: Vec<(u64, Option<u64>, Kind)> = history
         .operations()
         .map(|o| (o.invoked.index, o.completed.map(|c| c.index), o.outcome()))
         .collect();
     assert_eq!(
-        told,
+        actual,
         [
             (0, Some(4), Info),
             (1, Some(3), Done),
@@ -295,14 +295,14 @@ fn a_fault_lasts_to_its_recovery_and_without_one_to_its_second_line() {
     let lines = ["kill", "kill", "cut", "recover-kill", "cut", "recover-kill", "kill", "kill"];
     let history = History::new(lines.into_iter().enumerate().map(op).collect()).unwrap();
     let faults = history.faults();
-    let told: Vec<_> = faults
+    let actual: Vec<_> = faults
         .iter()
         .map(|f| {
             (f.begun.f.as_str(), f.begun.time, f.injected.map(|o| o.time), f.ended.map(|o| o.time))
         })
         .collect();
     assert_eq!(
-        told,
+        actual,
         [("kill", 0, Some(1), Some(5)), ("cut", 2, Some(4), Some(4)), ("kill", 6, Some(7), None)]
     );
 }

@@ -320,8 +320,9 @@ mod tests {
     #[test]
     fn a_schedule_is_frozen() {
         let steps = schedule(1, &names(&["kill", "pause"]), Duration::from_secs(30));
-        let told: Vec<_> = steps.iter().map(|s| (s.at_ms, s.hold_ms, s.nemesis.as_str())).collect();
-        assert_eq!(told, FROZEN, "a seed that failed must fail again with later builds");
+        let actual: Vec<_> =
+            steps.iter().map(|s| (s.at_ms, s.hold_ms, s.nemesis.as_str())).collect();
+        assert_eq!(actual, FROZEN, "a seed that failed must fail again with later builds");
     }
     const FROZEN: &[(u64, u64, &str)] = &[(3_000, 11_861, "kill"), (17_705, 10_492, "pause")];
 

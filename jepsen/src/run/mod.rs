@@ -424,8 +424,8 @@ async fn settle(
         "custody" if spec.attach.is_none() => {
             say("shredding keys");
             let (cluster, destroyed) = deletion::destroy(clients, cluster).await?;
-            let told = destroyed.map_err(|why| say(&format!("shredding failed: {why:#}")));
-            (cluster, told.ok())
+            let shredded = destroyed.map_err(|why| say(&format!("shredding failed: {why:#}")));
+            (cluster, shredded.ok())
         }
         "deletion" if spec.attach.is_none() => {
             let (cluster, cores) = blocking(cluster, disks::home_memory).await?;

@@ -222,8 +222,8 @@ impl Acknowledged {
             let known = self.known.lock();
             let counted = known.matched.get(&(node, group)).copied();
             let counted = counted.filter(|(of, _)| *of == leader);
-            let told = known.ends.get(&(node, group)).and_then(|e| e.log);
-            counted.and_then(|(_, upto)| upto).max(told)
+            let reported = known.ends.get(&(node, group)).and_then(|e| e.log);
+            counted.and_then(|(_, upto)| upto).max(reported)
         };
         // The reply does not say where its log ends, only that it is before `at`.
         let has = at.and_then(|at| {

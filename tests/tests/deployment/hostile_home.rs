@@ -184,13 +184,13 @@ fn past_the_home(scene: &Scene<'_>) {
     let refused = post(of_home, "node.crt", "node.key", body.clone());
     assert!(refused.is_err(), "{refused:?}");
     // Control: a registered authority's certificate is accepted.
-    let told = eventually(WAIT, || {
+    let answer = eventually(WAIT, || {
         let dir = h.world.dir().join("id-ee");
         let text = post(dir, "authority.crt", "authority.key", body.clone())?;
         anyhow::ensure!(text.starts_with("HTTP/1.1 200"), "{text}");
         Ok(text)
     });
-    assert!(told.unwrap().contains(&person.account.to_string()));
+    assert!(answer.unwrap().contains(&person.account.to_string()));
 }
 
 fn grants(scene: &Scene<'_>) {
@@ -262,8 +262,8 @@ fn grants(scene: &Scene<'_>) {
     ];
     let before = h.world.metric(&node("ch", 1), "quorate_custodian_refusals_total");
     for (what, grant, key, why) in &table {
-        let told = ch.release(h, grant, chat, *key).map(|_| ());
-        assert_eq!(told, Err(Refusal::Grant(*why)), "{what}");
+        let answer = ch.release(h, grant, chat, *key).map(|_| ());
+        assert_eq!(answer, Err(Refusal::Grant(*why)), "{what}");
     }
     // Request a second key with a grant limited to one.
     let narrow = with(|c| {
@@ -271,8 +271,8 @@ fn grants(scene: &Scene<'_>) {
         c.chats[0].to = None;
     });
     ch.release(h, &narrow, chat, first).unwrap();
-    let told = ch.release(h, &narrow, chat, second).map(|_| ());
-    assert_eq!(told, Err(Refusal::Grant(G::CeilingSpent)));
+    let answer = ch.release(h, &narrow, chat, second).map(|_| ());
+    assert_eq!(answer, Err(Refusal::Grant(G::CeilingSpent)));
     // Control: a grant that names the later epoch as well.
     let wide = with(|c| c.chats[0].to = Some(1));
     ch.release(h, &wide, chat, second).unwrap();
@@ -293,14 +293,14 @@ fn repeated(scene: &Scene<'_>) {
     let lease = RecipientKey::generate(&mut rand::rng());
     let request = ch.request(h, &lease, good, &[(chat, first)]);
     ch.released(h, &lease, &request).unwrap();
-    let told = |request: &ReleaseRequest| ch.released(h, &lease, request).map(|_| ());
+    let release = |request: &ReleaseRequest| ch.released(h, &lease, request).map(|_| ());
     let mut other = request.clone();
     other.keys[0].key_id = second;
-    assert_eq!(told(&other), Err(Refusal::RequestMismatch));
+    assert_eq!(release(&other), Err(Refusal::RequestMismatch));
     let stolen = RecipientKey::generate(&mut rand::rng());
     let mut other = request.clone();
     other.lease_key = stolen.public();
-    assert_eq!(told(&other), Err(Refusal::RequestMismatch));
+    assert_eq!(release(&other), Err(Refusal::RequestMismatch));
     // The node in the request must match the certificate.
     let mut other = request.clone();
     other.node = 2;
@@ -308,11 +308,11 @@ fn repeated(scene: &Scene<'_>) {
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
 
     h.world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
-    assert_eq!(told(&request), Err(Refusal::Frozen));
+    assert_eq!(release(&request), Err(Refusal::Frozen));
     let fresh = ch.release(h, good, chat, first).map(|_| ());
     assert_eq!(fresh, Err(Refusal::Frozen));
     h.world.decide("ch", &["thaw"]);
-    assert_eq!(told(&request), Ok(()));
+    assert_eq!(release(&request), Ok(()));
     let seen = counted(h.world, "ch");
     assert!(seen.contains("frozen") && seen.contains("request_mismatch"));
 }
@@ -340,9 +340,9 @@ fn service_tokens(scene: &Scene<'_>) {
         let stored = there.store(h, chat, &[(key, 0, share(&key))]);
         assert_eq!(stored, [StoreOutcome::Stored]);
         for token in &tokens {
-            let told = there.release(h, token, chat, key).map(|_| ());
+            let answer = there.release(h, token, chat, key).map(|_| ());
             let why = Refusal::Grant(GrantRefusal::ServiceCredential);
-            assert_eq!(told, Err(why), "{custodian}");
+            assert_eq!(answer, Err(why), "{custodian}");
         }
         let seen = counted(h.world, custodian);
         assert!(seen.contains("grant_service_credential"), "{custodian}: {seen:?}");
@@ -361,8 +361,8 @@ fn clocks(scene: &Scene<'_>) {
         for at in [&mut claims.not_before_s, &mut claims.expires_s] {
             *at = if ahead { *at + DAY_S } else { *at - DAY_S };
         }
-        let told = ch.release(h, &h.grant(alice, claims), chat, first);
-        assert_eq!(told.map(|_| ()), Err(Refusal::Grant(why)));
+        let answer = ch.release(h, &h.grant(alice, claims), chat, first);
+        assert_eq!(answer.map(|_| ()), Err(Refusal::Grant(why)));
     }
     // Genesis statements dated tomorrow and yesterday.
     for at_ms in [now_ms() + DAY_S * 1000, now_ms() - DAY_S * 1000] {
@@ -377,8 +377,11 @@ fn statements(scene: &Scene<'_>) {
     let &Scene { ref h, ref ch, ref alice, ref mallory, ref genesis, chat, first, .. } = scene;
     // Membership that mallory signed for herself, and one in alice's name.
     let own = h.adds(genesis, mallory, &mallory.device, mallory.account);
-    let told = h.chat_statement("ch", &own).unwrap_err();
-    assert!(!told.code.to_string().is_empty() && told.code.to_string() != "stands", "{told:?}");
+    let answer = h.chat_statement("ch", &own).unwrap_err();
+    assert!(
+        !answer.code.to_string().is_empty() && answer.code.to_string() != "stands",
+        "{answer:?}"
+    );
     let in_her_name = h.adds(genesis, alice, &mallory.device, mallory.account);
     h.chat_statement("ch", &in_her_name).unwrap_err();
     // A genesis in alice's name, signed by another's device.
@@ -402,17 +405,17 @@ fn statements(scene: &Scene<'_>) {
     // Even a coerced authority cannot replace the signature of one of alice's devices.
     let by = [&invented, &h.authority];
     let compelled = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &by);
-    let told = h.account_statement("ch", &compelled).unwrap_err();
-    assert_eq!(told.code.to_string(), "unsigned", "{told:?}");
+    let answer = h.account_statement("ch", &compelled).unwrap_err();
+    assert_eq!(answer.code.to_string(), "unsigned", "{answer:?}");
     // A statement modified after signing.
     let mut changed = alice.genesis.clone();
     changed.payload = changed.payload.replace("id-ee", "id-jp");
-    let told = h.account_statement("ch", &changed).unwrap_err();
-    assert_eq!(told.code.to_string(), "envelope", "{told:?}");
+    let answer = h.account_statement("ch", &changed).unwrap_err();
+    assert_eq!(answer.code.to_string(), "envelope", "{answer:?}");
     // None of the forgeries gave mallory access.
     let grant = h.grant(mallory, h.claims(mallory, chat));
-    let told = ch.release(h, &grant, chat, first).map(|_| ());
-    assert_eq!(told, Err(Refusal::Grant(GrantRefusal::NotMember)));
+    let answer = ch.release(h, &grant, chat, first).map(|_| ());
+    assert_eq!(answer, Err(Refusal::Grant(GrantRefusal::NotMember)));
     let refused = "quorate_custodian_statements_total";
     assert!(h.world.metric(&node("ch", 1), refused) >= 6.0);
 }
@@ -497,12 +500,12 @@ fn withheld_revocation(scene: &Scene<'_>) {
     let revoked = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &[&carol.device]);
     let tip = h.account_statement("ch", &revoked).unwrap();
     assert_eq!(tip.chain, ChainId::Account(carol.account));
-    let told = eventually(EXCHANGE_MAX, || {
-        let told = sg.release(h, &grant, chat, key_id).map(|_| ());
-        anyhow::ensure!(told.is_err(), "still released");
-        Ok(told)
+    let answer = eventually(EXCHANGE_MAX, || {
+        let answer = sg.release(h, &grant, chat, key_id).map(|_| ());
+        anyhow::ensure!(answer.is_err(), "still released");
+        Ok(answer)
     });
-    assert_eq!(told.unwrap(), Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
+    assert_eq!(answer.unwrap(), Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
 }
 
 /// The home submits different statements with one number to different custodians.
@@ -518,22 +521,22 @@ fn forked_chain(scene: &Scene<'_>) {
     let adds = |who| h.adds(&genesis, alice, &alice.device, who);
     h.chat_statement("is", &adds(mallory.account)).unwrap();
     h.chat_statement("sg", &adds(AccountId([8; 32]))).unwrap();
-    let told = eventually(EXCHANGE_MAX, || {
-        let told = ch.release(h, &grant, chat, key_id).map(|_| ());
-        anyhow::ensure!(told.is_err(), "still released");
-        Ok(told)
+    let answer = eventually(EXCHANGE_MAX, || {
+        let answer = ch.release(h, &grant, chat, key_id).map(|_| ());
+        anyhow::ensure!(answer.is_err(), "still released");
+        Ok(answer)
     });
-    assert_eq!(told.unwrap(), Err(Refusal::Grant(GrantRefusal::ChatForked)));
+    assert_eq!(answer.unwrap(), Err(Refusal::Grant(GrantRefusal::ChatForked)));
     for custodian in CUSTODIANS {
-        let told = eventually(EXCHANGE_MAX, || {
-            let told = h.chat_statement(custodian, &adds(AccountId([7; 32])));
+        let answer = eventually(EXCHANGE_MAX, || {
+            let answer = h.chat_statement(custodian, &adds(AccountId([7; 32])));
             anyhow::ensure!(
-                told.as_ref().is_err_and(|t| t.code.to_string() == "forked"),
-                "{custodian}: {told:?}"
+                answer.as_ref().is_err_and(|t| t.code.to_string() == "forked"),
+                "{custodian}: {answer:?}"
             );
             Ok(())
         });
-        told.unwrap();
+        answer.unwrap();
         let alarm = "quorate_custodian_chains_forked";
         let seen = eventually(WAIT, || {
             anyhow::ensure!(h.world.metric(&node(custodian, 1), alarm) >= 1.0);

@@ -36,7 +36,7 @@ struct Member {
     device: SigningKey,
     account: AccountId,
     chat: ChatId,
-    told: Vec<Command>,
+    commands: Vec<Command>,
 }
 
 fn member(operator: &Operator) -> Member {
@@ -80,7 +80,7 @@ fn member(operator: &Operator) -> Member {
     Member {
         account: account_id(&account),
         chat: chat_id(&chat),
-        told: vec![
+        commands: vec![
             by_quorum(operator, Action::ApproveAuthority { record }),
             Command::AccountStatement(chained(&account)),
             Command::ChatStatement(chained(&chat)),
@@ -222,7 +222,7 @@ fn script() -> Vec<Vec<u8>> {
             version,
             items: (0..4).map(|n| item(&mut rng, n)).collect(),
         })],
-        member.told.clone(),
+        member.commands.clone(),
         vec![Command::Release(release(&member, 5, 0..5))],
         vec![Command::Release(release(&member, 6, 0..2))],
         vec![Command::MandateRelease(mandate(&member))],
@@ -492,9 +492,9 @@ pub(crate) fn release_command() -> Target {
         let done = apply(&mut kv, 200, &proposal).expect("committed").remove(0);
         let release = done.granted().expect("a release");
         // The mutated request may have reused the valid grant's id or exhausted its ceiling.
-        let told = &release.value().results[0];
+        let answer = &release.value().results[0];
         let named = parsed.is_ok_and(|g| g.claims().id == member.claims().id);
-        assert!(told.is_ok() || named, "{told:?}");
+        assert!(answer.is_ok() || named, "{answer:?}");
         true
     };
     Target {

@@ -76,11 +76,11 @@ fn closed_log() -> Vec<(PathBuf, Vec<u8>)> {
     for index in 1..=ENTRIES {
         for group in 0..GROUPS {
             let pos = LogPos { term: 1, node: 1, index };
-            let (tell, told) = std::sync::mpsc::channel();
+            let (tell, receiver) = std::sync::mpsc::channel();
             let done = Box::new(move |r: Result<(), _>| tell.send(r.is_ok()).expect("waited for"));
             let entry = (pos, EntryKind::Command, payload(group, index));
             wal.group(group).append(vec![entry], done).expect("in order");
-            assert!(told.recv().expect("told"), "durable");
+            assert!(receiver.recv().expect("told"), "durable");
         }
     }
     wal.close();

@@ -204,9 +204,9 @@ mod tests {
 
     #[test]
     fn events_are_taken_whole_and_in_pieces() {
-        let dark = r#"{"event":"unavailable","chat":"ab","unavailable":true}"#;
+        let unavailable = r#"{"event":"unavailable","chat":"ab","unavailable":true}"#;
         let text = format!(
-            ": still here\n\nevent: unavailable\nid: x:1\ndata: {dark}\n\nevent: later\ndata: {{\"event\":\"later\"}}\n\nid"
+            ": still here\n\nevent: unavailable\nid: x:1\ndata: {unavailable}\n\nevent: later\ndata: {{\"event\":\"later\"}}\n\nid"
         );
         let mut buffer = Vec::new();
         let mut found = Vec::new();

@@ -129,7 +129,8 @@ async fn perform(
             }
             let mut shares = drilled.keys.iter().flat_map(|key| &key.shares);
             if failed
-                && shares.any(|s| matches!(s.told, ShareAnswer::Refused | ShareAnswer::Unreachable))
+                && shares
+                    .any(|s| matches!(s.answer, ShareAnswer::Refused | ShareAnswer::Unreachable))
             {
                 unavailable.clone_from(&tried.why);
             }

@@ -81,13 +81,13 @@ pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
     note.add(auditor.sign(&note, &auditor_name(&auditor.id()))).map_err(wrong)?;
     let text = note.to_string();
     write_private(&args.out, text.as_bytes())?;
-    let told = match args.tell {
+    let answers = match args.tell {
         true => tell(auditor, &case, &audit, context).await?,
         false => BTreeMap::new(),
     };
-    context.show(&json!({"file": args.out, "statement": text, "told": told}), || {
-        let told = told.iter().map(|(c, said)| format!("\n{c}: {said}"));
-        text.trim_end().to_owned() + &told.collect::<String>()
+    context.show(&json!({"file": args.out, "statement": text, "told": answers}), || {
+        let answers = answers.iter().map(|(c, said)| format!("\n{c}: {said}"));
+        text.trim_end().to_owned() + &answers.collect::<String>()
     })?;
     Ok(conclusion(&audit))
 }

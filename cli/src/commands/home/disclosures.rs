@@ -79,10 +79,11 @@ fn list(page: &RegisterPage) -> String {
     }
     let rows = page.disclosures.iter().filter_map(|signed| {
         let d = signed.read().ok()?;
-        let categories: Vec<&str> = d.told.categories.iter().map(String::as_str).collect();
-        let (accounts, records) = (d.told.accounts.to_string(), d.told.records.to_string());
-        let (number, at, by) = (d.number.to_string(), time(d.told.at_ms), recorded(page, d.number));
-        let basis = d.told.legal_basis.clone();
+        let categories: Vec<&str> = d.metadata.categories.iter().map(String::as_str).collect();
+        let (accounts, records) = (d.metadata.accounts.to_string(), d.metadata.records.to_string());
+        let (number, at, by) =
+            (d.number.to_string(), time(d.metadata.at_ms), recorded(page, d.number));
+        let basis = d.metadata.legal_basis.clone();
         Some([number, at, basis, categories.join(", "), accounts, records, by.join(", ")])
     });
     let header =

@@ -3,7 +3,7 @@
 use crate::commands::officers::statements::{decide_locally, local_keyring};
 use crate::commands::{Context, temporary_dir};
 use crate::local::create;
-use crate::local::drill::FreezeCase::{CutOff, Restarted, Told};
+use crate::local::drill::FreezeCase::{CutOff, Notified, Restarted};
 use crate::local::drill::{FreezeDrill, FreezeResult, failed};
 use futures::future::try_join_all;
 use quorate_authz::officers::{Action, ThawScope};
@@ -85,7 +85,7 @@ async fn measure(
     let keyrings: Vec<_> =
         thawing.map(|c| local_keyring(&drill.deployment, c)).collect::<Result<_, _>>()?;
     let scope = args.chat.map_or(ThawScope::All, ThawScope::Chat);
-    let cases = if embedded.is_some() { vec![Told, CutOff, Restarted] } else { vec![Told] };
+    let cases = if embedded.is_some() { vec![Notified, CutOff, Restarted] } else { vec![Notified] };
     let mut outcome = Ok(Exit::Ok);
     for case in cases.repeat(args.rounds as usize) {
         let thaws = keyrings.iter().map(async |keyring| {
@@ -108,7 +108,7 @@ async fn measure(
 fn describe(result: &FreezeResult) -> String {
     let FreezeResult { confirmed_ms, last_read_ms, limit_ms, reads_after, thaw_ms, .. } = result;
     let case = match result.case {
-        Told => "told",
+        Notified => "told",
         CutOff => "cut off",
         Restarted => "home restarted",
     };

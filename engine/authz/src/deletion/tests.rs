@@ -165,8 +165,8 @@ fn a_key_is_given_for_a_named_epoch_to_a_member_with_the_role() {
         assert_eq!(decide(Own, plain, &CHAT, epoch), None);
     }
     for epoch in [0, 1, 4, 8, 10, u32::MAX] {
-        let told = decide(Own, plain, &CHAT, epoch);
-        assert_eq!(told, Some("epoch_not_named"), "{epoch}");
+        let answer = decide(Own, plain, &CHAT, epoch);
+        assert_eq!(answer, Some("epoch_not_named"), "{epoch}");
     }
     let other = decide(Own, plain, &ChatId([2; 32]), 2);
     assert_eq!(other, Some("chat_not_named"));

@@ -321,7 +321,7 @@ pub fn order_chats(kv: &dyn KvRead, id: &OrderId) -> Result<BTreeSet<ChatId>, Kv
 }
 
 /// Returns the chats and devices of the order's accounts, if the order is in force.
-pub fn order_told(
+pub fn order_accounts(
     kv: &dyn KvRead,
     id: &OrderId,
     cool_off_ms: u64,

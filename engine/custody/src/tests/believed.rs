@@ -149,10 +149,10 @@ fn set(members: &[(&str, &str, u8)]) -> BTreeMap<CustodianId, ApprovedCustodian>
 }
 
 fn senders(who: &[(&str, u8)], envelope: &Envelope) -> Command {
-    let told = who.iter().map(|(id, key)| (custodian(id), [*key; 32]));
+    let senders = who.iter().map(|(id, key)| (custodian(id), [*key; 32]));
     Command::AccountStatement(Chained {
         source: Source::Vouched,
-        senders: told.collect(),
+        senders: senders.collect(),
         envelope: envelope.clone(),
     })
 }

@@ -57,15 +57,15 @@ pub(super) fn founded(n: u8) -> Envelope {
     };
     signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[n, 100])
 }
-fn told(source: Source, envelope: Envelope) -> Chained {
+fn chained(source: Source, envelope: Envelope) -> Chained {
     let relayed = (source != Source::Client).then(|| (custodian("is"), [3; 32]));
     Chained { source, senders: relayed.into_iter().collect(), envelope }
 }
 pub(super) fn of_account(envelope: Envelope, source: Source) -> Command {
-    Command::AccountStatement(told(source, envelope))
+    Command::AccountStatement(chained(source, envelope))
 }
 pub(super) fn of_chat(envelope: Envelope, source: Source) -> Command {
-    Command::ChatStatement(told(source, envelope))
+    Command::ChatStatement(chained(source, envelope))
 }
 
 /// Authorities, the home, and accounts with devices 1 and 2.

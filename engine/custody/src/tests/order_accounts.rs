@@ -131,10 +131,10 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let shown = order_scope(&b.kv, &id, &order).unwrap();
     let shown: Vec<_> = shown.iter().map(|c| (c.chat, c.named, c.epochs.len())).collect();
     assert_eq!(shown, [(shared, false, 2)], "all that would open is shown");
-    let told = order_told(&b.kv, &id, COOL_OFF_MS_MIN, b.clock).unwrap();
-    let told = told.unwrap();
-    assert_eq!((told.chats, told.devices.len()), ([shared].into(), 1));
-    let early = order_told(&b.kv, &id, COOL_OFF_MS_MIN, b.clock - 1).unwrap();
+    let answer = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock).unwrap();
+    let answer = answer.unwrap();
+    assert_eq!((answer.chats, answer.devices.len()), ([shared].into(), 1));
+    let early = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock - 1).unwrap();
     assert_eq!(early, None, "not before shares go out");
     let asked = vec![keys[0], keys[1], other];
     let closed = b.effect(order_release(1, id, asked));

@@ -179,8 +179,8 @@ fn a_custodian_that_lost_a_checkpoint_releases_nothing_until_its_officers_accept
     let frozen = [Err(Refusal::Frozen)];
     assert_eq!(results(&b.effect(release(2, keys.clone()))), frozen);
     // Homes see the closure as a freeze, but a thaw does not end it.
-    let told = feed(&b.kv).unwrap().freezes;
-    assert_eq!(told, [(FreezeScope::All, closed.index)]);
+    let freezes = feed(&b.kv).unwrap().freezes;
+    assert_eq!(freezes, [(FreezeScope::All, closed.index)]);
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(release(3, keys.clone()))), frozen);
 

@@ -16,7 +16,7 @@ fn entry(number: u64, previous: StatementHash, accounts: u64) -> SignedDisclosur
         previous,
         entered_ms: 5,
         by: "1".into(),
-        told: DisclosedMetadata {
+        metadata: DisclosedMetadata {
             at_ms: 4,
             legal_basis: "Art. 1, file 7".into(),
             document_hash: DocumentHash([1; 32]),

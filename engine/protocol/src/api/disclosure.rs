@@ -65,7 +65,8 @@ pub struct Listing {
     /// The chats that at least one custodian reported.
     pub chats: BTreeSet<ChatId>,
     /// The custodians that answered.
-    pub told: BTreeSet<CustodianId>,
+    #[serde(rename = "told")]
+    pub answered: BTreeSet<CustodianId>,
 }
 
 /// Whose records of a chat a part holds.

@@ -46,7 +46,8 @@ pub struct Disclosure {
     pub entered_ms: WallMs,
     /// The name in the operator's certificate.
     pub by: String,
-    pub told: DisclosedMetadata,
+    #[serde(rename = "told")]
+    pub metadata: DisclosedMetadata,
 }
 
 /// A summary of a disclosure that identifies nobody.
@@ -118,7 +119,7 @@ impl SignedDisclosure {
             return Err("it is too long".into());
         }
         let read: Disclosure = serde_json::from_str(&self.payload).map_err(|e| e.to_string())?;
-        read.told.check()?;
+        read.metadata.check()?;
         Ok(read)
     }
 }

@@ -28,7 +28,8 @@ const LISTED_MAX: usize = 1_000;
 pub struct DecoyShare {
     pub custodian: CustodianId,
     pub key: KeyId,
-    pub told: ShareAnswer,
+    #[serde(rename = "told")]
+    pub answer: ShareAnswer,
     /// The expected proof, computed by the home from the share.
     pub proof: Option<HexBytes<32>>,
 }
@@ -150,14 +151,14 @@ pub(crate) fn read(
             }
             match decoys.get(&(whom, share.key)) {
                 None => {}
-                Some(d) if d.told == ShareAnswer::Good && d.proof.is_none() => {}
+                Some(d) if d.answer == ShareAnswer::Good && d.proof.is_none() => {}
                 Some(d)
-                    if d.told == ShareAnswer::Good
+                    if d.answer == ShareAnswer::Good
                         && share.proof.iter().chain(&share.newer).any(|p| d.proof == Some(*p)) =>
                 {
                     count.decoys += 1
                 }
-                Some(d) if matches!(d.told, ShareAnswer::Refused | ShareAnswer::Unreachable) => {
+                Some(d) if matches!(d.answer, ShareAnswer::Refused | ShareAnswer::Unreachable) => {
                     let what = "cannot verify its answers, because it released no decoy shares";
                     notes.inconclusive(Check::Possession, whom.as_str(), what);
                 }
@@ -247,9 +248,9 @@ impl Answers {
         for (key, who) in &self.keys {
             let shares = logs.iter().filter_map(|(c, (log, _))| Some((*c, log.shares.get(key)?)));
             let shares: Vec<_> = shares.collect();
-            let told = |(c, _): &(&CustodianId, _)| who.contains_key(*c);
+            let has_answered = |(c, _): &(&CustodianId, _)| who.contains_key(*c);
             let going = shares.iter().any(|(_, s)| s.destroyed.is_some());
-            if going || !shares.iter().all(told) {
+            if going || !shares.iter().all(has_answered) {
                 continue;
             }
             let part = |whole: bool| -> BTreeSet<CustodianId> {

@@ -93,13 +93,13 @@ pub(crate) fn check(
 
 impl Metadata {
     fn count(&mut self, d: &Disclosure, period: &Period) {
-        if !period.has(d.told.at_ms) {
+        if !period.has(d.metadata.at_ms) {
             return;
         }
         self.disclosures += 1;
-        self.accounts = self.accounts.saturating_add(d.told.accounts);
-        self.records = self.records.saturating_add(d.told.records);
-        for category in &d.told.categories {
+        self.accounts = self.accounts.saturating_add(d.metadata.accounts);
+        self.records = self.records.saturating_add(d.metadata.records);
+        for category in &d.metadata.categories {
             *self.by_category.entry(category.clone()).or_default() += 1;
         }
     }

@@ -32,9 +32,13 @@ impl Narrator {
         let (fields, valid) = DisclosedFields::verify(entry, fields);
         let mut out = self.action(entry, &fields);
         // In these entries the sentence has the reason already.
-        let told = entry.lease_key.is_some() || entry.kind == EntryKind::AuditSigned;
+        let is_described = entry.lease_key.is_some() || entry.kind == EntryKind::AuditSigned;
         out.extend(
-            entry.reason.as_ref().filter(|_| !told).map(|reason| format!(" (\"{reason}\")")),
+            entry
+                .reason
+                .as_ref()
+                .filter(|_| !is_described)
+                .map(|reason| format!(" (\"{reason}\")")),
         );
         if !entry.done {
             out = format!(

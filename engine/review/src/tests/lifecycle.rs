@@ -120,7 +120,7 @@ fn a_finding_is_open_acknowledged_remedied_and_open_again() {
 }
 
 #[test]
-fn what_is_missing_is_untold_and_never_clean() {
+fn what_is_missing_is_inconclusive_and_never_clean() {
     let w = World::honest();
     for left_out in [
         "logs/ch/checkpoint",

@@ -67,7 +67,7 @@ fn decoys() -> Vec<DecoyShare> {
     let one = |name: &str| DecoyShare {
         custodian: custodian(name),
         key: key(50),
-        told: ShareAnswer::Good,
+        answer: ShareAnswer::Good,
         proof: honest(name, &key(50)).proof,
     };
     NAMES.map(one).into()
@@ -152,15 +152,15 @@ fn a_custodian_that_answers_from_stored_commitments_is_found_by_decoys_alone() {
     assert_eq!(codes(&audit), caught);
     assert_eq!(audit.possession.unwrap().lost.len(), 4);
     // A custodian that fails to release a valid share is also detected.
-    for told in [ShareAnswer::Lost, ShareAnswer::False] {
+    for answer in [ShareAnswer::Lost, ShareAnswer::False] {
         let mut decoys = decoys();
-        (decoys[0].told, decoys[0].proof) = (told, None);
+        (decoys[0].answer, decoys[0].proof) = (answer, None);
         let found = codes(&audited(checked(&honest, decoys)));
-        assert_eq!(found, caught, "{told:?}");
+        assert_eq!(found, caught, "{answer:?}");
     }
     // A temporary refusal is inconclusive.
     let mut decoys = decoys();
-    (decoys[0].told, decoys[0].proof) = (ShareAnswer::Refused, None);
+    (decoys[0].answer, decoys[0].proof) = (ShareAnswer::Refused, None);
     let audit = audited(checked(&honest, decoys));
     assert!(codes(&audit).is_empty() && !audit.clean());
 }
@@ -251,11 +251,11 @@ fn every_set_of_a_policy_is_opened_or_shut_as_its_drill_says() {
         let set: BTreeSet<_> = (0..all.len()).filter(|n| of(*n)).map(|n| all[n].clone()).collect();
         let may = policy.satisfied_by(&set);
         // Every set contains a minimal set that succeeded, or is within a maximal set that failed.
-        let told = sets.iter().any(|s| match policy.satisfied_by(s) {
+        let is_listed = sets.iter().any(|s| match policy.satisfied_by(s) {
             true => may && s.is_subset(&set),
             false => !may && set.is_subset(s),
         });
-        assert!(told, "{set:?}");
+        assert!(is_listed, "{set:?}");
     }
 }
 

@@ -83,7 +83,7 @@ fn register(n: u64) -> Vec<RegisterLine> {
             previous,
             entered_ms: LATE,
             by: "1".into(),
-            told: DisclosedMetadata {
+            metadata: DisclosedMetadata {
                 at_ms: T0 + number * DAY,
                 legal_basis: "Art. 1".into(),
                 document_hash: DocumentHash([1; 32]),
@@ -143,9 +143,9 @@ fn a_register_is_counted_and_nothing_of_it_can_be_taken_back() {
     };
     let whole = audit(&w, Some(&lines), Period::ALL);
     assert!(whole.clean(), "{:#?}", whole.findings);
-    let told = whole.metadata.unwrap();
-    assert_eq!((told.disclosures, told.accounts, told.records), (3, 6, 30));
-    assert_eq!((told.by_category["times"], told.by_category["kind 2"]), (3, 1));
+    let metadata = whole.metadata.unwrap();
+    assert_eq!((metadata.disclosures, metadata.accounts, metadata.records), (3, 6, 30));
+    assert_eq!((metadata.by_category["times"], metadata.by_category["kind 2"]), (3, 1));
     let (from_ms, to_ms) = (T0 + 2 * DAY, T0 + 3 * DAY);
     let part = audit(&w, Some(&lines), Period { from_ms, to_ms });
     assert_eq!(part.metadata.unwrap().accounts, 2);
@@ -169,7 +169,7 @@ fn a_register_is_counted_and_nothing_of_it_can_be_taken_back() {
 }
 
 #[test]
-fn time_to_dark_runs_until_enough_have_frozen() {
+fn time_to_unavailable_runs_until_enough_have_frozen() {
     let mut w = World::honest();
     let all = w.audit().unavailable;
     // Two of three at once, which is enough.

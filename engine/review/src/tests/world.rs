@@ -464,8 +464,8 @@ impl World {
             in_use: true,
         };
         let policies = vec![line];
-        let told = HomePolicies { home: home(), policies };
-        out.insert(HOME_POLICIES.into(), json(&told));
+        let home_policies = HomePolicies { home: home(), policies };
+        out.insert(HOME_POLICIES.into(), json(&home_policies));
         out.insert(receipts_file(0), json(&self.receipts));
         let default = "[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']\n";
         out.insert(POLICY_FILE.into(), format!("{default}{}", self.blocs).into());

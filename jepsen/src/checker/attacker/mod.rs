@@ -335,11 +335,11 @@ impl OpenKeys {
             return Ok(Vec::new());
         };
         let found = needles.find(&read(dir, core)?).into_iter();
-        let told = |hit: Hit| {
+        let describe = |hit: Hit| {
             let (file, at, what) = (core.display(), hit.at, &self.names[hit.text]);
             format!("{file}: byte {at}: {what} is exposed")
         };
-        Ok(found.map(told).collect())
+        Ok(found.map(describe).collect())
     }
 }
 
@@ -405,8 +405,8 @@ fn opened<'a>(
     real: impl IntoIterator<Item = &'a Candidate>,
     loot: &mut AttackResult,
 ) {
-    let mut told = BTreeSet::new();
-    for candidate in real.into_iter().filter(|c| told.insert(c.names.clone())) {
+    let mut reported = BTreeSet::new();
+    for candidate in real.into_iter().filter(|c| reported.insert(c.names.clone())) {
         if candidate.allowed {
             loot.allowed.push((number, candidate.names.clone()));
         } else {

@@ -82,7 +82,7 @@ fn judge(test: &TestRecord) -> Judgement {
     let took = |op: &Operation<'_>| op.completed.map_or(end_of_run, |c| c.time) - op.invoked.time;
     let all: Vec<Operation<'_>> = test.history.operations().collect();
     let stalls = stalls(test);
-    let (mut found, mut told, mut short) = (Vec::new(), Vec::new(), 0_u64);
+    let (mut found, mut judged_windows, mut short) = (Vec::new(), Vec::new(), 0_u64);
     for fault in test.history.faults() {
         let Some(window) = window(&fault)? else {
             continue;
@@ -116,7 +116,7 @@ fn judge(test: &TestRecord) -> Judgement {
         let slow = begun.iter().copied().filter(|op| took(op) > limits.end_ms_max * 1_000_000);
         let slow: Vec<&Operation<'_>> = slow.collect();
         let (f, line) = (&window.start.f, window.start.index);
-        told.push(json!({
+        judged_windows.push(json!({
             "fault": f, "line": line,
             "expect": if window.stop { "stop" } else { "progress" },
             "begun": begun.len(), "ok": ok.len(),
@@ -140,8 +140,8 @@ fn judge(test: &TestRecord) -> Judgement {
             add(format!("{n} operations took longer than {most} ms to fail"), &slow);
         }
     }
-    let judged = told.len();
-    let details = json!({"windows": told, "not_counted": short});
+    let judged = judged_windows.len();
+    let details = json!({"windows": judged_windows, "not_counted": short});
     Ok(CheckResult::from_findings(found, details).unknown_if(
         judged == 0 && short > 0,
         format!("all {short} faults were too short to check: run longer or reduce load"),

@@ -60,14 +60,14 @@ fn judge(test: &TestRecord) -> Judgement {
     };
     let mut found = Vec::new();
     let mut longest: BTreeMap<(&str, u64), &CheckpointRecord> = BTreeMap::new();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for checkpoint in checkpoints.iter().filter(|checkpoint| !lost(checkpoint)) {
         let CheckpointRecord { custodian, node, size, at_ms, .. } = checkpoint;
         let mut add = |what: String| {
             found.push(format!("{custodian} node {node} at {at_ms} ms: {what}").into())
         };
         let before = longest.entry((custodian, *node)).or_insert(checkpoint);
-        if *size < before.size && told.insert((custodian, node)) {
+        if *size < before.size && reported.insert((custodian, node)) {
             let (had, then) = (before.size, before.at_ms);
             add(format!("the log has {size} entries, it had {had} at {then} ms"));
         }
@@ -136,10 +136,10 @@ mod tests {
         let gone = |at_ms: u64, closed: &str| {
             let seen =
                 checkpoint(1, 5, root(4)).replace("\"at_ms\":5", &format!("\"at_ms\":{at_ms}"));
-            let told = format!(
+            let rollbacks = format!(
                 "{{\"custodian\":\"ch\",\"kept\":4,\"lost\":1,\"at_ms\":9,\"closed_ms\":{closed}}}"
             );
-            let files = [("heads", seen), ("log", log.clone()), ("rollbacks", told)];
+            let files = [("heads", seen), ("log", log.clone()), ("rollbacks", rollbacks)];
             let files = files.each_ref().map(|(name, text)| (*name, text.as_str()));
             CHECKER.check(&with_records(&dir, &files)).verdict
         };

@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(CHECKER.check(&record(&read(0, 3, "aa"))).verdict, Verdict::Unknown);
         // Entries lost in an accepted rollback are excused; later losses are not.
         let dir = Directory::new("logs-agree");
-        let told = |closed: &str| {
+        let verdict_with = |closed: &str| {
             let rollback = format!(
                 "{{\"custodian\":\"ch\",\"kept\":2,\"lost\":1,\"at_ms\":6,\"closed_ms\":{closed}}}"
             );
@@ -96,7 +96,7 @@ mod tests {
             test.history = record(&later).history;
             CHECKER.check(&test).verdict
         };
-        assert_eq!(told("9"), Verdict::True);
-        assert_eq!(told("null"), Verdict::False);
+        assert_eq!(verdict_with("9"), Verdict::True);
+        assert_eq!(verdict_with("null"), Verdict::False);
     }
 }

@@ -118,7 +118,7 @@ impl Custodian {
         let registry = part!(Registry { replica, proposer, trust, chains });
         let freezes = part!(
             InheritedFreezes { gate, replica, proposer, trust }
-            default { freeze_told }
+            default { freeze_reported_at }
         );
         let exchange = part!(
             Exchange { replica, proposer, trust, chains, freezes }

@@ -334,7 +334,7 @@ impl Cosigning {
         let approved_peers = self.trust.approved_peers();
         by.retain(|id, _| approved_peers.iter().any(|n| n.id == *id));
         self.proposer.execute(Command::Cosigned(Cosigned { note, by })).await?;
-        self.asked.told();
+        self.asked.wake();
         // The cosignatures may have put a thaw into effect.
         self.replica.restrictions.send_modify(|n| *n += 1);
         Ok(())

@@ -45,7 +45,7 @@ impl CosignatureWaiters {
         self.waiting.load(Ordering::Acquire) > 0
     }
     /// Wakes the waiting requests after cosignatures were stored.
-    pub(crate) fn told(&self) {
+    pub(crate) fn wake(&self) {
         self.rounds.send_modify(|n| *n += 1);
     }
 }

@@ -384,7 +384,7 @@ impl HomeService {
             CustodianCall::OrderAccounts(r, reply) => {
                 approved(&r.home, r.deployment)?;
                 self.replica.consensus.read_index().await?;
-                reply.send(self.order_told(&r.order).map_err(busy)?)
+                reply.send(self.order_accounts(&r.order).map_err(busy)?)
             }
             CustodianCall::Prove(r, reply) => {
                 approved(&r.home, r.deployment)?;
@@ -398,11 +398,11 @@ impl HomeService {
     }
 
     /// Returns the chats of an order's accounts, if the order allows releases now.
-    fn order_told(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, KvError> {
+    fn order_accounts(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, KvError> {
         let clock_ms = self.replica.now();
         self.replica.view(|kv| {
             let now_ms = Log::load(kv)?.time_for(clock_ms);
-            quorate_custody::order_told(kv, id, COOL_OFF_MS_MIN, now_ms)
+            quorate_custody::order_accounts(kv, id, COOL_OFF_MS_MIN, now_ms)
         })
     }
 

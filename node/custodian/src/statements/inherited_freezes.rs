@@ -30,7 +30,7 @@ pub(crate) struct InheritedFreezes {
     pub proposer: Arc<Proposer>,
     pub trust: Arc<Trust>,
     /// When each peer last told of a freeze. Locked while a report and its effects are committed.
-    pub freeze_told: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
+    pub freeze_reported_at: tokio::sync::Mutex<BTreeMap<CustodianId, Instant>>,
 }
 
 impl InheritedFreezes {
@@ -50,8 +50,8 @@ impl InheritedFreezes {
                 sleep(TELL_AGAIN).await;
             }
         };
-        let told = join_all(peers.iter().map(|peer| timeout(TELL_WAIT_MAX, tell(peer)))).await;
-        let silent = peers.iter().zip(told).filter(|(_, told)| told.is_err());
+        let sent = join_all(peers.iter().map(|peer| timeout(TELL_WAIT_MAX, tell(peer)))).await;
+        let silent = peers.iter().zip(sent).filter(|(_, sent)| sent.is_err());
         let names = Vec::from_iter(silent.map(|(peer, _)| peer.id.as_str())).join(", ");
         let text = format!("a move of shares to {names} is approved, but they did not answer");
         Ok((!names.is_empty()).then_some(text))
@@ -64,10 +64,10 @@ impl InheritedFreezes {
         report: FreezeReport,
     ) -> RequestResult<()> {
         let term = self.replica.require_leader()?.term;
-        let mut told = self.freeze_told.lock().await;
-        told.insert(from.clone(), Instant::now());
+        let mut reported_at = self.freeze_reported_at.lock().await;
+        reported_at.insert(from.clone(), Instant::now());
         self.inherit_freezes(vec![(from, report)], false).await?;
-        drop(told);
+        drop(reported_at);
         self.gate.confirmed(term).await;
         Ok(())
     }
@@ -81,11 +81,11 @@ impl InheritedFreezes {
         let ask =
             |peer| async move { self.trust.ask_leader(peer, &mut None, to_peer::Freezes).await };
         let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
-        let (told, mut reports) = (self.freeze_told.lock().await, Vec::new());
+        let (reported_at, mut reports) = (self.freeze_reported_at.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
             // A reply may be older than a freeze that the peer has told of meanwhile.
             if let Ok(Some(report)) = reply
-                && told.get(&peer.id).is_none_or(|at| *at < asked)
+                && reported_at.get(&peer.id).is_none_or(|at| *at < asked)
             {
                 reports.push((peer.id.clone(), report));
             }

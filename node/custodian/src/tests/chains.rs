@@ -165,21 +165,21 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
         other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountTip| ())),
     };
     let alone = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7]);
-    let told = ch.c.registry.statement(by("bank"), Some(account), alone).await;
-    assert_eq!(code(told), "unsigned");
+    let answer = ch.c.registry.statement(by("bank"), Some(account), alone).await;
+    assert_eq!(code(answer), "unsigned");
     let before = ch.bench.log_size();
     let mut forged = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7, 1]);
     forged.payload = forged.payload.replace(&public(7).to_string(), &public(8).to_string());
-    let told = ch.c.registry.statement(by("bank"), Some(account), forged).await;
-    assert_eq!(code(told), "envelope");
+    let answer = ch.c.registry.statement(by("bank"), Some(account), forged).await;
+    assert_eq!(code(answer), "envelope");
     let elsewhere = of_account(&genesis, &genesis, 1, add.clone(), &[100, 7, 1]);
-    let told = ch.c.registry.statement(by("bank"), None, elsewhere.clone()).await;
-    assert_eq!(code(told), "wrong_kind");
+    let answer = ch.c.registry.statement(by("bank"), None, elsewhere.clone()).await;
+    assert_eq!(code(answer), "wrong_kind");
     let wrong = AccountId([3; 32]);
-    let told = ch.c.registry.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
-    assert_eq!(code(told), "other_account");
-    let told = ch.c.registry.statement(by("bank"), Some(account), elsewhere.clone()).await;
-    assert_eq!(code(told), "through_home");
+    let answer = ch.c.registry.statement(by("bank"), Some(wrong), elsewhere.clone()).await;
+    assert_eq!(code(answer), "other_account");
+    let answer = ch.c.registry.statement(by("bank"), Some(account), elsewhere.clone()).await;
+    assert_eq!(code(answer), "through_home");
     assert_eq!(ch.bench.log_size(), before);
     // Control: with the device's signature it is accepted through the home.
     let tip = ch.tell("account", &elsewhere).await.unwrap();
@@ -188,8 +188,8 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
         tip.verify(&place().deployment, &place().custodian, &chain, &signing().log.public());
     assert_eq!((verified, tip.number), (Ok(()), 1));
     let behind = of_account(&genesis, &elsewhere, 3, AccountChange::Veto, &[1]);
-    let told = ch.tell("account", &behind).await.unwrap_err();
-    assert_eq!((told.code.to_string().as_str(), told.have), ("behind", Some(1)));
+    let answer = ch.tell("account", &behind).await.unwrap_err();
+    assert_eq!((answer.code.to_string().as_str(), answer.have), ("behind", Some(1)));
 }
 
 #[tokio::test]
@@ -430,8 +430,8 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
         site.bench.until(|| site.tip(chain).is_some_and(|(_, forked)| forked)).await;
         let member = site.lookup(1, account_id(&founded(1)), chat).await;
         assert_eq!(member.chats, [MemberStanding::Forked]);
-        let told = site.tell("chat", &added(2)).await.unwrap_err();
-        assert_eq!(told.code.to_string(), "forked");
+        let answer = site.tell("chat", &added(2)).await.unwrap_err();
+        assert_eq!(answer.code.to_string(), "forked");
         let warned = site.c.status().unwrap().warnings;
         assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
     }
@@ -511,7 +511,7 @@ async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
             body: Vec<u8>,
         ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
             let ask: ExchangeRequest = codec::decode("ask", 1, &body).unwrap();
-            let told = match ask {
+            let answer = match ask {
                 ExchangeRequest::Changed { since: 0 } => {
                     ExchangeReply::Changed(vec![quorate_custody::ChainTip {
                         chain: ChainId::Chat(ChatId([5; 32])),
@@ -527,7 +527,7 @@ async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
                 ExchangeRequest::Statements { .. } => ExchangeReply::Statements(vec![founded(4)]),
                 _ => ExchangeReply::Busy("not now".into()),
             };
-            Box::pin(async move { Ok(codec::encode(1, &told)) })
+            Box::pin(async move { Ok(codec::encode(1, &answer)) })
         }
     }
     let bench = Bench::of(place().custodian, 1, Arc::new(Liar));

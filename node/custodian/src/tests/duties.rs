@@ -237,8 +237,8 @@ async fn a_removed_node_gets_no_key() {
     bench.shared.members.write().unwrap().remove(&3);
     let stranger = From(3, bench.wire.clone());
     let what = internal::to_node::Fetch { kind: KeyKind::Wrapping, version: 1 };
-    let told = internal::ask(&stranger, 1, what.clone()).await;
-    assert!(told.is_err_and(|e| e.contains("not a member")));
+    let answer = internal::ask(&stranger, 1, what.clone()).await;
+    assert!(answer.is_err_and(|e| e.contains("not a member")));
     let member = From(2, bench.wire.clone());
     assert!(matches!(internal::ask(&member, 1, what).await, Ok(Some(_))));
 }

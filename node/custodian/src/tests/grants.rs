@@ -321,8 +321,8 @@ async fn chats(s: &mut Stage) {
     let reply = s.ask(request).await;
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
     let other = of_chat(&genesis, &genesis, 1, adds(3, 0));
-    let told = s.c.proposer.submit(of_chat_chain(Source::Vouched, other)).await;
-    let effect = told.unwrap().into_value().effect;
+    let answer = s.c.proposer.submit(of_chat_chain(Source::Vouched, other)).await;
+    let effect = answer.unwrap().into_value().effect;
     assert_eq!(effect, quorate_custody::Effect::Forked { marked: true });
     let request = s.request(&grant, forked(), &[OF_FORKED]);
     s.refuses("a forked chat", G::ChatForked, request).await;

@@ -152,9 +152,9 @@ pub(super) fn of_chat_chain(source: Source, envelope: Envelope) -> Command {
 
 /// Has `c` apply `command`; it must change something, or have done so before.
 pub(super) async fn applied(c: &Custodian, command: Command) {
-    let told = c.proposer.submit(command).await.unwrap().into_value();
-    let fine = matches!(told.effect, Effect::Done | Effect::Unchanged | Effect::Chained { .. });
-    assert!(fine, "{:?}", told.effect);
+    let answer = c.proposer.submit(command).await.unwrap().into_value();
+    let fine = matches!(answer.effect, Effect::Done | Effect::Unchanged | Effect::Chained { .. });
+    assert!(fine, "{:?}", answer.effect);
 }
 
 /// Makes the authority, the account of device 1 and its chat known, all of `at_ms`.

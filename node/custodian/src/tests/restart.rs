@@ -64,8 +64,8 @@ async fn after_the_window_nothing_is_handed_over() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
-        let told = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
-        assert!(told.is_err_and(|e| e.to_string().contains("within the window")));
+        let answer = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
+        assert!(answer.is_err_and(|e| e.to_string().contains("within the window")));
     }
     assert!(handovers(&bench).is_empty(), "nothing was to be recorded");
 }
@@ -87,8 +87,8 @@ async fn locking_drops_the_keys_at_once_and_closes_the_window() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!bench.node(2).unlocked());
     for giver in [1, 3] {
-        let told = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
-        assert!(told.is_err());
+        let answer = bench.node(giver).unlocking.transfers.hand_keys_to(2).await;
+        assert!(answer.is_err());
     }
     assert!(handovers(&bench).is_empty());
     bench.start(2);

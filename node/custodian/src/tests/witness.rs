@@ -66,25 +66,25 @@ async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
         is.c.witness.add_checkpoint(asked.as_bytes()).await.unwrap()
     };
     let n = checkpoint.size;
-    let told = submit(n, vec![], made_up(n)).await;
-    assert_eq!(told, Err(WitnessRefusal::TwoRoots { size: n }));
-    let told = submit(n, vec![[1; 32]], made_up(n + 1)).await;
-    assert!(matches!(told, Err(WitnessRefusal::Proof(_))), "{told:?}");
-    let told = submit(0, vec![], made_up(n + 1)).await;
-    assert_eq!(told, Err(WitnessRefusal::OldSize { seen: n }));
+    let answer = submit(n, vec![], made_up(n)).await;
+    assert_eq!(answer, Err(WitnessRefusal::TwoRoots { size: n }));
+    let answer = submit(n, vec![[1; 32]], made_up(n + 1)).await;
+    assert!(matches!(answer, Err(WitnessRefusal::Proof(_))), "{answer:?}");
+    let answer = submit(0, vec![], made_up(n + 1)).await;
+    assert_eq!(answer, Err(WitnessRefusal::OldSize { seen: n }));
     let name = log_name(&place().deployment, &custodian_id("ch"));
-    let told = submit(first.size, vec![], signed(&name, &first)).await;
-    assert_eq!(told, Err(WitnessRefusal::OldSize { seen: n }));
+    let answer = submit(first.size, vec![], signed(&name, &first)).await;
+    assert_eq!(answer, Err(WitnessRefusal::OldSize { seen: n }));
     // A checkpoint of another log, or signed by another key, is refused.
     let own = log_name(&place().deployment, &custodian_id("is"));
-    let told = submit(0, vec![], signed(&own, &Checkpoint::new(&own, 1, [1; 32]))).await;
-    assert_eq!(told, Err(WitnessRefusal::UnknownLog));
+    let answer = submit(0, vec![], signed(&own, &Checkpoint::new(&own, 1, [1; 32]))).await;
+    assert_eq!(answer, Err(WitnessRefusal::UnknownLog));
     let honest = signed(&name, &checkpoint).to_string();
     let signature = honest.split_once("\n\n").unwrap().1;
     let forged = format!("{}\n{signature}", made_up(n).text());
     let forged = Note::parse(forged.as_bytes()).unwrap();
-    let told = submit(n, vec![], forged).await;
-    assert_eq!(told, Err(WitnessRefusal::Signature));
+    let answer = submit(n, vec![], forged).await;
+    assert_eq!(answer, Err(WitnessRefusal::Signature));
 
     // Control: the honest log is accepted when resubmitted and when extended.
     let again = submit(n, vec![], signed(&name, &checkpoint)).await.unwrap();
@@ -116,7 +116,7 @@ impl TrustDirectory for Cosigner {
         _: NodeId,
         body: Vec<u8>,
     ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-        let told = match codec::decode("ask", 1, &body).unwrap() {
+        let answer = match codec::decode("ask", 1, &body).unwrap() {
             ExchangeRequest::AddCheckpoint(asked) => {
                 let note = Submission::parse(asked.as_bytes()).unwrap().note;
                 let name = witness_name(&place().deployment, &custodian_id("is"));
@@ -125,7 +125,7 @@ impl TrustDirectory for Cosigner {
             ExchangeRequest::Witnessed => ExchangeReply::Witnessed(None),
             _ => ExchangeReply::Changed(Vec::new()),
         };
-        Box::pin(async move { Ok(codec::encode(1, &told)) })
+        Box::pin(async move { Ok(codec::encode(1, &answer)) })
     }
 }
 

@@ -216,16 +216,16 @@ mod tests {
             ("is", account(5_000)),
             ("sg", Refusal::HomeNodeBudget { retry_ms: 9_000 }),
         ];
-        let told = |e: HomeError| match e {
+        let retry_of = |e: HomeError| match e {
             HomeError::Spent { retry_ms, account, .. } => Some((retry_ms, account)),
             _ => None,
         };
-        assert_eq!(told(failed(&exhausted, &[])), Some((5_000, true)));
+        assert_eq!(retry_of(failed(&exhausted, &[])), Some((5_000, true)));
         // Those that were not asked count as willing.
-        assert_eq!(told(failed(&exhausted[1..], &[])), Some((5_000, true)));
-        assert_eq!(told(failed(&exhausted[4..], &[])), Some((5_000, true)));
-        assert_eq!(told(failed(&exhausted[5..], &["br", "ch"])), Some((9_000, false)));
-        assert_eq!(told(failed(&exhausted[5..], &["br", "ch", "is"])), None);
+        assert_eq!(retry_of(failed(&exhausted[1..], &[])), Some((5_000, true)));
+        assert_eq!(retry_of(failed(&exhausted[4..], &[])), Some((5_000, true)));
+        assert_eq!(retry_of(failed(&exhausted[5..], &["br", "ch"])), Some((9_000, false)));
+        assert_eq!(retry_of(failed(&exhausted[5..], &["br", "ch", "is"])), None);
 
         let frozen = ("br", Refusal::Frozen);
         let grant = |c, why| (c, Refusal::Grant(why));

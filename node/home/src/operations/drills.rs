@@ -108,28 +108,28 @@ fn epochs(shard: &Shard, chat: &ChatId) -> Result<Vec<(u32, KeyId)>> {
 /// Reports how each custodian answered for one key.
 fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> Result<DrilledKey> {
     let id = split.key.key_id;
-    let answer = |custodian: &CustodianId, told| {
+    let drilled = |custodian: &CustodianId, answer| {
         let entry = split.entries.get(custodian).copied();
-        DrilledShare { custodian: custodian.clone(), told, entry, proof: None }
+        DrilledShare { custodian: custodian.clone(), answer, entry, proof: None }
     };
     let mut shares = Vec::new();
     match result {
         Ok(quorum) => {
             for (custodian, share) in &quorum.shares {
                 let proof = nonce.map(|n| hex::encode(possession(&n, &id, custodian, share)));
-                shares.push(DrilledShare { proof, ..answer(custodian, ShareAnswer::Good) });
+                shares.push(DrilledShare { proof, ..drilled(custodian, ShareAnswer::Good) });
             }
-            shares.extend(quorum.lied.iter().map(|c| answer(c, ShareAnswer::False)));
+            shares.extend(quorum.lied.iter().map(|c| drilled(c, ShareAnswer::False)));
         }
         Err(e) => {
-            shares.extend(e.answered.iter().map(|c| answer(c, ShareAnswer::Good)));
+            shares.extend(e.answered.iter().map(|c| drilled(c, ShareAnswer::Good)));
             shares.extend(e.refused.iter().map(|(c, why)| match why {
-                Refusal::NotHeld | Refusal::Damaged => answer(c, ShareAnswer::Lost),
-                _ => answer(c, ShareAnswer::Refused),
+                Refusal::NotHeld | Refusal::Damaged => drilled(c, ShareAnswer::Lost),
+                _ => drilled(c, ShareAnswer::Refused),
             }));
-            shares.extend(e.lied.iter().map(|c| answer(c, ShareAnswer::False)));
+            shares.extend(e.lied.iter().map(|c| drilled(c, ShareAnswer::False)));
             let silent = e.unreachable.iter().chain(&e.pending);
-            shares.extend(silent.map(|c| answer(c, ShareAnswer::Unreachable)));
+            shares.extend(silent.map(|c| drilled(c, ShareAnswer::Unreachable)));
         }
     }
     Ok(DrilledKey {

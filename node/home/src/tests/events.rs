@@ -13,22 +13,22 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(10);
 
-async fn told(stream: &mut BoxStream<'static, Notification>) -> Notification {
+async fn next_notification(stream: &mut BoxStream<'static, Notification>) -> Notification {
     let next = tokio::time::timeout(WAIT, stream.next()).await;
     next.expect("an event in time").expect("the stream goes on")
 }
 
 /// What it is about, and the id behind it.
 async fn message(stream: &mut BoxStream<'static, Notification>) -> (u64, u32, String) {
-    let told = told(stream).await;
-    match told.event {
-        Event::Message { id, revision, .. } => (id, revision, told.id.unwrap()),
+    let notification = next_notification(stream).await;
+    match notification.event {
+        Event::Message { id, revision, .. } => (id, revision, notification.id.unwrap()),
         other => panic!("{other:?}"),
     }
 }
 
 async fn opened(stream: &mut BoxStream<'static, Notification>) -> String {
-    match told(stream).await.event {
+    match next_notification(stream).await.event {
         Event::Opened { stream, chats, .. } => {
             assert_eq!(chats.len(), 1);
             stream
@@ -38,7 +38,7 @@ async fn opened(stream: &mut BoxStream<'static, Notification>) -> String {
 }
 
 async fn ended(stream: &mut BoxStream<'static, Notification>) -> String {
-    let last = told(stream).await;
+    let last = next_notification(stream).await;
     let Event::End { code, .. } = last.event else { panic!("{last:?}") };
     assert_eq!(last.id, None, "the one before still counts");
     assert!(stream.next().await.is_none());
@@ -128,13 +128,13 @@ async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_freeze_that_makes_the_chat_dark_is_told() {
+async fn a_freeze_that_makes_the_chat_unavailable_is_an_event() {
     let (w, chat) = ready().await;
     let mut stream = w.home().events(ANNA.calls(&[chat]), None).await.unwrap();
     opened(&mut stream).await;
     for custodian in w.net.all() {
         custodian.freeze(FreezeScope::Chat(chat)).await;
     }
-    let event = told(&mut stream).await.event;
+    let event = next_notification(&mut stream).await.event;
     assert_eq!(event, Event::Unavailable { chat: chat.to_string(), unavailable: true });
 }

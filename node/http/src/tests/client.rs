@@ -242,9 +242,9 @@ async fn members_are_paged_and_statements_passed_on() {
     let said = bench.call("POST", &path, body).await;
     let said: StatementAcks = serde_json::from_slice(&said.body).unwrap();
     assert_eq!(said.unreachable, [account]);
-    let told = bench.call("GET", &format!("{path}?from=7"), "").await;
-    let told: AccountChain = serde_json::from_slice(&told.body).unwrap();
-    assert_eq!((told.number, told.hash), (7, "ab".repeat(32)));
+    let answer = bench.call("GET", &format!("{path}?from=7"), "").await;
+    let answer: AccountChain = serde_json::from_slice(&answer.body).unwrap();
+    assert_eq!((answer.number, answer.hash), (7, "ab".repeat(32)));
     let wrong = bench.call("GET", &format!("{path}?after=7"), "").await;
     wrong.problem(400, "query_invalid");
     let path = format!("{base}/statements");

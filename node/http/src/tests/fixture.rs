@@ -411,8 +411,8 @@ impl HomeApi for FakeHome {
             event: Event::Unavailable { chat, unavailable: true },
         };
         // Echo the caller and the cursor in the chat fields.
-        let told = [unavailable(device, after), unavailable("second".into(), None)];
-        Ok(futures::stream::iter(told).boxed())
+        let events = [unavailable(device, after), unavailable("second".into(), None)];
+        Ok(futures::stream::iter(events).boxed())
     }
     async fn put_chunk(
         &self,

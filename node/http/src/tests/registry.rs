@@ -134,8 +134,8 @@ async fn authorities_reach_every_route() {
     let reply = plane.call("GET", &one, "").await;
     assert_eq!(reply.json()["authorities"][0], "id-ee");
     let seen = std::mem::take(&mut *plane.api.seen.lock().unwrap());
-    let told = format!("id-ee {account} {{}}");
-    assert_eq!(seen, ["id-ee new {}", told.as_str(), "id-ee shows"]);
+    let answer = format!("id-ee {account} {{}}");
+    assert_eq!(seen, ["id-ee new {}", answer.as_str(), "id-ee shows"]);
 
     let document = plane.call("GET", "/v1/openapi.json", "").await.json();
     for (path, method) in [

@@ -113,10 +113,10 @@ async fn events_are_a_stream_for_headers_and_cookies_alike() {
     let cookie = format!("{SESSION_COOKIE}=1.ab");
     for credential in [GRANT, ("cookie", cookie.as_str())] {
         let headers = [credential, ("last-event-id", "x:1")];
-        let told = bench.call_with("GET", "/v1/events", "", &headers).await;
-        assert_eq!(told.status, 200, "{told:?}");
-        assert_eq!(told.header("content-type"), "text/event-stream");
-        let text = String::from_utf8(told.body.clone()).unwrap();
+        let answer = bench.call_with("GET", "/v1/events", "", &headers).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+        assert_eq!(answer.header("content-type"), "text/event-stream");
+        let text = String::from_utf8(answer.body.clone()).unwrap();
         let first = "event: unavailable\ndata: {\"event\":\"unavailable\",\"chat\":\"phone\",\"unavailable\":true}\nid: x:1\n\n";
         assert!(text.starts_with(first), "{text}");
         // The second one has no id: the one before still counts.

@@ -116,8 +116,8 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     // A journal replaces an earlier one, but no other file.
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
     assert_eq!(world.quorate(&["audit", "journal", "--out", text(&policy)]).code, Some(2));
-    let mut told: Value = serde_json::from_slice(&std::fs::read(&journal).unwrap()).unwrap();
-    let of = told["receipts"][0]["custodian"].as_str().unwrap().to_owned();
+    let mut content: Value = serde_json::from_slice(&std::fs::read(&journal).unwrap()).unwrap();
+    let of = content["receipts"][0]["custodian"].as_str().unwrap().to_owned();
     world.quorate_ok(&["receipt", "save", &of, "--out", text(&proof)]);
     // The home fetches proofs by itself and reports its progress, with cosignatures.
     let proved = eventually(PROVED_MAX, || {
@@ -132,11 +132,11 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     value(alone(&["receipt", "verify", text(&proof), "--policy", text(&policy)]), 0);
 
     // The home supplies a journal with a forged receipt.
-    let mut invented = told["receipts"][0].clone();
+    let mut invented = content["receipts"][0].clone();
     invented["entry"] = (invented["entry"].as_u64().unwrap() + 1).into();
-    told["receipts"].as_array_mut().unwrap().push(invented);
+    content["receipts"].as_array_mut().unwrap().push(invented);
     let forged = scratch.join("forged.json");
-    std::fs::write(&forged, told.to_string()).unwrap();
+    std::fs::write(&forged, content.to_string()).unwrap();
     let with = [&run[..], &["--journal", text(&forged)]].concat();
     let found = value(world.quorate(&with), 1);
     assert_eq!(found["findings"][0]["code"], "receipt_invented");

@@ -110,10 +110,10 @@ fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     // The home's operator hands a journal over without the last disclosure.
     let journal = scratch.join("journal.json");
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
-    let told = std::fs::read(&journal).context("the journal").unwrap();
-    let mut told: Value = serde_json::from_slice(&told).unwrap();
-    told["register"].as_array_mut().unwrap().pop();
-    std::fs::write(&journal, told.to_string()).unwrap();
+    let content = std::fs::read(&journal).context("the journal").unwrap();
+    let mut content: Value = serde_json::from_slice(&content).unwrap();
+    content["register"].as_array_mut().unwrap().pop();
+    std::fs::write(&journal, content.to_string()).unwrap();
     let with = ["--json", "audit", "run", "--key", text(&key), "--keep", text(&keep)];
     let found = value(world.quorate(&[&with[..], &["--journal", text(&journal)]].concat()), 1);
     let withdrawn = found["findings"].as_array().unwrap().iter();

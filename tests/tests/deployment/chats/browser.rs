@@ -136,9 +136,9 @@ fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
     let last = opened.lines().find_map(|l| l.strip_prefix("id: ")).unwrap();
     world.send(&chat, &["while nobody listened".to_owned()]);
     let after = [with[0], ("last-event-id", last)];
-    let told = listen(&world, nodes[1], &after, "message");
-    assert!(told.contains(r#""id":2,"revision":0"#), "{told}");
-    assert!(!told.contains("nobody listened"), "no content is told: {told}");
+    let events = listen(&world, nodes[1], &after, "message");
+    assert!(events.contains(r#""id":2,"revision":0"#), "{events}");
+    assert!(!events.contains("nobody listened"), "no content is told: {events}");
     let elsewhere = [with[0], ("sec-fetch-site", "cross-site")];
     let refused = ask(&world, nodes[0], ("GET", "/v1/events"), &elsewhere);
     assert_eq!(refused.refused(), (403, "session_elsewhere"));

@@ -165,8 +165,8 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
         let args =
             ["recover", "begin", "--name", "anna", "--card", text(&card), "--secret-fd", "3"];
         let args = [&args[..], &["--out", text(&signed_statement)]].concat();
-        let told = with_secrets(&world, &["--keystore", text(&keystore)], &args, &[secret]);
-        of(&json(&told), "device").to_owned()
+        let answer = with_secrets(&world, &["--keystore", text(&keystore)], &args, &[secret]);
+        of(&json(&answer), "device").to_owned()
     };
     let sign = |command: &str, authority: &str, device: &str| {
         let args = [command, text(&signed_statement), "--authority", authority, "--device", device];

@@ -95,10 +95,10 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     let again = world.wait(client.begin_upload(&chat, &begin)).unwrap();
     assert_eq!((&again.id, &again.stored[..]), (&upload.id, &[(1, 1)][..]));
     let sent = AtomicU64::new(0);
-    let told = |bytes| {
+    let progress = |bytes| {
         sent.fetch_add(bytes, Ordering::Relaxed);
     };
-    let object = world.wait(objects::put(&client, &chat, &source, &told)).unwrap();
+    let object = world.wait(objects::put(&client, &chat, &source, &progress)).unwrap();
     assert_eq!((&object.id, sent.into_inner()), (&upload.id, film.len() as u64));
 
     // The restarted node fetches the chunks that it missed.

@@ -60,7 +60,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
 }
 
 #[test]
-fn a_drill_measures_time_to_dark_told_cut_off_and_through_a_restart() {
+fn a_drill_times_a_freeze_notified_cut_off_and_through_a_restart() {
     let _slot = Slot::acquire();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("small.toml");

@@ -148,12 +148,15 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     order.extend(["--legal-basis", "file 7", "--document", ruling.to_str().unwrap()]);
     order.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
     order.extend(["--reason", "served", "--recipient", &recipient]);
-    let told = world.quorate(&[&["--json"], &order[..]].concat());
+    let answer = world.quorate(&[&["--json"], &order[..]].concat());
     // The other custodian has no officers, so it rejects the order.
-    assert_eq!(told.code, Some(6), "{told:?}");
-    let told: Value = serde_json::from_str(&told.out).unwrap();
-    let id = told["order"].as_str().unwrap().to_owned();
-    assert!(told["submitted"][1]["detail"].as_str().unwrap().contains("no officers yet"), "{told}");
+    assert_eq!(answer.code, Some(6), "{answer:?}");
+    let answer: Value = serde_json::from_str(&answer.out).unwrap();
+    let id = answer["order"].as_str().unwrap().to_owned();
+    assert!(
+        answer["submitted"][1]["detail"].as_str().unwrap().contains("no officers yet"),
+        "{answer}"
+    );
     let pending = o.json(&["order", "list", CH, "--pending"]);
     assert_eq!(pending[0]["id"], id);
     let shown = o.json(&["order", "show", CH, &id]);

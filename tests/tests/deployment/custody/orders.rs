@@ -147,9 +147,9 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--chat", &chat, "--from", &from, "--to", &to]);
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
-        let told = o.json(&open);
+        let answer = o.json(&open);
         let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-        (told["order"].as_str().unwrap().to_owned(), officers)
+        (answer["order"].as_str().unwrap().to_owned(), officers)
     };
 
     // With one of two required custodians, execution fails and names the missing ones.
@@ -174,13 +174,13 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     assert!(!dir.exists() && !scratch.join("result.partial").exists());
 
     approve(&mut world, &officers, "is", &id);
-    let told = eventually(BACK_MAX, || {
+    let answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
         Ok(ran.out)
     });
-    let told = told.unwrap();
-    assert!(told.contains("2 records"), "{told}");
+    let answer = answer.unwrap();
+    assert!(answer.contains("2 records"), "{answer}");
     refused(world.quorate(&execute), "is there already");
     let sealed = std::fs::read_to_string(dir.join("part-000001.json")).unwrap();
     assert!(!sealed.contains("in scope"), "the home's operator reads it");
@@ -193,8 +193,8 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         let with = ["--key", text(&key), "--home", text(&home)];
         world.quorate(&[&["order", "open-result", text(dir)][..], &with].concat())
     };
-    let told = done(open(&dir));
-    assert!(told.contains("fingerprint"), "{told}");
+    let answer = done(open(&dir));
+    assert!(answer.contains("fingerprint"), "{answer}");
     let read = std::fs::read(dir.join("records.json")).unwrap();
     let read: Value = serde_json::from_slice(&read).unwrap();
     let records = read["records"].as_array().unwrap();
@@ -347,8 +347,8 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--account", &account, "--from", &from, "--to", &to]);
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
-        let told = o.json(&open);
-        let id = told["order"].as_str().unwrap().to_owned();
+        let answer = o.json(&open);
+        let id = answer["order"].as_str().unwrap().to_owned();
         // Before signing, officers see the affected chats, epochs and account.
         let shown = o.json(&["order", "show", "ch", &id]);
         let chats = shown["scope"].as_array().unwrap();
@@ -369,24 +369,24 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
 
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
     approve(&mut world, &officers, "ch", &id);
-    let alone_told = eventually(BACK_MAX, || {
+    let alone_answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
         anyhow::ensure!(!ran.err.contains("not reached"), "{ran:?}");
         Ok(ran)
     });
-    let alone_told = alone_told.unwrap();
-    assert!(alone_told.err.contains("1 more legal system must release"), "{alone_told:?}");
+    let alone_answer = alone_answer.unwrap();
+    assert!(alone_answer.err.contains("1 more legal system must release"), "{alone_answer:?}");
     assert!(!dir.exists());
     for custodian in ["is", "sg"] {
         approve(&mut world, &officers, custodian, &id);
     }
-    let told = eventually(BACK_MAX, || {
+    let answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
         Ok(ran.out)
     });
-    assert!(told.unwrap().contains("2 records"));
+    assert!(answer.unwrap().contains("2 records"));
     audit_needs_result_and_document(&world, &dir);
 
     let home = world.dir().join(HOME).join("descriptor.json");

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 /// Timeout that allows for a failed delivery, the backoff and a retry.
-const TOLD_MAX: Duration = Duration::from_secs(30);
+const NOTIFIED_MAX: Duration = Duration::from_secs(30);
 
 /// Requests received by the test server, which fails the first one.
 type Posted = Arc<Mutex<Vec<String>>>;
@@ -84,10 +84,10 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     open.extend(["--document", text(&ruling), "--reason", "served"]);
     open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
     open.extend(["--recipient", &recipient]);
-    let told = o.json(&open);
-    let order = told["order"].as_str().unwrap();
+    let answer = o.json(&open);
+    let order = answer["order"].as_str().unwrap();
 
-    let posts = eventually(TOLD_MAX, || {
+    let posts = eventually(NOTIFIED_MAX, || {
         let posts = posted.lock().unwrap().clone();
         anyhow::ensure!(posts.len() >= 2, "{posts:?}");
         Ok(posts)
@@ -104,7 +104,7 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
         assert!(!post.contains(&chat) && !post.contains("a court") && !post.contains("served"));
     }
     let notes = "quorate_custodian_order_notes_total";
-    let counted = eventually(TOLD_MAX, || {
+    let counted = eventually(NOTIFIED_MAX, || {
         anyhow::ensure!(world.metric(&at, notes) >= 2.0);
         Ok(())
     });

@@ -76,8 +76,8 @@ fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
     // Its own people are told that it is not done, and do not wait for ever.
     let freeze = ["custodian", "freeze", "ch", "--reason", "while it hangs"];
     let deployment = ["--deployment", world.dir().to_str().unwrap()];
-    let told = run_within(RETRIES_MAX, "quorate", &[&deployment[..], &freeze].concat());
-    assert!(matches!(told.code, Some(code) if code != 0), "{told:?}");
+    let answer = run_within(RETRIES_MAX, "quorate", &[&deployment[..], &freeze].concat());
+    assert!(matches!(answer.code, Some(code) if code != 0), "{answer:?}");
     let log = world.d.log_of(&ch);
     let why = eventually(HUNG_MAX.saturating_sub(hung.elapsed()), || {
         let said = tail(&log);

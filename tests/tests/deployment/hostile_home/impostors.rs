@@ -52,11 +52,11 @@ fn a_custodian_that_mints_a_home_replays_grants_in_vain() {
         let to = PeerTarget { role: ClusterRole::Custodian, cluster: target.into(), node: 1 };
         let before = world.metric(&node(target, 1), refused);
         let (trust, certs, body) = (trust.clone(), certs.clone(), body.clone());
-        let told = world.wait(async move {
+        let answer = world.wait(async move {
             let client = PeerClient::new(trust, certs, PeerClientOptions::default());
             client.call(&to, services::CUSTODIAN, body, WAIT).await
         });
-        assert!(matches!(told, Err(CallError::NotSent(_))), "{target}: {told:?}");
+        assert!(matches!(answer, Err(CallError::NotSent(_))), "{target}: {answer:?}");
         // The custodian counts the refusal after it has sent the TLS alert.
         let is_counted = eventually(WAIT, || {
             anyhow::ensure!(world.metric(&node(target, 1), refused) > before, "{target}");
@@ -139,8 +139,8 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let grant = || olga.grant(&alice, olga.claims(&alice, chat));
     let not_stored = [StoreOutcome::HomeNotApproved];
     assert_eq!(dealt.store(&olga, chat, &item), not_stored);
-    let told = dealt.release(&olga, &grant(), chat, key_id).map(drop);
-    assert_eq!(told, Err(Refusal::HomeNotApproved));
+    let answer = dealt.release(&olga, &grant(), chat, key_id).map(drop);
+    assert_eq!(answer, Err(Refusal::HomeNotApproved));
     assert!(counted(&world, "ch").contains("home_not_approved"));
 
     // Control: a quorum of officers approves the home.

@@ -117,8 +117,8 @@ pub(super) fn attack(scene: &Scene<'_>) {
         ("an invented device's", by(alice.account, &stranger), first, M::DeviceUnknown),
     ];
     for (what, statement, key, why) in &table {
-        let told = hand.ask(statement, *key).map(|_| ());
-        assert_eq!(told, Err(Refusal::Mandate(*why)), "{what}");
+        let answer = hand.ask(statement, *key).map(|_| ());
+        assert_eq!(answer, Err(Refusal::Mandate(*why)), "{what}");
     }
     // A grant is not a mandate. An empty statement is refused before it is proposed.
     let none = Envelope { payload: String::new(), signatures: Vec::new() };

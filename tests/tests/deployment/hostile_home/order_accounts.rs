@@ -38,7 +38,7 @@ fn under(h: &Hostile<'_>, order: OrderId, chat: ChatId, key_id: KeyId) -> Result
 fn accounts(h: &Hostile<'_>, order: OrderId) -> Option<OrderAccountsReply> {
     let request = OrderAccountsRequest { home: home(), deployment: h.deployment, order };
     match h.ask("ch", &CustodianRequest::OrderAccounts(request)) {
-        CustodianReply::OrderAccounts(told) => told,
+        CustodianReply::OrderAccounts(answer) => answer,
         other => panic!("{other:?}"),
     }
 }
@@ -67,28 +67,28 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
         // A forged membership, not signed by any member of the chat.
         let (genesis, chat, other) = &others[0];
         let claim = h.adds(genesis, &alice, &alice.device, alice.account);
-        let told = h.chat_statement("ch", &claim).unwrap_err();
-        assert_eq!(told.code.to_string(), "not_a_member", "{told}");
+        let answer = h.chat_statement("ch", &claim).unwrap_err();
+        assert_eq!(answer.code.to_string(), "not_a_member", "{answer}");
         // A real membership that began after the order, so officers never saw the chat.
         let (late, into, _) = &others[1];
         let adds = h.adds(late, &mallory, &mallory.device, alice.account);
         h.chat_statement("ch", &adds).unwrap();
         for (chat, key) in [(hers, key), (*chat, *other), (*into, others[1].2)] {
-            let told = under(&h, order, chat, key).map(|_| ());
-            assert_eq!(told, Err(Refusal::Order), "before it was approved");
+            let answer = under(&h, order, chat, key).map(|_| ());
+            assert_eq!(answer, Err(Refusal::Order), "before it was approved");
         }
         assert_eq!(accounts(&h, order), None);
     }
     approve(&mut world, &officers, "ch", &order.to_string());
     let h = Hostile::new(&world);
-    let told = accounts(&h, order).unwrap();
-    assert_eq!((told.chats, told.devices.len()), ([hers].into(), 1));
+    let answer = accounts(&h, order).unwrap();
+    assert_eq!((answer.chats, answer.devices.len()), ([hers].into(), 1));
     for (_, chat, other) in &others {
-        let told = under(&h, order, *chat, *other).map(|_| ());
-        assert_eq!(told, Err(Refusal::NotAuthorised));
+        let answer = under(&h, order, *chat, *other).map(|_| ());
+        assert_eq!(answer, Err(Refusal::NotAuthorised));
         // Request another chat's key under the id of a chat that the order covers.
-        let told = under(&h, order, hers, *other).map(|_| ());
-        assert_eq!(told, Err(Refusal::WrongChat));
+        let answer = under(&h, order, hers, *other).map(|_| ());
+        assert_eq!(answer, Err(Refusal::WrongChat));
     }
     // Control: the chat that the account was in.
     let opened = under(&h, order, hers, key).unwrap();
@@ -112,8 +112,8 @@ fn submitted(world: &World, of: &Person) -> (OrderId, [(&'static str, PathBuf); 
     open.extend(["--recipient", &recipient]);
     refused(world.quorate(&open), "--chat");
     open.extend(["--account", &account]);
-    let told = o.json(&open);
-    let order = told["order"].as_str().unwrap().parse().unwrap();
+    let answer = o.json(&open);
+    let order = answer["order"].as_str().unwrap().parse().unwrap();
     let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
     (order, officers)
 }

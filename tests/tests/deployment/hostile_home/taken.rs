@@ -144,7 +144,7 @@ impl<'a> Hostile<'a> {
     /// Sends a request as the home, retrying while the custodian is busy.
     pub(super) fn ask(&self, custodian: &str, request: &CustodianRequest) -> CustodianReply {
         let body = codec::encode(PROTOCOL_VERSION, request);
-        let told = eventually(Duration::from_secs(30), || {
+        let answer = eventually(Duration::from_secs(30), || {
             let reply = self.call(custodian, services::CUSTODIAN, body.clone())?;
             let reply = codec::decode("reply", PROTOCOL_VERSION, &reply)?;
             match reply {
@@ -158,7 +158,7 @@ impl<'a> Hostile<'a> {
                 reply => Ok(reply),
             }
         });
-        told.unwrap()
+        answer.unwrap()
     }
 
     pub(super) fn tell(
@@ -173,7 +173,7 @@ impl<'a> Hostile<'a> {
             statement: statement.clone(),
         };
         match self.ask(custodian, &wrap(request)) {
-            CustodianReply::Statement(told) => told,
+            CustodianReply::Statement(answer) => answer,
             other => panic!("{other:?}"),
         }
     }
@@ -227,8 +227,9 @@ impl<'a> Hostile<'a> {
         let person = self.person_of(authorities);
         for custodian in CUSTODIANS {
             // The authority is registered a moment after the first start.
-            let told = eventually(WAIT, || Ok(self.account_statement(custodian, &person.genesis)?));
-            told.unwrap();
+            let answer =
+                eventually(WAIT, || Ok(self.account_statement(custodian, &person.genesis)?));
+            answer.unwrap();
         }
         person
     }
@@ -488,7 +489,7 @@ impl Dealt {
             other => panic!("{other:?}"),
         };
         let entry = reply.receipt.entry;
-        let (told, outcome) = match &reply.shares[0] {
+        let (answer, outcome) = match &reply.shares[0] {
             ShareResult::Refused(why) => (Err(*why), outcome(why)),
             ShareResult::Generations(_) => panic!("no key has moved"),
             ShareResult::Share { sealed } => {
@@ -510,7 +511,7 @@ impl Dealt {
         if self.custodian.as_str() == "ch" {
             h.noted.borrow_mut().insert(entry, outcome);
         }
-        told
+        answer
     }
 }
 

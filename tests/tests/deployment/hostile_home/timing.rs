@@ -70,14 +70,14 @@ fn a_freeze_between_check_and_commit_wins() {
     let h = Hostile::new(&world);
     let (person, ch, chat, key_id) = dealt(&h);
     let good = h.grant(&person, h.claims(&person, chat));
-    let told = std::thread::scope(|s| {
+    let answer = std::thread::scope(|s| {
         s.spawn(|| {
             std::thread::sleep(Duration::from_secs(1));
             world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
         });
         ch.release(&h, &good, chat, key_id).map(|_| ())
     });
-    assert_eq!(told, Err(Refusal::Frozen));
+    assert_eq!(answer, Err(Refusal::Frozen));
     world.decide("ch", &["thaw"]);
     let opened = ch.release(&h, &good, chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
@@ -132,8 +132,8 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
     }
     // The real leader refuses with a reason. Control: another user's device still works.
     h.speaks_to(leader_of(&world));
-    let told = ch.release(&h, &good, chat, key_id).map(|_| ());
-    assert_eq!(told, Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
+    let answer = ch.release(&h, &good, chat, key_id).map(|_| ());
+    assert_eq!(answer, Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
     let (person, ch, chat, key_id) = dealt(&h);
     let good = h.grant(&person, h.claims(&person, chat));
     ch.release(&h, &good, chat, key_id).unwrap();
@@ -176,13 +176,13 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
         let mut claims = h.claims(&person, chat);
         let there = (now_ms() / 1000).saturating_add_signed(off_ms / 1000);
         (claims.not_before_s, claims.expires_s) = (there - 5, there + 20);
-        let told = ch.release(&h, &h.grant(&person, claims), chat, key_id);
+        let answer = ch.release(&h, &h.grant(&person, claims), chat, key_id);
         let why = match off_ms > 0 {
             true => GrantRefusal::NotYetValid,
             false => GrantRefusal::Expired,
         };
-        let told = told.map(|_| ());
-        assert_eq!(told, Err(Refusal::Grant(why)), "{off_ms} ms off");
+        let answer = answer.map(|_| ());
+        assert_eq!(answer, Err(Refusal::Grant(why)), "{off_ms} ms off");
     }
     // The skew did not affect the log: all timestamps are within the test's run time.
     let at = node("ch", 2);
@@ -240,8 +240,8 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
             };
             account_statement(h, &person, tip, (at_ms, change), &[&new, &h.authority])
         };
-        let told = h.account_statement("ch", &finish(&h, now_ms())).unwrap_err();
-        assert_eq!(told.code.to_string(), "too_early", "{told:?}");
+        let answer = h.account_statement("ch", &finish(&h, now_ms())).unwrap_err();
+        assert_eq!(answer.code.to_string(), "too_early", "{answer:?}");
         let finish = finish(&h, now_ms() + WAIT_MS);
         (person, ch, chat, key_id, finish)
     };
@@ -252,11 +252,11 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
         Person { device: new, genesis: person.genesis.clone(), account: person.account };
     let grant = |who: &Person| h.grant(who, h.claims(who, chat));
     // The end of the waiting period does not approve the device by itself.
-    let told = ch.release(&h, &grant(&recovered), chat, key_id).map(|_| ());
-    assert_eq!(told, Err(Refusal::Grant(GrantRefusal::DeviceUnknown)));
+    let answer = ch.release(&h, &grant(&recovered), chat, key_id).map(|_| ());
+    assert_eq!(answer, Err(Refusal::Grant(GrantRefusal::DeviceUnknown)));
     h.account_statement("ch", &finish).unwrap();
     let opened = ch.release(&h, &grant(&recovered), chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
-    let told = ch.release(&h, &grant(&person), chat, key_id).map(|_| ());
-    assert!(told.is_err(), "the lost device reads on: {told:?}");
+    let answer = ch.release(&h, &grant(&person), chat, key_id).map(|_| ());
+    assert!(answer.is_err(), "the lost device reads on: {answer:?}");
 }

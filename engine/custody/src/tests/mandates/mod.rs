@@ -83,7 +83,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
     type Said = Option<(Vec<u8>, &'static [u8])>;
     type Change = fn(&mut Deletion);
     let none: Change = |_| {};
-    let told = |text: &'static [u8]| Some((said_member(&chat(1)), text));
+    let answer = |text: &'static [u8]| Some((said_member(&chat(1)), text));
     let rows: Vec<(&str, Change, Said, M)> = vec![
         ("another deployment", |d| d.deployment = DeploymentId([2; 16]), None, M::OtherDeployment),
         ("another home", |d| d.home = home("zz"), None, M::OtherHome),
@@ -96,11 +96,11 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
         ("of yesterday", |d| d.at_ms -= MANDATE_LIFE_MS, None, M::HorizonOver),
         ("another chat", |d| d.chat = chat(2), None, M::ChatNotNamed),
         ("other epochs", |d| d.epochs = vec![EPOCH - 1, EPOCH + 1], None, M::EpochNotNamed),
-        ("an unknown chat", none, told(b"unknown"), M::ChatUnknown),
-        ("a forked chat", none, told(b"forked"), M::ChatForked),
-        ("removed", none, told(b"removed"), M::NotMember),
+        ("an unknown chat", none, answer(b"unknown"), M::ChatUnknown),
+        ("a forked chat", none, answer(b"forked"), M::ChatForked),
+        ("removed", none, answer(b"removed"), M::NotMember),
         ("others' messages", |d| d.what = DeletionScope::Anyone, None, M::RoleMissing),
-        ("a newcomer", none, told(b"later"), M::EpochBeforeMembership),
+        ("a newcomer", none, answer(b"later"), M::EpochBeforeMembership),
     ];
     for (what, change, said, why) in rows {
         let mut b = stored();
@@ -147,9 +147,9 @@ fn rules_that_hold_for_every_release_hold_under_a_mandate() {
     let statement = sign(&good());
     // Keys of unnamed chats are not looked up, and another home's keys are not released.
     let keys = vec![key_ref(2, 3), key_ref(1, 9), key_ref(1, 3)];
-    let told = ask(&mut b, under(&statement, 1, 1, keys));
+    let answer = ask(&mut b, under(&statement, 1, 1, keys));
     let elsewhere = no(MandateRefusal::ChatNotNamed);
-    assert_eq!(told, [elsewhere, Err(Refusal::NotHeld), Err(Refusal::WrongChat)]);
+    assert_eq!(answer, [elsewhere, Err(Refusal::NotHeld), Err(Refusal::WrongChat)]);
     let mut anothers = under(&statement, 2, 1, vec![key_ref(1, 1)]);
     anothers.home = home("zz");
     assert_eq!(ask(&mut b, anothers), [no(MandateRefusal::OtherHome)]);

@@ -62,7 +62,8 @@ pub struct DrilledShare {
     pub custodian: CustodianId,
     /// `good`, `false`, `lost`, `refused` or `unreachable`.
     #[schema(value_type = String)]
-    pub told: ShareAnswer,
+    #[serde(rename = "told")]
+    pub answer: ShareAnswer,
     /// The entry of its log that records it.
     pub entry: Option<u64>,
     /// 64 hex characters. Present if `nonce` was set, the share is good and the key was opened.

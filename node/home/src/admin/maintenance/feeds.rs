@@ -24,12 +24,12 @@ struct FeedPoller {
     /// The position of the latest feed, or 0 after a failure.
     seen: u64,
     /// The standing and the number of closed accounts that other workers were last told of.
-    told: Option<(CustodianStanding, u64)>,
+    reported: Option<(CustodianStanding, u64)>,
 }
 
 pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
     let worker = workers.add("poll-feed").woken_by([cx.poll_feeds.wakeup(0)]);
-    let poller = FeedPoller { cx: cx.clone(), custodian, turn: 0, seen: 0, told: None };
+    let poller = FeedPoller { cx: cx.clone(), custodian, turn: 0, seen: 0, reported: None };
     worker.backoff_max(Duration::from_millis(FEED_MS)).spawn(poller);
 }
 
@@ -37,12 +37,12 @@ impl Worker for FeedPoller {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let asked = self.cx.clock.mono();
         let polled = self.poll(asked).await;
-        let Self { cx, custodian, turn, told, .. } = self;
+        let Self { cx, custodian, turn, reported, .. } = self;
         metrics::gauge!("quorate_home_replaced").set(u8::from(cx.replaced().is_some()));
         let closed_accounts = cx.changes.read().closed_accounts(custodian);
         let news = Some((cx.standing(custodian), closed_accounts));
-        if *told != news {
-            *told = news;
+        if *reported != news {
+            *reported = news;
             cx.custodian_news.raise();
         }
         if turn.is_multiple_of(NODES_EVERY) {

@@ -120,9 +120,9 @@ async fn listing(cx: &Context, request: &ExecuteOrder) -> Result<Part> {
     if order.scope.accounts.is_empty() {
         return Err(invalid(format!("order {id} names no account; name one of its chats")));
     }
-    let Accounts { chats, told, .. } = resolve_accounts(cx, &id, &order).await?;
+    let Accounts { chats, answered, .. } = resolve_accounts(cx, &id, &order).await?;
     let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
-    let listing = Listing { deployment, home, order: id, made_ms, chats, told };
+    let listing = Listing { deployment, home, order: id, made_ms, chats, answered };
     let manifest = serde_json::to_string(&listing).map_err(unavailable)?;
     Ok(Part { manifest, encapsulated: String::new(), records: Vec::new() })
 }

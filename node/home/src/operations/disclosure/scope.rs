@@ -27,7 +27,7 @@ pub struct Accounts {
     /// Devices that a quorum confirms.
     pub devices: BTreeSet<DeviceId>,
     /// The custodians that answered.
-    pub told: BTreeSet<CustodianId>,
+    pub answered: BTreeSet<CustodianId>,
 }
 
 /// Asks every custodian about an order's accounts. Fails unless a quorum has approved the order.
@@ -38,11 +38,12 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
         order: *id,
     });
     let policy = &cx.current_policy();
-    let (mut told, mut refused) = (BTreeMap::<CustodianId, OrderAccountsReply>::new(), Vec::new());
+    let (mut replies, mut refused) =
+        (BTreeMap::<CustodianId, OrderAccountsReply>::new(), Vec::new());
     let mut unreachable = BTreeSet::new();
     for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
         match value {
-            Ok(Some(value)) => drop(told.insert(custodian, value)),
+            Ok(Some(value)) => drop(replies.insert(custodian, value)),
             Ok(None) => refused.push((custodian, Refusal::Order)),
 
             Err(e) => {
@@ -51,18 +52,18 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
             }
         }
     }
-    let answered: BTreeSet<CustodianId> = told.keys().cloned().collect();
+    let answered: BTreeSet<CustodianId> = replies.keys().cloned().collect();
     if !policy.satisfied_by(&answered) {
         let none = NoQuorum { answered, refused, unreachable, ..NoQuorum::default() };
         return Err(too_few_releases(id, policy, &none));
     }
-    let devices: BTreeSet<_> = told.values().flat_map(|t| &t.devices).copied().collect();
+    let devices: BTreeSet<_> = replies.values().flat_map(|t| &t.devices).copied().collect();
     let believed = devices.into_iter().filter(|device| {
-        let say = told.iter().filter(|(_, t)| t.devices.contains(device));
+        let say = replies.iter().filter(|(_, t)| t.devices.contains(device));
         policy.satisfied_by(&say.map(|(c, _)| c.clone()).collect())
     });
     let devices = believed.collect();
-    let found: BTreeSet<ChatId> = told.values().flat_map(|t| &t.chats).copied().collect();
+    let found: BTreeSet<ChatId> = replies.values().flat_map(|t| &t.chats).copied().collect();
     let chats: BTreeSet<_> = found.difference(&order.scope.chats).copied().collect();
     // Each custodian has a limit, so more chats than this mean a dishonest answer.
     let most = policy.custodians().len() * quorate_custody::ORDER_CHATS_MAX;
@@ -72,7 +73,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
             chats.len()
         )));
     }
-    Ok(Accounts { chats, devices, told: answered })
+    Ok(Accounts { chats, devices, answered })
 }
 
 /// An order in force, and its scope within one chat.

@@ -377,9 +377,9 @@ fn a_failed_sync_reports_once_and_acknowledges_nothing() {
 #[test]
 fn a_disk_that_hangs_is_reported_and_acknowledges_nothing() {
     let disk = TestDisk::default();
-    let (told, why) = mpsc::channel();
-    let told = Mutex::new(told);
-    let fatal = Fatal::new(move |r| told.lock().send(r.to_owned()).unwrap());
+    let (sender, why) = mpsc::channel();
+    let sender = Mutex::new(sender);
+    let fatal = Fatal::new(move |r| sender.lock().send(r.to_owned()).unwrap());
     let options =
         WalOptions { fatal, hung_after: Duration::from_millis(300), ..options(&disk, 1 << 20) };
     let wal = Wal::open(Path::new(DIR), options).unwrap();

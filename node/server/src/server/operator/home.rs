@@ -207,7 +207,8 @@ impl Handle<RecordDisclosure> for NodeState {
             let newest = page_after(u64::MAX - 1).await?;
             let before = newest.number.saturating_sub(DISCLOSURES_READ_MAX as u64);
             let recent = page_after(before).await?.disclosures;
-            if let Some(at) = recent.iter().position(|d| d.read().is_ok_and(|d| d.told == metadata))
+            if let Some(at) =
+                recent.iter().position(|d| d.read().is_ok_and(|d| d.metadata == metadata))
             {
                 return page_after(before + at as u64).await;
             }
@@ -219,7 +220,7 @@ impl Handle<RecordDisclosure> for NodeState {
                 previous: newest.hash,
                 entered_ms: home.clock().now(),
                 by: by.name.clone(),
-                told: metadata.clone(),
+                metadata: metadata.clone(),
             };
             let payload = serde_json::to_string(&disclosure).map_err(Failure::unavailable)?;
             let bytes = SignedDisclosure::signed_bytes(&deployment, &payload);
