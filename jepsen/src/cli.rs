@@ -189,7 +189,7 @@ async fn command(command: Command) -> anyhow::Result<u8> {
                 if !inside::is_inside() {
                     return inside::run_inside().await;
                 }
-                inside::settle()?;
+                inside::prepare()?;
             }
             let finished = run(&spec, &doctor::probe(&std::env::temp_dir())?).await?;
             show(&finished.results, &finished.summary, &finished.dir);

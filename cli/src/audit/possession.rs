@@ -144,12 +144,12 @@ impl PossessionCheck {
                 for chat in decoys {
                     record_shares(&mut shares, &client.drill(&chat.to_string(), &asked).await?)?;
                 }
-                let settled = |c: &CustodianId| {
+                let is_conclusive = |c: &CustodianId| {
                     let own = || shares.iter().filter(|((of, _), _)| of == c);
                     own().next().is_some() && own().all(|(_, share)| weight(share) >= 3)
                 };
-                left.retain(|c| !settled(c));
-                if settled(&next) {
+                left.retain(|c| !is_conclusive(c));
+                if is_conclusive(&next) {
                     break;
                 }
             }

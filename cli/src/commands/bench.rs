@@ -63,8 +63,8 @@ pub struct BenchArgs {
     #[arg(long, value_name = "DIR")]
     baseline: Option<std::path::PathBuf>,
     /// Seconds to wait before cold reads, so that leases expire
-    #[arg(long, default_value_t = 0)]
-    settle: u64,
+    #[arg(long = "settle", value_name = "SETTLE", default_value_t = 0)]
+    lease_wait_s: u64,
     /// Custodian for `share-stores` and `releases` [default: the first one]
     #[arg(long, value_name = "NAME")]
     custodian: Option<String>,
@@ -136,7 +136,7 @@ async fn measure(
         BenchCase::Cold => {
             let many = Load { chats: args.cold_chats, batch: args.together, ..load };
             let state = prepare(many, 0).await?;
-            tokio::time::sleep(Duration::from_secs(args.settle)).await;
+            tokio::time::sleep(Duration::from_secs(args.lease_wait_s)).await;
             let before = state.client.status().await?.leases.live;
             let result = bench::run("cold reads", load, state.clone(), MessageBench::cold).await;
             let leases = state.client.status().await?.leases;

@@ -693,7 +693,7 @@ pub enum RestoreStep {
         number: u64,
         rows: Result<Binary, Vec<(ChatId, u64)>>,
     },
-    /// Marks a chunk as lost. `Settle` removes its object, if that still needs it.
+    /// Marks a chunk as lost. `PrepareChat` removes its object, if that still needs it.
     Damaged(ChunkName),
     /// Notes the keys that were split after the backup, before a step that may retire them.
     Orphans(ChatId, Vec<(EpochNo, KeyId)>),
@@ -710,7 +710,7 @@ pub enum RestoreStep {
     /// Ends a chat all of whose keys are destroyed.
     DropChat(ChatId),
     /// Prepares a chat for new writes. `orphans` are the keys that were split after the backup.
-    Settle {
+    PrepareChat {
         chat: ChatId,
         orphans: Vec<(EpochNo, KeyId)>,
         unconfirmed_epochs: u64,

@@ -50,7 +50,7 @@ pub async fn run_inside() -> anyhow::Result<u8> {
 }
 
 /// Prepares the namespaces from inside, and ends the process when the outer one is gone.
-pub fn settle() -> anyhow::Result<()> {
+pub fn prepare() -> anyhow::Result<()> {
     std::thread::Builder::new()
         .name("outer".into())
         .spawn(|| {

@@ -375,7 +375,8 @@ async fn in_cluster(
     // The later phases load the machine themselves, so their stalls do not count.
     let stalls = watch.stop();
     ensure!(!interrupted, "interrupted");
-    let (recovery, ready_ms) = settle(spec, dir, cluster, &clients, checkpoints).await?;
+    let (recovery, ready_ms) =
+        recover_and_inspect(spec, dir, cluster, &clients, checkpoints).await?;
     let history = recorder.history()?;
     say(&format!("{} lines of history", history.ops().len()));
     store::write_history(dir, &history)?;
@@ -387,7 +388,7 @@ async fn in_cluster(
 /// Waits for recovery, performs the final reads, and inspects replicas and disks.
 ///
 /// Returns the problems found, and the milliseconds until all nodes were ready.
-async fn settle(
+async fn recover_and_inspect(
     spec: &Spec,
     dir: &Path,
     mut cluster: Cluster,

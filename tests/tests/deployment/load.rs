@@ -108,14 +108,14 @@ async fn again<T, F: Future<Output = Result<T, ClientError>>>(
         match request().await {
             Ok(done) => return done,
             Err(e) => {
-                let settled = match &e {
+                let is_final = match &e {
                     ClientError::Problem(p) => {
                         p.retry_ms.is_none() && p.outcome != Outcome::Unknown
                     }
                     _ => false,
                 };
                 assert!(
-                    !settled && began.elapsed() < REQUEST_MAX,
+                    !is_final && began.elapsed() < REQUEST_MAX,
                     "after {:?}: {e:?}",
                     began.elapsed()
                 );

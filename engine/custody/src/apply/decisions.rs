@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
         }
         // Refuse an impossible action now, before more officers sign it.
         self.check_action(draft, roster, &p.act)?;
-        self.settle(draft, roster, state)
+        self.store_or_carry(draft, roster, state)
     }
 
     fn decision(
@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
                 if next.outcome == ProposalOutcome::Withdrawn {
                     self.cancel_waiting(|proposal, _| proposal == id)?;
                 }
-                self.settle(draft, roster, next)
+                self.store_or_carry(draft, roster, next)
             }
             Subject::Order(id) => {
                 draft.entry.order = Some(id);
@@ -261,7 +261,7 @@ impl<'a> Run<'a> {
     }
 
     /// Stores `state`. If its quorum is reached, runs the action and returns that action's effect.
-    fn settle(
+    fn store_or_carry(
         &mut self,
         draft: &mut Draft<'_>,
         roster: &Roster,

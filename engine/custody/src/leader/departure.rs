@@ -5,7 +5,7 @@
 //! confirms a restriction only when:
 //!
 //! - all releases that it proposed earlier were sent or have timed out, and
-//! - it has led for [`SETTLED_MS`]. A former leader proposed its committed releases before this
+//! - it has led for [`DEPARTED_MS`]. A former leader proposed its committed releases before this
 //!   leader's election, so they have timed out too.
 //!
 //! `apply` refuses later releases. Each node uses its own monotonic clock; only the rates matter.
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// The deadline for sending a release, from its proposal. Homes wait no longer than this.
 pub const DEPARTURE_MS_MAX: u64 = 2_000;
 /// The release deadline plus an allowance for clock drift between nodes.
-pub const SETTLED_MS: u64 = DEPARTURE_MS_MAX + 500;
+pub const DEPARTED_MS: u64 = DEPARTURE_MS_MAX + 500;
 
 /// Tracks a node's releases in flight and the start of its leadership.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +47,7 @@ impl Departure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restricted {
     below: u64,
-    settled: Mono,
+    departed_at: Mono,
 }
 
 impl Departures {
@@ -75,13 +75,13 @@ impl Departures {
     pub fn restricted(&mut self, term: u64, now: Mono) -> Restricted {
         self.leads(term, now);
         let since = self.led.map_or(now, |(_, at)| at);
-        Restricted { below: self.begun, settled: since + SETTLED_MS }
+        Restricted { below: self.begun, departed_at: since + DEPARTED_MS }
     }
 
     /// Returns the latest time to wait for, or `None` if the restriction can be confirmed now.
     pub fn confirmable_at(&self, restricted: &Restricted, now: Mono) -> Option<Mono> {
         let mut before = self.open.range(..restricted.below);
-        let open = before.next_back().map(|(_, at)| at + SETTLED_MS);
-        open.into_iter().chain([restricted.settled]).max().filter(|at| *at > now)
+        let open = before.next_back().map(|(_, at)| at + DEPARTED_MS);
+        open.into_iter().chain([restricted.departed_at]).max().filter(|at| *at > now)
     }
 }

@@ -124,10 +124,10 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             remove::end_chat(cx, &chat, None)?;
             report(cx, &chat, &|loss| loss.deleted_later = true)?;
         }
-        RestoreStep::Settle { chat, orphans, unconfirmed_epochs } => {
-            settle_skipped_records(cx, &chat)?;
+        RestoreStep::PrepareChat { chat, orphans, unconfirmed_epochs } => {
+            count_skipped_records(cx, &chat)?;
             remove_damaged(cx, &chat)?;
-            settle(cx, chat, &orphans)?;
+            prepare_chat(cx, chat, &orphans)?;
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
         RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
@@ -364,7 +364,7 @@ fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
 }
 
 /// Counts the records of skipped parts as deleted, so that clients learn of the gap.
-fn settle_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+fn count_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
     let Some(skipped) = table::SKIPPED_RECORDS.get(cx.kv, chat)? else { return Ok(()) };
     table::SKIPPED_RECORDS.delete(cx.kv, chat)?;
     if let Some(mut row) = cx.chat(chat)? {
@@ -405,7 +405,7 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
     report(cx, &chat, &|loss| loss.destroyed += count)
 }
 
-fn settle(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> KvResult<()> {
+fn prepare_chat(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> KvResult<()> {
     let Some(before) = cx.chat(&chat)? else {
         let is_unknown = read::cleared(cx.kv, &chat)?.is_none();
         return report(cx, &chat, &|loss| loss.created_later = is_unknown);

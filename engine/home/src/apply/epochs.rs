@@ -79,7 +79,7 @@ pub(super) fn new_split(
 ) -> KvResult<EpochRow> {
     // A move may have changed the policy since the key was split.
     let is_current = cx.meta.policy == Some(intent.policy);
-    let mark = MoveMark::settled(if is_current { cx.meta.move_number } else { 0 });
+    let mark = MoveMark::reached(if is_current { cx.meta.move_number } else { 0 });
     let (origin, mut leaves) = (intent.origin(), Vec::with_capacity(intent.leaves.len()));
     for leaf in intent.leaves {
         let session = leaf.sealed.as_ref().map(|s| s.session);
@@ -186,7 +186,7 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
         return ack_successor(cx, ack);
     };
     let (chat_id, before) = (ack.key.chat, row.clone());
-    settle_all(cx, &mut row, ack)?;
+    record_outcomes(cx, &mut row, ack)?;
     let (policy, margins) =
         read::policy(cx.kv, &row.policy)?.ok_or_else(|| missing("policy", &chat_id))?;
     let tolerance = policy.margin_of(&row.acked());
@@ -211,21 +211,21 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     })
 }
 
-fn settle_all(cx: &mut Context<'_>, row: &mut EpochRow, ack: &EpochAck) -> KvResult<()> {
+fn record_outcomes(cx: &mut Context<'_>, row: &mut EpochRow, ack: &EpochAck) -> KvResult<()> {
     let acked = ack.acked.iter().map(|custodian| (custodian, LeafState::Acked));
     let lost = ack.lost.iter().map(|(custodian, outcome)| (custodian, (*outcome).into()));
     acked
         .chain(lost)
-        .try_for_each(|(custodian, to)| settle(cx, row, custodian, to, &ack.key.key_id))
+        .try_for_each(|(custodian, to)| record_outcome(cx, row, custodian, to, &ack.key.key_id))
 }
 
 /// Handles answers about a key that no epoch uses. Those about a retired key come too late.
 fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
-    if update_successor(cx, &ack.key, |cx, row| settle_all(cx, row, ack))? {
+    if update_successor(cx, &ack.key, |cx, row| record_outcomes(cx, row, ack))? {
         return Ok(KeySplitState::Intent);
     }
     if let Some((key, mut row)) = admin_key_of(cx, ack)? {
-        settle_all(cx, &mut row, ack)?;
+        record_outcomes(cx, &mut row, ack)?;
         return state::put_split(cx.kv, &key, &row).map(|()| KeySplitState::Closed);
     }
     Ok(if is_known(cx, &ack.key)? { KeySplitState::Abandoned } else { KeySplitState::Unknown })
@@ -290,7 +290,7 @@ fn open(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo, row: &EpochRow) -> K
 /// Records what became of a share. One that leaves the outbox unconfirmed needs a repair.
 ///
 /// An acknowledgement counts even without the outbox, because the custodian has the share.
-fn settle(
+fn record_outcome(
     cx: &mut Context<'_>,
     row: &mut EpochRow,
     custodian: &CustodianId,
@@ -333,11 +333,11 @@ pub(super) fn expire_leaf(
     let Some((epoch, mut row)) = read::epoch_of(cx.kv, key)? else {
         let expired = LeafState::Expired;
         return update_successor(cx, key, |cx, row| {
-            settle(cx, row, custodian, expired, &key.key_id)
+            record_outcome(cx, row, custodian, expired, &key.key_id)
         })
         .map(drop);
     };
-    settle(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
+    record_outcome(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
     table::EPOCH.put(cx.kv, (key.chat, epoch), &row)
 }
 

@@ -241,7 +241,7 @@ fn replace_split(
     for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
         row.history.batches.extend(table::OLD_SHARES.contains(cx.kv, batch)?.then_some(batch));
     }
-    row.history.mark = MoveMark::settled(cx.meta.move_number);
+    row.history.mark = MoveMark::reached(cx.meta.move_number);
     Ok(SplitRow {
         policy: std::mem::replace(&mut row.policy, new.policy),
         generation: std::mem::replace(&mut row.history.generation, new.generation),

@@ -236,7 +236,7 @@ impl Comparison {
         if !steps.is_empty() && !orphans.is_empty() {
             steps.insert(0, RestoreStep::Orphans(chat, orphans.clone()));
         }
-        steps.push(RestoreStep::Settle { chat, orphans, unconfirmed_epochs });
+        steps.push(RestoreStep::PrepareChat { chat, orphans, unconfirmed_epochs });
         Ok(steps)
     }
 }

@@ -493,7 +493,7 @@ impl Opening {
         acked.map(|(id, _)| id.clone()).collect()
     }
 
-    fn settled(&self) -> bool {
+    fn have_all_answered(&self) -> bool {
         self.leaves.values().all(|l| l.state != LeafState::Pending)
     }
 
@@ -507,7 +507,7 @@ impl Opening {
         }
         let margin = self.policy.margin_of(&self.acked());
         let full = margin.is_some_and(|m| m >= usize::from(self.margins.write_margin));
-        let waited = self.settled() || now >= self.started + self.margin_wait_ms;
+        let waited = self.have_all_answered() || now >= self.started + self.margin_wait_ms;
         if full || (waited && self.may_open_under_replicated()) {
             self.phase = Phase::Deciding;
             let acks = vec![self.ack(waited)];
@@ -518,7 +518,7 @@ impl Opening {
         let others =
             self.leaves.iter().filter(|(_, l)| !l.disputes_timer || l.state == LeafState::Acked);
         let is_blocked = !self.policy.satisfied_by(&others.map(|(id, _)| id.clone()).collect());
-        if now >= self.started + OPENING_MS_MAX || self.settled() || is_blocked {
+        if now >= self.started + OPENING_MS_MAX || self.have_all_answered() || is_blocked {
             self.phase = Phase::Abandoning;
             self.effects.push(Effect::Propose(Command::Abandon(self.key_ref)));
             return;

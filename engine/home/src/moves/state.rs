@@ -189,7 +189,7 @@ pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
     }
     // After a restore, a key may have moved to the current policy without a trace in this state.
     let mut targets = BTreeSet::from_iter(meta.policy);
-    if row.history.mark != MoveMark::settled(meta.move_number) {
+    if row.history.mark != MoveMark::reached(meta.move_number) {
         // Dealers also attest the target of a move that was replaced before it stored anything.
         let jobs = latest(kv)?.into_iter();
         targets.extend(jobs.flat_map(|job| job.attempted.into_iter().chain(job.previous)));

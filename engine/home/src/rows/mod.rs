@@ -313,7 +313,7 @@ pub struct MoveMark {
 }
 
 impl MoveMark {
-    pub fn settled(move_number: u32) -> Self {
+    pub fn reached(move_number: u32) -> Self {
         Self { move_number, unmovable: false }
     }
 }

@@ -63,10 +63,10 @@ pub(crate) fn count(
             held.first_ms = if earlier { share.stored_ms } else { first };
         }
     }
-    let settled_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
+    let delivered_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
     let mut sets: BTreeMap<u64, Vec<KeyId>> = BTreeMap::new();
     for (key, held) in &keys {
-        if !held.destroyed && held.first_ms < settled_ms {
+        if !held.destroyed && held.first_ms < delivered_ms {
             sets.entry(held.by).or_default().push(*key);
         }
     }

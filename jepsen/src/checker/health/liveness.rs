@@ -1,6 +1,6 @@
 //! Checks that operations continue during a fault, or fail promptly.
 //!
-//! A fault's `:expect` applies from its injection, plus a settling time, until its recovery:
+//! A fault's `:expect` applies from its injection, plus a grace period, until its recovery:
 //!
 //! | `:expect` | promise |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | `:stop` | no quorum: nothing that begins succeeds, and each operation ends within `end_ms_max` |
 //!
 //! Limits come from `spec.liveness`, and a fault's `:fs [:read …]` overrides its `fs`. If the
-//! harness itself stalls, the machine is overloaded and the settling time restarts. A fault with
+//! harness itself stalls, the machine is overloaded and the grace period restarts. A fault with
 //! too little time or too few operations is skipped. If all are, the verdict is `unknown`.
 
 use super::stalls;
@@ -24,8 +24,9 @@ pub const CHECKER: Checker = Checker::new("liveness", judge);
 #[serde(default, deny_unknown_fields)]
 struct Limits {
     /// Time for elections after a fault begins.
-    settle_ms: u64,
-    /// A fault is skipped unless more than this remains after settling.
+    #[serde(rename = "settle_ms")]
+    grace_ms: u64,
+    /// A fault is skipped unless more than this remains after the grace period.
     window_ms_min: u64,
     min_ok: u64,
     end_ms_max: u64,
@@ -38,7 +39,7 @@ struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            settle_ms: 5_000,
+            grace_ms: 5_000,
             window_ms_min: 0,
             min_ok: 10,
             end_ms_max: 15_000,
@@ -93,7 +94,7 @@ fn judge(test: &TestRecord) -> Judgement {
         let to = window.end.map_or(end_of_run, |op| op.time);
         let still = stalls.iter().filter(|(begun, _)| *begun < to);
         let calm = still.fold(window.start.time, |at, (_, over)| at.max(*over));
-        let from = calm + limits.settle_ms * 1_000_000;
+        let from = calm + limits.grace_ms * 1_000_000;
         let meant = |op: &&Operation<'_>| {
             let f = &op.invoked.f;
             op.invoked.process != Process::Nemesis

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use quorate_core::types::Mono;
-use quorate_custody::{Departure, Departures, SETTLED_MS};
+use quorate_custody::{DEPARTED_MS, Departure, Departures};
 use quorate_net::peer::SendDeadline;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ impl Gate {
     pub(crate) fn new() -> Arc<Self> {
         // Only differences of times matter. The early origin is for `leads_without_predecessor`.
         let now = Instant::now();
-        let began = now.checked_sub(Duration::from_millis(SETTLED_MS)).unwrap_or(now);
+        let began = now.checked_sub(Duration::from_millis(DEPARTED_MS)).unwrap_or(now);
         Arc::new(Self { began, state: Mutex::default(), ended: Notify::new() })
     }
 
@@ -36,7 +36,7 @@ impl Gate {
         self.state.lock().leads(term, self.now());
     }
 
-    /// Treats `term` as [`SETTLED_MS`] old, so that tests need not wait that long.
+    /// Treats `term` as [`DEPARTED_MS`] old, so that tests need not wait that long.
     #[cfg(debug_assertions)]
     pub(crate) fn leads_without_predecessor(&self, term: u64) {
         self.state.lock().leads(term, 0);

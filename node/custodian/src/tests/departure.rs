@@ -2,7 +2,7 @@
 
 use super::*;
 use quorate_core::types::codec;
-use quorate_custody::SETTLED_MS;
+use quorate_custody::DEPARTED_MS;
 use quorate_net::peer::Answer;
 use std::time::Instant;
 
@@ -69,5 +69,5 @@ async fn a_new_leader_confirms_after_the_old_ones_releases_are_too_old_to_leave(
     let began = Instant::now();
     let confirmed = shred(bench.node(2), keys).await;
     assert!(confirmed >= answer.departing.unwrap().until);
-    assert!(confirmed - began <= Duration::from_millis(SETTLED_MS + 2_000));
+    assert!(confirmed - began <= Duration::from_millis(DEPARTED_MS + 2_000));
 }

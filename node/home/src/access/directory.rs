@@ -120,7 +120,7 @@ impl CacheEntry {
     }
 
     /// Caches the result of a lookup that began at `asked`, and returns the caller's answer.
-    fn settle(
+    fn cache_result(
         &mut self,
         cx: &Context,
         result: Result<CachedStanding, HomeError>,
@@ -256,13 +256,13 @@ impl Directory {
             {
                 // The lookup ended before this chat was decided, so there is no failure to cache.
                 Err(HomeError::Quorum { .. }) if !silence => {}
-                result => drop(entry.settle(cx, result, now)),
+                result => drop(entry.cache_result(cx, result, now)),
             }
         }
         if let Ok(CachedStanding { standing, .. }) = &result {
             self.remember(who.account, who.device, standing.public);
         }
-        entry.settle(cx, result, now).map_err(OperationError::Home)
+        entry.cache_result(cx, result, now).map_err(OperationError::Home)
     }
 
     /// Fills the cache for many chats of one account with few lookups.

@@ -7,7 +7,7 @@ use crate::data_keys::DataKeys;
 use crate::data_keys::deliver_shares::Delivery;
 use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{OperationError, Result, no_quorum, not_done, quorum_error, quorum_problem};
-use crate::operations::statements::settle;
+use crate::operations::statements::confirm_or_undo_tip;
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -90,8 +90,8 @@ pub async fn writable_key_from(
         };
         // Custodians refuse the new key while they lack the timer's statement, or have refused it.
         if row.summary.timer.is_some_and(|timer| timer.number == row.summary.tip.number) {
-            let mut settled = data_keys.chains.get(*chat).lock_owned().await;
-            Box::pin(settle(&data_keys.access, chat, &mut settled)).await?;
+            let mut confirmed = data_keys.chains.get(*chat).lock_owned().await;
+            Box::pin(confirm_or_undo_tip(&data_keys.access, chat, &mut confirmed)).await?;
         }
         let _guard = data_keys.openings.chats.get(*chat).lock_owned().await;
         let again = shard.chat(chat)?;

@@ -41,7 +41,7 @@ enum Progress {
     /// Another signer may have budget left.
     OverBudget,
     /// Another statement would get the same answer.
-    Settled,
+    Final,
 }
 
 fn progress(outcome: &EraseOutcome) -> Progress {
@@ -51,7 +51,7 @@ fn progress(outcome: &EraseOutcome) -> Progress {
         EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
         EraseOutcome::Kept(KeptReason::Pending { .. }) => Progress::Pending,
         EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,
-        _ => Progress::Settled,
+        _ => Progress::Final,
     }
 }
 
@@ -61,8 +61,8 @@ fn is_too_old(outcome: &EraseOutcome) -> bool {
     matches!(outcome, EraseOutcome::Kept(KeptReason::Statement(DeviceRevoked | HorizonOver)))
 }
 
-fn is_settled(best: &BestAnswers, key: &EraseKey) -> bool {
-    best.get(&key.key_id).is_some_and(|(_, outcome)| progress(outcome) == Progress::Settled)
+fn is_final(best: &BestAnswers, key: &EraseKey) -> bool {
+    best.get(&key.key_id).is_some_and(|(_, outcome)| progress(outcome) == Progress::Final)
 }
 
 pub(super) struct Eraser<'a> {
@@ -208,7 +208,7 @@ impl Eraser<'_> {
             self.present(chat, EraseCause::AccountsClosed, &keys, &mut best).await?;
         }
         let mut left = keys;
-        left.retain(|(_, key)| !is_settled(&best, key));
+        left.retain(|(_, key)| !is_final(&best, key));
         self.present_others(chat, (&causes, 1), &left, &mut best).await?;
         // A key that was made while a deletion was pending can be too new for its statement. The
         // statement that the key was made for covers it too. That one must not replace a statement
@@ -250,7 +250,7 @@ impl Eraser<'_> {
         best: &mut BestAnswers,
     ) -> Result<()> {
         let mut left = keys.to_vec();
-        left.retain(|(_, key)| !is_settled(best, key));
+        left.retain(|(_, key)| !is_final(best, key));
         if left.is_empty() {
             return Ok(());
         }

@@ -21,7 +21,7 @@ const PAUSE_FACTOR: u64 = 20;
 /// Chunks checked in one step.
 const STEP: usize = 512;
 /// Delay before a missing chunk is fetched, because it may be in flight.
-const SETTLE_MS: u64 = 500;
+const IN_FLIGHT_MS: u64 = 500;
 /// Chunks fetched at once.
 const FETCHES_MAX: usize = 4;
 /// Files whose hash is verified in one round.
@@ -145,7 +145,7 @@ async fn fetch_missing(objects: &Arc<Objects>, shard: &Shard) -> Result<usize> {
         if missing.is_empty() {
             continue;
         }
-        sleep_ms(SETTLE_MS).await;
+        sleep_ms(IN_FLIGHT_MS).await;
         missing = lacking(objects, shard, missing).await?;
         let fetched = futures::stream::iter(missing)
             .map(|chunk| fetch(objects, shard, chunk))

@@ -89,18 +89,18 @@ impl LeaderOperation for SubmitChatStatement {
                 device,
             })
         };
-        // A later number is checked after the tip is settled, because that can undo the tip.
+        // A later number is checked after the tip is confirmed, because that can undo the tip.
         if s.number <= visible_tip()?.number {
             check_locally(leader, &chat, &command(who.public)).await?;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;
-        let mut settled = leader.data_keys.chains.get(chat).lock_owned().await;
+        let mut confirmed = leader.data_keys.chains.get(chat).lock_owned().await;
         let tip = visible_tip()?;
         let mut behind = BTreeSet::new();
-        // Only one statement can be undone, so the previous one must be settled first.
+        // Only one statement can be undone, so the previous one must be confirmed first.
         if s.number > tip.number {
-            behind = settle(&leader.access, &chat, &mut settled).await?;
+            behind = confirm_or_undo_tip(&leader.access, &chat, &mut confirmed).await?;
             if leader.cx.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
                 let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
                 let reason = format!("the statement is over {minutes} minutes old; sign it again");
@@ -133,7 +133,7 @@ impl LeaderOperation for SubmitChatStatement {
                 &leader.cx,
                 UndoStatement { chat, number: s.number, hash },
                 &replies,
-                &mut settled,
+                &mut confirmed,
             )
             .await?;
         }
@@ -162,15 +162,15 @@ async fn check_locally(leader: &Leader, chat: &ChatId, command: &Command) -> Res
 /// Ensures that a chat's newest statement is either accepted by a custodian or undone.
 ///
 /// Returns the custodians that refuse it, if the others form a quorum.
-pub async fn settle(
+pub async fn confirm_or_undo_tip(
     access: &Access,
     chat: &ChatId,
-    settled: &mut Option<u64>,
+    confirmed: &mut Option<u64>,
 ) -> Result<BTreeSet<CustodianId>> {
     let cx = &access.cx;
     let tip = cx.shard(chat).chat(chat)?.summary.tip;
     // The custodians accepted the genesis before this home did.
-    if *settled == Some(tip.number) || tip.number == 0 {
+    if *confirmed == Some(tip.number) || tip.number == 0 {
         return Ok(BTreeSet::new());
     }
     let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, tip.number))?;
@@ -178,7 +178,7 @@ pub async fn settle(
         newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
     let replies = broadcast(access, ChainId::Chat(*chat), newest).await;
     let undo = UndoStatement { chat: *chat, number: tip.number, hash: tip.hash };
-    conclude(cx, undo, &replies, settled).await?;
+    conclude(cx, undo, &replies, confirmed).await?;
     if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
         let (policy, behind) = (cx.current_policy(), replies.lacking());
         let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
@@ -190,16 +190,16 @@ pub async fn settle(
     Err(no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into())
 }
 
-/// Marks a chat's newest statement as settled if nobody refused it, or undoes it if all did.
+/// Marks a chat's newest statement as confirmed if nobody refused it, or undoes it if all did.
 async fn conclude(
     cx: &Context,
     undo: UndoStatement,
     replies: &StatementReplies,
-    settled: &mut Option<u64>,
+    confirmed: &mut Option<u64>,
 ) -> Result<()> {
     let UndoStatement { chat, number, .. } = undo;
     if replies.is_stored_anywhere() {
-        *settled = replies.lacking().is_empty().then_some(number);
+        *confirmed = replies.lacking().is_empty().then_some(number);
     } else if let Some(why) = replies.refused_by_all() {
         tracing::info!(%chat, number, "undoing a statement that every custodian refused: {why}");
         let (_, reply) = cx.shard(&chat).propose(Command::UndoStatement(undo)).await?;

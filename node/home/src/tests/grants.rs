@@ -277,8 +277,8 @@ async fn a_statement_that_every_custodian_refuses_is_taken_back() {
     // While one custodian is unreachable, the statement stays pending and blocks later ones.
     refuses(true);
     w.net.set(&["sg"], Mode::Down);
-    let unsettled = next(&w, ANNA, chat, add(BORIS, 0));
-    assert_eq!(undecided(say(&w, ANNA, chat, unsettled).await), [0, 5, 1]);
+    let undecided_statement = next(&w, ANNA, chat, add(BORIS, 0));
+    assert_eq!(undecided(say(&w, ANNA, chat, undecided_statement).await), [0, 5, 1]);
     let upon = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, upon.clone()).await.unwrap_err();
     assert!(matches!(refused, HomeError::Quorum { .. }), "{refused:?}");

@@ -202,7 +202,7 @@ impl Backend {
             path: path.to_owned(),
             recent_bytes_max: (cache_bytes / 32).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
             writing: Mutex::new(Ok(())),
-            now: RwLock::new(Layers::settled(tree)),
+            now: RwLock::new(Layers::only(tree)),
         })
     }
 
@@ -266,7 +266,7 @@ impl Backend {
 }
 
 impl Layers {
-    fn settled(tree: Arc<Tree>) -> Self {
+    fn only(tree: Arc<Tree>) -> Self {
         Self { tree, moving: Arc::default(), recent: Arc::default() }
     }
 }
@@ -423,7 +423,7 @@ impl Store for RedbStore {
             shared.put_meta(txn, &meta)
         })?;
         let tree = Arc::new(Tree::of(&shared.db, &shared.path)?);
-        *shared.now.write() = Layers::settled(tree);
+        *shared.now.write() = Layers::only(tree);
         Ok(())
     }
 }

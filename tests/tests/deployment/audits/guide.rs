@@ -1,7 +1,7 @@
 //! Executes the commands of `docs/audit.md`, and compares their output with the page.
 
+use super::acknowledgements::{lose_a_freeze, until_exit};
 use super::audit::{text, value};
-use super::settling::{lose_a_freeze, until_exit};
 use super::verdicts::{WAIT, assert_private};
 use crate::custody::officers::Officers;
 use crate::world::{HOME, World, eventually, node, topology};

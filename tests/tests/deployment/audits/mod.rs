@@ -1,5 +1,6 @@
 //! Logs, audits and possession checks.
 
+mod acknowledgements;
 pub(crate) mod audit;
 mod forger;
 mod guide;
@@ -7,5 +8,4 @@ pub(crate) mod interop;
 pub(crate) mod log;
 pub(crate) mod possession;
 pub(crate) mod retention;
-mod settling;
 pub(crate) mod verdicts;

@@ -24,7 +24,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const SETTLED_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 pub(super) struct Device {
@@ -64,7 +64,7 @@ impl Device {
             ensure!(ran.code == Some(0), "{args:?}: {ran:?}");
             Ok(serde_json::from_str(&ran.out)?)
         };
-        eventually(SETTLED_MAX, attempt).unwrap()
+        eventually(WAIT_MAX, attempt).unwrap()
     }
 
     fn chain(&self, h: &Hostile<'_>, custodian: &str) -> anyhow::Result<ChainReply> {
@@ -88,7 +88,7 @@ impl Device {
                 ensure!(holds(&state), "{custodian}: {state:?}");
                 Ok(())
             };
-            eventually(SETTLED_MAX, look).unwrap();
+            eventually(WAIT_MAX, look).unwrap();
         }
     }
 
@@ -105,7 +105,7 @@ impl Device {
             }
             Ok(*first)
         };
-        eventually(SETTLED_MAX, look).unwrap()
+        eventually(WAIT_MAX, look).unwrap()
     }
 
     /// Signs the account's next statement with `keys`.
@@ -219,7 +219,7 @@ fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
         ensure!(ran.code == Some(3) && ran.err.contains("may be in force already"), "{ran:?}");
         Ok(())
     };
-    eventually(SETTLED_MAX, reported).unwrap();
+    eventually(WAIT_MAX, reported).unwrap();
 }
 
 #[test]

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 const TEN_YEARS_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 /// Timeout that allows for elections and a clock comparison.
-const SETTLED_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Creates an account and a chat, and stores one share at ch.
 fn dealt(h: &Hostile<'_>) -> (Person, Dealt, ChatId, KeyId) {
@@ -47,7 +47,7 @@ fn leader_of(world: &World) -> u64 {
 }
 
 fn lead(world: &World, id: u64) {
-    let led = eventually(SETTLED_MAX, || {
+    let led = eventually(WAIT_MAX, || {
         if leader_of(world) != id {
             let to = id.to_string();
             world.quorate(&["cluster", "transfer-leader", "ch", "--to", &to]);
@@ -94,7 +94,7 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
 
     let sleeper = &world.d.running[&node("ch", 1)];
     sleeper.signal("STOP").unwrap();
-    let leader = eventually(SETTLED_MAX, || {
+    let leader = eventually(WAIT_MAX, || {
         let seen = leader_of(&world);
         anyhow::ensure!([2, 3].contains(&seen), "node {seen} leads");
         Ok(seen)
@@ -156,7 +156,7 @@ fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
         world.d.start_node_with(&at, &env).unwrap();
         world.wait_ready();
         // The skewed node is made leader, and steps down after comparing clocks with its peers.
-        let seen = eventually(SETTLED_MAX, || {
+        let seen = eventually(WAIT_MAX, || {
             let log = std::fs::read_to_string(world.d.log_of(&at))?;
             if !log[logged..].contains("the clock is off its peers' median") {
                 world.quorate(&["cluster", "transfer-leader", "ch", "--to", "1"]);

@@ -194,12 +194,12 @@ fn restored_after(later: impl Fn(&mut Scene)) -> (Scene, Vec<Envelope>) {
 pub(super) fn finish_restore(s: &mut Scene, statements: &[Envelope]) {
     reload(s);
     let deletions = RestoreStep::Deletions(statements.to_vec());
-    let settle = RestoreStep::Settle {
+    let prepare = RestoreStep::PrepareChat {
         chat: s.chat,
         orphans: vec![(0, KeyId([98; 16]))],
         unconfirmed_epochs: 0,
     };
-    for step in [deletions.clone(), deletions, settle, RestoreStep::Finish] {
+    for step in [deletions.clone(), deletions, prepare, RestoreStep::Finish] {
         assert_eq!(restore(s, step), Reply::Done);
     }
 }
@@ -278,7 +278,9 @@ fn a_second_restore_leaves_alone_what_the_first_lost_home_did() {
         let answers = policy().custodians().into_iter().map(|c| (c, held.clone())).collect();
         let comparison = Comparison::new(&s.shard.kv, s.chat, 1, true).unwrap();
         let steps = comparison.decide(&s.shard.kv, (DEPLOYMENT, &policy()), &answers).unwrap();
-        assert!(matches!(&steps[..], [RestoreStep::Settle { orphans, .. }] if orphans.is_empty()));
+        assert!(
+            matches!(&steps[..], [RestoreStep::PrepareChat { orphans, .. }] if orphans.is_empty())
+        );
     }
 }
 
@@ -407,7 +409,8 @@ fn restored_with_orphans(
     let (chat, orphans) = (s.chat, orphans.to_vec());
     reload(&mut s);
     let first = [RestoreStep::Orphans(chat, orphans.clone()), RestoreStep::Deletions(statements)];
-    let last = [RestoreStep::Settle { chat, orphans, unconfirmed_epochs: 0 }, RestoreStep::Finish];
+    let last =
+        [RestoreStep::PrepareChat { chat, orphans, unconfirmed_epochs: 0 }, RestoreStep::Finish];
     for step in first.into_iter().chain(more(chat)).chain(last) {
         assert_eq!(restore(&mut s, step), Reply::Done);
     }

@@ -61,7 +61,7 @@ fn events(file: &Path, event: &str, kind: &str) -> usize {
 }
 
 #[test]
-fn an_accepted_rollback_is_reported_once_and_settled_by_a_signed_acknowledgement() {
+fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement() {
     let (mut world, kept) = audited_world();
     let [key, log, bundle] =
         ["auditor.key", "events.jsonl", "audit.bundle"].map(|f| kept.with_file_name(f));
