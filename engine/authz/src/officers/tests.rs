@@ -314,7 +314,7 @@ enum Op {
 struct Naive {
     present: BTreeSet<u8>,
     gone: BTreeSet<u8>,
-    papers: Vec<SignedStatement>,
+    statements: Vec<SignedStatement>,
     now: u64,
 }
 
@@ -334,18 +334,18 @@ impl Naive {
 
     /// Returns whether the vote was accepted and whether it completed the quorum.
     fn say(&mut self, signed_statement: usize, n: u8, yes: bool) -> (bool, bool) {
-        let p = &self.papers[signed_statement];
+        let p = &self.statements[signed_statement];
         let may = self.present.contains(&n) && self.present.contains(&p.by);
         if !may || p.done || self.now >= p.ends || p.no.contains(&n) || yes && p.yes.contains(&n) {
             return (false, false);
         }
-        let p = &mut self.papers[signed_statement];
+        let p = &mut self.statements[signed_statement];
         p.yes.remove(&n);
         if yes { &mut p.yes } else { &mut p.no }.insert(n);
-        let p = &self.papers[signed_statement];
+        let p = &self.statements[signed_statement];
         let stands = self.counts(p, &p.yes) >= 2;
         let dead = self.counts(p, &self.present) - self.counts(p, &p.no) < 2;
-        self.papers[signed_statement].done = stands || !yes && dead;
+        self.statements[signed_statement].done = stands || !yes && dead;
         (true, stands)
     }
 }
@@ -366,7 +366,7 @@ proptest! {
     #[test]
     fn decisions_are_those_of_the_naive_account(ops in prop::collection::vec(op(), 1..50)) {
         let mut r = roster(5, 2);
-        let mut m = Naive { present: (1..=5).collect(), gone: BTreeSet::new(), papers: vec![], now: T0 };
+        let mut m = Naive { present: (1..=5).collect(), gone: BTreeSet::new(), statements: vec![], now: T0 };
         let mut states: Vec<ProposalState> = Vec::new();
         for (number, op) in ops.into_iter().enumerate() {
             match op {
@@ -382,7 +382,7 @@ proptest! {
                     if let Ok(s) = got {
                         let yes = BTreeSet::from([by]);
                         states.push(s);
-                        m.papers.push(SignedStatement { by, removes, ends, yes, no: BTreeSet::new(), done: false });
+                        m.statements.push(SignedStatement { by, removes, ends, yes, no: BTreeSet::new(), done: false });
                     }
                 }
                 Op::Say(signed_statement, n, how) => {
@@ -400,7 +400,7 @@ proptest! {
                     if stands {
                         let act = states[statement_path].proposal().unwrap().act;
                         let done = r.after(&act);
-                        if let Some(n) = m.papers[statement_path].removes {
+                        if let Some(n) = m.statements[statement_path].removes {
                             let fine = m.present.contains(&n) && m.present.len() > 2;
                             prop_assert_eq!(done.is_ok(), fine);
                             if fine { m.present.remove(&n); m.gone.insert(n); }

@@ -167,7 +167,7 @@ fn a_permission_that_was_held_back_undoes_nothing_later() {
 }
 
 #[test]
-fn an_expired_an_edited_and_a_foreign_paper_move_nothing() {
+fn an_expired_an_edited_and_a_foreign_statement_move_nothing() {
     let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
     let act = Action::Thaw { scope: ThawScope::All };

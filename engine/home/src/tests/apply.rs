@@ -101,7 +101,7 @@ fn intents_that_could_never_open_are_refused() {
 }
 
 #[test]
-fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
+fn an_epoch_opens_with_its_margin_or_under_replicated_when_waited() {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
     shard.sessions();
@@ -137,7 +137,7 @@ fn an_epoch_opens_with_its_margin_or_thin_when_waited() {
 }
 
 #[test]
-fn a_required_margin_never_opens_thin() {
+fn a_required_margin_never_opens_under_replicated() {
     let mut shard = Shard::new(Margins { write_margin: 1, require_margin: true });
     let chat = shard.chat("a");
     shard.sessions();

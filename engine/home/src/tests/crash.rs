@@ -217,7 +217,7 @@ fn crash_leaders(stride: usize) {
 }
 
 #[test]
-fn a_deposed_leader_and_its_successor_never_mix_two_dealings() {
+fn a_deposed_leader_and_its_successor_never_mix_two_key_splits() {
     let mut w = CrashWorld::new(1, &[], &[]);
     w.budget = 14; // six sessions and the intent: then it is cut off, not dead
     assert!(w.lead().is_err());

@@ -88,7 +88,7 @@ fn it_sends_to_all_at_once_and_opens_with_the_margin() {
 }
 
 #[test]
-fn it_opens_thin_after_three_seconds_or_when_all_have_answered() {
+fn it_opens_under_replicated_after_three_seconds_or_when_all_have_answered() {
     let mut w = world(MARGINS);
     let mut o = w.start(MARGINS);
     o.take_effects();

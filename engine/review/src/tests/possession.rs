@@ -82,13 +82,13 @@ fn checked(
     let (first, rest) = w.logs.split_first_mut().unwrap();
     let mut answers = vec![answer(first, how)];
     answers.extend(rest.iter_mut().map(|log| answer(log, &honest)));
-    let paper = PossessionReport { made_ms: LATE, answers, decoys, missing: BTreeMap::new() };
-    (w, paper)
+    let report = PossessionReport { made_ms: LATE, answers, decoys, missing: BTreeMap::new() };
+    (w, report)
 }
 
-fn with<T: serde::Serialize>(w: &World, name: &str, paper: &T) -> Audit {
+fn with<T: serde::Serialize>(w: &World, name: &str, report: &T) -> Audit {
     let mut files = w.files();
-    let text = serde_json::to_vec(paper).unwrap();
+    let text = serde_json::to_vec(report).unwrap();
     files.0.insert(name.to_owned(), text);
     w.audit_of(&files).unwrap()
 }
@@ -100,8 +100,8 @@ fn codes(audit: &Audit) -> Vec<&'static str> {
     out
 }
 
-fn audited((w, paper): (World, PossessionReport)) -> Audit {
-    with(&w, &possession_file(0), &paper)
+fn audited((w, report): (World, PossessionReport)) -> Audit {
+    with(&w, &possession_file(0), &report)
 }
 
 #[test]
@@ -167,17 +167,17 @@ fn a_custodian_that_answers_from_stored_commitments_is_found_by_decoys_alone() {
 
 #[test]
 fn an_answer_that_was_not_recorded_or_not_signed_does_not_pass() {
-    let (mut w, paper) = checked(&honest, decoys());
+    let (mut w, report) = checked(&honest, decoys());
     w.logs[0].lines.last_mut().unwrap().entry.statement = Some(HexBytes([0; 32]));
-    let found = codes(&audited((w, paper)));
+    let found = codes(&audited((w, report)));
     assert_eq!(found, ["possession_unrecorded"]);
-    let (w, mut paper) = checked(&honest, decoys());
-    paper.answers[0].entry += 1;
-    let audit = audited((w, paper));
+    let (w, mut report) = checked(&honest, decoys());
+    report.answers[0].entry += 1;
+    let audit = audited((w, report));
     assert!(codes(&audit).is_empty() && !audit.clean());
-    let (w, mut paper) = checked(&honest, decoys());
-    paper.missing.insert("ch".into(), "it does not answer".into());
-    assert!(!audited((w, paper)).clean());
+    let (w, mut report) = checked(&honest, decoys());
+    report.missing.insert("ch".into(), "it does not answer".into());
+    assert!(!audited((w, report)).clean());
 }
 
 /// A drill as an honest deployment gives it, with its releases in the logs.
@@ -204,14 +204,14 @@ fn drilled() -> (World, DrillReport) {
         });
     }
     w.journal();
-    let paper = DrillReport { made_ms: LATE, chat: CHAT, tries };
-    (w, paper)
+    let report = DrillReport { made_ms: LATE, chat: CHAT, tries };
+    (w, report)
 }
 
 #[test]
 fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
-    let (w, paper) = drilled();
-    let audit = with(&w, DRILL, &paper);
+    let (w, report) = drilled();
+    let audit = with(&w, DRILL, &report);
     assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
     let seen = audit.drill.unwrap();
     assert_eq!((seen.authorised, seen.unauthorised), ((3, 3), (3, 3)));
@@ -231,13 +231,13 @@ fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
         }),
     ];
     for (code, change) in cases {
-        let (w, mut paper) = drilled();
-        change(&mut paper);
-        assert_eq!(codes(&with(&w, DRILL, &paper)), [code]);
+        let (w, mut report) = drilled();
+        change(&mut report);
+        assert_eq!(codes(&with(&w, DRILL, &report)), [code]);
     }
-    let (w, mut paper) = drilled();
-    paper.tries.remove(4);
-    let audit = with(&w, DRILL, &paper);
+    let (w, mut report) = drilled();
+    report.tries.remove(4);
+    let audit = with(&w, DRILL, &report);
     assert!(codes(&audit).is_empty() && !audit.clean());
 }
 

@@ -362,8 +362,8 @@ fn order() -> Envelope {
 impl World {
     /// Builds a world without faults.
     pub(super) fn honest() -> Self {
-        let paper = order();
-        let id = order_id(&paper);
+        let signed_order = order();
+        let id = order_id(&signed_order);
         let logs = NAMES.map(|name| {
             let lines = Vec::new();
             let mut log = Made { name, lines };
@@ -405,7 +405,7 @@ impl World {
                 .zip([9, 1, 2, 3])
                 .map(|(name, n)| party(name, n))
                 .collect(),
-            orders: vec![paper],
+            orders: vec![signed_order],
             order: id,
             former: BTreeMap::new(),
             blocs: "[bloc]\nnorth = [\"is\"]\n".into(),

@@ -44,7 +44,7 @@ impl TrustDirectory for Around {
     }
     fn custodians(&self) -> Vec<PeerCustodian> {
         let names = ["br", "ch", "is"].map(custodian_id).into_iter();
-        names.filter(|id| *id != self.0).map(neighbour).collect()
+        names.filter(|id| *id != self.0).map(peer_custodian).collect()
     }
     fn call<'a>(
         &'a self,
@@ -453,7 +453,7 @@ async fn every_reported_chain_is_compared_although_the_peer_times_out() {
         }
         fn custodians(&self) -> Vec<PeerCustodian> {
             static PEER: std::sync::OnceLock<PeerCustodian> = std::sync::OnceLock::new();
-            vec![PEER.get_or_init(|| neighbour(custodian_id("is"))).clone()]
+            vec![PEER.get_or_init(|| peer_custodian(custodian_id("is"))).clone()]
         }
         fn call(
             &self,
@@ -502,7 +502,7 @@ async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
         }
         fn custodians(&self) -> Vec<PeerCustodian> {
             let id = custodian_id("is");
-            vec![neighbour(id)]
+            vec![peer_custodian(id)]
         }
         fn call<'a>(
             &'a self,

@@ -35,7 +35,7 @@ impl TrustDirectory for ScriptedPeers {
         vec![(bank(), Vec::new())]
     }
     fn custodians(&self) -> Vec<PeerCustodian> {
-        ["br", "is"].map(custodian_id).map(neighbour).into()
+        ["br", "is"].map(custodian_id).map(peer_custodian).into()
     }
     fn call(
         &self,

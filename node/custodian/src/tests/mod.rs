@@ -116,7 +116,7 @@ fn signing() -> SigningKeys {
 }
 
 /// Builds a single-node peer custodian.
-fn neighbour(id: CustodianId) -> PeerCustodian {
+fn peer_custodian(id: CustodianId) -> PeerCustodian {
     let (deployment, keys) = (place().deployment, signing());
     let identity = policy().identities().get(&id).copied();
     PeerCustodian {
@@ -221,7 +221,7 @@ impl Bench {
         );
         let mut all = self.around.custodians();
         if !all.is_empty() {
-            all.push(neighbour(self.place.custodian.clone()));
+            all.push(peer_custodian(self.place.custodian.clone()));
             let all = all.into_iter().map(|c| {
                 (c.id, ApprovedCustodian { entity: c.entity, identity: KeyHash(c.identity) })
             });

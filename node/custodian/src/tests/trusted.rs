@@ -48,7 +48,7 @@ impl Directory {
     fn custodian(&self, name: &str, identity: u8) {
         self.custodians.write().unwrap().push(PeerCustodian {
             identity: [identity; 32],
-            ..neighbour(CustodianId::new(name).unwrap())
+            ..peer_custodian(CustodianId::new(name).unwrap())
         });
     }
 }

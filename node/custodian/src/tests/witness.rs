@@ -14,7 +14,7 @@ async fn served(site: &Site) -> (Checkpoint, usize) {
     let note = AuditApi::checkpoint(&site.c).await.unwrap();
     let note = Note::parse(note.as_bytes()).unwrap();
     let names = ["br", "ch", "is"].map(custodian_id).into_iter();
-    let keys: Vec<_> = names.map(|id| neighbour(id).witness).collect();
+    let keys: Vec<_> = names.map(|id| peer_custodian(id).witness).collect();
     let signed = note.verify(&keys).unwrap().len();
     (Checkpoint::parse(note.text()).unwrap(), signed)
 }
@@ -108,7 +108,7 @@ impl TrustDirectory for Cosigner {
         Vec::new()
     }
     fn custodians(&self) -> Vec<PeerCustodian> {
-        vec![neighbour(custodian_id("is"))]
+        vec![peer_custodian(custodian_id("is"))]
     }
     fn call<'a>(
         &'a self,
@@ -236,7 +236,7 @@ impl TrustDirectory for Replayer {
         Vec::new()
     }
     fn custodians(&self) -> Vec<PeerCustodian> {
-        vec![neighbour(custodian_id("is"))]
+        vec![peer_custodian(custodian_id("is"))]
     }
     fn call<'a>(
         &'a self,

@@ -136,7 +136,7 @@ async fn a_liar_is_blamed_by_name_and_the_read_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_custodians_lost_is_thin_and_heals() {
+async fn two_custodians_lost_is_under_replicated_and_recovers() {
     let w = World::new().await;
     w.net.set(&["ch", "sg"], Mode::Down);
     let chat = w.chat("a").await;

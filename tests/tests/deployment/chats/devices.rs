@@ -101,12 +101,12 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     let early = phone.with_home(&["message", "history", chat]);
     assert_ne!(early.code, Some(0), "{early:?}");
 
-    let let_in = |device: &str| {
+    let approve_device = |device: &str| {
         anna(&["device", "add", "--request", text(&signed_statement), "--device", device])
     };
     let other = "ab".repeat(32);
-    assert_eq!(error(&let_in(&other))["code"], "device", "another id was compared");
-    let done = json(&let_in(&device));
+    assert_eq!(error(&approve_device(&other))["code"], "device", "another id was compared");
+    let done = json(&approve_device(&device));
     assert_eq!(done["done"], true);
     let back = json(&phone.with_home(&["login", "--complete", text(&signed_statement)]));
     assert_eq!(back["enrolled"], true);
@@ -116,12 +116,12 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
     // A request based on an outdated account card is refused.
     let tablet = Machine { world: &world, keystore: scratch.join("tablet") };
     let asked = ask(&tablet);
-    let old = error(&let_in(of(&asked, "device")));
+    let old = error(&approve_device(of(&asked, "device")));
     assert!(old["next_step"].to_string().contains("fresh card"), "{old}");
     assert_eq!(written(&card)["number"], 1);
     let laptop = Machine { world: &world, keystore: scratch.join("laptop") };
     let asked = ask(&laptop);
-    assert_eq!(json(&let_in(of(&asked, "device")))["done"], true);
+    assert_eq!(json(&approve_device(of(&asked, "device")))["done"], true);
     let list = json(&anna(&["device", "list"]));
     assert_eq!(list["devices"].as_array().unwrap().len(), 3, "{list}");
     // A device fetches other devices' statements from the custodians, through the home.

@@ -21,7 +21,7 @@ fn clerk() -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut [9; 32]))
 }
 
-fn paper(recipient: &RecipientPublic) -> Envelope {
+fn signed_order(recipient: &RecipientPublic) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
@@ -118,8 +118,8 @@ fn whole(id: &OrderId) -> Vec<Part> {
 
 #[test]
 fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
-    let paper = paper(&recipient(1).public());
-    let (id, order, public) = read_order(&paper, &D).unwrap();
+    let signed_order = signed_order(&recipient(1).public());
+    let (id, order, public) = read_order(&signed_order, &D).unwrap();
     assert_eq!(public, recipient(1).public());
     let open = |parts: &[Part], key: u8| open_result((&id, &order), &D, parts, &recipient(key));
     let (manifests, records) = open(&whole(&id), 1).unwrap();
@@ -169,16 +169,16 @@ fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
 
 #[test]
 fn an_order_is_its_submitters_and_has_a_key_to_seal_to() {
-    let good = paper(&recipient(1).public());
+    let good = signed_order(&recipient(1).public());
     let mut altered = good.clone();
     altered.payload = altered.payload.replace("file 1", "file 2");
-    let refused = |paper: &Envelope| read_order(paper, &D).unwrap_err().to_string();
+    let refused = |signed_order: &Envelope| read_order(signed_order, &D).unwrap_err().to_string();
     assert!(refused(&altered).contains("signature"));
     assert!(read_order(&good, &DeploymentId([2; 16])).is_err());
     let mut stranger = good.clone();
     stranger.signatures.clear();
     stranger.add(labels::SIGN_OFFICER, &D, &SigningKey::from_seed(&Secret::take(&mut [8; 32])));
     assert!(refused(&stranger).contains("submitter"));
-    let unusable = paper(&RecipientPublic(vec![0xab; 32]));
+    let unusable = signed_order(&RecipientPublic(vec![0xab; 32]));
     assert!(refused(&unusable).contains("recipient-key"));
 }
