@@ -26,8 +26,8 @@ use quorate_core::crypto::wrap::{unwrap, wrap};
 use quorate_core::sharing::commitment_holds;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, KeyPurpose, NodeId,
-    PolicyId, Share, WallMs, WrappingKey,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, HomeId, KeyEpoch,
+    KeyId, KeyPurpose, NodeId, PolicyId, Share, WallMs, WrappingKey,
 };
 use quorate_protocol::erasure::{EraseOutcome, EraseRequest};
 use quorate_protocol::peer::{
@@ -80,6 +80,8 @@ pub enum RequestError {
     OtherCustodian { got: CustodianId, expected: CustodianId },
     #[error("{what} of {got} bytes, {expected} expected")]
     Length { what: &'static str, got: usize, expected: usize },
+    #[error("epoch {0} is too large, the numbers end below {EPOCHS_MAX}")]
+    Epoch(EpochNo),
     #[error("a grant of {0} bytes, 1 to {GRANT_BYTES_MAX} are allowed")]
     GrantLength(usize),
     #[error("the lease key cannot be used: {0}")]
@@ -105,6 +107,12 @@ fn length(what: &'static str, got: usize, expected: usize) -> Result<(), Request
     if got == expected { Ok(()) } else { Err(RequestError::Length { what, got, expected }) }
 }
 
+/// Refuses an epoch that no deletion statement could name.
+fn check_epoch(epoch: KeyEpoch) -> Result<(), RequestError> {
+    let number = epoch.ignoring_purpose();
+    if number < EPOCHS_MAX { Ok(()) } else { Err(RequestError::Epoch(number)) }
+}
+
 /// Validates a store request before any cryptography is spent on it.
 pub fn check_store(
     place: &Place,
@@ -124,6 +132,7 @@ pub fn check_store(
     length("encapsulation", request.session.encapsulated.len(), ENCAPSULATED_LEN)?;
     for item in &request.items {
         length("sealed share", item.sealed.len(), SEALED_LEN)?;
+        check_epoch(item.epoch)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::command::reply::{Applied, Committed, Effect};
 use crate::command::{MoveStep, MovedShare, Wrapped};
-use crate::leader::{Place, WrappingKeys, check_keys, nonce, planted, unwrap_checked};
+use crate::leader::{Place, WrappingKeys, check_epoch, check_keys, nonce, planted, unwrap_checked};
 use crate::state::moves::{MoveError, Route};
 use crate::state::view::Held;
 use quorate_authz::chain::most_reported;
@@ -59,6 +59,7 @@ fn is_first_split(all: &[[u8; 32]], own: &[u8; 32], policy: &PolicyId, key: &Mov
 /// Validates a batch, and returns its policies.
 pub fn check_batch(batch: &Batch) -> Result<Route, MoveRefusal> {
     check_keys(batch.keys.iter().map(|key| &key.key_id)).map_err(invalid)?;
+    batch.keys.iter().try_for_each(|key| check_epoch(key.epoch)).map_err(invalid)?;
     if batch.is_repair() {
         if batch.from != batch.to || batch.keys.iter().any(|key| key.generation > 0) {
             return Err(invalid("a repair keeps the policy, and is only for generation 0"));

@@ -125,3 +125,14 @@ fn a_repair_keeps_the_purpose() {
     assert_eq!(s.store_repair('d', parts), Ok(ReshareReply::Repaired(())));
     s.at('d').assert_admin_key(&any(3, OLD), 0);
 }
+
+#[test]
+fn no_key_moves_into_an_epoch_that_a_deletion_cannot_name() {
+    let mut s = Scene::new();
+    for purpose in [KeyEpoch::Content, KeyEpoch::Admin] {
+        s.batch.keys[0].epoch = purpose(quorate_core::types::EPOCHS_MAX - 1);
+        assert!(check_batch(&s.batch).is_ok());
+        s.batch.keys[0].epoch = purpose(quorate_core::types::EPOCHS_MAX);
+        assert!(matches!(check_batch(&s.batch), Err(MoveRefusal::Invalid(_))));
+    }
+}

@@ -186,7 +186,7 @@ fn a_custodian_that_left_can_return_but_old_messages_cannot() {
 fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     let mut s = Scene::new();
     let (epoch, expires_ms, first) =
-        (KeyEpoch::Admin(EpochNo::MAX), Some(WallMs::MAX), s.batch.keys[0]);
+        (KeyEpoch::Admin(quorate_core::types::EPOCHS_MAX - 1), Some(WallMs::MAX), s.batch.keys[0]);
     s.batch.keys = (0..=255)
         .map(|k| MovedKey { chat: chat(k), key_id: key(k), epoch, expires_ms, ..first })
         .collect();

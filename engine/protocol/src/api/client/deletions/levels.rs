@@ -101,7 +101,7 @@ impl ShareStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OldKey {
     /// The number of its epoch. For an admin key, `{"admin": number}`.
-    #[schema(value_type = Value)]
+    #[schema(schema_with = crate::api::any_json)]
     pub epoch: KeyEpoch,
     #[schema(value_type = String)]
     pub key_id: KeyId,
