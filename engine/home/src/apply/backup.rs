@@ -155,6 +155,14 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
     let Ok(mut part) = codec::decode::<PartRows>("part", BACKUP_VERSION, file) else {
         return Ok(false);
     };
+    // Nothing would ever delete a row of an unknown table, and a forged local one could stop nodes.
+    let is_expected = |Binary(key): &Binary| {
+        let key = key.strip_prefix(&[REMOVED_ROW]).unwrap_or(key);
+        table::properties(key).is_some_and(|table| table.backup != Backup::Omitted)
+    };
+    if !part.iter().all(|(key, _)| is_expected(key)) {
+        return Ok(false);
+    }
     if let Some((_, value)) = part.extract_if(.., |(key, _)| table::META.holds(&key.0)).last() {
         let Ok(saved) = table::META.decode_row(value.0) else { return Ok(false) };
         let BackupState { first_ms, restored_ms, .. } = saved.backup;

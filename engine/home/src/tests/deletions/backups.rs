@@ -502,3 +502,23 @@ fn a_deletion_does_not_wait_for_an_orphan_from_after_the_revocation_of_its_devic
         }
     }
 }
+
+#[test]
+fn a_restore_loads_only_the_tables_that_backups_have() {
+    use crate::rows::table::TABLES;
+    use quorate_protocol::backup::{BACKUP_VERSION, Binary};
+    let is_in_backups = |number: u8| {
+        TABLES.iter().any(|table| table.id.number == number)
+            && crate::backup::parts::is_backed_up(&[number])
+    };
+    for number in (0..=u8::MAX).filter(|number| !is_in_backups(*number)) {
+        let mut s = Scene::dialogue();
+        s.shard = Shard::new(MARGINS);
+        let restore = |step| Command::Backup(BackupStep::Restore(1, step));
+        s.apply(restore(RestoreStep::Begin));
+        let part = vec![(Binary(vec![number]), Binary(vec![1]))];
+        let rows = Ok(Binary(quorate_core::types::codec::encode(BACKUP_VERSION, &part)));
+        let reply = s.apply(restore(RestoreStep::Part { number: 0, rows }));
+        assert_eq!(reply, Reply::invalid("the part is malformed"), "table {number:#04x}");
+    }
+}
