@@ -26,6 +26,7 @@ use quorate_client::client::{Client, NewChat};
 use quorate_client::deployment::Deployment as Reach;
 use quorate_protocol::api::NewMessage;
 use quorate_protocol::api::operator::{FreezeRequest, OperatorReply, OperatorStatus};
+use quorate_protocol::peer::FreezeScope;
 use quorate_tests::deployment::{NodeName, tail};
 use quorate_tests::powercut::{Image, skipped};
 use rand::rngs::StdRng;
@@ -343,8 +344,9 @@ async fn open_chats(client: Client, ledger: Shared) {
 async fn restrict(client: Client, keyring: Keyring, ledger: Shared) {
     let custodian = keyring.custodian.as_str();
     loop {
-        let chat = hex::encode(rand::random::<[u8; 32]>());
-        let freeze = FreezeRequest { scope: chat.clone(), reason: "power cut".into() };
+        let id = quorate_core::types::ChatId(rand::random());
+        let chat = id.to_string();
+        let freeze = FreezeRequest { scope: FreezeScope::Chat(id), reason: "power cut".into() };
         let done: Result<OperatorReply, _> = client.post("/v1/freeze", &freeze).await;
         if done.is_ok() {
             note(&ledger, |l| {

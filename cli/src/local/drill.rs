@@ -13,6 +13,7 @@ use quorate_client::{ClientError, ClientOptions, Deployment, Signer};
 use quorate_home::FEED_GRACE_MS;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};
+use quorate_protocol::peer::FreezeScope;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -145,7 +146,7 @@ impl FreezeDrill {
         let (user, _) = log_in(&embedded.layout, "drill").await?;
         let client = deployment.client(Some(user.clone()))?;
         let chat = new_chat(&client, "freeze drill", "readable until frozen").await?;
-        let freeze = FreezeRequest { scope: "all".into(), reason: "freeze drill".into() };
+        let freeze = FreezeRequest { scope: FreezeScope::All, reason: "freeze drill".into() };
         Ok(Self { deployment, user, chat, message: 1, custodians, freeze })
     }
 

@@ -49,7 +49,7 @@ pub use input::expiry::{EXPIRY_MS, Expiry, Retention, expiry_file};
 pub use input::*;
 pub use journal::access::{Access, AccessQuery, AccessRequest, Accesses, accesses};
 pub use journal::entries::gaps;
-pub use journal::events::{Delivered, Event};
+pub use journal::events::{Delivered, Event, EventName};
 pub use journal::names::Labels;
 pub use journal::sentences::Narrator;
 pub use lifecycle::{FindingState, TrackedFinding, renew, select_open};

@@ -128,11 +128,13 @@ fn message(event: &Event, host: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_review::EventName;
     use std::io::Read;
 
     #[test]
     fn every_syslog_transport_carries_one_rfc_5424_message_for_an_event() {
-        let events = [Event::of_watch("failure", Severity::Warning, 1_000, "zwölf\n<0>1 forged")];
+        let events =
+            [Event::of_watch(EventName::Failure, Severity::Warning, 1_000, "zwölf\n<0>1 forged")];
         let send = |to: String| Syslog::parse(&to).unwrap().send(&events);
         let check = |message: &[u8]| {
             let fields: Vec<_> = str::from_utf8(message).unwrap().splitn(8, ' ').collect();

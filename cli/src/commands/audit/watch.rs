@@ -10,7 +10,7 @@ use crate::commands::Context;
 use crate::output::{moment, remark};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_review::{Audit, Delivered, EXPIRY_MS, Event, Period, Severity, read_json};
+use quorate_review::{Audit, Delivered, EXPIRY_MS, Event, EventName, Period, Severity, read_json};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -85,7 +85,7 @@ async fn round(args: &Watch, last: &mut Option<Audit>, context: &Context) -> Res
             let what = expired.to_string();
             remark(&what);
             args.sinks.send(&[Event::of_watch(
-                "expired",
+                EventName::Expired,
                 Severity::Note,
                 audit.about.made_ms,
                 &what,
@@ -110,7 +110,8 @@ pub(super) async fn watch(args: &Watch, context: &Context) -> CommandResult {
             Ok(true) if args.exit_on_finding => return Ok(Exit::Failed),
             Ok(_) => {}
             Err(e) => {
-                let event = Event::of_watch("failure", Severity::Warning, now_ms(), &e.what);
+                let event =
+                    Event::of_watch(EventName::Failure, Severity::Warning, now_ms(), &e.what);
                 let sent = args.sinks.send(&[Event { next: Some(e.next.clone()), ..event }]);
                 // A first audit fails because of its arguments, and a closed pipe never opens again.
                 if args.once || last.is_none() || (sent.is_err() && args.sinks.is_stdout()) {

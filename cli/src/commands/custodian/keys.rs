@@ -14,9 +14,10 @@ use quorate_custody::unlock::{
     KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
 };
 use quorate_protocol::api::keys::{
-    CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeysReply, KeysView,
-    LockNode, LockRequest, NamedRequest, OpenRequest, OpenSlot, Purpose, PutSlot, RekeyRequest,
-    RekeyView, RemoveSlot, RotateKey, RotateRequest, SecretText, SlotView, VerifyShare,
+    CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeyKindName, KeysReply,
+    KeysView, LockNode, LockRequest, NamedRequest, OpenRequest, OpenSlot, ProviderName, Purpose,
+    PutSlot, RekeyRequest, RekeyView, RemoveSlot, RotateKey, RotateRequest, SecretText, SlotView,
+    VerifyShare,
 };
 use quorate_protocol::operation::Operation;
 use std::io::Write as _;
@@ -310,13 +311,14 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
         }
         KeysCommand::Rotate { at: At { custodian, reason }, kind } => {
             let operator = context.deployment()?.operator(&custodian)?;
-            let rotate = async |kind: &str| -> Result<KeysReply, Failure> {
-                let request = RotateRequest { kind: kind.to_owned(), reason: reason.clone() };
+            let rotate = async |kind: KeyKindName| -> Result<KeysReply, Failure> {
+                let request = RotateRequest { kind, reason: reason.clone() };
                 Ok(operator.call(&RotateKey { body: request }).await?)
             };
-            let mut done = rotate(kind.as_deref().unwrap_or("wrapping")).await?;
+            let mut done =
+                rotate(kind.as_deref().map_or(KeyKindName::Wrapping, Into::into)).await?;
             if kind.is_none() {
-                let next = rotate("sealing").await?;
+                let next = rotate(KeyKindName::Sealing).await?;
                 done = KeysReply { detail: format!("{}; {}", done.detail, next.detail), ..next };
             }
             context.done(&done, || done.detail.clone())
@@ -367,7 +369,8 @@ fn node_text(custodian: &str, v: &KeysView) -> String {
     }
     for s in &v.slots {
         let holders = s.holders.as_ref().map_or(String::new(), |h| format!(", {h}"));
-        let development = if s.provider == "key-file" { ", for development only" } else { "" };
+        let development =
+            if s.provider == ProviderName::KeyFile { ", for development only" } else { "" };
         out += &format!("\n  slot {}: {}{holders}{development}", s.name, s.provider);
     }
     if let Some(g) = &v.gathering {

@@ -19,6 +19,7 @@ use quorate_net::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
 use quorate_protocol::api::moves::MoveTarget;
 use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};
+use quorate_protocol::peer::FreezeScope;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum CustodianCommand {
@@ -39,7 +40,7 @@ pub enum CustodianCommand {
         at: At,
         /// A chat's id [default: everything]
         #[arg(long, value_name = "ID")]
-        chat: Option<String>,
+        chat: Option<ChatId>,
     },
     /// List the erasures that a custodian has accepted and not carried out, and each home's budget
     ///
@@ -112,7 +113,8 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
             submit_and_show(&at.custodian, &by.sign(&at, action, context)?, context).await
         }
         CustodianCommand::Freeze { at, chat } => {
-            let body = FreezeRequest { scope: chat.unwrap_or("all".into()), reason: at.reason };
+            let scope = chat.map_or(FreezeScope::All, FreezeScope::Chat);
+            let body = FreezeRequest { scope, reason: at.reason };
             operate(&at.custodian, &FreezeShares { body }, context).await
         }
     }

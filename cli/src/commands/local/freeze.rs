@@ -11,6 +11,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::operator::FreezeRequest;
+use quorate_protocol::peer::FreezeScope;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
@@ -55,9 +56,9 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     if let Some(chat) = args.chat {
         let deployment = context.deployment()?;
         let user = deployment.signer(&context.keystore(&deployment)?)?;
-        let (chat, message, custodians) = (chat.to_string(), args.message, args.at.clone());
         let reason = args.reason.clone().unwrap_or_default();
-        let freeze = FreezeRequest { scope: chat.clone(), reason };
+        let freeze = FreezeRequest { scope: FreezeScope::Chat(chat), reason };
+        let (chat, message, custodians) = (chat.to_string(), args.message, args.at.clone());
         let drill = FreezeDrill { deployment, user, chat, message, custodians, freeze };
         return measure(&drill, &args, None, context).await;
     }

@@ -47,7 +47,8 @@ pub struct KeysView {
 pub struct SlotView {
     pub name: String,
     /// `key-file`, `passphrase`, `shares` or `pkcs11`.
-    pub provider: String,
+    #[schema(value_type = String)]
+    pub provider: ProviderName,
     /// For `shares`: which holders are needed.
     pub holders: Option<String>,
     /// Id of the ceremony that created the shares, hex.
@@ -56,6 +57,13 @@ pub struct SlotView {
     pub public: String,
     /// The hash of `public`, which officers approve.
     pub fingerprint: String,
+}
+
+quorate_core::open_enum! {
+    /// What protects a key slot.
+    pub enum ProviderName {
+        KeyFile = "key-file",
+    }
 }
 
 /// A ceremony in which holders submit their shares to open a slot.
@@ -157,8 +165,17 @@ pub struct ConfirmRequest {
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
     /// `sealing` or `wrapping`.
-    pub kind: String,
+    #[schema(value_type = String)]
+    pub kind: KeyKindName,
     pub reason: String,
+}
+
+quorate_core::open_enum! {
+    /// A kind of key that a custodian rotates.
+    pub enum KeyKindName {
+        Sealing = "sealing",
+        Wrapping = "wrapping",
+    }
 }
 
 /// The ceremony to cancel, or the slot to remove.

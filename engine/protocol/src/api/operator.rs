@@ -3,6 +3,7 @@
 //! Times in `_ms` are Unix milliseconds.
 
 use super::Status;
+use crate::peer::FreezeScope;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -204,9 +205,34 @@ pub struct FreezeStatus {
 #[serde(deny_unknown_fields)]
 pub struct FreezeRequest {
     /// `all`, or a chat id.
-    pub scope: String,
+    #[serde(with = "scope_text")]
+    #[schema(value_type = String)]
+    pub scope: FreezeScope,
     /// 1 to 500 characters, recorded in the log.
     pub reason: String,
+}
+
+/// Spells a [`FreezeScope`] as `all` or as a chat id.
+mod scope_text {
+    use super::FreezeScope;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(scope: &FreezeScope, to: S) -> Result<S::Ok, S::Error> {
+        match scope {
+            FreezeScope::All => to.serialize_str("all"),
+            FreezeScope::Chat(chat) => to.collect_str(chat),
+        }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<FreezeScope, D::Error> {
+        match String::deserialize(from)?.as_str() {
+            "all" => Ok(FreezeScope::All),
+            chat => chat
+                .parse()
+                .map(FreezeScope::Chat)
+                .map_err(|e| D::Error::custom(format!("scope (`all` or a chat id): {e}"))),
+        }
+    }
 }
 
 /// The outcome of an operator's request.

@@ -16,10 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Keeps an event within one datagram, whatever a custodian wrote.
 const TEXT_CHARS_MAX: usize = 1_000;
 
+quorate_core::open_enum! {
+    /// What an [`Event`] reports.
+    pub enum EventName {
+        Finding = "finding",
+        Acknowledged = "acknowledged",
+        Resolved = "resolved",
+        Inconclusive = "inconclusive",
+        Entry = "entry",
+        Expired = "expired",
+        Failure = "failure",
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
-    /// `finding`, `acknowledged`, `resolved`, `inconclusive`, `entry`, `expired` or `failure`.
-    pub event: &'static str,
+    pub event: EventName,
     /// With `event`, identifies an event that is delivered twice.
     pub id: String,
     pub time_ms: WallMs,
@@ -39,13 +51,13 @@ fn limited(text: &str) -> String {
 
 impl Event {
     /// Creates an event about the auditor's own program.
-    pub fn of_watch(event: &'static str, severity: Severity, time_ms: WallMs, what: &str) -> Self {
+    pub fn of_watch(event: EventName, severity: Severity, time_ms: WallMs, what: &str) -> Self {
         Self {
+            kind: event.to_string(),
             event,
             id: time_ms.to_string(),
             time_ms,
             severity,
-            kind: event.into(),
             whom: "auditor".into(),
             entries: Vec::new(),
             what: limited(what),
@@ -55,7 +67,7 @@ impl Event {
 
     /// Whether it reports a finding that needs an answer.
     pub fn is_alert(&self) -> bool {
-        self.event == "finding" && self.severity != Severity::Note
+        self.event == EventName::Finding && self.severity != Severity::Note
     }
 }
 
@@ -89,7 +101,7 @@ fn is_sensitive(entry: &Entry) -> bool {
 pub struct Delivered {
     entries: BTreeSet<String>,
     /// The last event of each finding.
-    findings: BTreeMap<String, String>,
+    findings: BTreeMap<String, EventName>,
     inconclusive: BTreeSet<String>,
 }
 
@@ -105,17 +117,19 @@ impl Delivered {
         let now_ms = audit.about.made_ms;
         for TrackedFinding { finding: f, state, .. } in tracked {
             let (event, severity, what) = match (state, &f.acknowledged) {
-                (FindingState::Remedied { .. }, _) => ("resolved", Severity::Note, f.what.clone()),
-                (_, Some(answer)) => ("acknowledged", Severity::Note, answer.to_string()),
-                (_, None) => ("finding", f.severity, f.what.clone()),
+                (FindingState::Remedied { .. }, _) => {
+                    (EventName::Resolved, Severity::Note, f.what.clone())
+                }
+                (_, Some(answer)) => (EventName::Acknowledged, Severity::Note, answer.to_string()),
+                (_, None) => (EventName::Finding, f.severity, f.what.clone()),
             };
-            if self.findings.insert(f.id.clone(), event.into()).as_deref() != Some(event) {
+            if self.findings.insert(f.id.clone(), event.clone()).as_ref() != Some(&event) {
                 out.push(Event {
                     id: f.id.clone(),
                     kind: f.code.to_string(),
                     whom: f.whom.clone(),
                     entries: f.entries.clone(),
-                    next: (event == "finding").then(|| f.next.clone()),
+                    next: (event == EventName::Finding).then(|| f.next.clone()),
                     ..Event::of_watch(event, severity, now_ms, &what)
                 });
             }
@@ -125,7 +139,8 @@ impl Delivered {
             let kind = serde_json::json!(gap.check).as_str().unwrap_or_default().to_owned();
             let id = format!("{kind}/{}", gap.whom);
             if self.inconclusive.insert(id.clone()) && !before.contains(&id) {
-                let event = Event::of_watch("inconclusive", Severity::Warning, now_ms, &gap.what);
+                let event =
+                    Event::of_watch(EventName::Inconclusive, Severity::Warning, now_ms, &gap.what);
                 out.push(Event {
                     id,
                     kind,
@@ -161,7 +176,7 @@ impl Delivered {
                         .map_or_else(|| entry.kind.to_string(), |change| change.kind.clone()),
                     whom: entry.custodian.to_string(),
                     entries: vec![entry.index],
-                    ..Event::of_watch("entry", Severity::Note, entry.time_ms, &what)
+                    ..Event::of_watch(EventName::Entry, Severity::Note, entry.time_ms, &what)
                 });
             }
         });

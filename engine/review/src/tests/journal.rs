@@ -59,7 +59,7 @@ fn an_event_is_delivered_once_also_after_an_outage_and_again_after_a_rewrite() {
     assert!(!first.contains(&short(&CHAT)) && !first.contains(&short(&ANNA)));
     let mut outage = w.files();
     outage.0.retain(|name, _| !name.starts_with("logs/ch/"));
-    assert_eq!(round(&w, &outage)[0].event, "inconclusive");
+    assert_eq!(round(&w, &outage)[0].event, crate::EventName::Inconclusive);
     assert_eq!(round(&w, &outage), []);
     w.logs[2].lines.last_mut().unwrap().entry.time_ms += 1;
     let kinds: Vec<_> = round(&w, &w.files()).into_iter().map(|event| event.kind).collect();

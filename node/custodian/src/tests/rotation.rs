@@ -207,7 +207,7 @@ async fn an_operator_who_asks_twice_rotates_once_and_stands_in_the_log() {
     let bench = Bench::new(1).await;
     let c = bench.node(1);
     let ask = |kind: &str, reason: &str| {
-        let (kind, reason) = (kind.to_owned(), reason.to_owned());
+        let (kind, reason) = (kind.into(), reason.to_owned());
         KeysStep::Rotate(RotateRequest { kind, reason })
     };
     bench.set_clocks(T0 + 60_000);

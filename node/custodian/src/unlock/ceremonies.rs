@@ -25,8 +25,8 @@ use quorate_custody::unlock::{
 };
 use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
 use quorate_protocol::api::keys::{
-    CollectRequest, ConfirmRequest, GatheringView, KeysReply, KeysStep, KeysView, NamedRequest,
-    OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
+    CollectRequest, ConfirmRequest, GatheringView, KeyKindName, KeysReply, KeysStep, KeysView,
+    NamedRequest, OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
 };
 use quorate_protocol::api::operator::REASON_CHARS_MAX;
 use std::collections::VecDeque;
@@ -217,10 +217,12 @@ impl Unlocking {
             KeysStep::Confirm(r) => self.confirm(by, &r).await?,
             KeysStep::Cancel(r) => self.cancel(by, &r)?,
             KeysStep::Rotate(r) => {
-                let kind = match r.kind.as_str() {
-                    "wrapping" => KeyKind::Wrapping,
-                    "sealing" => KeyKind::Sealing,
-                    _ => return Err(refused("kind is `wrapping` or `sealing`")),
+                let kind = match r.kind {
+                    KeyKindName::Wrapping => KeyKind::Wrapping,
+                    KeyKindName::Sealing => KeyKind::Sealing,
+                    KeyKindName::Other(_) => {
+                        return Err(refused("kind is `wrapping` or `sealing`"));
+                    }
                 };
                 if !(1..=REASON_CHARS_MAX).contains(&r.reason.chars().count()) {
                     let chars = format!("reason must be 1 to {REASON_CHARS_MAX} characters");

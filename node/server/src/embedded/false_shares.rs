@@ -1,7 +1,7 @@
 //! A compromised custodian for the demo: it has the real certificate and log key, and sends random
 //! shares. The home must detect them by their commitments, and use the other custodians.
 
-use crate::server::StartError;
+use crate::server::{Plane, StartError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::grant::GrantHash;
@@ -44,7 +44,7 @@ impl FalseShares {
         let service = Arc::new(Self { deployment, custodian, policy, log_key, sent: 0.into() });
         let server = PeerServer::new(trust, certs, ServerOptions::default());
         server.register(services::CUSTODIAN, Allow::Homes, 64, service.clone());
-        let failed = |source| StartError::Listen { address, plane: "peer", source };
+        let failed = |source| StartError::Listen { address, plane: Plane::Peer, source };
         server
             .serve(quorate_net::platform::TcpListener::bind(address).await.map_err(failed)?, stop);
         Ok(service)

@@ -53,6 +53,37 @@ const HOME_IN_FLIGHT_MAX: usize = 1_024;
 /// Most concurrent requests for the time from one home node.
 const CLOCK_IN_FLIGHT_MAX: usize = 64;
 
+/// One of a node's listeners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plane {
+    Peer,
+    Health,
+    Operator,
+    Registry,
+    Audit,
+    Client,
+}
+
+impl Plane {
+    /// Returns its key under `listen` in the configuration.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Peer => "peer",
+            Self::Health => "health",
+            Self::Operator => "operator",
+            Self::Registry => "registry",
+            Self::Audit => "audit",
+            Self::Client => "client",
+        }
+    }
+}
+
+impl std::fmt::Display for Plane {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.name())
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -74,7 +105,7 @@ pub enum StartError {
     #[error(
         "cannot listen on {address} ({plane} plane): {source}; listen.{plane} must be an address of this machine with a free port"
     )]
-    Listen { address: SocketAddr, plane: &'static str, source: std::io::Error },
+    Listen { address: SocketAddr, plane: Plane, source: std::io::Error },
     #[error("cannot allocate memory for keys, or create the directory for chunks: {0}")]
     Memory(std::io::Error),
     /// The configuration does not match the certificates or descriptors.
@@ -135,7 +166,7 @@ impl Node {
         let options = PeerClientOptions { in_flight_max: config.limits.peer_in_flight_max };
         let client = PeerClient::new(trust.clone(), certs.clone(), options);
         let listener = TcpListener::bind(config.listen.peer).await.map_err(|source| {
-            StartError::Listen { address: config.listen.peer, plane: "peer", source }
+            StartError::Listen { address: config.listen.peer, plane: Plane::Peer, source }
         })?;
         let machine = machine(trust.own())?;
         let mut groups = Vec::new();
@@ -404,16 +435,16 @@ async fn start_planes(
     let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone(), role };
     let operator = quorate_http::operator::router(operator::routes(node.clone()), own);
     let mut planes = vec![
-        ("health", listen.health, None, quorate_http::health::router(node.clone())),
-        ("operator", listen.operator, Some(tls::operator_server(trust, certs)), operator),
+        (Plane::Health, listen.health, None, quorate_http::health::router(node.clone())),
+        (Plane::Operator, listen.operator, Some(tls::operator_server(trust, certs)), operator),
     ];
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.registry) {
         let router = registry::router(custodian.registry(), config.deployment);
-        planes.push(("registry", address, Some(tls::registry_server(trust, certs)), router));
+        planes.push((Plane::Registry, address, Some(tls::registry_server(trust, certs)), router));
     }
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.audit) {
         let router = audit::router(Arc::new(custodian.clone()));
-        planes.push(("audit", address, Some(tls::audit_server(certs)), router));
+        planes.push((Plane::Audit, address, Some(tls::audit_server(certs)), router));
     }
     let mut client_certs = None;
     if let (Some(home), Some(address)) = (node.home(), listen.client) {
@@ -427,21 +458,21 @@ async fn start_planes(
         let limits =
             Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
         let router = quorate_home_node::client_plane().router(home.clone(), limits);
-        planes.push(("client", address, Some(tls::client_plane_server(&source)), router));
+        planes.push((Plane::Client, address, Some(tls::client_plane_server(&source)), router));
         client_certs = Some(source);
     }
     let mut listeners = Vec::new();
     for (plane, address, tls, router) in planes {
         // The configuration never changes: `CertSource` reloads certificates by itself.
         let tls = tls.map(|config| tokio::sync::watch::channel(config).1);
-        let public = matches!(plane, "client" | "audit");
+        let public = matches!(plane, Plane::Client | Plane::Audit);
         let limits = ServeLimits {
             connections_max: if public { connections.public } else { connections.management },
             idle_ms_max: config.limits.idle_s_max * 1_000,
             proxies: config.limits.proxies.clone(),
             ..ServeLimits::default()
         };
-        let started = serve::spawn(plane, address, tls, router, limits).await;
+        let started = serve::spawn(plane.name(), address, tls, router, limits).await;
         listeners.push(started.map_err(|source| StartError::Listen { address, plane, source })?);
     }
     Ok((listeners, client_certs))

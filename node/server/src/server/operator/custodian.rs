@@ -19,7 +19,7 @@ fn custodian(node: &NodeState) -> HttpResult<&Custodian> {
 
 impl Handle<FreezeShares> for NodeState {
     async fn handle(&self, by: Caller, freeze: FreezeShares) -> Reply {
-        let (scope, reason) = (parse_scope(&freeze.body.scope)?, check_reason(freeze.body.reason)?);
+        let (scope, reason) = (freeze.body.scope, check_reason(freeze.body.reason)?);
         let recorded = custodian(self)?.freeze(by.0, scope, reason).await.map_err(to_failure)?;
         let detail = match scope {
             FreezeScope::All => {
@@ -151,18 +151,6 @@ fn check_reason(text: String) -> HttpResult<String> {
     let detail =
         format!("reason must be 1 to {REASON_CHARS_MAX} printable characters, it has {chars}");
     Err(problem::BODY_INVALID.because(detail).next_step("give a one-line reason for the auditors"))
-}
-
-fn parse_scope(text: &str) -> HttpResult<FreezeScope> {
-    match text {
-        "all" => Ok(FreezeScope::All),
-        chat => chat.parse().map(FreezeScope::Chat).map_err(|e| {
-            let advice = "copy the id from `quorate status` or a log entry";
-            problem::BODY_INVALID
-                .because(format!("scope (`all` or a chat id): {e}"))
-                .next_step(advice)
-        }),
-    }
 }
 
 pub fn format_scope(scope: FreezeScope) -> String {
