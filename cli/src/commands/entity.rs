@@ -5,6 +5,7 @@ use crate::commands::Context;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId};
+use quorate_custody::unlock::propose_command;
 use quorate_net::config::{
     ClusterRole, Config, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,
 };
@@ -288,8 +289,11 @@ fn new_node(role: ClusterRole, dir: &Path, node: &NodeAddress, context: &Context
     let (id, host, port) = node;
     let (dir, cluster) = (entity.node_dir(*id), &entity.descriptor.id);
     let approval = match role {
-        ClusterRole::Custodian => " The officers must decide `approve-node`.",
-        _ => "",
+        ClusterRole::Custodian => {
+            let propose = propose_command(cluster, &format!("approve-node {id} FINGERPRINT"));
+            format!(" The officers must decide {propose}.")
+        }
+        _ => String::new(),
     };
     context.done(&dir, || {
         format!(

@@ -54,7 +54,7 @@ pub enum PeerRefusal {
     OtherKey,
     #[error("was removed from the cluster; node ids are never reused")]
     Removed,
-    #[error("needs the officers' approval (`approve-node`)")]
+    #[error("needs the officers' approval")]
     Unapproved,
     #[error("has not met this cluster before; it is accepted at the next attempt")]
     NotStrict,

@@ -10,7 +10,10 @@ use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::node_key::NodeKey;
 use quorate_core::types::{NodeId, codec};
-use quorate_custody::{KeyAccess, KnownPeers, NodeIntroduction, PeerStanding, has_stored_shares};
+use quorate_custody::unlock::propose_command;
+use quorate_custody::{
+    KeyAccess, KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding, has_stored_shares,
+};
 use quorate_net::config::Config;
 use quorate_net::peer::{NodeGuard, PeerClient, PeerServer};
 use quorate_net::pki::files::{self, Access, FileError};
@@ -28,6 +31,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Refuses connections to and from nodes of this custodian that have only a certificate.
 pub struct PeerGuard {
+    custodian: String,
     node: NodeId,
     key: NodeKey,
     path: PathBuf,
@@ -64,7 +68,14 @@ impl PeerGuard {
             false => KnownPeers::default(),
         };
         let (known, state) = (Mutex::new(known), OnceLock::new());
-        let guard = Arc::new(Self { node: config.node, key, path, known, state });
+        let guard = Arc::new(Self {
+            custodian: config.cluster.clone(),
+            node: config.node,
+            key,
+            path,
+            known,
+            state,
+        });
         client.set_guard(guard.clone());
         server.set_guard(guard.clone());
         Ok(guard)
@@ -111,6 +122,15 @@ impl PeerGuard {
         (is_empty || is_current || status.has_member(node)).then_some(PeerStanding::Expected)
     }
 
+    fn explain(&self, node: NodeId, why: PeerRefusal) -> String {
+        if why != PeerRefusal::Unapproved {
+            return format!("node {node} {why}");
+        }
+        // The peer could be an impostor, so officers must read the fingerprint on the machine.
+        let propose = propose_command(&self.custodian, &format!("approve-node {node} FINGERPRINT"));
+        format!("node {node} {why}: {propose}")
+    }
+
     /// Blocks, but writes only a few times for each peer.
     fn store(&self, stored: &mut KnownPeers, new: KnownPeers) -> Result<(), FileError> {
         if *stored != new {
@@ -142,7 +162,7 @@ impl NodeGuard for PeerGuard {
         let mut known = self.known.lock();
         let mut new = self.refresh(&known)?;
         new.admit((self.node, self.key.public()), (from, &peer), binding, standing)
-            .map_err(|why| format!("node {from} {why}"))?;
+            .map_err(|why| self.explain(from, why))?;
         match self.store(&mut known, new) {
             Err(e) if !known.has_pinned(from) => Err(format!("cannot pin node {from}: {e}")),
             // A full disk must not separate nodes that know each other.

@@ -182,7 +182,8 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     let address = join(&mut world, "ch", 4).to_string();
     let add = ["cluster", "add-node", "ch", "--node", "4", "--address", &address];
     let refused = world.quorate(&add);
-    assert!(refused.code != Some(0) && refused.err.contains("approve-node"), "{refused:?}");
+    let hint = "quorate officer propose ch --key FILE --reason TEXT approve-node 4 FINGERPRINT";
+    assert!(refused.code != Some(0) && refused.err.contains(hint), "{refused:?}");
     // Node 3 is down while node 4 is approved, joins and becomes the leader.
     world.d.stop(&node("ch", 3)).unwrap();
     crate::lifecycle::guide::Shell::at(&world, "ch", 4)
