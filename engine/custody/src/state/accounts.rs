@@ -1,6 +1,8 @@
 //! Queries about accounts: their statements on all branches, closings, and releases.
 
+use crate::state::audits::fields_kept_from;
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
+use crate::state::retention::{Age, Dated};
 use crate::state::rows::{self, LinkRow};
 use crate::state::{tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
@@ -121,9 +123,18 @@ fn link_at(kv: &dyn KvRead, id: &AccountId, position: usize) -> Result<LinkRow, 
     row.ok_or_else(|| KvError("a statement of an account is missing".into()))
 }
 
+/// The key of `ANNOUNCED`, which starts with a log entry.
+impl Dated for (u64, ChainId) {
+    fn first_kept(age: Age) -> u64 {
+        age.first_entry
+    }
+}
+
 /// Returns the changes that the feed names, from log entry `since` on if there are not too many.
 pub fn announced_changes(kv: &dyn KvRead, since: u64) -> Result<ChainChanges, KvError> {
-    let mut from = since.max(Log::load(kv)?.size().saturating_sub(ANNOUNCED_ENTRIES));
+    let oldest = Log::load(kv)?.size().saturating_sub(ANNOUNCED_ENTRIES);
+    // The rows of expired entries are gone, so the list must not claim to cover them.
+    let mut from = since.max(oldest).max(fields_kept_from(kv)?);
     let found = tables::ANNOUNCED.all().from(from).reverse().keys(kv, CHANGES_PER_FEED_MAX)?;
     let chains = Vec::from_iter(found.into_iter().map(|(entry, chain)| (chain, entry)));
     if let Some((_, oldest)) = chains.get(CHANGES_PER_FEED_MAX - 1) {

@@ -1,6 +1,6 @@
 //! Token buckets in replicated state, refilled by entry time.
 
-use crate::state::retention::{Age, Expires};
+use crate::state::retention::{Age, Expires, Named, Subject};
 use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
@@ -98,6 +98,27 @@ pub(crate) struct BucketRow {
 
 impl Expires for BucketRow {
     /// A bucket that was unused for a year is full, like one without a row.
+    fn remainder(self, age: Age) -> Option<Self> {
+        (self.time_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
+/// An account's refusal goes unlogged only within minutes after an entry that names the account.
+impl Subject for Spender {
+    fn all(named: &Named) -> Vec<Self> {
+        named.accounts.iter().copied().map(Self::Account).collect()
+    }
+}
+
+/// A sender's refusals since its last logged one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UnloggedRow {
+    pub(crate) count: u64,
+    /// The time of the latest one.
+    pub(crate) time_ms: WallMs,
+}
+
+impl Expires for UnloggedRow {
     fn remainder(self, age: Age) -> Option<Self> {
         (self.time_ms >= age.limit_ms()).then_some(self)
     }

@@ -7,6 +7,7 @@ use crate::state::audits::FIELDS_KEEP_MS;
 use quorate_core::types::kv::{Kv, KvError, Row};
 use quorate_core::types::table::{Key, KeyPart, Nothing, RowFormat, StartsWith, Table, TableId};
 use quorate_core::types::{AccountId, ChatId, WallMs};
+use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -17,6 +18,8 @@ const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 const PRUNED_PER_INSERT: usize = 2;
 /// Limit for the rows that one table with [`Retention::Year`] has about one subject.
 const ROWS_PER_SUBJECT_MAX: usize = 256;
+/// Limit for the rows that one log entry adds to a table with a [`Dated`] key.
+const ROWS_PER_ENTRY_MAX: usize = KEYS_PER_REQUEST_MAX;
 
 /// The most personal thing that a table's rows describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,10 +103,24 @@ pub(super) const fn a_year_with<K: KeyPart, R>(rows: Table<K, R>) -> Kept<(WallM
     Kept(Retention::Year(expiry), PhantomData)
 }
 
+/// Expires the first rows of a table whose keys start with their date.
+///
+/// Every command that adds such a row must have a log entry.
+pub(super) const fn a_year_in_order<K: Dated, R>() -> Kept<K, R> {
+    let expiry = Expiry {
+        listed: None,
+        named: |kv, ids, _, age| prune_oldest::<K>(kv, ids, age),
+        swept: |kv, ids, _, age| prune_oldest::<K>(kv, ids, age),
+    };
+    Kept(Retention::Year(expiry), PhantomData)
+}
+
 /// The moment at which rows are checked for their age.
 #[derive(Clone, Copy)]
 pub(crate) struct Age {
     pub(crate) now_ms: WallMs,
+    /// The first log entry that has neither expired nor been pruned.
+    pub(crate) first_entry: u64,
 }
 
 impl Age {
@@ -117,6 +134,12 @@ impl Age {
 pub(crate) trait Expires: Serialize + DeserializeOwned {
     /// Returns the part of the row that decisions still need, if there is one.
     fn remainder(self, age: Age) -> Option<Self>;
+}
+
+/// A key that starts with a number which grows with time.
+pub(super) trait Dated: Key + StartsWith<u64> {
+    /// Returns the first number whose rows stay.
+    fn first_kept(age: Age) -> u64;
 }
 
 /// The subjects in the disclosed fields of one log entry.
@@ -226,6 +249,14 @@ fn prune_listed<K: KeyPart>(
 ) -> Result<(), KvError> {
     let rows = typed::<K, Nothing>(listed.expect("`a_year_with` names the listed table"));
     prune(kv, rows, typed(index), age.limit_ms())
+}
+
+fn prune_oldest<K: Dated>(kv: &mut dyn Kv, (id, _): TableIds, age: Age) -> Result<(), KvError> {
+    let table = typed::<K, Nothing>(id);
+    for key in table.all().before::<u64>(K::first_kept(age)).keys(kv, ROWS_PER_ENTRY_MAX)? {
+        table.delete(kv, &key)?;
+    }
+    Ok(())
 }
 
 /// Lists the keys of another table by a time, so that [`prune`] finds the old ones.

@@ -6,7 +6,7 @@
 
 use super::accounts::ClosingKey;
 use super::audits::{AuditedRow, PrunedRow, SweepRow};
-use super::budget::{BucketRow, Spender};
+use super::budget::{BucketRow, Spender, UnloggedRow};
 use super::epochs::EpochKey;
 use super::erasure::HoldRow;
 use super::erasure::budget::{AccountErasures, HomeErasures};
@@ -17,7 +17,7 @@ use super::inherited_freezes::FreezeReport;
 use super::memberships::{FormerRoles, FormerWriter, MembershipPeriod};
 use super::moves::LossDeclaration;
 use super::retention::{
-    About, Rules, TableRules, TimeIndex, a_year_by, a_year_with, for_ever, until,
+    About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
     AccountRow, ChatRow, CustodiansRow, Exemptions, ForkRow, FreezeKind, FreezeRow, GrantKey,
@@ -132,10 +132,10 @@ quorate_core::tables! {
         { about: About::Chat, kept: for_ever("a deletion statement does not age during a freeze") };
     /// What each request id is bound to.
     pub(crate) REQUEST: Table<RequestId, RequestRow> = Table::new(0x14, "request"),
-        { about: About::Home, kept: until("a new request finds it older than 7 days") };
+        { about: About::Home, kept: until("its row in `REQUEST_AGE` is removed") };
     /// Requests by their time.
     pub(crate) REQUEST_AGE: TimeIndex<RequestId> = Table::new(0x15, "request-age"),
-        { about: About::Home, kept: until("its request is removed") };
+        { about: About::Home, kept: a_year_with(REQUEST) };
     /// The keys that were charged to each grant.
     pub(crate) GRANT: Table<GrantKey, GrantRow> = Table::new(0x31, "grant"),
         { about: About::Account, kept: until("its row in `GRANT_AGE` is removed") };
@@ -156,9 +156,8 @@ quorate_core::tables! {
         Table::new(0x1c, "account-budget"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The number of refusals that got no log entry.
-    pub(crate) UNLOGGED: Table<Spender, u64> = Table::new(0x2e, "unlogged-refusals"),
-        { about: About::Account,
-          kept: until("the sender's next logged refusal states the number") };
+    pub(crate) UNLOGGED: Table<Spender, UnloggedRow> = Table::new(0x2e, "unlogged-refusals"),
+        { about: About::Account, kept: a_year_by::<Spender, _, _>() };
 
     // Erasures
 
@@ -190,7 +189,7 @@ quorate_core::tables! {
     /// The units that were paid for an epoch's erasures, by hour.
     pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), u64> =
         Table::new(0xa5, "charged-epoch"),
-        { about: About::Chat, kept: until("a new charge finds that its hour is over") };
+        { about: About::Chat, kept: a_year_in_order() };
     /// Deletion statements and cancellations that a restore repeats.
     pub(crate) KEPT_DELETION: Table<KeptDeletionKey, Envelope> = Table::new(0x65, "kept-deletion"),
         { about: About::Account, kept: until("the statement expires, after 60 days") };
@@ -201,10 +200,10 @@ quorate_core::tables! {
     /// The 24 hours of each pending deletion.
     pub(crate) PENDING_PERIOD: Table<PeriodKey, PendingPeriod> =
         Table::new(0x94, "pending-deletion"),
-        { about: About::Chat, kept: until("a new pending deletion finds it older than 365 days") };
+        { about: About::Chat, kept: until("it is 365 days old, unless it was cancelled") };
     /// Pending deletions by the time of their removal.
     pub(crate) PENDING_PERIOD_AGE: TimeIndex<PeriodKey> = Table::new(0x95, "pending-deletion-age"),
-        { about: About::Chat, kept: until("its pending deletion is removed") };
+        { about: About::Chat, kept: until("its pending deletion is removed or cancelled") };
     /// When this custodian last learned that a member left a chat.
     pub(crate) DEPARTED: Table<ChatId, WallMs> = Table::new(0x96, "last-departure"),
         { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
@@ -285,7 +284,7 @@ quorate_core::tables! {
         { about: About::Account, kept: until("the chain gets another statement") };
     /// The changes that the feed names, by entry.
     pub(crate) ANNOUNCED: Table<(u64, ChainId), Nothing> = Table::new(0x7c, "announced-change"),
-        { about: About::Account, kept: until("a new row finds it more than 2^20 entries old") };
+        { about: About::Account, kept: a_year_in_order() };
     /// The entry of each chain's newest statement that took a right away.
     pub(crate) RESTRICTED: Table<ChainId, u64> = Table::new(0x4a, "chain-restriction"),
         { about: About::Account, kept: for_ever("it follows from a chain, which stays") };

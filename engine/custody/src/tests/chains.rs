@@ -511,6 +511,15 @@ fn refused_statements_are_logged_within_a_budget_for_each_account() {
     b.clock += HOUR;
     assert_eq!(logged(b, &own, 1), 1);
     assert!(b.last_entry().refused.unwrap().ends_with("(5 earlier refusals were not logged)"));
+
+    assert!(logged(b, &own, budget + 1) < budget);
+    let senders = |b: &Bench| row_count(&b.kv, tables::UNLOGGED);
+    for (age_ms, left) in [(363 * DAY, 2), (365 * DAY, 1)] {
+        b.clock = T0 + age_ms;
+        let expire = Command::Audits(Audits::ExpireFields);
+        assert_eq!(logged(b, &expire, 1), 1);
+        assert_eq!(senders(b), left, "only the count of strangers stays");
+    }
 }
 
 fn close(account: AccountId) -> Command {

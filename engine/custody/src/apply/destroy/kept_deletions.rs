@@ -8,7 +8,9 @@ use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
 use crate::state::budget::{KEPT_DELETION_BUDGET, Spender};
 use crate::state::erasure::kept_deletions::{KeptDeletionKey, kept_deletions_are_due};
-use crate::state::erasure::pending_deletions::{PendingPeriod, PeriodKey, cancel, obstacle};
+use crate::state::erasure::pending_deletions::{
+    PERIOD_KEPT_MS, PendingPeriod, PeriodKey, cancel, obstacle,
+};
 use crate::state::erasure::verify_deletion;
 use crate::state::retention::prune;
 use crate::state::tables;
@@ -20,8 +22,6 @@ use quorate_protocol::erasure::KeptReason;
 
 /// Calls of `prune` in one command.
 const PRUNE_STEPS_MAX: usize = 1024;
-/// A home presents a statement for a year, if a freeze or a hold delays it.
-const PERIOD_KEPT_MS: u64 = 365 * 24 * 60 * 60 * 1000;
 
 /// Begins the 24 hours of a valid statement that is pending, unless they have begun.
 fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<(), KvError> {
@@ -30,7 +30,6 @@ fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<()
     }
     let d = mandate.deletion();
     let key = PeriodKey { chat: d.chat, statement: mandate.id() };
-    prune(kv, tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE, now_ms)?;
     tables::PENDING_PERIOD_AGE.insert(kv, (now_ms + PERIOD_KEPT_MS, key))?;
     tables::PENDING_PERIOD.put(
         kv,
@@ -79,6 +78,7 @@ impl Run<'_> {
                 break;
             }
             prune(self.kv, tables::KEPT_DELETION, tables::KEPT_DELETION_AGE, now_ms)?;
+            prune(self.kv, tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE, now_ms)?;
         }
         Ok(Effect::Done)
     }

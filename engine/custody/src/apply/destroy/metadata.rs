@@ -53,11 +53,12 @@ impl Run<'_> {
         let metadata = metadata_tables();
         while next < end && entry_time(self.kv, next)? + FIELDS_KEEP_MS <= now_ms {
             let fields = quorate_log::disclosed_fields(self.kv, next)?;
+            // An entry without fields can still have added rows that are ordered by date.
+            let (named, age) = (subjects(&fields), Age { now_ms, first_entry: next + 1 });
+            for (table, expiry) in &metadata {
+                expiry.forget_named(self.kv, *table, &named, age)?;
+            }
             if !fields.is_empty() {
-                let named = subjects(&fields);
-                for (table, expiry) in &metadata {
-                    expiry.forget_named(self.kv, *table, &named, Age { now_ms })?;
-                }
                 quorate_log::erase_fields(self.kv, next, None)?;
             }
             next += 1;
@@ -87,6 +88,7 @@ impl Run<'_> {
     /// Continues the sweep, if one is due.
     fn sweep_rows(&mut self, now_ms: WallMs) -> Result<(), KvError> {
         let Some(sweep) = due_sweep(self.kv, now_ms)? else { return Ok(()) };
+        let age = Age { now_ms, first_entry: fields_kept_from(self.kv)? };
         let mut left = SWEEP_ROWS_MAX;
         for (table, expiry) in metadata_tables() {
             let from = sweep.next.clone().max(vec![table.number]);
@@ -98,7 +100,7 @@ impl Run<'_> {
                     return tables::SWEEP.put(self.kv, (), &SweepRow { next: key, ..sweep });
                 }
                 left -= 1;
-                expiry.forget_row(self.kv, table, (key, value), Age { now_ms })?;
+                expiry.forget_row(self.kv, table, (key, value), age)?;
             }
         }
         if sweep.due_ms >= sweep.until_ms {

@@ -4,7 +4,7 @@ use crate::apply::{Draft, Run};
 use crate::command::Command;
 use crate::command::reply::Effect;
 use crate::state::budget::{
-    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender,
+    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender, UnloggedRow,
 };
 use crate::state::{chains, tables};
 use quorate_authz::envelope::Envelope;
@@ -65,9 +65,10 @@ impl Run<'_> {
         budget: Budget,
         sender: &Spender,
     ) -> Result<bool, KvError> {
-        let unlogged = tables::UNLOGGED.get(self.kv, sender)?.unwrap_or(0);
+        let unlogged = tables::UNLOGGED.get(self.kv, sender)?.map_or(0, |row| row.count);
         if budget.spend_for(self.kv, sender, draft.time_ms(), 1)?.is_err() {
-            tables::UNLOGGED.put(self.kv, sender, &unlogged.saturating_add(1))?;
+            let row = UnloggedRow { count: unlogged.saturating_add(1), time_ms: draft.time_ms() };
+            tables::UNLOGGED.put(self.kv, sender, &row)?;
             return Ok(false);
         }
         if unlogged > 0 {

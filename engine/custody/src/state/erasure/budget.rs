@@ -5,7 +5,7 @@
 //! allow twice the limit in a day, so this counts by the hour instead.
 //! See `docs/decisions/0019-brakes-for-erasure.md`.
 
-use crate::state::retention::{Age, Expires};
+use crate::state::retention::{Age, Dated, Expires};
 use crate::state::rows::ShareRow;
 use crate::state::tables;
 use crate::state::view::approved_policy;
@@ -96,6 +96,13 @@ impl Expires for AccountErasures {
         let first_hour = age.limit_ms() / HOUR_MS;
         let is_recent = self.values().flat_map(|c| c.0.keys()).any(|hour| *hour >= first_hour);
         is_recent.then_some(self)
+    }
+}
+
+/// The key of `CHARGED_EPOCH`, which starts with an hour.
+impl Dated for (u64, ChatId, EpochNo, HomeId) {
+    fn first_kept(age: Age) -> u64 {
+        age.now_ms / HOUR_MS
     }
 }
 

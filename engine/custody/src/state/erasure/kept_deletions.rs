@@ -66,7 +66,8 @@ pub fn kept_deletions(
     tables::KEPT_DELETION.all().after(after).through(end).values(kv, DELETIONS_PER_PAGE)
 }
 
-/// Returns whether a kept statement has expired.
+/// Returns whether a kept statement, or the record of a pending one, has expired.
 pub fn kept_deletions_are_due(kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
-    tables::KEPT_DELETION_AGE.all().before(now_ms).any(kv)
+    Ok(tables::KEPT_DELETION_AGE.all().before(now_ms).any(kv)?
+        || tables::PENDING_PERIOD_AGE.all().before(now_ms).any(kv)?)
 }

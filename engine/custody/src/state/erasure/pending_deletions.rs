@@ -14,6 +14,9 @@ use quorate_core::types::{ChatId, DeploymentId, HomeId, StatementHash, WallMs};
 use quorate_protocol::erasure::KeptReason;
 use serde::{Deserialize, Serialize};
 
+/// A home presents a statement for a year, if a freeze or a hold delays it.
+pub(crate) const PERIOD_KEPT_MS: u64 = 365 * 24 * 60 * 60 * 1000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingPeriod {
     /// The statement's date.
@@ -96,6 +99,8 @@ pub(crate) fn cancel(
     if c.verify(statement, &shown).is_err() || !may_cancel(role, demoted_ms, period.signed_ms) {
         return Ok(false);
     }
+    // A statement does not age during a freeze, so its cancellation must outlast any fixed time.
+    tables::PENDING_PERIOD_AGE.delete(kv, (period.since_ms + PERIOD_KEPT_MS, key))?;
     tables::PENDING_PERIOD
         .put(kv, key, &PendingPeriod { is_cancelled: true, ..period })
         .map(|()| true)

@@ -147,6 +147,7 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
     );
     assert_eq!(kept(b, erase(&d, 1, Some(3))), None, "it is attested for ever");
 
+    assert_eq!(row_count(&b.kv, tables::CHARGED_EPOCH), 1);
     let has_fields =
         |b: &Bench, index| !quorate_log::disclosed_fields(&b.kv, index).unwrap().is_empty();
     let names_account = |key: &&Vec<u8>| key.windows(32).any(|part| part == account.0);
@@ -167,10 +168,14 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
         // The charge for the erasure is 60 days younger than that for the release.
         assert_eq!(rows_of_account(b, &budgets), if expired { 1 } else { 2 });
         assert_eq!(row_count(&b.kv, tables::MANDATE) == 0, expired);
+        assert_eq!(row_count(&b.kv, tables::REQUEST) == 0, expired);
+        assert_eq!(row_count(&b.kv, tables::ANNOUNCED) == 0, expired);
+        assert_eq!(announced_changes(&b.kv, 1).unwrap().from, if expired { first_day } else { 1 });
     }
     b.clock += ERASURE_LIFE_MS;
     b.effect(Command::Audits(Audits::ExpireFields));
     assert_eq!(rows_of_account(b, &budgets), 0);
+    assert_eq!(row_count(&b.kv, tables::CHARGED_EPOCH), 0);
 }
 
 #[test]

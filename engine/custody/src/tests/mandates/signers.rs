@@ -253,3 +253,24 @@ fn only_an_admins_device_cancels_and_then_the_statement_destroys_nothing() {
         assert_eq!(s.ask(&statement, old), expected);
     }
 }
+
+#[test]
+fn an_idle_custodian_forgets_a_pending_deletion_after_a_year_unless_it_was_cancelled() {
+    let mut s = Scene::new(ChatKind::Group);
+    s.join(Role::Admin, 0);
+    let (cancelled, other) = (s.sign(1, Chat), s.sign(1, Clear));
+    assert!(s.hand_over(&cancelled) && s.hand_over(&other));
+    s.w.b.clock += 1;
+    assert!(s.cancel((2, 2), &cancelled));
+    let b = &mut s.w.b;
+    for (wait_ms, left) in [(365 * DAY - 1, vec![false, true]), (1, vec![true])] {
+        b.clock += wait_ms;
+        assert!(kept_deletions_are_due(&b.kv, b.clock).unwrap());
+        beside(b, Command::ForgetDeletions);
+        assert!(!kept_deletions_are_due(&b.kv, b.clock).unwrap());
+        let periods = tables::PENDING_PERIOD.all().values(&b.kv, 9).unwrap();
+        let mut found = Vec::from_iter(periods.iter().map(|period| period.is_cancelled));
+        found.sort_unstable();
+        assert_eq!(found, left);
+    }
+}
