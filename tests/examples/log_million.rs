@@ -15,7 +15,8 @@ use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::testkit;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
-use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, NodeId, Secret, Structure, codec,
 };

@@ -28,7 +28,8 @@ use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
-use quorate_core::types::kv::{Machine, MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{
     AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyEpoch, KeyId, Nonce,
     PolicyId, PublicKey, RequestId, Secret, Structure,

@@ -28,20 +28,22 @@ pub use command::{reply::*, *};
 pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
 pub use leader::{departure::*, moves::*, possession::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
-pub use quorate_protocol::statement::{SEALING_LIFE_MS_MAX, StatementError};
-pub use state::epochs::EpochKey;
-pub use state::retention::{About, Expiry, Retention, TableRules};
+pub use quorate_protocol::signature::StatementError;
+pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
+pub use state::retention::{About, Expiry, FIELDS_KEEP_MS, Retention, TableRules};
 pub use state::rows::{
-    AccountRow, ChatRow, CustodiansRow, DestroyedShare, ForkRow, FreezeOrigin, FreezeRow, HomeRow,
-    LinkRow, PolicyRow, ShareRow, Tombstone, TombstoneCause, VersionRow, VersionState, authorities,
-    home_entities as homes,
+    AccountRow, AuditedRow, ChatRow, ClosingKey, CosignedBy, CosignedRow, CustodiansRow,
+    DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow, HomeRow, LinkRow,
+    LostRow, PolicyRow, PrunedRow, ShareRow, Tombstone, TombstoneCause, VersionRow, VersionState,
+    WaitingRow, WitnessedRow,
 };
 pub use state::tables::{self, TABLES};
+pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::kept_deletions::*,
-    erasure::pending::*, erasure::remaining::*, erasure::*, held_retirements::*,
-    inherited_freezes::*, inventory::*, key_access::*, memberships::*, moves::*, standings::*,
-    takeovers::*, view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::holds::*,
+    erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*, erasure::*,
+    held_retirements::*, inherited_freezes::*, inventory::*, key_access::*, memberships::*,
+    moves::*, standings::*, takeovers::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,8 @@ use quorate_core::types::{
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
 use quorate_protocol::api::register::SignedDisclosure;
-use quorate_protocol::backup::{Binary, ChunkName, DeletionCursor};
+use quorate_protocol::backup::{ChunkName, DeletionCursor};
+use quorate_protocol::binary::Binary;
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
@@ -682,7 +683,7 @@ pub enum BackupStep {
     /// A step of restoring the backup of this time.
     Restore(WallMs, RestoreStep),
     /// Sets the token unless there is one, and raises the numbers.
-    Incarnation(crate::backup::incarnation::Incarnation),
+    Incarnation(crate::rows::Incarnation),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

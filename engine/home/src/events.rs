@@ -6,23 +6,14 @@
 
 use crate::deletion::read::record_for;
 use crate::read;
-use crate::rows::{KvResult, table};
+use crate::rows::{ChatEvent, EditRow, KvResult, Removal, table};
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, Revision, StatementHash, WallMs};
-use serde::{Deserialize, Serialize};
+use quorate_core::types::{AccountId, ChatId, MessageId};
 use std::fmt;
 use std::str::FromStr;
 
 /// Edits and deletions kept per chat. A reader that missed more must read the chat again.
 pub const EDITS_KEPT: u64 = 1_024;
-
-/// An edit, in the order of the shard's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EditRow {
-    /// The message; 0 is the profile.
-    pub message: MessageId,
-    pub revision: Revision,
-}
 
 /// The tip of a chat's chain. The hash tells an undone statement from the one that replaced it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,31 +58,6 @@ impl FromStr for Cursor {
         };
         if cursor.to_string() == text { Ok(cursor) } else { Err(WRONG) }
     }
-}
-
-/// Messages and objects that were deleted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Removal {
-    /// First and last id of each range.
-    pub messages: Vec<(MessageId, MessageId)>,
-    pub objects: Vec<BlobId>,
-    /// Set if they left only this account's view.
-    pub only_for: Option<AccountId>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ChatEvent {
-    Written(MessageId),
-    Edited(EditRow),
-    Deleted(Removal),
-    /// The reader missed edits that are no longer kept.
-    Missed,
-    /// The members or the ways to join changed.
-    Members(u64),
-    /// The deletion, its signer, and when it is due.
-    DeletionPending(StatementHash, AccountId, WallMs),
-    /// The deletion, and who cancelled it.
-    DeletionCancelled(StatementHash, AccountId),
 }
 
 impl ChatEvent {
@@ -207,6 +173,7 @@ mod tests {
     use proptest::prelude::*;
     use quorate_authz::chain::Tip;
     use quorate_authz::membership::ChatSummary;
+    use quorate_core::types::StatementHash;
     use quorate_core::types::kv::MemKv;
 
     const CHAT: ChatId = ChatId([7; 32]);

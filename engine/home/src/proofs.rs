@@ -3,39 +3,16 @@
 //! A proof is a cosigned checkpoint plus the hashes from the entries to its root, so it can be
 //! verified offline. A receipt stays in [`table::UNPROVEN`] until it has one.
 
-use crate::rows::{KvResult, table};
+use crate::rows::{KvResult, ProofRow, ReceiptKey, place, table};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::Key;
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::PathHashes;
 use quorate_protocol::peer::Receipt;
-use serde::{Deserialize, Serialize};
 
 /// Proofs searched for one receipt.
 const PROOFS_READ_MAX: usize = 1024;
 /// Receipts searched for those of one custodian, in steps of the same size as a page.
 const SEARCH_STEPS_MAX: usize = 64;
-
-/// When a receipt was journalled, its custodian, and its entry in that custodian's log.
-pub type ReceiptKey = (WallMs, CustodianId, u64);
-
-/// Encodes a receipt's key for a command or a cursor.
-pub(crate) fn place(key: &ReceiptKey) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    key.encode(&mut bytes);
-    bytes
-}
-
-/// Receipts with their inclusion proof.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProofRow {
-    /// The checkpoint.
-    pub note: String,
-    pub size: u64,
-    /// Hashes that prove the receipts' entries against the checkpoint's root.
-    pub hashes: PathHashes,
-    pub receipts: Vec<Receipt>,
-}
 
 /// A receipt without a proof.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,17 +3,15 @@
 //! For a linearizable read, the caller must run ReadIndex first. Errors mean that the store failed
 //! or is damaged.
 //!
-//! [`record`], [`header`], [`records`], [`headers`] and [`object`] also return what a pending
+//! [`record`], [`header`], [`records()`], [`headers`] and [`object`] also return what a pending
 //! deletion hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
 
-use crate::deletion::pending::{first_shown, shown_object};
-use crate::deletion::read::shown_page;
+use crate::deletion::withheld::{first_shown, is_withheld, shown_page, whole};
 use crate::limits::{PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
-use crate::proofs::place;
 use crate::rows::{
-    self, ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
-    OutboxRow, PolicyRow, RecordHeader, RecordRow, ServiceRow, missing, table,
+    ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
+    OutboxRow, PolicyRow, RecordHeader, RecordRow, ServiceRow, missing, place, records, table,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{INVITES_MAX, IssuedInvite, Member};
@@ -94,16 +92,16 @@ pub fn members(
 /// Returns a member with the role that it acts in. A closed account is a member of nothing.
 pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<Option<Member>> {
     let member = table::MEMBER.get(kv, (chat, account))?;
-    Ok(match rows::CLOSURES.succession(kv, chat)? {
+    Ok(match table::CLOSURES.succession(kv, chat)? {
         None => member,
-        Some(_) if rows::CLOSURES.is_closed(kv, account)? => None,
+        Some(_) if table::CLOSURES.is_closed(kv, account)? => None,
         Some(succession) => member.map(|member| succession.promote(account, member)),
     })
 }
 
 /// Whether an account is closed and all its chats are updated.
 pub fn closing_is_complete(kv: &dyn KvRead, account: &AccountId) -> KvResult<bool> {
-    Ok(!table::ACCOUNT.under(account).any(kv)? && rows::CLOSURES.is_closed(kv, account)?)
+    Ok(!table::ACCOUNT.under(account).any(kv)? && table::CLOSURES.is_closed(kv, account)?)
 }
 
 /// Returns an invite that is neither revoked nor used up. It may have expired.
@@ -185,7 +183,7 @@ pub fn header(
     if message > 0 && cleared(kv, chat)?.is_some_and(|row| message < row.next) {
         return Ok(None);
     }
-    rows::record_header(kv, chat, message)
+    records::record_header(kv, chat, message)
 }
 
 /// Up to `limit` shown records from `from` on, in order. Fewer if they are large, but at least one.
@@ -242,7 +240,7 @@ pub fn records(
     Ok(found)
 }
 
-/// Like [`records`], but loads no large ciphertext.
+/// Like [`records()`], but loads no large ciphertext.
 pub fn headers(
     kv: &dyn KvRead,
     chat: &ChatId,
@@ -511,4 +509,27 @@ pub fn chunks_after(
 /// Returns the newest statement of an account that got its number here, with that number.
 pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Envelope)>> {
     table::ACCOUNT_STATEMENT.get(kv, id)
+}
+
+/// Like [`record`], unless a pending deletion hides the record.
+pub fn shown_record(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Option<RecordRow>> {
+    if is_withheld(kv, chat, id)? { Ok(None) } else { record(kv, chat, id) }
+}
+
+/// Like [`object`], unless a pending deletion hides the object.
+pub fn shown_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
+    let Some(row) = object(kv, of)? else { return Ok(None) };
+
+    let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.header.epoch <= all.last_epoch)
+        || table::WITHHELD_OBJECT.under(of).any(kv)?;
+    Ok((!is_hidden).then_some(row))
+}
+
+/// Like [`header`], unless a pending deletion hides the record.
+pub fn shown_header(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<Option<RecordHeader>> {
+    if is_withheld(kv, chat, id)? { Ok(None) } else { header(kv, chat, id) }
 }

@@ -7,14 +7,14 @@
 //!
 //! `quorate` moves the files between the operator plane and the target. See `docs/format.md`.
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use crate::binary::Binary;
 use quorate_authz::deletion::pending::chat_and_date;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
     AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
 };
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType};
 
@@ -42,31 +42,6 @@ pub type FormerDescriptors = Vec<String>;
 /// BLAKE3 of a file.
 pub type PartHash = [u8; 32];
 
-/// Bytes that are base64 in JSON, and raw in files.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Binary(pub Vec<u8>);
-
-impl Serialize for Binary {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match to.is_human_readable() {
-            true => to.serialize_str(&BASE64_STANDARD.encode(&self.0)),
-            false => to.serialize_bytes(&self.0),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Binary {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        if !from.is_human_readable() {
-            return serde_bytes::deserialize(from).map(Self);
-        }
-        BASE64_STANDARD
-            .decode(String::deserialize(from)?)
-            .map(Self)
-            .map_err(serde::de::Error::custom)
-    }
-}
-
 /// The content of a part: keys and values, in order.
 ///
 /// In a part with changes, a key that begins with [`REMOVED_ROW`] removes the row that follows it.
@@ -85,7 +60,7 @@ impl SignedFile {
     /// Returns the bytes to sign. A manifest has no `chunk`.
     pub fn signed_bytes(&self, deployment: &DeploymentId, chunk: Option<ChunkName>) -> Vec<u8> {
         let hash: PartHash = blake3::hash(&self.payload.0).into();
-        crate::peer::signed(labels::SIGN_BACKUP, &(deployment, chunk, self.made_ms, hash))
+        crate::signature::signed(labels::SIGN_BACKUP, &(deployment, chunk, self.made_ms, hash))
     }
 }
 

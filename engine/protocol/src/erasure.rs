@@ -3,8 +3,7 @@
 //! A home repeats a request until every key is attested as purged. A repetition that changes
 //! nothing is answered from the custodian's state, without a log entry.
 
-use crate::peer::signed;
-use crate::statement::{StatementError, check_signature};
+use crate::signature::{StatementError, check_signature, signed};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;

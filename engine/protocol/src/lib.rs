@@ -8,6 +8,7 @@
 pub mod operation;
 pub mod api;
 pub mod backup;
+pub mod binary;
 pub mod code;
 pub mod erasure;
 pub mod peer;
@@ -15,5 +16,9 @@ pub mod program;
 pub mod releases;
 pub mod request;
 pub mod reshare;
+pub mod signature;
 pub mod statement;
 pub mod takeover;
+
+/// Format version of requests and replies.
+pub const PROTOCOL_VERSION: u8 = 1;

@@ -4,7 +4,6 @@
 //! Declare one with `operation!` in `api`, and list it in [`planes`](crate::api::planes). The
 //! compiler then asks for its handler. CONTRIBUTING.md has examples.
 
-use crate::api::planes::Served;
 use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::officers::ProposalId;
@@ -395,3 +394,10 @@ macro_rules! operation {
         }
     };
 }
+
+/// An operation that is listed for exactly one plane.
+#[diagnostic::on_unimplemented(
+    message = "no plane serves the operation `{Self}`",
+    note = "add it to the list of its plane in engine/protocol/src/api/planes.rs"
+)]
+pub trait Served {}

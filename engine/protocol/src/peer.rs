@@ -4,6 +4,7 @@
 //! validates a request before it proposes anything. The `home` of a request must match the
 //! certificate of the connection.
 
+use crate::PROTOCOL_VERSION;
 use crate::backup::{DeletionCursor, HeldChats, Inventory, InventoryRequest};
 use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
@@ -13,6 +14,7 @@ use crate::reshare::{
     Batch, Check, Dealt, Delivery, Generation, Holdings, MoveRefusal, RetireRequest, Retirement,
     SealedParts, Signed, StoredBatch,
 };
+use crate::signature::signed;
 use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
@@ -32,9 +34,6 @@ use quorate_log::publish::PathHashes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
-
-/// Format version of requests and replies.
-pub const PROTOCOL_VERSION: u8 = 1;
 
 /// Most accounts in one message about closings.
 pub const ACCOUNTS_PER_PAGE: usize = 256;
@@ -653,10 +652,6 @@ impl Receipt {
         let Self { custodian, entry, leaf, time_ms, request, signature: _ } = self;
         signed(labels::SIGN_RECEIPT, &(deployment, custodian, entry, leaf, time_ms, request))
     }
-}
-
-pub(crate) fn signed<T: Serialize>(label: &str, value: &T) -> Vec<u8> {
-    [label.as_bytes(), &[0], &codec::encode(PROTOCOL_VERSION, value)].concat()
 }
 
 /// A measured round-trip time, used to choose the nearest custodians.

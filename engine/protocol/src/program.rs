@@ -1,9 +1,9 @@
 //! The program and configuration that a node reports when it starts.
 
-use crate::api::operator::ProgramStatus;
 use quorate_core::types::{NodeId, WallMs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use utoipa::ToSchema;
 
 /// Incremental SHA-256 of a file. The result equals that of `sha256sum`.
 #[derive(Default)]
@@ -37,6 +37,21 @@ pub struct StartedRow {
     /// The log entry that records it.
     pub entry: u64,
     pub time_ms: WallMs,
+}
+
+/// The program that a node reported at its start. This is not verified.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProgramStatus {
+    pub node: u64,
+    pub version: String,
+    /// SHA-256 of the program, hex.
+    pub binary: String,
+    /// SHA-256 of the configuration file, hex.
+    pub config: String,
+    /// The log entry that records the start.
+    pub entry: u64,
+    /// When it was recorded, Unix milliseconds.
+    pub since_ms: u64,
 }
 
 pub fn program_status(node: NodeId, row: &StartedRow) -> ProgramStatus {

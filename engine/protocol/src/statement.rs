@@ -1,29 +1,14 @@
 //! Signs and verifies a custodian's sealing keys, receipts and chain tips.
 
 use crate::peer::{ChainId, Receipt, SealingKeyStatement, SignedTip};
+use crate::signature::{StatementError, check_signature};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::crypto::sign::{self, SigningKey};
+use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, RequestId, WallMs};
 use quorate_log::EntryRef;
 
 /// Longest lifetime of a sealing key version.
 pub const SEALING_LIFE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StatementError {
-    #[error("custodian {0}: the signature does not verify under the key in its descriptor")]
-    Signature(CustodianId),
-    #[error("expected a statement of custodian {expected}, but got one of {got}")]
-    Custodian { got: CustodianId, expected: CustodianId },
-    #[error("custodian {0}: the sealing key has expired; ask again")]
-    Expired(CustodianId),
-    #[error("custodian {0}: the sealing key is valid for more than seven days")]
-    TooLong(CustodianId),
-    #[error("custodian {0}: the acknowledgement is about another chat or account")]
-    Chain(CustodianId),
-    #[error("custodian {0}: the receipt answers another request")]
-    Request(CustodianId),
-}
 
 impl SealingKeyStatement {
     pub fn sign(
@@ -140,15 +125,6 @@ fn check_custodian(got: &CustodianId, expected: &CustodianId) -> Result<(), Stat
         return Ok(());
     }
     Err(StatementError::Custodian { got: got.clone(), expected: expected.clone() })
-}
-
-pub(crate) fn check_signature(
-    key: &[u8; 32],
-    bytes: &[u8],
-    signature: &[u8],
-    custodian: &CustodianId,
-) -> Result<(), StatementError> {
-    sign::verify(key, bytes, signature).map_err(|_| StatementError::Signature(custodian.clone()))
 }
 
 #[cfg(test)]

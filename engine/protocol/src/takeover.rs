@@ -6,7 +6,7 @@
 //!
 //! The home's offline identity key signs both steps. See `docs/decisions/0017-one-home-at-a-time.md`.
 
-use crate::backup::Binary;
+use crate::binary::Binary;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{SigningKey, verify};
 use quorate_core::policy::Policy;
@@ -49,7 +49,7 @@ pub struct Takeover {
 
 impl Takeover {
     fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
-        crate::peer::signed(labels::SIGN_TAKEOVER, &(deployment, self))
+        crate::signature::signed(labels::SIGN_TAKEOVER, &(deployment, self))
     }
 
     pub fn sign(self, deployment: &DeploymentId, identity: &SigningKey) -> SignedTakeover {

@@ -19,8 +19,8 @@ use crate::input::{
 };
 use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue, tally::DAY_MS};
 use crate::words::{span, time};
-use quorate_authz::officers::Statement;
-use quorate_authz::orders::{Order, order_id};
+use quorate_authz::officers::{Order, Statement};
+use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels;
 use quorate_core::policy::{Policy, declared_blocs, load};
 use quorate_core::types::{

@@ -5,15 +5,15 @@ use crate::access::{self, AuthorizedCaller, admit};
 use crate::admin::backup;
 use crate::admin::status::{Audience, is_available, status};
 use crate::error::{not_found, unavailable};
-use crate::events;
 use crate::forward::{Home, to_node};
 use crate::objects::service::Chunks;
+use crate::operations::AnyOperation;
 use crate::operations::accounts::NumberAccountStatement;
 use crate::operations::chats::ListShardChats;
 use crate::operations::identify::{Identified, Identify};
 use crate::operations::leader::{LeaderOperation, Parts, ShardRef};
-use crate::operations::{AnyOperation, statements};
 use crate::shard::shard_of;
+use crate::{events, relay};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
@@ -171,7 +171,7 @@ impl Perform<GetAccountChain> for Home {
         let account = operation.account;
         self.admit_owner(&caller, account).await?;
         let from = operation.query.from.unwrap_or(0);
-        Ok(without_position(statements::account_chain(&self.parts.cx, account, from).await?))
+        Ok(without_position(relay::account_chain(&self.parts.cx, account, from).await?))
     }
 }
 

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
-use quorate_home::events::{ChatEvent, Cursor, EditRow, Removal, Watcher, latest};
-use quorate_home::rows::table;
+use quorate_home::events::{Cursor, Watcher, latest};
+use quorate_home::rows::{ChatEvent, EditRow, Removal, table};
 use quorate_http::home_api::{Caller, HomeError, Notification};
 use quorate_net::workers::{
     ChangedRows, Next, Signal, Step, TICK, Wakeup, WorkResult, Worker, Workers,

@@ -3,6 +3,7 @@
 //! Writes carry idempotency keys, so every operation is retried until its deadline. Only then does
 //! the caller get the outcome "unknown", or earlier if this node is cut off.
 
+use crate::OPERATION_MS_MAX;
 use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
 use crate::admin::maintenance::journal;
@@ -32,8 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Deadline for an operation, including retries.
-pub const OPERATION_MS_MAX: u64 = 20_000;
 /// Pause before an operation is tried again.
 const RETRY_PAUSE_MS: u64 = 50;
 /// How long a former leader may take to finish a forwarded operation.

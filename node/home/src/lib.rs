@@ -35,6 +35,7 @@ mod forward;
 mod objects;
 mod operations;
 mod queue;
+mod relay;
 pub mod shard;
 mod start;
 #[cfg(test)]
@@ -44,7 +45,10 @@ pub use admin::backup::Backups;
 pub use client_plane::client_plane;
 pub use context::{HomeConfig, custodians};
 pub use error::OperationError;
-pub use forward::{Home, OPERATION_MS_MAX, Request as HomeRequest};
+pub use forward::{Home, Request as HomeRequest};
 pub use objects::CHUNKS_IN_FLIGHT_MAX;
 pub use objects::service::Chunks;
 pub use objects::wire::{ChunkReply, ChunkRequest};
+
+/// Deadline for an operation, including retries.
+pub const OPERATION_MS_MAX: u64 = 20_000;

@@ -3,7 +3,7 @@
 //! Every group of every cluster uses one type configuration: a command and a
 //! reply are opaque bytes that only the engine's [`Machine`] understands.
 //!
-//! [`Machine`]: quorate_core::types::kv::Machine
+//! [`Machine`]: quorate_core::types::machine::Machine
 
 pub mod acknowledged;
 pub mod cluster;

@@ -3,7 +3,8 @@
 //! It runs on every node, and proposes [steps](quorate_core::migration) while that node leads.
 
 use crate::group::Group;
-use quorate_core::migration::{MigrationStep, Progress};
+use quorate_core::migration::MigrationStep;
+use quorate_core::types::table::Progress;
 use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};
 
 /// Rows that one step reads. Other commands of the group wait while it is applied.

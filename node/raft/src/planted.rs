@@ -1,9 +1,9 @@
 //! The code of the [planted faults](quorate_core::planted) in raft's storage.
 
 use crate::storage::snapshot::AppliedState;
-use crate::storage::state_machine::StateError;
+use crate::storage::state_error::StateError;
 use crate::store::{Changes, Store, walk};
-use crate::wal::WriteCallback;
+use crate::wal::error::WriteCallback;
 use parking_lot::Mutex;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvError;

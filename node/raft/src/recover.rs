@@ -10,7 +10,7 @@ use crate::storage::{OpenGroup, Storage};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{BasicNode, EntryPayload, Membership, RaftLogReader};
 use quorate_core::types::NodeId;
-use quorate_core::types::kv::Machine;
+use quorate_core::types::machine::Machine;
 use quorate_net::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,6 +4,7 @@ use crate::deployment::{DAY_MS, HOME, HOUR_MS, Reply, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
 use crate::planted;
+use crate::violation::Invariant;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
@@ -12,7 +13,6 @@ use quorate_log::{Entry, KeyOutcome};
 use quorate_node::server::Node;
 use quorate_protocol::api::operator::WorkerState;
 use quorate_protocol::backup::DeletionCursor;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,36 +27,6 @@ const OVERDUE_MS: u64 = 5 * DAY_MS;
 const EVIDENCE_KEPT_MS: u64 = 330 * DAY_MS;
 /// Longer than one jump of the clocks, which makes every worker look slow for a moment.
 const STUCK_MS: u64 = 30 * DAY_MS;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
-#[serde(rename_all = "kebab-case")]
-#[strum(serialize_all = "kebab-case")]
-pub enum Invariant {
-    /// An acknowledged message or file that nobody deleted can be read once faults end.
-    Durability,
-    /// Deleted content is hidden at once, becomes unreadable, and never returns.
-    Deletion,
-    /// Nobody gets content or a share, or changes a chat, without permission.
-    Permission,
-    /// Every share that leaves a custodian has an entry in its log.
-    Logging,
-    /// Once faults end, nodes become ready, and restores, moves and renewals end.
-    Progress,
-    /// The audit of an honest history is clean.
-    HonestAudit,
-    /// The audit of a dishonest history is not.
-    DishonestAudit,
-    /// `quorate status` shows each worker that keeps failing.
-    VisibleFailure,
-    /// No node panics or exits.
-    NoCrash,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Violation {
-    pub invariant: Invariant,
-    pub what: String,
-}
 
 impl World {
     /// Checks that `output` shows nothing that was deleted before `before_ms`.

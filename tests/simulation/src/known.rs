@@ -1,6 +1,6 @@
 //! The list of known failures: faults of Quorate that runs report without failing.
 
-use crate::invariants::{Invariant, Violation};
+use crate::violation::{Invariant, Violation};
 use serde::Deserialize;
 
 #[derive(Clone, Deserialize)]

@@ -16,6 +16,7 @@ mod plan;
 mod planted;
 mod run;
 mod runner;
+mod violation;
 mod world;
 
 use actions::Action;

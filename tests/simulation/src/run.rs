@@ -2,10 +2,10 @@
 
 use crate::actions;
 use crate::deployment::{DAY_MS, Deployment, STACK_BYTES};
-use crate::invariants::{Invariant, Violation};
 use crate::known::KnownFailure;
 use crate::machine::{START_MS, end_with_parent, now_ms, running_host};
 use crate::plan::Plan;
+use crate::violation::{Invariant, Violation};
 use crate::world::World;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

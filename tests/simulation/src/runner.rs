@@ -1,11 +1,11 @@
 //! Runs plans in child processes, and shrinks those that fail.
 
 use crate::deployment::child_command;
-use crate::invariants::{Invariant, Violation};
 use crate::known::KnownFailure;
 use crate::machine::is_interrupted;
 use crate::plan::Plan;
 use crate::run::{POSITION_FILE, Report};
+use crate::violation::{Invariant, Violation};
 use anyhow::{Context, ensure};
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;

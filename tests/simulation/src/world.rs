@@ -1,9 +1,9 @@
 //! The state of one run, and the helpers that its actions share.
 
 use crate::deployment::{CLIENT, DAY_MS, Deployment, FIRST_CUSTODIANS, HOME, Reply, SPARE};
-use crate::invariants::{Invariant, Violation};
 use crate::machine::{Host, START_MS, now_ms};
 use crate::model::{ChatNo, Model, MoveStage, UserNo};
+use crate::violation::{Invariant, Violation};
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

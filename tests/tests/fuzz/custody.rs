@@ -12,13 +12,14 @@ use quorate_authz::identity::{
 use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_authz::officers::{
     self, Action, ApprovedCustodian, Bootstrap, Decision, DocumentHash, Floor, KeyHash, Officer,
-    OfficerKey, ShredKey, Statement, ThawScope, Verdict, Waits, testkit,
+    OfficerKey, Order, OrderScope, ShredKey, Statement, ThawScope, Verdict, Waits, testkit,
 };
-use quorate_authz::orders::{Order, OrderScope, order_id};
+use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP, SIGN_OFFICER};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
-use quorate_core::types::kv::{Machine, MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::*;
 use quorate_custody::*;
 use quorate_protocol::erasure::{EraseCause, EraseKey};

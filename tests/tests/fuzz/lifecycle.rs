@@ -6,8 +6,9 @@ use quorate_core::sharing::reshare::Checksum;
 use quorate_core::types::codec::{decode, encode};
 use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId};
 use quorate_protocol::backup::{
-    BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
+    BACKUP_VERSION, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
 };
+use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{DealRequest, KeyRef, ReshareReply, ReshareRequest};
 use quorate_protocol::reshare::*;
 use std::collections::BTreeMap;

@@ -80,7 +80,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let mut session = open()?;
             let (new, acceptance) = session.fetch().await?;
             let (number, account) = (session.keystore.tip.0, session.keystore.account);
-            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "recovery_begun_ms": recover::pending_since_ms(&session.views), "custodians": acceptance.confirmed});
+            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "recovery_begun_ms": session::pending_since_ms(&session.views), "custodians": acceptance.confirmed});
             context.done(&value, || {
                 let by = acceptance.confirmed.join(", ");
                 format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}{}{}", forks::describe(&session.views), recover::describe(&session.views))
@@ -208,7 +208,7 @@ async fn list(session: &mut Session<'_>) -> CommandResult {
         rows.push([id, time(expires_ms), if revoked { "revoked" } else { active }.to_owned()]);
     }
     session.context.done(
-        &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views), "recovery_begun_ms": recover::pending_since_ms(views)}),
+        &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views), "recovery_begun_ms": session::pending_since_ms(views)}),
         || {
             format!(
                 "account {}\n{}{}{}",

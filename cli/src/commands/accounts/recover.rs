@@ -1,6 +1,6 @@
 //! `quorate recover`: regain an account whose devices are lost.
 
-use super::session::{Sent, Session, request, show};
+use super::session::{Sent, Session, pending_since_ms, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use crate::output::time;
@@ -179,11 +179,6 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
                 legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id over another channel.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";
     show_request(&keystore, &path, next, context)
-}
-
-/// Returns when a pending recovery began. One custodian's report is enough.
-pub(crate) fn pending_since_ms(views: &AccountViews) -> Option<u64> {
-    views.values().filter_map(|view| view.recovery.as_ref()).map(|r| r.begun_ms).min()
 }
 
 /// Returns lines to append to a command's output. Empty without a pending recovery.

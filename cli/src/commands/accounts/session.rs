@@ -1,6 +1,6 @@
 //! Changes to an account: signed here, sent to the custodians, confirmed by them.
 
-use super::{forks, recover};
+use super::forks;
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
@@ -252,7 +252,7 @@ impl<'a> Session<'a> {
             if races == 0
                 && !self.context.global.json
                 && can_veto
-                && recover::pending_since_ms(&self.views).is_some()
+                && pending_since_ms(&self.views).is_some()
             {
                 remark("A recovery of this account has begun; see `quorate device list`.");
             }
@@ -342,4 +342,9 @@ pub(crate) fn show(sent: &Sent, text: &str, context: &Context) -> CommandResult 
             )
         }),
     }
+}
+
+/// Returns when a pending recovery began. One custodian's report is enough.
+pub(crate) fn pending_since_ms(views: &AccountViews) -> Option<u64> {
+    views.values().filter_map(|view| view.recovery.as_ref()).map(|r| r.begun_ms).min()
 }

@@ -7,3 +7,12 @@ pub mod policy;
 pub mod status;
 pub mod trust;
 pub mod workers;
+
+fn span(ms: u64) -> String {
+    match ms / 1000 {
+        s if s >= 2 * 86_400 => format!("{} d", s / 86_400),
+        s if s >= 2 * 3600 => format!("{} h", s / 3600),
+        s if s >= 120 => format!("{} min", s / 60),
+        s => format!("{s} s"),
+    }
+}

@@ -13,7 +13,7 @@ use quorate_core::policy::{
 };
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::bundle::Bundle;
+use quorate_net::pki::trust::bundle::Bundle;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_net::topology::Topology;
 use quorate_protocol::api::moves::MoveTarget;

@@ -1,5 +1,6 @@
 //! `quorate status [--watch]`.
 
+use super::span;
 use super::workers::WorkersArg;
 use crate::commands::Context;
 use crate::output::{remark, table, until_reader_leaves};
@@ -106,15 +107,6 @@ async fn print(args: StatusArgs, context: &Context) -> CommandResult {
             Err(e) => remark(e),
         }
         tokio::time::sleep(Duration::from_secs(args.interval)).await;
-    }
-}
-
-pub(super) fn span(ms: u64) -> String {
-    match ms / 1000 {
-        s if s >= 2 * 86_400 => format!("{} d", s / 86_400),
-        s if s >= 2 * 3600 => format!("{} h", s / 3600),
-        s if s >= 120 => format!("{} min", s / 60),
-        s => format!("{s} s"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Shows the workers of nodes, for `quorate status` and `quorate custodian status`.
 
-use super::status::span;
+use super::span;
 use crate::output::table;
 use quorate_protocol::api::operator::{WorkerState, WorkerStatus};
 

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::orders::Order;
+use quorate_authz::officers::Order;
 use quorate_client::client::Client;
 use quorate_client::directory::safe_name;
 use quorate_client::exit::Failure;

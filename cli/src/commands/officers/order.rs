@@ -9,8 +9,10 @@ use crate::commands::args::{At, Signer};
 use crate::commands::operator::{Outcome, exit_of, newest};
 use crate::output::{moment, time};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::{DocumentHash, OfficerKey, Statement, Subject, Verdict};
-use quorate_authz::orders::{Order, OrderScope, OrderStatus, order_id};
+use quorate_authz::officers::{
+    DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
+};
+use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{AccountId, ChatId, OrderId};

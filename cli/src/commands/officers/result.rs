@@ -10,7 +10,7 @@ use crate::commands::Context;
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::orders::Order;
+use quorate_authz::officers::Order;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};

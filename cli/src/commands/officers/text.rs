@@ -4,9 +4,8 @@ use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, ErasureScope, Floor, Statement, Subject, ThawScope, Verdict, Waits,
+    Action, Bootstrap, ErasureScope, Floor, Order, Statement, Subject, ThawScope, Verdict, Waits,
 };
-use quorate_authz::orders::Order;
 use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
 use quorate_core::types::{OfficerId, Structure};

@@ -9,32 +9,35 @@
 //! Only approvals of current officers count. The functions here compute the next state or a
 //! refusal; `quorate-custody` stores the state.
 
+mod action;
+mod bootstrap;
 mod floor;
 mod keyring;
+mod order;
 mod proposal;
 mod roster;
 
+pub use action::{
+    Action, ApprovedCustodian, ChatBranch, ErasureBudget, ErasureScope, ShredKey, ThawScope,
+};
+pub use bootstrap::{Bootstrap, Officer, RosterRecovery, WAIT_MS_MAX, Waits};
 pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
-pub(super) use proposal::within_life;
+pub use order::{COOL_OFF_MS_MIN, Order, OrderScope};
 pub use proposal::{
-    Action, ApprovedCustodian, ChatBranch, Decision, ErasureBudget, ErasureScope, HOLD_MS,
-    KEPT_STATEMENTS_MAX, MOVE_MS, NODE_APPROVAL_MS, PROPOSAL_LIFE_MS_MAX, PROPOSALS_OPEN_MAX,
-    Proposal, ProposalOutcome, ProposalState, ShredKey, Subject, ThawScope, Verdict, decide,
-    propose,
+    Decision, HOLD_MS, KEPT_STATEMENTS_MAX, MOVE_MS, NODE_APPROVAL_MS, PROPOSALS_OPEN_MAX,
+    Proposal, ProposalOutcome, ProposalState, Subject, Verdict, decide, propose,
 };
-pub use roster::{
-    Bootstrap, NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, Officer, RETIRED_MAX, Roster,
-    RosterRecovery, WAIT_MS_MAX, Waits, quorum_max,
-};
+pub use roster::{NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, RETIRED_MAX, Roster, quorum_max};
 
 use super::envelope::{Envelope, EnvelopeError};
-use super::orders::Order;
 use quorate_core::crypto::labels;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
+
+pub const PROPOSAL_LIFE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 
 macro_rules! hex32 {
     ($(#[$doc:meta])* $name:ident) => {
@@ -226,3 +229,19 @@ pub mod testkit;
 mod tests;
 #[cfg(test)]
 mod vectors;
+
+pub(crate) fn within_life(
+    expires_ms: WallMs,
+    max_ms: u64,
+    at: &Context<'_>,
+) -> Result<(), OfficerRefusal> {
+    let now_ms = at.now_ms;
+    if expires_ms <= now_ms {
+        return Err(OfficerRefusal::Expired { expires_ms, now_ms });
+    }
+    let life_ms = expires_ms - now_ms;
+    if life_ms > max_ms {
+        return Err(OfficerRefusal::Life { life_ms, max_ms });
+    }
+    Ok(())
+}

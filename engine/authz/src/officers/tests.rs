@@ -1,5 +1,6 @@
 //! Tests of the roster and its decisions, including attacks.
 
+use super::order::COOL_OFF_MS_MIN;
 use super::testkit::*;
 use super::*;
 use proptest::prelude::*;
@@ -67,7 +68,6 @@ fn the_first_roster_is_signed_by_all_in_it() {
 #[test]
 fn waits_are_set_within_hard_bounds_and_one_by_one() {
     use crate::identity::RECOVERY_WAIT_MS_MIN;
-    use crate::orders::COOL_OFF_MS_MIN;
     let r = roster(3, 2);
     assert_eq!(r.waits(), Waits::default());
     let set = |r: &Roster, cool_off_ms, recovery_ms| {

@@ -14,19 +14,15 @@
 
 use super::envelope::Envelope;
 use super::officers::{
-    Context, Decision, DocumentHash, OfficerKey, OfficerRefusal, Roster, Statement, Subject,
-    Verdict, line, within_life,
+    Context, Decision, OfficerRefusal, Roster, Statement, Subject, Verdict, line, within_life,
 };
+use crate::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::require;
-use quorate_core::types::{
-    AccountId, ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, OrderId, WallMs,
-};
+use quorate_core::types::{EpochNo, KeyEpoch, KeyId, OfficerId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// Minimum time between the approval that completes the quorum and the first release.
-pub const COOL_OFF_MS_MIN: u64 = 60 * 60 * 1000;
 pub const ORDER_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 /// Applies even if the roster's quorum is lower.
 pub const APPROVALS_MIN: usize = 2;
@@ -36,40 +32,6 @@ pub const TEXT_BYTES_MAX: usize = 1024;
 pub const RECIPIENT_BYTES_MAX: usize = 2048;
 /// The longest period that an epoch is assumed to cover.
 pub const EPOCH_RUN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
-
-/// An order, as the submitter signs it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Order {
-    /// The court or authority.
-    pub issuer: String,
-    /// The law and the case number.
-    pub legal_basis: String,
-    /// BLAKE3 of the document that was served.
-    pub document_hash: DocumentHash,
-    pub scope: OrderScope,
-    pub reason: String,
-    /// The submitter signs the order and cannot approve or reject it.
-    pub submitted_by: OfficerKey,
-    pub expires_ms: WallMs,
-    /// The key that results are sealed to, in hex.
-    pub recipient: String,
-}
-
-/// What an order covers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OrderScope {
-    /// All messages in these chats; at most [`SCOPE_MAX`].
-    #[serde(default)]
-    pub chats: BTreeSet<ChatId>,
-    /// Messages by these accounts, in their current and former chats; at most [`SCOPE_MAX`].
-    #[serde(default)]
-    pub accounts: BTreeSet<AccountId>,
-    pub from_ms: WallMs,
-    /// Exclusive.
-    pub to_ms: WallMs,
-}
 
 pub fn order_id(envelope: &Envelope) -> OrderId {
     OrderId(blake3::derive_key(labels::ORDER_ID, envelope.payload.as_bytes()))

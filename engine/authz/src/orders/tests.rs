@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::officers::testkit::*;
-use crate::officers::{Action, Waits};
+use crate::officers::{Action, DocumentHash, OfficerKey, Waits};
+use quorate_core::types::ChatId;
+use std::collections::BTreeSet;
 
 const HOUR: u64 = 60 * 60 * 1000;
 const DAY: u64 = 24 * HOUR;

@@ -9,19 +9,16 @@
 //! A step is a raft command, and its cursor is a row. So all nodes change the same rows at the same
 //! log index, and a migration continues after a crash, under a new leader, or from a snapshot.
 //!
-//! A row type names its predecessor with [`Migrate`], as in Garage's `src/util/migrate.rs`.
+//! A row type names its predecessor with [`Migrate`](crate::types::table::Migrate),
+//! as in Garage's `src/util/migrate.rs`.
 
 #[cfg(test)]
 mod tests;
-mod versions;
-
-pub(crate) use versions::Simulated;
-pub use versions::{First, Migrate, RowVersion, Versions};
 
 use crate::types::codec;
-use crate::types::kv::{Kv, KvError, KvRead, Machine, Position};
-use crate::types::table::{Table, TableId};
-use crate::version::OLDEST_LEVEL;
+use crate::types::kv::{Kv, KvError};
+use crate::types::machine::{Machine, Position};
+use crate::types::table::{PROGRESS, Progress, TableId, Versions};
 use serde::{Deserialize, Serialize};
 
 /// Starts a [`MigrationStep`]. A machine's own commands start with a small version byte.
@@ -29,46 +26,6 @@ const STEP_PREFIX: &[u8] = b"\xffmigrate";
 const STEP_VERSION: u8 = 1;
 /// Rows held in memory at a time. Each can have a mebibyte.
 const PAGE_ROWS: usize = 8;
-
-/// One row in every state machine, which exists once its level has been raised.
-pub const PROGRESS: Table<(), Progress> = Table::new(0xfd, "migration");
-
-/// A group's feature level, and how far its rows have followed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// Determines the versions in which rows are written.
-    pub level: u32,
-    /// The rows that were rewritten since the level was last raised.
-    pub rows: u64,
-    /// The level of the last migration that has ended.
-    migrated_level: u32,
-    /// The stored key at which the next step continues.
-    next_key: Vec<u8>,
-}
-
-impl Progress {
-    pub fn read(kv: &dyn KvRead) -> Result<Self, KvError> {
-        let (level, migrated_level) = (OLDEST_LEVEL, OLDEST_LEVEL);
-        Ok(PROGRESS.get(kv, ())?.unwrap_or(Self {
-            level,
-            rows: 0,
-            migrated_level,
-            next_key: vec![],
-        }))
-    }
-
-    /// Whether the group has this feature level, and all rows have its versions.
-    pub fn has_reached(&self, level: u32) -> bool {
-        self.migrated_level >= level
-    }
-}
-
-/// Returns the feature level in the replicated state.
-///
-/// `apply` must use only this level. A node's own level rises at a different log index on each node.
-pub fn level(kv: &dyn KvRead) -> Result<u32, KvError> {
-    Ok(Progress::read(kv)?.level)
-}
 
 /// The command that raises a group's level, and rewrites its next rows. Safe to repeat.
 ///

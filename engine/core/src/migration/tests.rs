@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::types::kv::MemKv;
+use crate::types::table::{First, Migrate, Table, level};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct NoteV2 {

@@ -3,8 +3,9 @@
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterTip};
-use crate::state::audits::{self, AuditedRow, PRUNE_ENTRIES_MAX, PrunedRow};
+use crate::state::audits::{self, PRUNE_ENTRIES_MAX};
 use crate::state::budget::{POSSESSION_BUDGET, REGISTER_BUDGET};
+use crate::state::rows::{AuditedRow, PrunedRow};
 use crate::state::{tables, view, witness};
 use quorate_authz::auditor::Auditor;
 use quorate_core::types::kv::KvError;

@@ -11,11 +11,11 @@ use crate::state::chains::custodians;
 use crate::state::{memberships, tables, view};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, PROPOSALS_OPEN_MAX,
-    ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject, ThawScope, Verdict,
-    decide, propose,
+    Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, OrderScope,
+    PROPOSALS_OPEN_MAX, ProposalId, ProposalOutcome, ProposalState, Roster, Statement, Subject,
+    ThawScope, Verdict, decide, propose,
 };
-use quorate_authz::orders::{self, OrderScope};
+use quorate_authz::orders;
 use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
 use quorate_log::{DisclosedKind, HexBytes, LoggedName};

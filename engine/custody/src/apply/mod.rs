@@ -25,15 +25,15 @@ pub use {destroy::ABANDON_MS_MAX, keys::HANDOVER_MS_MIN, release::REQUEST_KEEP_M
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
-use crate::state::erasure::budget::HomeErasures;
+use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use crate::state::{epochs, tables};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
-use quorate_authz::officers::Floor;
-use quorate_authz::orders::COOL_OFF_MS_MIN;
-use quorate_core::types::kv::{Kv, KvError, Machine, Position};
+use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
+use quorate_core::types::kv::{Kv, KvError};
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, WallMs};
 use quorate_log::{

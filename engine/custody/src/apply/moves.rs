@@ -3,16 +3,19 @@
 use super::officers::record_scope;
 use super::{Draft, Run, planted};
 use crate::command::reply::Effect;
-use crate::command::{InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes};
+use crate::command::{
+    FREEZES_MAX, InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes,
+};
 use crate::state::budget::MOVE_BUDGET;
-use crate::state::erasure::{self, frozen_periods};
+use crate::state::erasure::{frozen_periods, holds};
 use crate::state::held_retirements::{remember_held, take_held};
-use crate::state::inherited_freezes::{FreezeReport, Reports, stored_report};
+use crate::state::inherited_freezes::{Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
-    DestroyedShare, FreezeKind, FreezeOrigin, FreezeRow, ShareRow, Tombstone, TombstoneCause,
+    DestroyedShare, FreezeKind, FreezeOrigin, FreezeReport, FreezeRow, ShareRow, Tombstone,
+    TombstoneCause,
 };
-use crate::state::view::{self, FREEZES_MAX, Held};
+use crate::state::view::{self, Held};
 use crate::state::{epochs, tables};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::planted::{Fault, planted};
@@ -282,7 +285,7 @@ impl Run<'_> {
                     Some(KeyRefusal::Conflict)
                 }
                 _ if frozen.contains(&key.chat) => Some(KeyRefusal::Frozen),
-                _ if erasure::hold(self.kv, &key.chat, draft.time_ms())?.is_some() => {
+                _ if holds::hold(self.kv, &key.chat, draft.time_ms())?.is_some() => {
                     Some(KeyRefusal::Held)
                 }
                 // A rollback has taken the share that this custodian confirmed.

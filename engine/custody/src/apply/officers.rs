@@ -5,11 +5,13 @@ use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseFields, Freeze, Operator};
-use crate::state::erasure::budget::HomeErasures;
-use crate::state::erasure::pending::Cancellation;
-use crate::state::erasure::{HoldRow, frozen_periods};
-use crate::state::moves::{LossDeclaration, homes_that_left, is_source};
-use crate::state::rows::{self, FreezeKind, FreezeOrigin, FreezeRow, MoveApproval, PolicyRow};
+use crate::state::erasure::charges::HomeErasures;
+use crate::state::erasure::frozen_periods;
+use crate::state::moves::{homes_that_left, is_source};
+use crate::state::rows::{
+    self, Cancellation, FreezeKind, FreezeOrigin, FreezeRow, HoldRow, LossDeclaration,
+    MoveApproval, PolicyRow,
+};
 use crate::state::{tables, view};
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{

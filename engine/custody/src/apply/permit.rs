@@ -6,9 +6,10 @@ use super::decisions::{ActionResult, conclude, impossible};
 use super::officers::{freeze_scope, record_scope};
 use super::{Draft, Run};
 use crate::command::reply::Effect;
+use crate::state::rows::WaitingRow;
 use crate::state::waiting::{
-    REPLACE_WITNESSES_MS, WAITING_MAX, WaitingRow, WaitsFor, is_permission, outdates, revokes,
-    waiting, waits_for,
+    REPLACE_WITNESSES_MS, WAITING_MAX, WaitsFor, is_permission, outdates, revokes, waiting,
+    waits_for,
 };
 use crate::state::witness::lost;
 use crate::state::{tables, view};

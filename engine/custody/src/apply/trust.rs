@@ -8,7 +8,7 @@ use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::command::trust::{CUSTODIANS_MAX, Party, Unapproved};
-use crate::state::{rows, tables};
+use crate::state::{tables, view};
 use quorate_authz::chain::Source;
 use quorate_authz::identity::{AuthorityRecord, ENTITY_BYTES_MAX};
 use quorate_authz::officers::{ApprovedCustodian, Bootstrap, Dependence, Floor};
@@ -46,14 +46,14 @@ pub(super) fn unapproved(draft: &mut Draft<'_>, c: &Unapproved) -> Effect {
 impl Run<'_> {
     pub(super) fn check_home(&self, home: &HomeId, entity: &str) -> ActionResult<()> {
         check_entity(entity)?;
-        let known = rows::home_entities(self.kv)?;
+        let known = view::home_entities(self.kv)?;
         let fits = known.len() < APPROVED_MAX || known.contains_key(home);
         require(fits, format!("{APPROVED_MAX} homes are approved already"))
     }
 
     pub(super) fn check_authority(&self, record: &AuthorityRecord) -> ActionResult<()> {
         record.check().map_err(impossible)?;
-        let mut known = rows::authorities(self.kv)?;
+        let mut known = view::authorities(self.kv)?;
         // Only the authority's own statements rotate its keys.
         require(
             known.remove(&record.id).is_none_or(|old| old == *record),

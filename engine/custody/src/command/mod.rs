@@ -6,9 +6,11 @@ pub(crate) mod reply;
 mod shares;
 pub(crate) mod trust;
 
+/// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
+pub const FREEZES_MAX: usize = 65_536;
+
 pub use {keys::*, log::*, shares::*};
 
-use crate::FREEZES_MAX;
 use crate::command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};

@@ -3,7 +3,7 @@
 use crate::command::{MovedShare, NewerShare, Wrapped};
 use quorate_authz::chain::ChainId;
 use quorate_core::types::codec::{self, CodecError};
-use quorate_core::types::kv::Position;
+use quorate_core::types::machine::Position;
 use quorate_core::types::{ChatId, KeyId, KeyPurpose, NodeId, PolicyId, RequestId, StatementHash};
 use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};

@@ -3,7 +3,7 @@
 use crate::state::audits::fields_kept_from;
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
 use crate::state::retention::{Age, Dated};
-use crate::state::rows::{self, LinkRow};
+use crate::state::rows::{ClosingKey, LinkRow};
 use crate::state::{tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
@@ -79,8 +79,8 @@ fn with_context<T>(
         deployment,
         now_ms,
         source,
-        authorities: &rows::authorities(kv)?,
-        home_entities: &rows::home_entities(kv)?.into_values().collect(),
+        authorities: &view::authorities(kv)?,
+        home_entities: &view::home_entities(kv)?.into_values().collect(),
         recovery_wait_ms: waits.unwrap_or(identity::RECOVERY_WAIT_MS),
     })
 }
@@ -148,9 +148,6 @@ pub fn is_due_to_close(kv: &dyn KvRead, id: &AccountId, now_ms: WallMs) -> Resul
     let row = tables::ACCOUNT.get(kv, id)?;
     Ok(row.is_some_and(|row| row.closes_ms <= now_ms))
 }
-
-/// When an account is due to close, or 0 if it is closed.
-pub type ClosingKey = (WallMs, AccountId);
 
 /// Returns the next page of accounts whose closing is due but not complete.
 ///

@@ -3,50 +3,21 @@
 //! Pruning removes entries and their disclosed fields. Their hashes stay, so all roots and proofs
 //! remain valid, and a saved copy of an entry can still be verified.
 
+use super::retention::FIELDS_KEEP_MS;
+use super::rows::{AuditedRow, PrunedRow, SweepRow};
 use crate::command::Prune;
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AuditorId, CheckpointRef, HomeId, WallMs};
+use quorate_core::types::{HomeId, WallMs};
 use quorate_log::publish::WIDTH;
 use quorate_log::{Entry, Log, entry_bytes};
 use quorate_protocol::peer::DisclosureSeen;
-use serde::{Deserialize, Serialize};
 
 /// Limit for one [`Prune`] command.
 pub const PRUNE_ENTRIES_MAX: u64 = 4 * WIDTH as u64;
 
-/// Disclosed fields may be erased at this age, which leaves a day until the limit of 365.
-pub const FIELDS_KEEP_MS: u64 = 364 * 24 * 60 * 60 * 1000;
 /// Erasure begins this much later, so that one log entry records it for many entries.
 const FIELDS_BATCH_MS: u64 = 12 * 60 * 60 * 1000;
-
-/// The latest signed audit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditedRow {
-    pub checkpoint: CheckpointRef,
-    pub auditor: AuditorId,
-    /// The name under which the officers admitted the auditor.
-    pub name: String,
-    pub time_ms: WallMs,
-}
-
-/// The latest pruning, and the audit that allowed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrunedRow {
-    pub kept_from: u64,
-    pub time_ms: WallMs,
-    pub audit: AuditedRow,
-}
-
-/// The schedule of the search for old rows whose entries were pruned early.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SweepRow {
-    pub due_ms: WallMs,
-    /// By this time, the rows of all pruned entries are old enough to expire.
-    pub until_ms: WallMs,
-    /// The stored key, of any table, at which the current pass continues.
-    pub next: Vec<u8>,
-}
 
 pub(crate) fn due_sweep(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<SweepRow>, KvError> {
     Ok(tables::SWEEP.get(kv, ())?.filter(|sweep| sweep.due_ms <= now_ms))

@@ -1,10 +1,9 @@
 //! Token buckets in replicated state, refilled by entry time.
 
-use crate::state::retention::{Age, Expires, Named, Subject};
+use crate::state::rows::{BucketRow, Spender};
 use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
-use serde::{Deserialize, Serialize};
 
 /// The capacity and refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,66 +62,6 @@ pub const REFUSED_RELEASE_BUDGET: Budget =
 pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
-
-/// Whose bucket of a [`Budget`] pays.
-#[derive(Clone, Debug)]
-pub(crate) enum Spender {
-    /// All who have no bucket of their own.
-    Anybody,
-    Account(AccountId),
-    Home(HomeId),
-    HomeNode(HomeId, NodeId),
-    /// A home's restore drills.
-    Drills(HomeId),
-    /// A home's moves of shares.
-    Moves(HomeId),
-}
-
-quorate_core::key_part! {
-    enum Spender {
-        Anybody = 0,
-        Account(account) = 1,
-        Home(home) = 2,
-        HomeNode(home, node) = 3,
-        Drills(home) = 4,
-        Moves(home) = 5,
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct BucketRow {
-    /// Tokens times [`HOUR_MS`], so that refilling by the millisecond loses nothing.
-    level: u64,
-    time_ms: WallMs,
-}
-
-impl Expires for BucketRow {
-    /// A bucket that was unused for a year is full, like one without a row.
-    fn remainder(self, age: Age) -> Option<Self> {
-        (self.time_ms >= age.limit_ms()).then_some(self)
-    }
-}
-
-/// An account's refusal goes unlogged only within minutes after an entry that names the account.
-impl Subject for Spender {
-    fn all(named: &Named) -> Vec<Self> {
-        named.accounts.iter().copied().map(Self::Account).collect()
-    }
-}
-
-/// A sender's refusals since its last logged one.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct UnloggedRow {
-    pub(crate) count: u64,
-    /// The time of the latest one.
-    pub(crate) time_ms: WallMs,
-}
-
-impl Expires for UnloggedRow {
-    fn remainder(self, age: Age) -> Option<Self> {
-        (self.time_ms >= age.limit_ms()).then_some(self)
-    }
-}
 
 impl Budget {
     fn load(&self, kv: &dyn KvRead, spender: &Spender) -> Result<Option<BucketRow>, KvError> {

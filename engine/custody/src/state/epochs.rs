@@ -7,6 +7,7 @@
 //! Any approved home can store keys under any chat's id. A chat's rows are therefore ordered by
 //! home first, so that one home's keys never use up the limit of a search for another's.
 
+use super::rows::HomeChat;
 use crate::state::tables;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -28,12 +29,6 @@ fn period_of(row: u64) -> u32 {
 fn periods(kv: &dyn KvRead) -> Result<RangeInclusive<u32>, KvError> {
     Ok(0..=period_of(inserted(kv)?))
 }
-
-/// A chat, and the home that stored keys for it.
-pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
-
-/// A place in the index: period, chat, home, epoch and key.
-pub type EpochKey = (u32, ChatId, HomeId, KeyEpoch, KeyId);
 
 pub(crate) fn insert(
     kv: &mut dyn Kv,

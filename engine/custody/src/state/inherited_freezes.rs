@@ -5,26 +5,17 @@
 //! without that freeze satisfy their policy again. It stores their reports, so a freeze still counts
 //! after its custodian was switched off.
 
-use crate::command::{InheritFreeze, PeerFreezes};
+use super::rows::FreezeReport;
+use crate::command::{FREEZES_MAX, InheritFreeze, PeerFreezes};
 use crate::state::moves::approvals;
 use crate::state::rows::{self, FreezeOrigin};
-use crate::state::view::{self, FREEZES_MAX};
+use crate::state::view;
 use crate::state::{chains, tables};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, PolicyId, WallMs};
 use quorate_protocol::peer::FreezeScope;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What an old custodian tells the new ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FreezeReport {
-    /// Its approved policies, in canonical form.
-    pub policies: Vec<Vec<u8>>,
-    /// Without inherited freezes, which would otherwise keep each other in force.
-    pub scopes: BTreeSet<FreezeScope>,
-}
 
 pub fn freeze_report(kv: &dyn KvRead) -> Result<FreezeReport, KvError> {
     let mut report = FreezeReport::default();

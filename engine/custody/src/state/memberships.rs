@@ -3,43 +3,21 @@
 //! A disclosure order's accounts are resolved to chats when it is submitted. Grants do not use this
 //! index; they check the current member rows.
 
-use crate::state::erasure::pending_deletions::record_departure;
-use crate::state::retention::{Age, Expires};
+use super::rows::MembershipPeriod;
 use crate::state::tables;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::membership::{ChatAction, Member, MembershipDelta};
-use quorate_authz::orders::{OrderScope, SCOPE_MAX};
+use quorate_authz::officers::OrderScope;
+use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, WallMs};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Limit for the chats that the accounts of one order resolve to.
 pub const ORDER_CHATS_MAX: usize = 4 * SCOPE_MAX;
 /// Limit for the memberships scanned for one order.
 pub const MEMBERSHIPS_READ_MAX: usize = 16_384;
-
-/// The period from an account's first joining of a chat to its last leaving.
-///
-/// Devices can backdate statements, so the period covers both the stated and the recorded times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MembershipPeriod {
-    from_ms: WallMs,
-    until_ms: Option<WallMs>,
-}
-
-impl MembershipPeriod {
-    fn overlaps(&self, scope: &OrderScope) -> bool {
-        self.from_ms < scope.to_ms && self.until_ms.is_none_or(|until| until >= scope.from_ms)
-    }
-}
-
-impl Expires for MembershipPeriod {
-    fn remainder(self, age: Age) -> Option<Self> {
-        self.until_ms.is_none_or(|at_ms| at_ms >= age.limit_ms()).then_some(self)
-    }
-}
 
 /// Records that `account` joined or left `chat`.
 pub(crate) fn moved(
@@ -61,16 +39,6 @@ pub(crate) fn moved(
         Ok(())
     } else {
         tables::MEMBERSHIP.put(kv, (account, chat), &period)
-    }
-}
-
-/// The roles that an account lost in a chat, each with its first epoch and the time of the loss.
-pub(crate) type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
-
-impl Expires for FormerRoles {
-    fn remainder(mut self, age: Age) -> Option<Self> {
-        self.retain(|_, (_, lost_ms)| *lost_ms >= age.limit_ms());
-        (!self.is_empty()).then_some(self)
     }
 }
 
@@ -101,11 +69,6 @@ fn stored_member(
     let succession = tables::CLOSURES.succession(kv, chat)?;
     Ok(member.map(|member| succession.map_or(member, |s| s.promote(account, member))))
 }
-
-/// The number of a statement that ended a right to write → the first epoch of that right.
-///
-/// Only a lower epoch is added. The rows stay as long as the chat's chain, which says the same.
-pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
 
 /// Remembers who loses the right to write by `delta`. Call it before storing `delta`.
 pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> Result<(), KvError> {
@@ -207,4 +170,12 @@ pub(crate) fn chats_of(
         }
     }
     Ok(Ok(chats))
+}
+
+pub(crate) fn record_departure(
+    kv: &mut dyn Kv,
+    chat: &ChatId,
+    now_ms: WallMs,
+) -> Result<(), KvError> {
+    tables::DEPARTED.put(kv, chat, &now_ms)
 }

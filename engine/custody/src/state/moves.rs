@@ -12,7 +12,6 @@ use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
     Batch, GENERATIONS_MAX, Generation, Holding, Holdings, KeyRefusal, MoveRefusal, MovedKey,
 };
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Generations are times. Without this limit, a home could use up all larger numbers.
@@ -32,13 +31,6 @@ pub enum MoveError {
 pub struct Route {
     pub from: Policy,
     pub to: Policy,
-}
-
-/// The custodians of a policy that the officers declared lost.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct LossDeclaration {
-    pub custodians: BTreeSet<CustodianId>,
-    pub end_ms: WallMs,
 }
 
 /// Returns the end of the officers' approval of a move. A refresh needs only the policy's.

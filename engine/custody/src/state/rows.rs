@@ -2,19 +2,23 @@
 //!
 //! A field `entry` is the index of the log entry that wrote the row, and all times are entry times.
 
+use super::retention::{Age, Expires, Named, Subject};
 use crate::command::{NewerShare, Operator, Wrapped};
-use crate::state::tables;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountState, AuthorityRecord};
+use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
-use quorate_authz::officers::ApprovedCustodian;
+use quorate_authz::officers::{Action, ApprovedCustodian, OrderScope, ProposalId};
+use quorate_authz::standing::Role;
 use quorate_core::sharing::reshare::Origin;
-use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AuthorityId, ChatId, CustodianId, DeviceId, EpochNo, GrantId, HomeId, KeyEpoch, NodeId,
-    PolicyId, StatementHash, WallMs,
+    AccountId, AuditorId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo, GrantId, HomeId,
+    KeyEpoch, KeyId, NodeId, PolicyId, StatementHash, WallMs,
 };
-use quorate_protocol::peer::SealingKeyStatement;
+use quorate_log::Hash;
+use quorate_log::publish::SeenCheckpoint;
+use quorate_protocol::backup::DeletionCursor;
+use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
 use quorate_protocol::reshare::Generation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -281,15 +285,276 @@ pub(crate) struct MandateRow {
 /// The date of a statement → the epochs that it exempted from a chat's timer.
 pub(crate) type Exemptions = BTreeMap<WallMs, BTreeSet<EpochNo>>;
 
-/// Officers approve only a few authorities and homes, so these tables are read whole.
-const REGISTERED_READ_MAX: usize = 256;
+/// When an account is due to close, or 0 if it is closed.
+pub type ClosingKey = (WallMs, AccountId);
 
-/// Returns the approved identity authorities.
-pub fn authorities(kv: &dyn KvRead) -> Result<BTreeMap<AuthorityId, AuthorityRecord>, KvError> {
-    Ok(tables::AUTHORITY.all().rows(kv, REGISTERED_READ_MAX)?.into_iter().collect())
+/// The latest signed audit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedRow {
+    pub checkpoint: CheckpointRef,
+    pub auditor: AuditorId,
+    /// The name under which the officers admitted the auditor.
+    pub name: String,
+    pub time_ms: WallMs,
 }
 
-/// Returns the legal entity that runs each approved home.
-pub fn home_entities(kv: &dyn KvRead) -> Result<BTreeMap<HomeId, String>, KvError> {
-    Ok(tables::HOME_ENTITY.all().rows(kv, REGISTERED_READ_MAX)?.into_iter().collect())
+/// The latest pruning, and the audit that allowed it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrunedRow {
+    pub kept_from: u64,
+    pub time_ms: WallMs,
+    pub audit: AuditedRow,
+}
+
+/// The schedule of the search for old rows whose entries were pruned early.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SweepRow {
+    pub due_ms: WallMs,
+    /// By this time, the rows of all pruned entries are old enough to expire.
+    pub until_ms: WallMs,
+    /// The stored key, of any table, at which the current pass continues.
+    pub next: Vec<u8>,
+}
+
+/// Whose bucket of a [`Budget`] pays.
+#[derive(Clone, Debug)]
+pub(crate) enum Spender {
+    /// All who have no bucket of their own.
+    Anybody,
+    Account(AccountId),
+    Home(HomeId),
+    HomeNode(HomeId, NodeId),
+    /// A home's restore drills.
+    Drills(HomeId),
+    /// A home's moves of shares.
+    Moves(HomeId),
+}
+
+quorate_core::key_part! {
+    enum Spender {
+        Anybody = 0,
+        Account(account) = 1,
+        Home(home) = 2,
+        HomeNode(home, node) = 3,
+        Drills(home) = 4,
+        Moves(home) = 5,
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BucketRow {
+    /// Tokens times [`HOUR_MS`], so that refilling by the millisecond loses nothing.
+    pub(super) level: u64,
+    pub(super) time_ms: WallMs,
+}
+
+/// An account's refusal goes unlogged only within minutes after an entry that names the account.
+impl Subject for Spender {
+    fn all(named: &Named) -> Vec<Self> {
+        named.accounts.iter().copied().map(Self::Account).collect()
+    }
+}
+
+/// A sender's refusals since its last logged one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UnloggedRow {
+    pub(crate) count: u64,
+    /// The time of the latest one.
+    pub(crate) time_ms: WallMs,
+}
+
+impl Expires for UnloggedRow {
+    fn remainder(self, age: Age) -> Option<Self> {
+        (self.time_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
+impl Expires for BucketRow {
+    /// A bucket that was unused for a year is full, like one without a row.
+    fn remainder(self, age: Age) -> Option<Self> {
+        (self.time_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
+/// A chat, and the home that stored keys for it.
+pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
+
+/// A place in the index: period, chat, home, epoch and key.
+pub type EpochKey = (u32, ChatId, HomeId, KeyEpoch, KeyId);
+
+/// A legal hold.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HoldRow {
+    pub(crate) until_ms: WallMs,
+}
+
+impl Expires for HoldRow {
+    fn remainder(self, age: Age) -> Option<Self> {
+        (age.now_ms < self.until_ms).then_some(self)
+    }
+}
+
+/// Sorts the kept statements by home and chat, and then like a [`DeletionCursor`].
+pub(crate) struct KeptDeletionKey {
+    pub(super) home: HomeId,
+    pub(super) chat: ChatId,
+    pub(super) at_ms: WallMs,
+    hash: StatementHash,
+}
+
+quorate_core::key_part! { struct KeptDeletionKey { home, chat, at_ms, hash } }
+
+impl KeptDeletionKey {
+    pub(crate) fn new(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Self {
+        Self { home: home.clone(), chat: *chat, at_ms: at.at_ms, hash: at.hash }
+    }
+}
+
+/// The request for which a share is to be destroyed. It is removed with the share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AcceptedErasure {
+    pub(crate) home: HomeId,
+    pub(crate) chat: ChatId,
+    pub(crate) epoch: KeyEpoch,
+    pub(crate) entry: u64,
+    pub(crate) since_ms: WallMs,
+    /// When the home last asked, or up to [`RENEW_MS`] earlier.
+    pub(crate) asked_ms: WallMs,
+    pub(crate) statement: Option<StatementHash>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cancellation {
+    /// The entry of the decision. It concerns the requests before that entry.
+    pub(crate) entry: u64,
+    /// When it took effect.
+    pub(crate) time_ms: WallMs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PendingPeriod {
+    /// The statement's date.
+    pub(crate) signed_ms: WallMs,
+    /// When this custodian got it.
+    pub(crate) since_ms: WallMs,
+    pub(crate) is_cancelled: bool,
+}
+
+/// Identifies a pending deletion.
+#[derive(Clone, Copy)]
+pub(crate) struct PeriodKey {
+    pub(crate) chat: ChatId,
+    pub(crate) statement: StatementHash,
+}
+
+quorate_core::key_part! { struct PeriodKey { chat, statement } }
+
+/// What an old custodian tells the new ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FreezeReport {
+    /// Its approved policies, in canonical form.
+    pub policies: Vec<Vec<u8>>,
+    /// Without inherited freezes, which would otherwise keep each other in force.
+    pub scopes: BTreeSet<FreezeScope>,
+}
+
+/// The period from an account's first joining of a chat to its last leaving.
+///
+/// Devices can backdate statements, so the period covers both the stated and the recorded times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MembershipPeriod {
+    pub(super) from_ms: WallMs,
+    pub(super) until_ms: Option<WallMs>,
+}
+
+impl MembershipPeriod {
+    pub(super) fn overlaps(&self, scope: &OrderScope) -> bool {
+        self.from_ms < scope.to_ms && self.until_ms.is_none_or(|until| until >= scope.from_ms)
+    }
+}
+
+impl Expires for MembershipPeriod {
+    fn remainder(self, age: Age) -> Option<Self> {
+        self.until_ms.is_none_or(|at_ms| at_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
+/// The roles that an account lost in a chat, each with its first epoch and the time of the loss.
+pub(crate) type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
+
+impl Expires for FormerRoles {
+    fn remainder(mut self, age: Age) -> Option<Self> {
+        self.retain(|_, (_, lost_ms)| *lost_ms >= age.limit_ms());
+        (!self.is_empty()).then_some(self)
+    }
+}
+
+/// The number of a statement that ended a right to write → the first epoch of that right.
+///
+/// Only a lower epoch is added. The rows stay as long as the chat's chain, which says the same.
+pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
+
+/// The custodians of a policy that the officers declared lost.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct LossDeclaration {
+    pub custodians: BTreeSet<CustodianId>,
+    pub end_ms: WallMs,
+}
+
+/// An approved permission that waits for cosignatures, stored under its entry's index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingRow {
+    /// The [`Action`], as JSON.
+    pub act: String,
+    pub proposal: ProposalId,
+    /// Entry time of the decision.
+    pub time_ms: WallMs,
+}
+
+impl WaitingRow {
+    pub fn act(&self) -> Result<Action, KvError> {
+        serde_json::from_str(&self.act).map_err(|e| KvError(format!("a waiting permission: {e}")))
+    }
+}
+
+/// The newest recorded checkpoint of a peer custodian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WitnessedRow {
+    pub checkpoint: SeenCheckpoint,
+    /// The signed checkpoint, as evidence for the peer. Empty if officers accepted it.
+    pub note: String,
+}
+
+/// A witness's latest cosignature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CosignedBy {
+    pub size: u64,
+    /// Unix time by the witness's clock.
+    pub time_s: u64,
+}
+
+/// This custodian's newest cosigned checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CosignedRow {
+    pub note: String,
+    pub size: u64,
+    pub witnesses: usize,
+    pub time_ms: WallMs,
+    /// Each witness's latest cosignature, of this checkpoint or another.
+    pub by: BTreeMap<CustodianId, CosignedBy>,
+}
+
+/// Cosigned checkpoints that this log lost in a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostRow {
+    /// Size and root of each.
+    pub checkpoints: BTreeSet<(u64, Hash)>,
+    /// The entry that stopped releases. `None` once the officers have resumed them.
+    pub closed: Option<u64>,
+    /// When the newest loss was noticed.
+    pub noticed_ms: WallMs,
+    /// The Unix time of the latest recovery without a majority.
+    pub recovered_s: Option<u64>,
+    /// `noticed_ms` of the last loss that officers accepted. Later checkpoints contain it.
+    pub reopened_ms: Option<WallMs>,
 }

@@ -4,28 +4,18 @@
 //! `for_ever` with a reason, or for a year. Rows that are kept for a year expire without further
 //! code; `retention.rs` says how. A custodian has no backups.
 
-use super::accounts::ClosingKey;
-use super::audits::{AuditedRow, PrunedRow, SweepRow};
-use super::budget::{BucketRow, Spender, UnloggedRow};
-use super::epochs::EpochKey;
-use super::erasure::HoldRow;
-use super::erasure::budget::{AccountErasures, HomeErasures};
-use super::erasure::kept_deletions::KeptDeletionKey;
-use super::erasure::pending::{AcceptedErasure, Cancellation};
-use super::erasure::pending_deletions::{PendingPeriod, PeriodKey};
-use super::inherited_freezes::FreezeReport;
-use super::memberships::{FormerRoles, FormerWriter, MembershipPeriod};
-use super::moves::LossDeclaration;
+use super::erasure::charges::{AccountErasures, HomeErasures};
 use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
-    AccountRow, ChatRow, CustodiansRow, Exemptions, ForkRow, FreezeKind, FreezeRow, GrantKey,
-    GrantRow, HomeRow, LinkRow, MandateRow, MoveApproval, PendingRow, PolicyRow, RequestRow,
-    ShareRow, Tombstone, VersionRow,
+    AcceptedErasure, AccountRow, AuditedRow, BucketRow, Cancellation, ChatRow, ClosingKey,
+    CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FormerWriter,
+    FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey,
+    LinkRow, LossDeclaration, LostRow, MandateRow, MembershipPeriod, MoveApproval, PendingPeriod,
+    PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestRow, ShareRow, Spender, SweepRow,
+    Tombstone, UnloggedRow, VersionRow, WaitingRow, WitnessedRow,
 };
-use super::waiting::WaitingRow;
-use super::witness::{CosignedRow, LostRow, WitnessedRow};
 use crate::command::{KeyKind, Move};
 use quorate_authz::auditor::Auditor;
 use quorate_authz::chain::ChainId;
@@ -34,8 +24,7 @@ use quorate_authz::identity::{AccountHistory, AuthorityRecord};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};
 use quorate_authz::orders::OrderState;
-use quorate_core::migration::{self, Progress};
-use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
+use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
     OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
@@ -55,7 +44,7 @@ quorate_core::tables! {
     pub const TABLES: [TableRules] from Rules;
 
     /// The feature level, and the cursor of a migration.
-    MIGRATION: Table<(), Progress> = migration::PROGRESS,
+    MIGRATION: Table<(), Progress> = PROGRESS,
         { about: About::Custodian, kept: until("the next one replaces it") };
 
     // The log

@@ -1,7 +1,8 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
-use crate::command::{KeyKind, VOTERS_MAX};
-use crate::state::epochs::{self, EpochKey};
+use super::rows::EpochKey;
+use crate::command::{FREEZES_MAX, KeyKind, VOTERS_MAX};
+use crate::state::epochs;
 use crate::state::memberships::ORDER_CHATS_MAX;
 use crate::state::rows::{
     FreezeKind, FreezeRow, PolicyRow, ShareRow, Tombstone, VersionRow, VersionState,
@@ -10,23 +11,23 @@ use crate::state::tables;
 use crate::state::waiting::order_status;
 use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
-use quorate_authz::officers::{PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster};
-use quorate_authz::orders::{
-    EPOCH_RUN_MS_MAX, Order, OrderScope, OrderState, ScopedEpoch, StoredEpoch, in_scope,
+use quorate_authz::identity::AuthorityRecord;
+use quorate_authz::officers::{
+    Order, OrderScope, PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster,
 };
+use quorate_authz::orders::{EPOCH_RUN_MS_MAX, OrderState, ScopedEpoch, StoredEpoch, in_scope};
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AuditorId, ChatId, EpochNo, KeyEpoch, KeyId, NodeId, OrderId, PolicyId, WallMs,
+    AuditorId, AuthorityId, ChatId, EpochNo, HomeId, KeyEpoch, KeyId, NodeId, OrderId, PolicyId,
+    WallMs,
 };
 use quorate_log::Log;
 use quorate_protocol::peer::{Feed, FreezeScope, OrderAccountsReply, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
-pub const FREEZES_MAX: usize = 65_536;
 /// Limit for lists of policies and key versions.
 pub(crate) const LIST_MAX: usize = 4096;
 const ORDERS_LISTED_MAX: usize = 1024;
@@ -413,4 +414,17 @@ pub fn overview(kv: &dyn KvRead) -> Result<Overview, KvError> {
         policies: approved_policies(kv)?,
         voters: voters(kv)?,
     })
+}
+
+/// Officers approve only a few authorities and homes, so these tables are read whole.
+const REGISTERED_READ_MAX: usize = 256;
+
+/// Returns the approved identity authorities.
+pub fn authorities(kv: &dyn KvRead) -> Result<BTreeMap<AuthorityId, AuthorityRecord>, KvError> {
+    Ok(tables::AUTHORITY.all().rows(kv, REGISTERED_READ_MAX)?.into_iter().collect())
+}
+
+/// Returns the legal entity that runs each approved home.
+pub fn home_entities(kv: &dyn KvRead) -> Result<BTreeMap<HomeId, String>, KvError> {
+    Ok(tables::HOME_ENTITY.all().rows(kv, REGISTERED_READ_MAX)?.into_iter().collect())
 }

@@ -18,37 +18,21 @@
 //! A restriction cancels the waiting permissions that it contradicts. The others are checked again
 //! when they take effect, against the officers, quorum and floor of that moment.
 
+use super::rows::WaitingRow;
 use crate::state::chains::custodians;
 use crate::state::tables;
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
 use quorate_authz::identity::RECOVERY_WAIT_MS;
-use quorate_authz::officers::{Action, ProposalId, Roster};
-use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
+use quorate_authz::officers::{Action, COOL_OFF_MS_MIN, Roster};
+use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const WAITING_MAX: usize = 256;
 /// A set of custodians that has waited this long takes effect when it is approved again.
 pub const REPLACE_WITNESSES_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-
-/// An approved permission that waits for cosignatures, stored under its entry's index.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WaitingRow {
-    /// The [`Action`], as JSON.
-    pub act: String,
-    pub proposal: ProposalId,
-    /// Entry time of the decision.
-    pub time_ms: WallMs,
-}
-
-impl WaitingRow {
-    pub fn act(&self) -> Result<Action, KvError> {
-        serde_json::from_str(&self.act).map_err(|e| KvError(format!("a waiting permission: {e}")))
-    }
-}
 
 /// The other custodians, and how much of this log each has cosigned.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,60 +1,16 @@
 //! Checkpoints: those of peer custodians that this one cosigned, and its own cosigned ones.
 
+use super::rows::{CosignedRow, LostRow, WitnessedRow};
 use crate::state::audits::kept_from;
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Entry, Hash, Log, NodeRows, entry_bytes, root_at};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit for recorded lost checkpoints. Each rollback adds one per witness.
 pub(crate) const LOST_MAX: usize = 256;
 /// After this time, a newer checkpoint replaces the stored one even with fewer cosignatures.
 pub const COSIGNED_AGAIN_MS: u64 = 10_000;
-
-/// The newest recorded checkpoint of a peer custodian.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WitnessedRow {
-    pub checkpoint: SeenCheckpoint,
-    /// The signed checkpoint, as evidence for the peer. Empty if officers accepted it.
-    pub note: String,
-}
-
-/// A witness's latest cosignature.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CosignedBy {
-    pub size: u64,
-    /// Unix time by the witness's clock.
-    pub time_s: u64,
-}
-
-/// This custodian's newest cosigned checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CosignedRow {
-    pub note: String,
-    pub size: u64,
-    pub witnesses: usize,
-    pub time_ms: WallMs,
-    /// Each witness's latest cosignature, of this checkpoint or another.
-    pub by: BTreeMap<CustodianId, CosignedBy>,
-}
-
-/// Cosigned checkpoints that this log lost in a rollback.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LostRow {
-    /// Size and root of each.
-    pub checkpoints: BTreeSet<(u64, Hash)>,
-    /// The entry that stopped releases. `None` once the officers have resumed them.
-    pub closed: Option<u64>,
-    /// When the newest loss was noticed.
-    pub noticed_ms: WallMs,
-    /// The Unix time of the latest recovery without a majority.
-    pub recovered_s: Option<u64>,
-    /// `noticed_ms` of the last loss that officers accepted. Later checkpoints contain it.
-    pub reopened_ms: Option<WallMs>,
-}
 
 pub fn witnessed(kv: &dyn KvRead, log: &CustodianId) -> Result<Option<WitnessedRow>, KvError> {
     tables::WITNESSED.get(kv, log)

@@ -162,7 +162,7 @@ fn a_sweep_removes_only_ended_holds_and_roles_that_were_lost_a_year_ago() {
     let mut b = grown();
     let (start_ms, key) = (b.clock, (person(), chat(1)));
     for (n, days) in [(1, 30), (2, 400)] {
-        let hold = crate::state::erasure::HoldRow { until_ms: start_ms + days * DAY };
+        let hold = crate::state::rows::HoldRow { until_ms: start_ms + days * DAY };
         tables::HOLD.put(&mut b.kv, chat(n), &hold).unwrap();
     }
     let recent = (Role::Member, (0, start_ms + 30 * DAY));

@@ -29,7 +29,8 @@ use quorate_authz::officers::{Action, ShredKey, Statement, ThawScope, testkit as
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
-use quorate_core::types::kv::{KvError, KvRead, Machine, MemKv, Position};
+use quorate_core::types::kv::{KvError, KvRead, MemKv};
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::{Key, RowFormat, Table};
 use quorate_core::types::*;
 use quorate_log::{Entry, Log, NodeSource, leaf_hash, testkit::naive};

@@ -2,7 +2,8 @@
 
 use super::*;
 use proptest::prelude::*;
-use quorate_core::types::kv::{Machine, MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::{Machine, Position};
 use quorate_log::Log;
 use rand::SeedableRng;
 use std::collections::{BTreeMap, BTreeSet};

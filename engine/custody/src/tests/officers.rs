@@ -3,9 +3,9 @@
 use super::*;
 use proptest::prelude::*;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::officers::Proposal;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
+use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope, Proposal};
 use quorate_authz::orders::*;
 use quorate_log::{EntryKind, KeyOutcome};
 

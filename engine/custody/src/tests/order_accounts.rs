@@ -9,6 +9,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
+use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
 use quorate_authz::orders::*;
 use quorate_log::DisclosedKind;
 

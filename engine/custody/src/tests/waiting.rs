@@ -7,9 +7,10 @@ use super::witness::{beside, log_key};
 use super::*;
 use proptest::prelude::*;
 use quorate_authz::auditor::Auditor;
+use quorate_authz::officers::COOL_OFF_MS_MIN;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
-use quorate_authz::orders::{COOL_OFF_MS_MIN, order_id};
+use quorate_authz::orders::order_id;
 use quorate_log::EntryKind;
 use quorate_log::publish::{Checkpoint, log_name};
 

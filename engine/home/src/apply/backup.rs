@@ -1,32 +1,29 @@
 //! Records backups, and builds a shard from one. [`crate::backup`] describes the steps.
 
+use super::deletions::lost_epochs::{add_lost_epochs, has_key, retire_lost_epochs};
 use crate::apply::context::Context;
 use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
 use crate::apply::{accounts, epochs, members, moves, objects, services};
 use crate::backup::compare::is_repeated;
-use crate::backup::incarnation::Incarnation;
-use crate::backup::{RestoreRow, restore_row};
+use crate::backup::restore_row;
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
 use crate::deletion::pending::is_shared;
 use crate::deletion::plan::{self, Plan, Selection};
 use crate::deletion::read::deletion;
-use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::rules::Backup;
 use crate::rows::rules::LogIndex;
-use crate::rows::{BackupState, KvResult, Meta, table};
+use crate::rows::{BackupState, Incarnation, KvResult, Meta, RestoreRow, table};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::migration;
-use quorate_core::types::table::Declared;
+use quorate_core::types::table::{Declared, level};
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
-use quorate_protocol::backup::{
-    BACKUP_VERSION, Binary, ChatLoss, ChunkName, PartRows, REMOVED_ROW,
-};
+use quorate_protocol::backup::{BACKUP_VERSION, ChatLoss, ChunkName, PartRows, REMOVED_ROW};
+use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeSet;
 
@@ -173,7 +170,7 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
             ..saved
         };
     }
-    let level = migration::level(cx.kv)?;
+    let level = level(cx.kv)?;
     for (Binary(mut key), Binary(value)) in part {
         let is_removed = key.first() == Some(&REMOVED_ROW);
         key.drain(..usize::from(is_removed));
@@ -253,49 +250,6 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
         remove_targets(cx, mandate.clone())?;
     }
     add_lost_epochs(cx, &mandate, &lost)
-}
-
-/// Retires the orphans of a deletion's epochs that the backup lacks, and returns these epochs.
-///
-/// They get no new key, so nothing else would retire their orphans.
-pub(super) fn retire_lost_epochs(
-    cx: &mut Context<'_>,
-    mandate: &Mandate,
-) -> KvResult<BTreeSet<EpochNo>> {
-    let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
-    for (epoch, _) in erasure::orphans(cx, &d.chat, None)? {
-        if d.covers(epoch) && !has_key(cx, &d.chat, epoch)? && lost.insert(epoch) {
-            erasure::retire_orphans(cx, &d.chat, Some(epoch), &[id_of(mandate)])?;
-        }
-    }
-    Ok(lost)
-}
-
-/// Whether the backup has a key with which the epoch's content was written.
-fn has_key(cx: &Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<bool> {
-    Ok(read::epoch(cx.kv, chat, epoch)?.is_some_and(|row| row.opened_ms.is_some() && !row.ended))
-}
-
-/// Makes a deletion report the orphans of `epochs`, and keeps its statement for their destruction.
-pub(super) fn add_lost_epochs(
-    cx: &mut Context<'_>,
-    mandate: &Mandate,
-    epochs: &BTreeSet<EpochNo>,
-) -> KvResult<()> {
-    if epochs.is_empty() {
-        return Ok(());
-    }
-    let key = id_of(mandate).key(&mandate.deletion().chat);
-    let mut row = table::DELETION.get(cx.kv, key)?.unwrap_or_else(|| DeletionRow {
-        statement: mandate.envelope().clone(),
-        at_ms: cx.now,
-        epochs: Vec::new(),
-        ends_before: 0,
-        kept_by_others: false,
-    });
-    row.epochs.retain(|(epoch, _)| !epochs.contains(epoch));
-    row.epochs.extend(epochs.iter().map(|epoch| (*epoch, ALL_REMOVED)));
-    table::DELETION.put(cx.kv, key, &row)
 }
 
 /// Removes those targets of a repeated deletion that the backup has.

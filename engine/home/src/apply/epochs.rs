@@ -6,7 +6,7 @@
 
 use crate::apply::context::{Context, conflict};
 use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
-use crate::deletion::timers::Timer;
+use crate::deletion::rows::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
 use crate::read;

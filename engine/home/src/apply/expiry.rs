@@ -3,7 +3,7 @@
 //! Every command writes through [`ExpiringKv`]. So no command can store such a row and forget its
 //! timer, which would keep metadata for longer than the home promises.
 
-use crate::deletion::timers::Timer;
+use crate::deletion::rows::Timer;
 use crate::rows::rules::Expiry;
 use crate::rows::{KvResult, table};
 use quorate_core::types::WallMs;

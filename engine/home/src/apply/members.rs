@@ -8,7 +8,7 @@ use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_remov
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
 use crate::read;
-use crate::rows::{self, ChatRow, KvResult, PrecedenceRow, table};
+use crate::rows::{ChatRow, KvResult, PrecedenceRow, table};
 use quorate_authz::chain::{SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -39,10 +39,10 @@ impl MemberReader<'_> {
 
 impl MembershipReads for MemberReader<'_> {
     fn succession(&self) -> KvResult<Option<Succession>> {
-        rows::CLOSURES.succession(self.kv, &self.chat)
+        table::CLOSURES.succession(self.kv, &self.chat)
     }
     fn is_closed(&self, account: &AccountId) -> KvResult<bool> {
-        rows::CLOSURES.is_closed(self.kv, account)
+        table::CLOSURES.is_closed(self.kv, account)
     }
     fn member(&self, account: &AccountId) -> KvResult<Option<Member>> {
         table::MEMBER.get(self.kv, (self.chat, account))
@@ -275,7 +275,7 @@ fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResu
             table::MEMBER.delete(cx.kv, (chat, who))?;
             table::ACCOUNT.delete(cx.kv, (who, chat))?;
         }
-        rows::CLOSURES.update(cx.kv, chat, who)?;
+        table::CLOSURES.update(cx.kv, chat, who)?;
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
         Some(invite) => table::INVITE.put(cx.kv, (chat, key), invite),

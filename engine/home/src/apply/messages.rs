@@ -9,15 +9,17 @@ use crate::command::{
     ConflictReason, EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
     WriteResult,
 };
-use crate::deletion::pending::shown_record;
-use crate::deletion::timers::{Deadline, Timer, Writing, expiry_fits};
-use crate::events::{self, EditRow};
+use crate::deletion::rows::{Deadline, Timer};
+use crate::deletion::timers::{Writing, expiry_fits};
+use crate::events;
 use crate::limits::{
     EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
     SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
 };
-use crate::read;
-use crate::rows::{self, ChatRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, table};
+use crate::read::{self, shown_record};
+use crate::rows::{
+    self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, records, table,
+};
 use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
@@ -78,7 +80,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             key_id: c.key.key_id,
             sealed: record.sealed,
         };
-        rows::put_record(cx.kv, (&c.key.chat, id), &row, true)?;
+        records::put_record(cx.kv, (&c.key.chat, id), &row, true)?;
         if let Some(deadline) = deadline {
             table::DEADLINE.put(cx.kv, (c.key.chat, id), &deadline)?;
             Timer::Message(c.key.chat, id).start(cx.kv, deadline.at_ms)?;
@@ -157,7 +159,7 @@ pub(super) fn edit_after(
         sealed: c.record.sealed,
         ..old
     };
-    rows::put_record(cx.kv, (&c.key.chat, c.message), &row, false)?;
+    records::put_record(cx.kv, (&c.key.chat, c.message), &row, false)?;
     events::record_edit(cx.kv, &c.key.chat, EditRow { message: c.message, revision })?;
     count_records(&mut chat, 1);
     cx.put_chat(&c.key.chat, &chat)?;
@@ -185,7 +187,7 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
     };
     cx.note_copy(&id, 0, old.epoch)?;
     let row = RecordRow { epoch, key_id, sealed: c.sealed, ..old };
-    rows::put_record(cx.kv, (&id, 0), &row, false)?;
+    records::put_record(cx.kv, (&id, 0), &row, false)?;
     count_records(&mut chat, 1);
     cx.put_chat(&id, &chat)?;
     Ok(Reply::Done)

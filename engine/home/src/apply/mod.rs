@@ -31,7 +31,8 @@ use crate::read;
 use crate::rows::{KvResult, Meta, table};
 use context::Context;
 use expiry::ExpiringKv;
-use quorate_core::types::kv::{Kv, Machine, Position};
+use quorate_core::types::kv::Kv;
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
 use quorate_protocol::peer::SealSession;
 

@@ -3,12 +3,12 @@
 use crate::apply::context::{Context, conflict};
 use crate::apply::messages;
 use crate::command::Reply;
-use crate::deletion::timers::{Timer, Writing};
+use crate::deletion::rows::Timer;
+use crate::deletion::timers::Writing;
 use crate::limits::BATCH_ITEMS_MAX;
-use crate::objects::placement::Placement;
 use crate::objects::{
     ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHeader,
-    ObjectRef, ObjectRow, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
+    ObjectRef, ObjectRow, Placement, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
     UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
 };
 use crate::read;

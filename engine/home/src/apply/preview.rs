@@ -8,7 +8,8 @@ use super::expiry::ExpiringKv;
 use crate::command::{Command, Proposal, RecordDeletion, Reply};
 use crate::read;
 use crate::rows::{KvResult, table};
-use quorate_core::types::kv::{Kv, KvError, KvRead, Position, Row};
+use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
+use quorate_core::types::machine::Position;
 use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
 
 /// Fails at the first write, which a command makes only after all its checks.

@@ -3,8 +3,7 @@
 use crate::apply::context::Context;
 use crate::command::{Prove, Reply};
 use crate::limits::{BATCH_ITEMS_MAX, RECEIPT_MS_MAX};
-use crate::proofs::{ProofRow, ReceiptKey};
-use crate::rows::{KvResult, table};
+use crate::rows::{KvResult, ProofRow, ReceiptKey, table};
 use quorate_core::types::table::Key;
 use quorate_log::publish::NOTE_BYTES_MAX;
 use quorate_protocol::peer::Receipt;

@@ -3,7 +3,7 @@
 //! The leader checks before it fetches a key. For records, `apply` checks again, so that no write
 //! commits after the removal or demotion of its author.
 
-use crate::deletion::pending::is_ending;
+use crate::deletion::withheld::is_ending;
 use crate::read;
 use crate::rows::KvResult;
 use quorate_authz::membership::{ChatAction, ChatRefusal};

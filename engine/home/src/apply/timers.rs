@@ -7,12 +7,13 @@ use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey
 use crate::apply::{SWEEP_PER_SWEEP, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
-use crate::deletion::timers::{Timer, due};
-use crate::events::{self, Removal};
+use crate::deletion::rows::Timer;
+use crate::deletion::timers::due;
+use crate::events;
 use crate::limits::COMMAND_BYTES_MAX;
 use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
-use crate::rows::{KvResult, table};
+use crate::rows::{KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_core::types::kv::Kv;
 use quorate_core::types::{ChatId, WallMs};

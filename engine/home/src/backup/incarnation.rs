@@ -1,20 +1,8 @@
 //! What tells this cluster from the other clusters of its home. No backup contains it.
 
-use crate::rows::{KvResult, table};
+use crate::rows::{Incarnation, KvResult, table};
 use quorate_core::types::kv::KvRead;
-use quorate_protocol::takeover::{ClusterId, ClusterToken, Takeover};
-use serde::{Deserialize, Serialize};
-
-/// A cluster's part in takeovers. Only the row in shard 0 counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Incarnation {
-    /// Set before the first claim, and never changed.
-    pub token: Option<ClusterToken>,
-    /// The highest number that it has tried to claim.
-    pub claimed: u64,
-    /// The highest number that it has won, or 0.
-    pub won: u64,
-}
+use quorate_protocol::takeover::{ClusterId, Takeover};
 
 impl Incarnation {
     pub fn read(kv: &dyn KvRead) -> KvResult<Self> {
@@ -45,6 +33,7 @@ impl Incarnation {
 mod tests {
     use super::*;
     use quorate_core::types::HomeId;
+    use quorate_protocol::takeover::ClusterToken;
 
     fn confirmed(number: u64, token: u8) -> Takeover {
         let (home, cluster) = (HomeId::new("ae").unwrap(), ClusterToken([token; 32]).id());

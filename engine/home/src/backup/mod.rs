@@ -16,20 +16,11 @@ pub mod parts;
 
 use crate::read;
 use crate::rows::rules::LogIndex;
-use crate::rows::{KvResult, table};
+use crate::rows::{KvResult, RestoreRow, table};
 use quorate_authz::envelope::Envelope;
+use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, WallMs};
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChatLoss, DELETIONS_PER_PAGE, DeletionCursor};
-use serde::{Deserialize, Serialize};
-
-/// The progress of the restore that made this shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreRow {
-    pub backup_ms: WallMs,
-    /// The number of loaded parts.
-    pub parts: u64,
-}
 
 pub fn restore_row(kv: &dyn KvRead) -> KvResult<Option<RestoreRow>> {
     table::RESTORE.get(kv, ())

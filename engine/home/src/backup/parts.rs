@@ -8,8 +8,9 @@ use crate::rows::{KvResult, table};
 use quorate_core::types::kv::{KvRead, Row};
 use quorate_core::types::{ChatId, codec};
 use quorate_protocol::backup::{
-    BACKUP_VERSION, Binary, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
+    BACKUP_VERSION, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
 };
+use quorate_protocol::binary::Binary;
 
 const PART_BYTES_MEAN: usize = 256 << 10;
 /// A part ends with the row that reaches this size.

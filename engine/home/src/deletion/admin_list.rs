@@ -4,7 +4,7 @@
 //! *admin key*. Custodians release it only to admins, and destroy it when the last text expires.
 
 use super::list::{Ciphertext, Opener};
-use super::rows::DeletionRow;
+use super::rows::{DeletionRow, RemovedRow};
 use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
@@ -16,7 +16,6 @@ use quorate_core::types::table::{RowFormat, Table};
 use quorate_core::types::{
     ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId, Revision, WallMs,
 };
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Texts, and therefore admin keys, of one epoch.
@@ -24,20 +23,6 @@ pub(crate) const TEXTS_MAX: usize = EPOCH_RECORDS_MAX as usize;
 
 /// Identifies a removed text within its chat.
 pub type TextId = (MessageId, Revision);
-
-/// A text that is or was on the list. It outlives the text, to name the key in deletion proofs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemovedRow {
-    pub epoch: EpochNo,
-    /// The epoch's number of removals, including this one.
-    pub removals: u64,
-    pub until_ms: WallMs,
-    /// `None` while the epoch's own key opens the text.
-    pub admin_key: Option<KeyId>,
-    /// The record key, sealed under the admin key.
-    #[serde(with = "serde_bytes")]
-    pub sealed: Vec<u8>,
-}
 
 pub fn admin_key_id(chat: ChatId, epoch: EpochNo, key_id: KeyId) -> RetiredKeyId {
     RetiredKeyId { chat, epoch: KeyEpoch::Admin(epoch), covers: 0, key_id }
@@ -70,7 +55,7 @@ pub struct ListedText {
 /// Returns the next text after `after`.
 pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Option<ListedText>> {
     let cleared = read::cleared(kv, chat)?.map_or(0, |row| row.next - 1);
-    let cleared = cleared.max(super::pending::first_shown(kv, chat)? - 1);
+    let cleared = cleared.max(super::withheld::first_shown(kv, chat)? - 1);
     let (id, revision) = after.max((cleared, Revision::MAX));
     let next = table::REMOVED_TEXT.under(chat).after((chat, id, revision)).first(kv)?;
     let Some((key @ (_, id, _), record)) = next else { return Ok(None) };

@@ -19,5 +19,6 @@ pub mod read;
 pub mod rows;
 pub mod status;
 pub mod timers;
+pub mod withheld;
 
 pub use list::Opener;

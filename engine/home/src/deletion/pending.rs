@@ -6,42 +6,20 @@
 
 use super::plan::{Plan, Selection};
 use super::read::deletion;
-use super::rows::DeletionId;
-use crate::objects::{ObjectRef, ObjectRow};
+use super::rows::{DeletionId, PendingRow};
 use crate::read;
-use crate::rows::{ChatRow, ClearedRow, KvResult, Meta, RecordHeader, RecordRow, table};
+use crate::rows::{KvResult, Meta, table};
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, MessageId, StatementHash, WallMs};
+use quorate_core::types::{AccountId, ChatId, EpochNo, StatementHash, WallMs};
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// Pending deletions of one chat with the scope `clear` or `chat`.
 pub(crate) const WHOLE_CHAT_MAX: usize = 16;
 /// Pending deletions of one chat beyond which only those scopes are accepted.
 pub(crate) const PENDING_MAX: usize = 1024;
-/// What a pending `chat` hides: everything, and also the profile.
-pub(crate) const EVERYTHING: ClearedRow =
-    ClearedRow { next: MessageId::MAX, last_epoch: EpochNo::MAX };
-
-/// A deletion that is pending or was cancelled. The row goes when the deletion is carried out.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PendingRow {
-    pub account: AccountId,
-    pub due_ms: WallMs,
-    /// For `clear` and `chat`: where the hidden part of the chat ends.
-    pub whole: Option<ClearedRow>,
-    /// For `anyone`. After a restore these may be fewer than the statement names.
-    pub messages: Vec<MessageId>,
-    pub objects: Vec<BlobId>,
-    /// See [`Plan::out_of_reach`].
-    pub out_of_reach: BTreeSet<EpochNo>,
-    /// When it was cancelled, and the statement.
-    pub cancellation: Option<(WallMs, Envelope)>,
-}
 
 impl PendingRow {
     /// Returns when the destruction begins, unless the deletion was cancelled.
@@ -106,69 +84,6 @@ pub fn oldest_signed_ms(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<WallM
         return Ok(None);
     };
     Ok(pending_deletion(kv, chat, hash)?.map(|(mandate, _)| mandate.deletion().at_ms))
-}
-
-/// Returns the largest part of a chat that a pending `clear` or `chat` hides, and its row's value.
-fn whole(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<(ClearedRow, u64)>> {
-    let largest = table::WITHHELD_CHAT.under(chat).reverse().first(kv)?;
-    Ok(largest.map(|((_, hidden, _), deleted_later)| (hidden, deleted_later)))
-}
-
-/// Returns the first message that no pending `clear` or `chat` hides.
-pub(crate) fn first_shown(kv: &dyn KvRead, chat: &ChatId) -> KvResult<MessageId> {
-    Ok(whole(kv, chat)?.map_or(1, |(hidden, _)| hidden.next))
-}
-
-/// Whether the deletion of the chat itself is pending.
-pub fn is_ending(kv: &dyn KvRead, chat: &ChatId) -> KvResult<bool> {
-    Ok(first_shown(kv, chat)? == EVERYTHING.next)
-}
-
-/// Counts a chat's deleted messages, including those that a pending `clear` or `chat` hides.
-pub fn deleted_count(kv: &dyn KvRead, row: &ChatRow) -> KvResult<u64> {
-    let count = |(hidden, later): (ClearedRow, u64)| hidden.next.min(row.next).max(1) - 1 + later;
-    Ok(whole(kv, &row.summary.chat)?.map_or(0, count).max(row.deleted))
-}
-
-/// Returns the first range of hidden messages that ends at or after `from`.
-pub(crate) fn withheld_range(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    from: MessageId,
-) -> KvResult<Option<(MessageId, MessageId)>> {
-    let next = first_shown(kv, chat)?;
-    if from.max(1) < next {
-        return Ok(Some((u64::from(next != EVERYTHING.next), next - 1)));
-    }
-    let found = table::WITHHELD_MESSAGE.under(chat).from((chat, from)).first(kv)?;
-    Ok(found.map(|((_, first, _), last)| (first, last)))
-}
-
-fn is_withheld(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<bool> {
-    Ok(withheld_range(kv, chat, id)?.is_some_and(|(first, _)| first <= id))
-}
-
-/// Like [`read::record`], unless a pending deletion hides the record.
-pub fn shown_record(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Option<RecordRow>> {
-    if is_withheld(kv, chat, id)? { Ok(None) } else { read::record(kv, chat, id) }
-}
-
-/// Like [`read::header`], unless a pending deletion hides the record.
-pub fn shown_header(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    id: MessageId,
-) -> KvResult<Option<RecordHeader>> {
-    if is_withheld(kv, chat, id)? { Ok(None) } else { read::header(kv, chat, id) }
-}
-
-/// Like [`read::object`], unless a pending deletion hides the object.
-pub fn shown_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
-    let Some(row) = read::object(kv, of)? else { return Ok(None) };
-
-    let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.header.epoch <= all.last_epoch)
-        || table::WITHHELD_OBJECT.under(of).any(kv)?;
-    Ok((!is_hidden).then_some(row))
 }
 
 /// Whether a chat has other members, or had them during the last day.

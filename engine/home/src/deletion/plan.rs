@@ -1,10 +1,12 @@
 //! Determines what a deletion removes, and which epochs its statement must name.
 
-use super::read::{hidden_range, hides, rekey};
+use super::read::rekey;
+use super::withheld::{hidden_range, hides};
 use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
-use crate::rows::{CLOSURES, ChatRow, ClearedRow, KvResult, RecordHeader, table};
+use crate::rows::table::CLOSURES;
+use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;

@@ -1,10 +1,10 @@
 //! Queries about deletions, members' views, and the work that a leader has left.
 
-use super::pending::{shown_record, withheld_range};
 use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
+use super::withheld::{hides, shown_page};
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
-use crate::read;
+use crate::read::{self, shown_record};
 use crate::rows::rules::LogIndex;
 use crate::rows::{self, KvResult, table};
 use quorate_core::policy::{Margins, Policy};
@@ -37,27 +37,6 @@ pub fn rekey(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRo
     Ok(table::REKEY.get(kv, (chat, epoch))?.unwrap_or_default())
 }
 
-/// Returns the first range of messages that `account` hid and that ends at or after `from`.
-pub fn hidden_range(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    from: MessageId,
-) -> KvResult<Option<(MessageId, MessageId)>> {
-    let ranges = table::HIDDEN.between((chat, account, from), (chat, account, MessageId::MAX));
-    Ok(ranges.first(kv)?.map(|((.., last), first)| (first, last)))
-}
-
-/// Whether `account` has hidden all messages from `first` to `last`.
-pub fn hides(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    (first, last): (MessageId, MessageId),
-) -> KvResult<bool> {
-    Ok(hidden_range(kv, chat, account, last)?.is_some_and(|(start, _)| start <= first))
-}
-
 /// Returns a record, unless `account` or a pending deletion has hidden it.
 pub fn record_for(
     kv: &dyn KvRead,
@@ -80,27 +59,6 @@ pub fn page_for<T>(
     read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
 ) -> KvResult<Vec<T>> {
     shown_page(kv, chat, Some(account), ids, limit, read)
-}
-
-/// Like [`page_for`]. Without an account, only pending deletions hide records.
-pub(crate) fn shown_page<T>(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: Option<&AccountId>,
-    mut ids: Range<MessageId>,
-    limit: usize,
-    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
-) -> KvResult<Vec<T>> {
-    let mut page = Vec::new();
-    while page.len() < limit && !ids.is_empty() {
-        let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, ids.start))?;
-        let hidden = own.into_iter().chain(withheld_range(kv, chat, ids.start)?).min();
-        let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
-        page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
-        let Some((_, last)) = hidden else { break };
-        ids.start = last + 1;
-    }
-    Ok(page)
 }
 
 /// The end of a collection window, with its chat and epoch.

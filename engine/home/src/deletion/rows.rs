@@ -1,11 +1,16 @@
 //! The rows of deletions and of the keys that they replace.
 
-use crate::moves::state::Holders;
-use crate::rows::{EpochRow, OpenEpoch};
+use crate::command::RetiredKeyId;
+use crate::moves::rows::Holders;
+use crate::objects::ObjectRef;
+use crate::rows::{self, ClearedRow, EpochRow, OpenEpoch};
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, PolicyId, StatementHash, WallMs};
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, EpochNo, KeyId, MessageId, PolicyId, StatementHash, WallMs,
+};
 use quorate_protocol::erasure::EraseOutcome;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Identifies a deletion within its chat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -175,3 +180,65 @@ impl EraseQueue {
         }
     }
 }
+
+/// A text that is or was on the list. It outlives the text, to name the key in deletion proofs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedRow {
+    pub epoch: EpochNo,
+    /// The epoch's number of removals, including this one.
+    pub removals: u64,
+    pub until_ms: WallMs,
+    /// `None` while the epoch's own key opens the text.
+    pub admin_key: Option<KeyId>,
+    /// The record key, sealed under the admin key.
+    #[serde(with = "serde_bytes")]
+    pub sealed: Vec<u8>,
+}
+
+/// A deletion that is pending or was cancelled. The row goes when the deletion is carried out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRow {
+    pub account: AccountId,
+    pub due_ms: WallMs,
+    /// For `clear` and `chat`: where the hidden part of the chat ends.
+    pub whole: Option<ClearedRow>,
+    /// For `anyone`. After a restore these may be fewer than the statement names.
+    pub messages: Vec<MessageId>,
+    pub objects: Vec<BlobId>,
+    /// See [`Plan::out_of_reach`](super::plan::Plan::out_of_reach).
+    pub out_of_reach: BTreeSet<EpochNo>,
+    /// When it was cancelled, and the statement.
+    pub cancellation: Option<(WallMs, Envelope)>,
+}
+
+/// When a message or object is hidden, and how much longer its key may exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deadline {
+    pub at_ms: WallMs,
+    pub(super) slack_ms: u64,
+}
+
+impl Deadline {
+    /// Returns the latest allowed expiry of the key.
+    pub fn key_expires_ms(self) -> WallMs {
+        self.at_ms.saturating_add(self.slack_ms)
+    }
+}
+
+/// Something that the first `Sweep` after its time ends. Of equal times, content goes before keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timer {
+    Message(ChatId, MessageId),
+    Object(ObjectRef),
+    Seen(ObjectRef),
+    Epoch(ChatId, EpochNo),
+    AdminKey(RetiredKeyId),
+    /// The rows about the destruction of a key.
+    Retired(RetiredKeyId),
+    /// Any row, by its key.
+    Row(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The day in which a deletion can be cancelled.
+    Pending(ChatId, StatementHash),
+}
+
+rows::encoded_key_part!(Timer);

@@ -4,27 +4,11 @@
 //! only under a key that never expires. So custodians end a timer even if the home does nothing.
 //! They refuse a share whose expiry does not fit the timer in the chat's chain.
 
-use crate::command::RetiredKeyId;
-use crate::objects::ObjectRef;
-use crate::rows::{self, ChatRow, KvResult, table};
+use super::rows::{Deadline, Timer};
+use crate::rows::{ChatRow, KvResult, table};
 use quorate_authz::membership::key_slack_ms;
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash, WallMs};
-use serde::{Deserialize, Serialize};
-
-/// When a message or object is hidden, and how much longer its key may exist.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deadline {
-    pub at_ms: WallMs,
-    slack_ms: u64,
-}
-
-impl Deadline {
-    /// Returns the latest allowed expiry of the key.
-    pub fn key_expires_ms(self) -> WallMs {
-        self.at_ms.saturating_add(self.slack_ms)
-    }
-}
+use quorate_core::types::{ChatId, MessageId, WallMs};
 
 /// What is about to be encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,24 +48,6 @@ pub fn expiry_fits(expires_ms: Option<WallMs>, deadline: Option<Deadline>) -> bo
         Some(d) => expires_ms.is_some_and(|at| (d.at_ms..=d.key_expires_ms()).contains(&at)),
     }
 }
-
-/// Something that the first `Sweep` after its time ends. Of equal times, content goes before keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Timer {
-    Message(ChatId, MessageId),
-    Object(ObjectRef),
-    Seen(ObjectRef),
-    Epoch(ChatId, EpochNo),
-    AdminKey(RetiredKeyId),
-    /// The rows about the destruction of a key.
-    Retired(RetiredKeyId),
-    /// Any row, by its key.
-    Row(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// The day in which a deletion can be cancelled.
-    Pending(ChatId, StatementHash),
-}
-
-rows::encoded_key_part!(Timer);
 
 impl Timer {
     pub(crate) fn start(&self, kv: &mut dyn Kv, at_ms: WallMs) -> KvResult<()> {

@@ -10,4 +10,5 @@
 
 pub mod decide;
 pub mod repair;
+pub mod rows;
 pub mod state;

@@ -1,65 +1,16 @@
 //! The rows of a move, and queries on them.
 
-use crate::command::StartMove;
+use super::rows::{Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
 use crate::deletion::admin_list::admin_key_id;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, MoveMark, table};
+use crate::rows::{EpochRow, KvResult, MoveMark, table};
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 const CLASSES_MAX: usize = 4096;
-
-/// A shard's latest move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MoveRow {
-    /// Its `lost` includes the custodians that earlier moves declared lost.
-    pub start: StartMove,
-    pub to: PolicyId,
-    /// The policy for new epochs before the start.
-    pub previous: Option<PolicyId>,
-    /// The policies under which interrupted batches may have left shares of unmoved keys.
-    pub attempted: BTreeSet<PolicyId>,
-    /// All policies that moves have replaced. A policy file cannot bring them back.
-    pub replaced: BTreeSet<PolicyId>,
-    pub paused: bool,
-    pub moved: u64,
-    /// Where a new leader continues to look for unmoved keys.
-    pub cursor: Vec<u8>,
-    pub findings: BTreeSet<String>,
-}
-
-/// The old shares of a batch whose destruction is not attested.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OldSharesRow {
-    pub policies: BTreeSet<PolicyId>,
-    pub holders: BTreeMap<CustodianId, OldShares>,
-}
-
-/// The old shares of a batch that one custodian may hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OldShares {
-    All,
-    Only(BTreeSet<KeyId>),
-    /// It was declared lost, and is not asked any more.
-    Lost,
-}
-
-/// Live keys are counted by class.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyClass {
-    pub policy: PolicyId,
-    pub mark: MoveMark,
-    pub unproven: bool,
-}
-
-rows::encoded_key_part!(KeyClass);
-
-/// For each policy, the custodians that may hold a share of one key under it.
-pub type Holders = BTreeMap<PolicyId, BTreeSet<CustodianId>>;
 
 /// Writes the row of an epoch's key or of an admin key.
 pub(crate) fn put_split(kv: &mut dyn Kv, key: &MovedKey, row: &EpochRow) -> KvResult<()> {

@@ -19,6 +19,7 @@ pub mod placement;
 use quorate_core::crypto::blob::Layout;
 use quorate_core::types::table::StartsWith;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId, EpochNo, KeyId, WallMs};
+use quorate_protocol::api::operator::PlacementPhase as Phase;
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +65,7 @@ pub enum UploadStep {
     /// Ends an incomplete upload. Idempotent.
     Abandon(ObjectRef),
     /// Starts or advances a move of all chunks.
-    Place(Box<placement::ChangePlacement>),
+    Place(Box<ChangePlacement>),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,4 +175,41 @@ pub struct ObjectRow {
     pub idempotency: String,
     /// Entry time of its completion.
     pub at_ms: WallMs,
+}
+
+/// A shard's folder in a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketFolder {
+    pub url: String,
+    /// Random and never reused, so that late deletions and other homes cannot touch the folder.
+    pub id: [u8; 16],
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// All chunks up to this one are at the target.
+    pub cursor: Option<ChunkRef>,
+    pub copied: u64,
+    /// Chunks without an intact copy, which the operator chose to skip.
+    pub lost: u64,
+    /// Chunks up to `counted_to`. Counting runs far ahead of copying.
+    pub total: u64,
+    pub counted_to: Option<ChunkRef>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// The number of moves that were started.
+    pub generation: u32,
+    pub phase: Phase,
+    /// Unused in [`Phase::Disks`].
+    pub folder: BucketFolder,
+    pub progress: CopyProgress,
+}
+
+/// Replaces the placement, unless it has changed since the leader read it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangePlacement {
+    pub from: Placement,
+    pub to: Placement,
 }

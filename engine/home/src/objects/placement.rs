@@ -11,42 +11,11 @@
 //! source is emptied only after the last one. A chunk that was stored before the start is refused
 //! after it, by its generation, so none appears behind the cursor.
 
-use super::ChunkRef;
+use super::{BucketFolder, ChangePlacement, ChunkRef, CopyProgress, Placement};
 use crate::command::Reply;
 use crate::rows::{KvResult, table};
 use quorate_core::types::kv::{Kv, KvRead};
 pub use quorate_protocol::api::operator::PlacementPhase as Phase;
-use serde::{Deserialize, Serialize};
-
-/// A shard's folder in a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketFolder {
-    pub url: String,
-    /// Random and never reused, so that late deletions and other homes cannot touch the folder.
-    pub id: [u8; 16],
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyProgress {
-    /// All chunks up to this one are at the target.
-    pub cursor: Option<ChunkRef>,
-    pub copied: u64,
-    /// Chunks without an intact copy, which the operator chose to skip.
-    pub lost: u64,
-    /// Chunks up to `counted_to`. Counting runs far ahead of copying.
-    pub total: u64,
-    pub counted_to: Option<ChunkRef>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placement {
-    /// The number of moves that were started.
-    pub generation: u32,
-    pub phase: Phase,
-    /// Unused in [`Phase::Disks`].
-    pub folder: BucketFolder,
-    pub progress: CopyProgress,
-}
 
 /// Where a chunk must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,13 +78,6 @@ impl Placement {
             Phase::Emptying | Phase::Disks => Phase::Disks,
         };
     }
-}
-
-/// Replaces the placement, unless it has changed since the leader read it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangePlacement {
-    pub from: Placement,
-    pub to: Placement,
 }
 
 impl ChangePlacement {

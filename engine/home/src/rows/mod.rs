@@ -2,23 +2,26 @@
 //!
 //! [`table`] declares every table. Timestamps are in entry time (see [`crate::apply`]).
 
+pub mod records;
 pub mod rules;
 pub mod table;
 
-use crate::limits::SMALL_RECORD_BYTES_MAX;
-use quorate_authz::membership::{ChatSummary, ClosureTables};
+use quorate_authz::membership::ChatSummary;
 use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
-use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::table::Key;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId, MessageId,
-    PolicyId, Revision, SessionId, WallMs,
+    AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
+    MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
 };
-use quorate_protocol::peer::StoreOutcome;
+use quorate_log::publish::PathHashes;
+use quorate_protocol::peer::{Receipt, StoreOutcome};
 use quorate_protocol::reshare::Generation;
+use quorate_protocol::takeover::ClusterToken;
 use serde::{Deserialize, Serialize};
 
 pub type KvResult<T> = Result<T, KvError>;
@@ -39,12 +42,6 @@ macro_rules! encoded_key_part {
     };
 }
 pub(crate) use encoded_key_part;
-
-pub const CLOSURES: ClosureTables = ClosureTables {
-    members: table::MEMBER,
-    closed: table::CLOSED_ACCOUNT,
-    successions: table::SUCCESSION,
-};
 
 /// The shard's clock, policy and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,33 +223,6 @@ impl From<&RecordRow> for RecordHeader {
     }
 }
 
-/// Writes a record, and keeps [`table::LARGE_RECORD`] in step with it.
-pub(crate) fn put_record(
-    kv: &mut dyn Kv,
-    (chat, id): (&ChatId, MessageId),
-    row: &RecordRow,
-    is_new: bool,
-) -> KvResult<()> {
-    if row.sealed.len() > SMALL_RECORD_BYTES_MAX {
-        table::LARGE_RECORD.put(kv, (chat, id), &RecordHeader::from(row))?;
-    } else if !is_new {
-        table::LARGE_RECORD.delete(kv, (chat, id))?;
-    }
-    table::RECORD.put(kv, (chat, id), row)
-}
-
-/// Reads a record's header, even if its chat was cleared.
-pub(crate) fn record_header(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    id: MessageId,
-) -> KvResult<Option<RecordHeader>> {
-    match table::LARGE_RECORD.get(kv, (chat, id))? {
-        None => Ok(table::RECORD.get(kv, (chat, id))?.as_ref().map(RecordHeader::from)),
-        large => Ok(large),
-    }
-}
-
 /// Record 0 is the chat's profile.
 pub fn record_kind(id: MessageId) -> RecordKind {
     if id == 0 { RecordKind::Profile } else { RecordKind::Message }
@@ -412,4 +382,77 @@ pub struct KeyList(pub Vec<serde_bytes::ByteBuf>);
 /// Reports a row that another row refers to, but that does not exist.
 pub(crate) fn missing(what: &str, chat: &ChatId) -> KvError {
     KvError(format!("the {what} of chat {chat} is missing"))
+}
+
+/// The progress of the restore that made this shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRow {
+    pub backup_ms: WallMs,
+    /// The number of loaded parts.
+    pub parts: u64,
+}
+
+/// A cluster's part in takeovers. Only the row in shard 0 counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incarnation {
+    /// Set before the first claim, and never changed.
+    pub token: Option<ClusterToken>,
+    /// The highest number that it has tried to claim.
+    pub claimed: u64,
+    /// The highest number that it has won, or 0.
+    pub won: u64,
+}
+
+/// An edit, in the order of the shard's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditRow {
+    /// The message; 0 is the profile.
+    pub message: MessageId,
+    pub revision: Revision,
+}
+
+/// Messages and objects that were deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    /// First and last id of each range.
+    pub messages: Vec<(MessageId, MessageId)>,
+    pub objects: Vec<BlobId>,
+    /// Set if they left only this account's view.
+    pub only_for: Option<AccountId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ChatEvent {
+    Written(MessageId),
+    Edited(EditRow),
+    Deleted(Removal),
+    /// The reader missed edits that are no longer kept.
+    Missed,
+    /// The members or the ways to join changed.
+    Members(u64),
+    /// The deletion, its signer, and when it is due.
+    DeletionPending(StatementHash, AccountId, WallMs),
+    /// The deletion, and who cancelled it.
+    DeletionCancelled(StatementHash, AccountId),
+}
+
+/// When a receipt was journalled, its custodian, and its entry in that custodian's log.
+pub type ReceiptKey = (WallMs, CustodianId, u64);
+
+/// Encodes a receipt's key for a command or a cursor.
+pub(crate) fn place(key: &ReceiptKey) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key.encode(&mut bytes);
+    bytes
+}
+
+/// Receipts with their inclusion proof.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProofRow {
+    /// The checkpoint.
+    pub note: String,
+    pub size: u64,
+    /// Hashes that prove the receipts' entries against the checkpoint's root.
+    pub hashes: PathHashes,
+    pub receipts: Vec<Receipt>,
 }

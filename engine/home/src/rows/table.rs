@@ -5,31 +5,24 @@
 
 use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
-    ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeyList, KeySplitRow, Meta, OutboxRow,
-    PolicyRow, PrecedenceRow, RecordHeader, RecordRow, ServiceRow,
+    ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyRow, Incarnation, KeyList, KeySplitRow,
+    Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, ReceiptKey, RecordHeader, RecordRow,
+    RestoreRow, ServiceRow,
 };
-use crate::backup::RestoreRow;
-use crate::backup::incarnation::Incarnation;
 use crate::command::RetiredKeyId;
-use crate::deletion::admin_list::RemovedRow;
-use crate::deletion::pending::PendingRow;
 use crate::deletion::rows::{
-    DeletionRow, EndingKeys, EraseQueue, ListPartRow, RekeyRow, RetiredRow,
+    Deadline, DeletionRow, EndingKeys, EraseQueue, ListPartRow, PendingRow, RekeyRow, RemovedRow,
+    RetiredRow, Timer,
 };
-use crate::deletion::timers::{Deadline, Timer};
-use crate::events::ChatEvent;
 use crate::limits::METADATA_MS_MAX;
-use crate::moves::state::{KeyClass, MoveRow, OldSharesRow};
-use crate::objects::placement::Placement;
-use crate::objects::{ObjectRef, ObjectRow, UploadRow};
-use crate::proofs::{ProofRow, ReceiptKey};
+use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
+use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{IssuedInvite, Member, MembershipDelta, Succession};
+use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::migration::{self, Progress};
-use quorate_core::types::table::{Nothing, Raw, RawArray, Table};
+use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
     PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
@@ -40,6 +33,9 @@ use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{DisclosureSeen, Receipt, SealSession};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
+
+pub const CLOSURES: ClosureTables =
+    ClosureTables { members: MEMBER, closed: CLOSED_ACCOUNT, successions: SUCCESSION };
 
 /// How long a custodian may be down and still get the statements that no backup has.
 const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -72,7 +68,7 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// The feature level, and the cursor of a migration.
-    pub MIGRATION: Table<(), Progress> = migration::PROGRESS, {
+    pub MIGRATION: Table<(), Progress> = PROGRESS, {
         owner: Owner::shard("its cursor names a key only until the next step"),
         backup: Backup::omitted(),
         expiry: Expiry::never(),

@@ -5,7 +5,8 @@ use crate::command::*;
 use crate::rows::LeafState;
 use crate::{EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, HomeMachine, IDEMPOTENCY_MS_MAX, read};
 use quorate_core::policy::Margins;
-use quorate_core::types::kv::{Machine, MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{DeviceId, KeyId, RequestId};
 use quorate_protocol::peer::{KeyRef, Receipt, StoreOutcome};
 

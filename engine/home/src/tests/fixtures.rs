@@ -14,7 +14,8 @@ use quorate_core::crypto::seal::{Receiver, RecipientKey, ShareBinding, deal_info
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing;
-use quorate_core::types::kv::{MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::Position;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyEpoch, KeyId, Nonce, PublicKey,
     Secret, SessionId, Share, Structure, WallMs,

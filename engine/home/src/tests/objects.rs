@@ -2,16 +2,17 @@
 
 use super::fixtures::*;
 use crate::command::{Command, ConflictReason, Reply};
-use crate::objects::placement::{ChangePlacement, Placement};
 use crate::objects::{
-    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectRef,
-    UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
+    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChangePlacement, ChunksStored,
+    CompleteUpload, ObjectRef, Placement, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX,
+    UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
 };
 use crate::rows::table;
 use crate::{EPOCH_RECORDS_MAX, apply, read};
 use proptest::prelude::*;
 use quorate_core::crypto::blob::{Layout, WRAPPED_KEY_LEN};
-use quorate_core::types::kv::{MemKv, Position};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::machine::Position;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId};
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;

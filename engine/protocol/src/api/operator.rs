@@ -4,6 +4,7 @@
 
 use super::Status;
 use crate::peer::FreezeScope;
+use crate::program::ProgramStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -72,21 +73,6 @@ pub enum WorkerState {
     Idle,
     Busy,
     Failing,
-}
-
-/// The program that a node reported at its start. This is not verified.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ProgramStatus {
-    pub node: u64,
-    pub version: String,
-    /// SHA-256 of the program, hex.
-    pub binary: String,
-    /// SHA-256 of the configuration file, hex.
-    pub config: String,
-    /// The log entry that records the start.
-    pub entry: u64,
-    /// When it was recorded, Unix milliseconds.
-    pub since_ms: u64,
 }
 
 /// A custodian's log.

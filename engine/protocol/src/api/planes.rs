@@ -5,15 +5,8 @@
 //! its plane, which requires a handler for each operation in the list.
 
 use super::*;
-use crate::operation::Operation;
+use crate::operation::{Operation, Served};
 use crate::{backup, releases};
-
-/// An operation that is listed for exactly one plane.
-#[diagnostic::on_unimplemented(
-    message = "no plane serves the operation `{Self}`",
-    note = "add it to the list of its plane in engine/protocol/src/api/planes.rs"
-)]
-pub trait Served {}
 
 /// Routes, or an OpenAPI document, to which the operation `O` can be added.
 pub trait Register<O: Operation> {

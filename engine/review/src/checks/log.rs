@@ -7,7 +7,7 @@ use crate::input::{
     self, AuditInfo, AuditRequest, LogFiles, Party, entry_tiles, load_hashes, log_file,
 };
 use crate::replay::{Replay, tally::Tally};
-use quorate_authz::orders::Order;
+use quorate_authz::officers::Order;
 use quorate_core::types::{AuditorId, CustodianId, OfficerId, OrderId, WallMs};
 use quorate_log::publish::{
     BundleFields, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog, VerifierKey,

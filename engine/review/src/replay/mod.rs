@@ -19,8 +19,8 @@ use orders::{DateMatch, OrderState, StoredKey, dates};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::grant::GRANT_LIFE_S_MAX;
-use quorate_authz::officers::HOLD_MS;
-use quorate_authz::orders::{EPOCH_RUN_MS_MAX, Order};
+use quorate_authz::officers::{HOLD_MS, Order};
+use quorate_authz::orders::EPOCH_RUN_MS_MAX;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
     AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId,

@@ -5,9 +5,8 @@
 //! does not enforce a larger quorum or notice that an approving officer has left.
 
 use super::disclosed_fields::DisclosedFields;
-use quorate_authz::orders::{
-    APPROVALS_MIN, COOL_OFF_MS_MIN, Order, OrderScope, StoredEpoch, in_scope,
-};
+use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
+use quorate_authz::orders::{APPROVALS_MIN, StoredEpoch, in_scope};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, WallMs};
 use quorate_log::{Entry, LoggedName};
 use serde::{Deserialize, Serialize};

@@ -4,10 +4,10 @@ use super::super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::{
-    self, Action, Bootstrap, Decision, DocumentHash, OfficerKey, Proposal, Statement, ThawScope,
-    Verdict,
+    self, Action, Bootstrap, Decision, DocumentHash, OfficerKey, Order, OrderScope, Proposal,
+    Statement, ThawScope, Verdict,
 };
-use quorate_authz::orders::{Order, OrderScope, order_id};
+use quorate_authz::orders::order_id;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;

@@ -3,6 +3,7 @@
 //! Budgets and expiries use the entry time, which never decreases. A leader that is an hour ahead
 //! would age everything irreversibly.
 
+use super::clock_state::{CLOCK_OFF_MS_MAX, ClockState};
 use crate::consensus::internal::to_node;
 use crate::consensus::submit::Replica;
 use crate::metrics::CLOCK_OFF;
@@ -13,8 +14,6 @@ use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A leader that is further from its peers' median proposes nothing but freezes.
-pub const CLOCK_OFF_MS_MAX: u64 = 5_000;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Once a majority's clocks are this close, further nodes get only [`LATE_WAIT`] to answer.
 const AGREED_MS_MAX: u64 = 250;
@@ -22,24 +21,6 @@ const LATE_WAIT: Duration = Duration::from_millis(50);
 /// The minimum interval between leadership transfers while only one peer answers.
 /// Two nodes that disagree cannot tell which clock is wrong.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(30);
-
-/// The result of a clock comparison.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClockState {
-    /// The distance from the median of the peers' clocks.
-    pub off_ms: u64,
-    /// How many peers answered.
-    pub peers: usize,
-    /// A single-node cluster cannot check its clock.
-    pub alone: bool,
-}
-
-impl ClockState {
-    /// Returns whether the clock is too far off to use.
-    pub fn out(&self) -> bool {
-        self.off_ms > CLOCK_OFF_MS_MAX
-    }
-}
 
 impl Replica {
     /// Returns the comparison made in `term`. An older one must not admit even a first command.

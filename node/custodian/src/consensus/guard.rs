@@ -2,10 +2,11 @@
 //!
 //! [`KnownPeers`] decides. This module gives it the facts, and stores it in the file `keys.peers`.
 
+use super::GROUP;
 use crate::consensus::submit::Replica;
-use crate::custodian::open::{GROUP, OpenProblem};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::vault::{VaultProblem, load_transfer_key};
+use crate::open_problem::OpenProblem;
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::node_key::NodeKey;

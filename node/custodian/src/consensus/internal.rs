@@ -5,7 +5,7 @@
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{PEER_WAIT_MAX, Peers, unexpected};
 use crate::options::TaskResult;
-use crate::unlock::transfer::{Proofs, SealedKeys};
+use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{NodeId, Secret, WallMs, codec};
 use quorate_custody::{
     AttestKey, Command, Effect, KeyAccess, KeyEvent, KeyEventKind, KeyKind, NodeStarted,
@@ -127,4 +127,24 @@ impl Proposer {
             other => Err(unexpected(other).into()),
         }
     }
+}
+
+pub(crate) type Version = (KeyKind, u32);
+
+/// A node's answer to a challenge. Each proof also covers the transfer key.
+#[derive(Serialize, Deserialize)]
+pub struct Proofs {
+    pub(crate) transfer_key: RecipientPublic,
+    pub(crate) node_key: [u8; 32],
+    pub(crate) proofs: Vec<(Version, [u8; 32])>,
+}
+
+/// Key versions and the sender's key slots, encrypted for one node.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SealedKeys {
+    pub(crate) shared: Option<Version>,
+    #[serde(with = "serde_bytes")]
+    pub(crate) encapsulated: Vec<u8>,
+    #[serde(with = "serde_bytes")]
+    pub(crate) sealed: Vec<u8>,
 }

@@ -2,13 +2,15 @@
 
 pub(crate) mod batch;
 pub(crate) mod clock;
+pub(crate) mod clock_state;
 pub(crate) mod guard;
 pub(crate) mod internal;
 pub(crate) mod submit;
 
 use futures::future::BoxFuture;
 use quorate_core::types::NodeId;
-use quorate_core::types::kv::{KvError, KvRead, Position};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::machine::Position;
 use quorate_custody::{Effect, RequestError};
 use quorate_net::peer::{PeerClient, PeerTarget, services};
 use quorate_net::workers::ChangeSignals;
@@ -16,6 +18,9 @@ use quorate_raft::cluster::WeakCluster;
 use quorate_raft::group::{Group, ProposeError, ReadError};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// A custodian's only raft group.
+pub const GROUP: quorate_raft::GroupId = 0;
 
 /// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

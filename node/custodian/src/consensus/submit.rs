@@ -1,7 +1,7 @@
 //! Reading the replicated state and proposing commands.
 
+use super::clock_state::ClockState;
 use crate::consensus::batch::Batcher;
-use crate::consensus::clock::ClockState;
 use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
 use crate::metrics::Metrics;
 use parking_lot::RwLock;

@@ -5,7 +5,7 @@ pub(crate) mod officers;
 pub(crate) mod open;
 pub(crate) mod operator;
 pub(crate) mod start;
-mod webhook;
+pub(crate) mod webhook;
 
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;

@@ -7,10 +7,10 @@ use crate::trust::messages::to_peer;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, ErasureScope, Floor, ProposalId, ProposalOutcome, ProposalState, Roster, Statement,
-    Subject,
+    Action, COOL_OFF_MS_MIN, ErasureScope, Floor, ProposalId, ProposalOutcome, ProposalState,
+    Roster, Statement, Subject,
 };
-use quorate_authz::orders::{COOL_OFF_MS_MIN, OrderState, OrderStatus};
+use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use quorate_custody::{

@@ -1,11 +1,12 @@
 //! Starts a custodian from a node's configuration.
 
 use crate::consensus::guard::PeerGuard;
-use crate::consensus::{ClusterPeers, GroupConsensus};
+use crate::consensus::{ClusterPeers, GROUP, GroupConsensus};
 use crate::custodian::Custodian;
 use crate::custodian::start::Dependencies;
-use crate::custodian::webhook::{self, Webhook, WebhookProblem};
+use crate::custodian::webhook::{self, Webhook};
 use crate::key_versions::vault::{Vault, VaultProblem};
+use crate::open_problem::OpenProblem;
 use crate::options::{CustodianOptions, SigningKeys};
 use crate::statements::exchange::EXCHANGE_EVERY;
 use crate::trust::{PeerCustodian, TrustDirectory, TrustedHome};
@@ -29,51 +30,14 @@ use quorate_net::pki::files::{self, FileError};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A custodian's only raft group.
-pub const GROUP: quorate_raft::GroupId = 0;
 
 // Limits for requests in flight on one connection.
 const HOME_IN_FLIGHT_MAX: usize = 1_024;
 const INTERNAL_IN_FLIGHT_MAX: usize = 64;
 const EXCHANGE_IN_FLIGHT_MAX: usize = 16;
-
-#[derive(Debug, thiserror::Error)]
-pub enum OpenProblem {
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error(transparent)]
-    Vault(#[from] VaultProblem),
-    #[error("descriptor of {0}: not a custodian's; this node's role must be `custodian`")]
-    NotCustodian(String),
-    #[error("{0}: missing; name the key file that `custodian init` made")]
-    NoKey(&'static str),
-    #[error(
-        "{path}: not the {which} key in this custodian's descriptor; use the file `custodian init` made with it"
-    )]
-    OtherKey { which: &'static str, path: PathBuf },
-    #[error(
-        "cannot unlock this node with {path}: {cause}; each node has its own key file, so restore the one that belongs to this data directory"
-    )]
-    WrongKeyFile { path: PathBuf, cause: String },
-    #[error(transparent)]
-    Webhook(#[from] WebhookProblem),
-    #[error("raft group {GROUP} does not run on this node")]
-    NoGroup,
-}
-
-impl OpenProblem {
-    /// Whether the file of keys is damaged, or cannot be read or written.
-    pub fn is_disk_error(&self) -> bool {
-        matches!(
-            self,
-            Self::Vault(VaultProblem::Damaged { .. } | VaultProblem::File(FileError::Io { .. }))
-        )
-    }
-}
 
 /// Builds the state machine of the custodian that `own` describes.
 pub fn machine(own: &Descriptor) -> Result<Custody, OpenProblem> {

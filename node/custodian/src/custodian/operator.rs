@@ -5,7 +5,8 @@ use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use crate::problem::OperatorProblem;
 use quorate_authz::RELEASE_AUTHORITY;
-use quorate_core::types::kv::{KvError, Position};
+use quorate_core::types::kv::KvError;
+use quorate_core::types::machine::Position;
 use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
     AuditedRow, Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, PrunedRow,

@@ -2,37 +2,21 @@
 //!
 //! RewrapProgress is not stored. Each share names its version, so a new leader simply scans again.
 
+use super::rotation::RewrapProgress;
 use crate::consensus::unexpected;
 use crate::key_versions::rotation::Rotation;
 use crate::key_versions::vault::seeded;
 use crate::metrics::REWRAPPED;
 use crate::options::TaskResult;
 use parking_lot::MutexGuard;
-use quorate_core::types::KeyId;
 use quorate_custody::{Command, Effect, Overview, Rewrap, rewrap_shares, under_other_versions};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Shares scanned per tick.
 const ROWS_MAX: usize = 2_048;
 /// The pause after a pass that found damaged shares.
 const REST: Duration = Duration::from_secs(600);
-
-/// One leader's progress with one rotation.
-#[derive(Default)]
-pub(crate) struct RewrapProgress {
-    /// The term and the target version.
-    pub of: (u64, Option<u32>),
-    /// The last share scanned in this pass.
-    pub at: Option<KeyId>,
-    pub damaged: usize,
-    /// Damaged shares in the last complete pass.
-    pub damaged_last: usize,
-    pub rest_until: Option<Instant>,
-    /// When each old version was first seen without shares.
-    pub empty_since: BTreeMap<u32, Instant>,
-}
 
 impl Rotation {
     fn rewrapping(&self, overview: &Overview) -> MutexGuard<'_, RewrapProgress> {

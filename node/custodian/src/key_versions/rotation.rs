@@ -4,7 +4,6 @@ use crate::consensus::internal::{Report, to_node};
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{Lead, PEER_WAIT_MAX};
 use crate::key_versions::loaded::LoadedKeys;
-use crate::key_versions::rewrap::RewrapProgress;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault;
 use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
@@ -12,7 +11,7 @@ use crate::problem::OperatorProblem;
 use crate::requests::cache::Cache;
 use crate::unlock::transfer::Transfers;
 use parking_lot::Mutex;
-use quorate_core::types::NodeId;
+use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
     AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
     VersionRow, VersionState,
@@ -20,7 +19,7 @@ use quorate_custody::{
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long an expired sealing key is kept for requests in flight.
 const SEALING_GRACE_MS: u64 = 60_000;
@@ -313,4 +312,19 @@ impl Rotation {
         let row = row.map_err(|e| e.to_string())?;
         Ok(row.map(|(v, row)| (v, self.replica.now().saturating_sub(row.since_ms))))
     }
+}
+
+/// One leader's progress with one rotation.
+#[derive(Default)]
+pub(crate) struct RewrapProgress {
+    /// The term and the target version.
+    pub of: (u64, Option<u32>),
+    /// The last share scanned in this pass.
+    pub at: Option<KeyId>,
+    pub damaged: usize,
+    /// Damaged shares in the last complete pass.
+    pub damaged_last: usize,
+    pub rest_until: Option<Instant>,
+    /// When each old version was first seen without shares.
+    pub empty_since: BTreeMap<u32, Instant>,
 }

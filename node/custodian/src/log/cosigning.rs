@@ -9,10 +9,10 @@
 //! cosignatures, and rounds are faster while one does. Checkpoints are served in every state, so
 //! two custodians never wait for each other.
 
+use super::waiters::CosignatureWaiters;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy};
 use crate::log::publish::{Publisher, SignedCheckpoint};
-use crate::log::waiting::CosignatureWaiters;
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
 use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
 use crate::trust::PeerCustodian;

@@ -4,5 +4,6 @@ pub(crate) mod audits;
 pub(crate) mod cosigning;
 pub(crate) mod publish;
 pub(crate) mod started;
+pub(crate) mod waiters;
 pub(crate) mod waiting;
 pub(crate) mod witness;

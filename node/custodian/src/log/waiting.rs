@@ -7,48 +7,12 @@ use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_custody::{WaitsFor, Witnesses};
-use quorate_net::workers::Signal;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Longest wait for cosignatures. It is below the five seconds that homes wait for an answer.
 pub const COSIGNED_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// Connects the requests that wait for cosignatures with the worker that collects them.
-#[derive(Default)]
-pub(crate) struct CosignatureWaiters {
-    pub waiting: AtomicUsize,
-    pub asked: Signal,
-    pub rounds: watch::Sender<u64>,
-}
-
-/// Counts one waiting request until it is dropped.
-struct WaitGuard<'a>(&'a CosignatureWaiters);
-
-impl Drop for WaitGuard<'_> {
-    fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
-impl CosignatureWaiters {
-    fn ask(&self) -> WaitGuard<'_> {
-        self.waiting.fetch_add(1, Ordering::AcqRel);
-        self.asked.raise();
-        WaitGuard(self)
-    }
-    /// Returns whether any request is waiting.
-    pub(crate) fn any(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) > 0
-    }
-    /// Wakes the waiting requests after cosignatures were stored.
-    pub(crate) fn wake(&self) {
-        self.rounds.send_modify(|n| *n += 1);
-    }
-}
 
 /// An approved permission that waits for cosignatures.
 #[derive(Clone, Debug, PartialEq, Eq)]

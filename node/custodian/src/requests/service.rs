@@ -20,7 +20,7 @@ use crate::trust::approved::Trust;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::deletion::Mandate;
-use quorate_authz::orders::COOL_OFF_MS_MIN;
+use quorate_authz::officers::COOL_OFF_MS_MIN;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -34,11 +34,11 @@ use quorate_log::Log;
 use quorate_net::config::ClusterRole;
 use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{
     AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest,
-    DisclosureRequest, DisclosureSeen, FEED_HOLD_MS, Feed, OrderAccountsReply, PROTOCOL_VERSION,
-    ReleaseReply, ReleaseRequest, SealSession, SealingKeyStatement, ShareResult, StoreOutcome,
-    StoreRequest,
+    DisclosureRequest, DisclosureSeen, FEED_HOLD_MS, Feed, OrderAccountsReply, ReleaseReply,
+    ReleaseRequest, SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
 };
 use quorate_protocol::request::Replied;
 use quorate_protocol::takeover::Takeovers;

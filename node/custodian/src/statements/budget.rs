@@ -4,18 +4,14 @@
 //! next round. So do those of a peer that does not answer. Budgets are kept by peer and cause, so
 //! that one peer's reports cannot use up the time for another's.
 
-use super::exchange::PAYLOADS_BYTES_MAX;
-use crate::statements::exchange::Exchange;
-use crate::trust::PeerCustodian;
-use crate::trust::messages::to_peer;
+use super::PAYLOADS_BYTES_MAX;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{CustodianId, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-const BUDGET: Duration = Duration::from_secs(2);
 /// How long the pages of an interrupted comparison are used after the last one arrived.
 const SAVED_FOR: Duration = Duration::from_secs(60);
 
@@ -100,7 +96,7 @@ impl PeerBudgets {
         self.turn.skipped.contains(peer)
     }
 
-    fn spent_on(&mut self, peer: &CustodianId, chain: ChainId) -> &mut Duration {
+    pub(super) fn spent_on(&mut self, peer: &CustodianId, chain: ChainId) -> &mut Duration {
         let key = |reporter: &CustodianId| (peer.clone(), Cause::Report(reporter.clone()));
         let reporters = &self.turn.reporters;
         let least_spent = || reporters.iter().map(key).min_by_key(|key| self.spent.get(key));
@@ -111,7 +107,12 @@ impl PeerBudgets {
         self.spent.entry(key.unwrap_or_else(recheck)).or_default()
     }
 
-    fn save(&mut self, peer: &CustodianId, (chain, from): (ChainId, u64), page: &[Envelope]) {
+    pub(super) fn save(
+        &mut self,
+        peer: &CustodianId,
+        (chain, from): (ChainId, u64),
+        page: &[Envelope],
+    ) {
         let (bytes, at) = (codec::encode(0, &page).len(), Instant::now());
         *self.turn.bytes.entry(peer.clone()).or_default() += bytes;
         let empty =
@@ -121,49 +122,5 @@ impl PeerBudgets {
             saved.pages.insert(from, page.to_vec());
             (saved.bytes, saved.at) = (saved.bytes + bytes, at);
         }
-    }
-}
-
-impl Exchange {
-    /// Fetches a page of statements within the peer's budget. It is empty if there is no answer.
-    ///
-    /// The pages of an interrupted comparison are saved, so that a long chain ends some time.
-    pub(super) async fn fetch_page(
-        &self,
-        peer: &PeerCustodian,
-        chain: ChainId,
-        from: u64,
-    ) -> Vec<Envelope> {
-        let (id, began) = (&peer.id, Instant::now());
-        let left = {
-            let mut budgets = self.budgets.lock();
-            let saved = budgets.saved.get(id).filter(|saved| saved.chain == chain);
-            if let Some(page) = saved.and_then(|saved| saved.pages.get(&from)) {
-                return page.clone();
-            }
-            BUDGET.saturating_sub(*budgets.spent_on(id, chain))
-        };
-        let mut leader = self.at.lock().get(id).and_then(|(_, leader)| *leader);
-        let request = to_peer::Statements { chain, from };
-        let reply = match left.is_zero() {
-            true => None,
-            false => timeout(left, self.trust.ask_leader(peer, &mut leader, request))
-                .await
-                .ok()
-                .flatten(),
-        };
-        self.at.lock().entry(id.clone()).or_default().1 = leader;
-        let mut budgets = self.budgets.lock();
-        *budgets.spent_on(id, chain) += began.elapsed();
-        budgets.turn.waited += began.elapsed();
-        match reply {
-            Some(page) if !page.is_empty() => {
-                budgets.save(id, (chain, from), &page);
-                return page;
-            }
-            Some(_) => {}
-            None => _ = budgets.turn.skipped.insert(id.clone()),
-        }
-        Vec::new()
     }
 }

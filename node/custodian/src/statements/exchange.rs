@@ -7,6 +7,7 @@
 //! A peer may lie. So the leader stops a chat's releases only while it lacks a statement that a
 //! blocking set of peers has. A peer may also be slow, so `budget.rs` limits the time for each.
 
+use super::PAYLOADS_BYTES_MAX;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::metrics::{BEHIND, FORKED};
 use crate::statements::budget::PeerBudgets;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 pub const EXCHANGE_EVERY: Duration = Duration::from_secs(2);
 /// The delay of a round that a request waits for.
@@ -46,8 +48,6 @@ pub(crate) const TIPS_MAX: usize = 256;
 const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
 const STATEMENTS_MAX: usize = 2 * ACCOUNT_STATEMENTS_MAX;
-/// Bytes of their payloads.
-pub(super) const PAYLOADS_BYTES_MAX: usize = 64 << 20;
 /// The retry delay for a statement that a peer accepted and this custodian refused.
 const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
 const DISPUTED_MAX: usize = 4_096;
@@ -554,4 +554,50 @@ pub(super) fn linked(
         out.push(statement);
     }
     Ok(out)
+}
+
+const BUDGET: Duration = Duration::from_secs(2);
+
+impl Exchange {
+    /// Fetches a page of statements within the peer's budget. It is empty if there is no answer.
+    ///
+    /// The pages of an interrupted comparison are saved, so that a long chain ends some time.
+    pub(super) async fn fetch_page(
+        &self,
+        peer: &PeerCustodian,
+        chain: ChainId,
+        from: u64,
+    ) -> Vec<Envelope> {
+        let (id, began) = (&peer.id, Instant::now());
+        let left = {
+            let mut budgets = self.budgets.lock();
+            let saved = budgets.saved.get(id).filter(|saved| saved.chain == chain);
+            if let Some(page) = saved.and_then(|saved| saved.pages.get(&from)) {
+                return page.clone();
+            }
+            BUDGET.saturating_sub(*budgets.spent_on(id, chain))
+        };
+        let mut leader = self.at.lock().get(id).and_then(|(_, leader)| *leader);
+        let request = to_peer::Statements { chain, from };
+        let reply = match left.is_zero() {
+            true => None,
+            false => timeout(left, self.trust.ask_leader(peer, &mut leader, request))
+                .await
+                .ok()
+                .flatten(),
+        };
+        self.at.lock().entry(id.clone()).or_default().1 = leader;
+        let mut budgets = self.budgets.lock();
+        *budgets.spent_on(id, chain) += began.elapsed();
+        budgets.turn.waited += began.elapsed();
+        match reply {
+            Some(page) if !page.is_empty() => {
+                budgets.save(id, (chain, from), &page);
+                return page;
+            }
+            Some(_) => {}
+            None => _ = budgets.turn.skipped.insert(id.clone()),
+        }
+        Vec::new()
+    }
 }

@@ -4,6 +4,7 @@ use super::*;
 use quorate_core::types::codec;
 use quorate_custody::DEPARTED_MS;
 use quorate_net::peer::Answer;
+use quorate_protocol::PROTOCOL_VERSION;
 use std::time::Instant;
 
 /// A release that is committed, sealed, and not handed to a socket yet.

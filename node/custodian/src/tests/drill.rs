@@ -2,6 +2,7 @@
 
 use super::*;
 use quorate_log::{Entry, RESTORE_DRILL};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::erasure::{EraseCause, EraseRequest};
 use quorate_protocol::takeover::{ClusterToken, Takeover};
 

@@ -3,10 +3,10 @@
 use super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, Decision, DocumentHash, Officer, OfficerKey, Proposal, Statement, Subject,
-    ThawScope, Verdict,
+    Action, Bootstrap, Decision, DocumentHash, Officer, OfficerKey, Order, OrderScope, Proposal,
+    Statement, Subject, ThawScope, Verdict,
 };
-use quorate_authz::orders::{Order, OrderScope, OrderStatus, order_id};
+use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_core::crypto::labels;
 use quorate_custody::Command;
 

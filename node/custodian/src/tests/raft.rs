@@ -13,6 +13,7 @@ use quorate_net::pki::Entity;
 use quorate_net::pki::approvals;
 use quorate_net::pki::testkit::{certs, entity, trust};
 use quorate_net::workers::Workers;
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_raft::cluster::{Cluster, ClusterOptions};
 use quorate_raft::storage::{Storage, StorageOptions};
 use quorate_raft::store::StoreKind;

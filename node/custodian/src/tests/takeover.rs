@@ -3,6 +3,7 @@
 use super::chains::{Site, World, custodian_id};
 use super::*;
 use crate::consensus::submit::Proposer;
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::takeover::{ClusterToken, SignedTakeover, Takeover};
 
 pub(super) fn identity_key() -> SigningKey {

@@ -8,10 +8,10 @@
 //! The keys are sealed to the transfer key that the proof covered. So an attacker who steals a
 //! running node's disk and replaces it within that window gets them; the threat model lists this.
 
-use crate::consensus::internal::{Report, to_node};
+use crate::consensus::internal::{Report, SealedKeys, to_node};
 use crate::key_versions::ring::fingerprint_of;
 use crate::options::TaskResult;
-use crate::unlock::transfer::{Recipient, SealedKeys, SentKeys, Transfers};
+use crate::unlock::transfer::{Recipient, SentKeys, Transfers};
 use quorate_core::types::NodeId;
 use quorate_custody::is_key_in_use;
 use std::collections::BTreeMap;
@@ -20,24 +20,6 @@ use std::time::{Duration, Instant};
 const PROVE_EVERY: Duration = Duration::from_secs(20);
 const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
 const ASK_EVERY: Duration = Duration::from_secs(2);
-
-#[derive(Default)]
-pub(crate) struct Restart {
-    /// When each peer last proved that it has a key, and the hash of its transfer key then.
-    pub proved: BTreeMap<NodeId, (Instant, [u8; 32])>,
-    pub challenged: Option<Instant>,
-    pub asked: Option<Instant>,
-    /// When this node stops asking for its keys.
-    pub asks_until: Option<Instant>,
-    /// Set if the node started locked; cleared by a handover or an operator's lock.
-    pub may_ask: bool,
-}
-
-impl Restart {
-    pub(crate) fn new(is_locked: bool) -> Self {
-        Self { may_ask: is_locked, ..Self::default() }
-    }
-}
 
 impl Transfers {
     /// Logs a handover, if this node saw a proof for the same transfer key within the window.

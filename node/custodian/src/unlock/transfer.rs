@@ -5,13 +5,12 @@
 //! nodes have. A node without one needs the officers' approval or a [handover](super::handover),
 //! and compares what it gets with the fingerprints in the log.
 
-use crate::consensus::internal::{KeyBytes, to_node};
+use crate::consensus::internal::{KeyBytes, Proofs, SealedKeys, Version, to_node};
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault::{draw, seeded};
 use crate::options::{CustodianOptions, TaskResult};
-use crate::unlock::handover::Restart;
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::keyslot::{key_held, transfer_info};
@@ -19,8 +18,9 @@ use quorate_core::crypto::node_key::{NodeKey, NodePublic};
 use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, Secret, codec};
 use quorate_custody::unlock::{SlotPublic, propose_command};
-use quorate_custody::{AttestKey, KeyAccess, KeyKind, accepts_unproven_key, is_key_in_use};
+use quorate_custody::{AttestKey, KeyAccess, accepts_unproven_key, is_key_in_use};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
@@ -34,16 +34,6 @@ const APPLY_POLL: Duration = Duration::from_millis(20);
 /// Limit for the key versions that a node proves at once.
 const PROOFS_MAX: usize = 16;
 
-type Version = (KeyKind, u32);
-
-/// A node's answer to a challenge. Each proof also covers the transfer key.
-#[derive(Serialize, Deserialize)]
-pub struct Proofs {
-    transfer_key: RecipientPublic,
-    node_key: [u8; 32],
-    proofs: Vec<(Version, [u8; 32])>,
-}
-
 /// A node that has answered a challenge.
 pub(crate) struct Recipient {
     pub node: NodeId,
@@ -52,16 +42,6 @@ pub(crate) struct Recipient {
     pub fingerprint: KeyHash,
     /// A key version in use that it has proved.
     pub shared: Option<Version>,
-}
-
-/// Key versions and the sender's key slots, encrypted for one node.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct SealedKeys {
-    shared: Option<Version>,
-    #[serde(with = "serde_bytes")]
-    encapsulated: Vec<u8>,
-    #[serde(with = "serde_bytes")]
-    sealed: Vec<u8>,
 }
 
 /// The content of [`SealedKeys`].
@@ -272,5 +252,23 @@ impl Transfers {
             }
         }
         Ok((version, key))
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Restart {
+    /// When each peer last proved that it has a key, and the hash of its transfer key then.
+    pub proved: BTreeMap<NodeId, (Instant, [u8; 32])>,
+    pub challenged: Option<Instant>,
+    pub asked: Option<Instant>,
+    /// When this node stops asking for its keys.
+    pub asks_until: Option<Instant>,
+    /// Set if the node started locked; cleared by a handover or an operator's lock.
+    pub may_ask: bool,
+}
+
+impl Restart {
+    pub(crate) fn new(is_locked: bool) -> Self {
+        Self { may_ask: is_locked, ..Self::default() }
     }
 }

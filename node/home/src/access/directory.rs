@@ -432,7 +432,7 @@ fn denial(reply: &LookupReply, nth: usize) -> Option<GrantRefusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::world::policy;
+    use crate::tests::fixtures::policy;
     use quorate_authz::standing::Role;
 
     fn custodian(name: &str) -> CustodianId {

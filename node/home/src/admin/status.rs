@@ -7,7 +7,7 @@ use crate::forward::Home;
 use futures::future::join_all;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
-use quorate_home::objects::placement::Placement;
+use quorate_home::objects::Placement;
 use quorate_home::rows::Meta;
 use quorate_net::workers::problems;
 use quorate_protocol::api::{

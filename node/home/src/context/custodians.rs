@@ -12,9 +12,8 @@ use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, ServiceId, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::{AttestError, Attestation};
-use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, PROTOCOL_VERSION, SealingKeyStatement, to_custodian,
-};
+use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest, SealingKeyStatement, to_custodian};
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::request::{Request, WrongReply};
 use quorate_protocol::takeover::Takeover;

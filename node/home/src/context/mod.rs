@@ -294,8 +294,3 @@ impl Context {
         Ok(())
     }
 }
-
-/// Runs file I/O or heavy cryptography outside the async runtime.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    quorate_net::platform::spawn_blocking(work).await.map_err(not_done)
-}

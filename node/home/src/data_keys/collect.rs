@@ -1,9 +1,9 @@
 //! Collects shares from custodians and combines them. The engine's [`Collector`] picks whom to ask.
 
 pub use super::splits::{KeySplit, UnleasedKey};
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::error::{Result, not_done};
-use crate::shard::sleep_ms;
+use crate::shard::{blocking, sleep_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_authz::envelope::Envelope;

@@ -189,7 +189,7 @@ fn classify_failure(policy: &Policy, e: NoQuorum) -> HomeError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::world::{id, policy};
+    use crate::tests::fixtures::{id, policy};
     use std::collections::BTreeSet;
 
     /// Any three of br, ch, is, sg, eu(any of de, nl).

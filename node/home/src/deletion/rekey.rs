@@ -1,13 +1,13 @@
 //! Replaces the keys of epochs whose collection window has ended.
 
 use super::{admin_keys, planted};
-use crate::context::{LedShard, blocking};
+use crate::context::LedShard;
 use crate::data_keys::DataKeys;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
 use crate::data_keys::create_epoch::{ShareSends, record_late_acks};
 use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{Result, not_done, rejected};
-use crate::shard::{Shard, sleep_ms};
+use crate::shard::{Shard, blocking, sleep_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;

@@ -5,16 +5,15 @@
 //! URL/FOLDER/CHAT/BLOB/INDEX-TAG
 //! ```
 
-use crate::context::blocking;
+use crate::OPERATION_MS_MAX;
 use crate::error::{OperationError, unavailable};
-use crate::forward::OPERATION_MS_MAX;
 use crate::objects::store::{self, FILE_BYTES_MAX, SealedChunk};
+use crate::shard::blocking;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use quorate_bucket::{Access, Bucket, BucketError};
-use quorate_home::objects::placement::BucketFolder;
-use quorate_home::objects::{ChunkRef, ObjectRef};
+use quorate_home::objects::{BucketFolder, ChunkRef, ObjectRef};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,15 +3,14 @@
 //! Requests and traffic cost money. So each chunk is read once in a period, and the folder is listed
 //! only after a change, or once a day.
 
-use crate::context::blocking;
 use crate::error::{Result, not_done};
 use crate::objects::bucket::ChunkBucket;
 use crate::objects::{Objects, replicas};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use futures::TryStreamExt;
 use quorate_core::types::WallMs;
-use quorate_home::objects::ChunkRef;
-use quorate_home::objects::placement::{ChunkPlace, Placement};
+use quorate_home::objects::placement::ChunkPlace;
+use quorate_home::objects::{ChunkRef, Placement};
 use quorate_home::read;
 use quorate_home::rows::table;
 use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};

@@ -3,19 +3,18 @@
 //! [`quorate_home::objects::placement`] describes the phases. The nodes free their disks in
 //! [`super::repair`].
 
-use crate::context::blocking;
 use crate::error::{OperationError, Result, not_done, rejected};
 use crate::objects::bucket::{ChunkBucket, REQUESTS_MAX};
 use crate::objects::wire::{about_chunk, ask};
 use crate::objects::{Objects, replicas};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_home::command::Reply;
-use quorate_home::objects::placement::{
-    BucketFolder, ChangePlacement, CopyProgress, Phase, Placement,
+use quorate_home::objects::placement::Phase;
+use quorate_home::objects::{
+    BucketFolder, ChangePlacement, ChunkRef, CopyProgress, Placement, UploadStep,
 };
-use quorate_home::objects::{ChunkRef, UploadStep};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::operator::MoveObjects;

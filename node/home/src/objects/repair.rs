@@ -1,14 +1,14 @@
 //! Scrubs this node's chunk files: detects damage, fetches missing chunks, deletes orphans.
 
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::error::{OperationError, Result, not_done};
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{about_chunk, ask};
 use crate::objects::{Objects, replicas};
-use crate::shard::{Shard, sleep_ms};
+use crate::shard::{Shard, blocking, sleep_ms};
 use futures::StreamExt;
-use quorate_home::objects::placement::{ChunkPlace, Phase, Placement};
-use quorate_home::objects::{CHUNK_RECORD_MS_MAX, ChunkRef};
+use quorate_home::objects::placement::{ChunkPlace, Phase};
+use quorate_home::objects::{CHUNK_RECORD_MS_MAX, ChunkRef, Placement};
 use quorate_home::read;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::sync::Arc;

@@ -1,19 +1,19 @@
 //! Stores chunks on the home's nodes or in its bucket, and fetches them back.
 
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::error::{Result, not_done};
 use crate::objects::Objects;
 use crate::objects::bucket::to_client;
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkBytes, about_chunk, ask};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::crypto::blob::chunk_tag;
 use quorate_core::types::NodeId;
-use quorate_home::objects::ChunkRef;
-use quorate_home::objects::placement::{Phase, Placement};
+use quorate_home::objects::placement::Phase;
+use quorate_home::objects::{ChunkRef, Placement};
 use quorate_home::read;
 use std::sync::Arc;
 use std::time::Duration;

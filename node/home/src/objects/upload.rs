@@ -1,25 +1,23 @@
 //! Runs uploads on the shard's leader.
 
 use crate::access::{Author, AuthorizedCaller, require_right};
-use crate::context::blocking;
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, rejected};
 use crate::objects::description::{self, Description};
 use crate::objects::store::SealedChunk;
 use crate::objects::{Objects, damaged, download, no_object, no_upload, replicas};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use bytes::Bytes;
 use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
-use quorate_home::deletion::pending::shown_object;
 use quorate_home::deletion::timers::Writing;
-use quorate_home::objects::placement::Placement;
 use quorate_home::objects::{
-    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHeader, ObjectRef, UploadReply, UploadRow,
-    UploadStep,
+    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHeader, ObjectRef, Placement, UploadReply,
+    UploadRow, UploadStep,
 };
+use quorate_home::read::shown_object;
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeError, UploadRefusal};
 use quorate_protocol::api::objects::{BeginUpload, CHUNK_BYTES, CHUNK_BYTES_MIN, Object, Upload};

@@ -5,7 +5,7 @@
 
 use crate::error::{OperationError, Result, invalid, no_quorum, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::statements::{StatementReplies, broadcast, check_account_statement};
+use crate::relay::{StatementReplies, broadcast, check_account_statement};
 use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountPayload, AccountStatement, IdentityRefusal};

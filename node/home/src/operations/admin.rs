@@ -11,7 +11,7 @@ use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, read};
 use quorate_protocol::api::journal::{HomePolicies, JournalPage, PolicyLine, ReceiptLine};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
-use quorate_protocol::backup::Binary;
+use quorate_protocol::binary::Binary;
 use quorate_review::RECEIPTS_PER_FILE;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,9 @@ use crate::access::{self, Author, AuthorizedCaller};
 use crate::context::Context;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::open_records;
 use crate::operations::write_records::{self, NewRecords};
-use crate::operations::{open_records, statements};
+use crate::relay;
 use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
@@ -14,7 +15,9 @@ use quorate_authz::membership::{ChatAction, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
 use quorate_home::command::{ChatStatement, Reply};
-use quorate_home::deletion::pending::{deleted_count, next_due_ms, shown_header};
+use quorate_home::deletion::pending::next_due_ms;
+use quorate_home::deletion::withheld::deleted_count;
+use quorate_home::read::shown_header;
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::{
@@ -188,7 +191,7 @@ async fn create(
     who: &AuthorizedCaller,
     statement: Envelope,
 ) -> Result<bool> {
-    let replies = statements::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
+    let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
     if !leader.cx.current_policy().satisfied_by(&accepted) {
         return Err(match replies.refused.values().next() {

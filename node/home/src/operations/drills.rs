@@ -4,13 +4,12 @@
 //! so success proves that those custodians have their shares now. Given an auditor's nonce, the home
 //! also computes the expected answers of a possession check.
 
-use crate::context::blocking;
 use crate::data_keys::DataKeys;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
 use crate::error::{OperationError, Result, invalid, not_found};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use quorate_core::sharing::possession;
 use quorate_core::types::{AccountId, ChatId, CustodianId, EpochNo, KeyId};
 use quorate_home::deletion::Opener;

@@ -3,9 +3,9 @@
 use crate::objects::{download, no_object, relocate, upload};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_core::types::{BlobId, ChatId};
-use quorate_home::deletion::pending::shown_object;
-use quorate_home::objects::ObjectRef;
-use quorate_home::objects::placement::{CopyProgress, Phase, Placement};
+use quorate_home::objects::placement::Phase;
+use quorate_home::objects::{CopyProgress, ObjectRef, Placement};
+use quorate_home::read::shown_object;
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, Object, ObjectList,
     StartUpload, Upload,

@@ -4,11 +4,12 @@
 //! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
 use crate::access::AuthorizedCaller;
+use crate::context::Context;
 use crate::context::large_reads::{SMALL_READ_BYTES_MAX, Turn};
 use crate::context::leases::LeasedKey;
-use crate::context::{Context, blocking};
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
+use crate::shard::blocking;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};

@@ -4,11 +4,11 @@
 //! and the shard commits their proposals in batches.
 
 use crate::access::{Author, require_right};
+use crate::context::Context;
 use crate::context::leases::LeasedKey;
-use crate::context::{Context, blocking};
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, not_found, rejected};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use parking_lot::Mutex;
 use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::{self, RecordBinding};
@@ -19,8 +19,8 @@ use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
     WriteMessages, WriteResult,
 };
-use quorate_home::deletion::pending::{shown_header, shown_record};
 use quorate_home::deletion::timers::Writing;
+use quorate_home::read::{shown_header, shown_record};
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;

@@ -7,7 +7,6 @@ mod raft;
 pub use clock::{CLOCK_OFF_MS_MAX, Clock};
 pub use proposals::Proposed;
 
-use crate::context::blocking;
 use crate::context::locks::LockMap;
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
@@ -233,6 +232,11 @@ pub fn shard_of(chat: &ChatId, shards: u32) -> u32 {
 
 pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
     tokio::time::sleep(std::time::Duration::from_millis(ms))
+}
+
+/// Runs file I/O or heavy cryptography outside the async runtime.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    quorate_net::platform::spawn_blocking(work).await.map_err(not_done)
 }
 
 #[cfg(test)]

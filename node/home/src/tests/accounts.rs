@@ -1,6 +1,6 @@
 //! Test accounts with one device each, and the authority that confirms them.
 
-use super::world::{DEPLOYMENT, content, wall};
+use super::fixtures::{DEPLOYMENT, content, wall};
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};

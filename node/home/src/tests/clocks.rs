@@ -1,6 +1,7 @@
 //! Custodians with wrong clocks, and entry times that ran ahead.
 
-use super::world::{World, append, caller, until, wall};
+use super::fixtures::{until, wall};
+use super::world::{World, append, caller};
 use crate::admin::maintenance::clocks::entry_time_ahead_ms;
 use crate::shard::sleep_ms;
 use quorate_home::Command;

@@ -3,7 +3,7 @@
 //! They do not know each other, so they learn statements only from the home.
 
 use super::accounts::{PEOPLE, Person, authority};
-use super::world::{DEPLOYMENT, policy, until, wall};
+use super::fixtures::{DEPLOYMENT, policy, until, wall};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Action, testkit as officers};
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};

@@ -2,7 +2,8 @@
 
 use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
-use super::world::{Mode, World, append, caller, content, id, until, wall};
+use super::fixtures::{content, id, until, wall};
+use super::world::{Mode, World, append, caller};
 use crate::access;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
 use quorate_authz::grant::GrantAction;

@@ -105,7 +105,7 @@ async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
     let (w, chat) = ready().await;
     let brief = |seconds: u64| {
         let mut claims = ANNA.claims(&[chat]);
-        claims.expires_s = world::wall() / 1000 + seconds;
+        claims.expires_s = fixtures::wall() / 1000 + seconds;
         ANNA.shows(claims)
     };
     let mut stream = w.homes[1].events(brief(3), None).await.unwrap();
@@ -122,7 +122,7 @@ async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
     w.home().append(caller(), chat, append(&["m2"])).await.unwrap();
     assert_eq!(message(&mut stream).await.0, 2, "past the first grant's end");
     assert_eq!(ended(&mut stream).await, "grant_expired");
-    assert!(world::wall() >= renewed.ends_ms);
+    assert!(fixtures::wall() >= renewed.ends_ms);
     let gone = w.home().renew_events(brief(60), name).await;
     assert!(matches!(gone, Err(HomeError::NotFound { .. })));
 }

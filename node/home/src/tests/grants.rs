@@ -2,7 +2,8 @@
 
 use super::accounts::{ANNA, BORIS, Person, chat_named};
 use super::custodians::{SPENT_NODE_BUDGET, TestCustodian, spent_budgets};
-use super::world::{Mode, PATIENCE, World, append, caller, content, policy, wall};
+use super::fixtures::{content, policy, wall};
+use super::world::{Mode, PATIENCE, World, append, caller};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};

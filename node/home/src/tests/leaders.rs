@@ -12,7 +12,8 @@ use quorate_net::peer::{
 };
 use quorate_net::pki::testkit::{DEPLOYMENT, certs, entity, forged, source, trust};
 use quorate_net::pki::{CertRole, Entity, Issued};
-use quorate_protocol::peer::{CustodianReply, Feed, PROTOCOL_VERSION, to_custodian};
+use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::peer::{CustodianReply, Feed, to_custodian};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;

@@ -1,8 +1,9 @@
 //! One account cannot make others wait: each test holds a lock, or counts work.
 
 use super::accounts::{ANNA, BORIS};
+use super::fixtures::{content, until, wall};
 use super::grants::{add, next, ready, say};
-use super::world::{World, append, caller, content, until, wall};
+use super::world::{World, append, caller};
 use crate::context::large_reads::SMALL_PLACES;
 use futures::FutureExt;
 use quorate_authz::deletion::{Deletion, DeletionScope};

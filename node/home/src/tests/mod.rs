@@ -7,6 +7,7 @@ mod clocks;
 mod custodians;
 mod deletions;
 mod events;
+pub mod fixtures;
 mod grants;
 mod leaders;
 mod limits;
@@ -15,6 +16,7 @@ mod services;
 pub mod world;
 
 use accounts::ANNA;
+use fixtures::{content, policy, until};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::officers::{Action, ThawScope};
 use quorate_core::types::{KeyEpoch, Outcome};
@@ -27,7 +29,7 @@ use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use world::{Mode, World, append, caller, content, policy, until};
+use world::{Mode, World, append, caller};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_written_is_read_back_through_any_node() {
@@ -237,7 +239,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     let prepared = {
         let cx = EpochTarget {
             now_ms: 0,
-            deployment: world::DEPLOYMENT,
+            deployment: fixtures::DEPLOYMENT,
             chat,
             epoch: KeyEpoch::Content(last.0 + 1),
             previous: Some(last.1),

@@ -1,15 +1,16 @@
 //! The scope, recipient and required approvals of disclosure orders.
 
 use super::custodians::SPENT_NODE_BUDGET;
-use super::world::{DEPLOYMENT, World, append, caller, id, wall};
+use super::fixtures::{DEPLOYMENT, id, wall};
+use super::world::{World, append, caller};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Decision, DocumentHash, OfficerKey, ShredKey, Statement, Subject, Verdict,
-    testkit as officers,
+    Action, COOL_OFF_MS_MIN, Decision, DocumentHash, OfficerKey, Order, OrderScope, ShredKey,
+    Statement, Subject, Verdict, testkit as officers,
 };
-use quorate_authz::orders::{COOL_OFF_MS_MIN, Order, OrderScope, order_id};
+use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;

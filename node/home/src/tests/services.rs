@@ -1,7 +1,8 @@
 //! Service credentials can append, but never cause a release.
 
 use super::accounts::{ANNA, BORIS};
-use super::world::{DEPLOYMENT, World, append, caller, content, wall};
+use super::fixtures::{DEPLOYMENT, content, wall};
+use super::world::{World, append, caller};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::service::{ServiceClaims, ServiceKey, ServiceRefusal, ServiceToken, service_id};
 use quorate_core::crypto::sign::SigningKey;

@@ -4,21 +4,24 @@ use super::accounts::ANNA;
 pub use super::accounts::caller;
 pub use super::custodians::Mode;
 use super::custodians::{LEADER, TestCustodian, home_node};
+use super::fixtures::{DEPLOYMENT, content, id, policy, wall};
 use crate::context::custodians::Transport;
 use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::kv::{Kv, KvError, KvRead, Machine, MemKv, Position, Row};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, NodeId, Structure, codec};
+use quorate_core::policy::Margins;
+use quorate_core::types::kv::{Kv, KvError, KvRead, MemKv, Row};
+use quorate_core::types::machine::{Machine, Position};
+use quorate_core::types::{ChatId, CustodianId, HomeId, NodeId, codec};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerTarget, Service, ServiceId, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::workers::{ChangeSignals, ChangedRows, Workers};
-use quorate_protocol::api::{Append, Content, Message, NewMessage};
+use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::api::{Append, Message, NewMessage};
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,29 +29,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub const DEPLOYMENT: DeploymentId = DeploymentId([5; 16]);
 pub const SHARDS: u32 = 4;
-
-pub fn id(name: &str) -> CustodianId {
-    CustodianId::new(name).unwrap()
-}
-
-pub fn policy() -> Policy {
-    let leaf = |n: &str| Structure::Leaf(id(n));
-    let eu = Structure::Gate { threshold: 1, children: vec![leaf("de"), leaf("nl")] };
-    let structure = Structure::Gate {
-        threshold: 3,
-        children: vec![leaf("br"), leaf("ch"), eu, leaf("is"), leaf("sg")],
-    };
-    let leaves: Vec<CustodianId> = structure.leaves().into_iter().cloned().collect();
-    let hash = |c: &CustodianId| *blake3::hash(c.as_str().as_bytes()).as_bytes();
-    Policy::new(structure, leaves.into_iter().map(|c| (c.clone(), hash(&c))).collect()).unwrap()
-}
-
-pub fn wall() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.unwrap().as_millis() as u64
-}
 
 /// Carries requests between everything in the process.
 #[derive(Default)]
@@ -374,23 +355,8 @@ impl World {
     }
 }
 
-pub fn content(text: &str) -> Content {
-    let mut content = Content::new();
-    content.insert("text".into(), text.into());
-    content.insert("unknown".into(), serde_json::json!([1.5, null, {"z": 1, "a": 2}]));
-    content
-}
-
 pub fn append(texts: &[&str]) -> Append {
     let messages =
         texts.iter().map(|t| NewMessage { idempotency_key: format!("k-{t}"), content: content(t) });
     Append { messages: messages.collect() }
-}
-
-pub async fn until(what: &str, wait_ms: u64, mut holds: impl FnMut() -> bool) {
-    let start = std::time::Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < Duration::from_millis(wait_ms), "not in {wait_ms} ms: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }

@@ -4,8 +4,7 @@
 //! replies with its own, and then sends an error or a second greeting. Later frames cost nothing.
 
 use super::frame::{self, Frame, Kind};
-use super::link::{WRITE_WAIT_MAX, flush};
-use super::{ServiceError, services};
+use super::{ServiceError, WRITE_WAIT_MAX, flush, services};
 use bytes::BytesMut;
 use quorate_core::types::{NodeId, codec};
 use rustls::ConnectionCommon;

@@ -6,7 +6,7 @@
 
 use super::frame::{self, Frame, FrameError, Kind};
 use super::guard::{Check, NodeGuard};
-use super::{CallError, PeerTarget, ServiceError, ServiceId};
+use super::{CallError, PeerTarget, ServiceError, ServiceId, WRITE_WAIT_MAX, flush};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use crate::platform::TcpStream;
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
-use tokio::io::{AsyncWriteExt, BufReader, WriteHalf};
+use tokio::io::{BufReader, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -34,7 +34,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(1_000);
 const PING_EVERY: Duration = Duration::from_secs(2);
 /// A peer that sends nothing for this long, not even a pong, is considered down.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
-pub(super) const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Requests written with one flush.
 pub(super) const WRITE_BATCH_MAX: usize = 64;
 /// A batch is flushed early when it holds this many bytes.
@@ -358,27 +357,5 @@ async fn write(
                 frame::put(&mut buffer, Kind::Ping, 0, 0, &[]);
             }
         }
-    }
-}
-
-/// Writes and empties `buffer`. After an error, the connection must be dropped.
-pub(super) async fn flush(
-    writer: &mut (impl AsyncWriteExt + Unpin),
-    buffer: &mut BytesMut,
-    timeout: Duration,
-) -> Result<(), String> {
-    if buffer.is_empty() {
-        return Ok(());
-    }
-    let all = async {
-        writer.write_all(buffer).await?;
-        writer.flush().await
-    };
-    let done = tokio::time::timeout(timeout, all).await;
-    buffer.clear();
-    match done {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(e)) => Err(format!("write failed: {e}")),
-        Err(_) => Err("write timed out: the peer does not read".into()),
     }
 }

@@ -22,12 +22,15 @@ pub use server::{PeerServer, ServerOptions};
 use crate::config::ClusterRole;
 use crate::pki::CertIdentity;
 use async_trait::async_trait;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt;
+
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub type ServiceId = u16;
 
@@ -207,3 +210,25 @@ impl Allow {
 
 #[cfg(test)]
 mod tests;
+
+/// Writes and empties `buffer`. After an error, the connection must be dropped.
+async fn flush(
+    writer: &mut (impl AsyncWriteExt + Unpin),
+    buffer: &mut BytesMut,
+    timeout: Duration,
+) -> Result<(), String> {
+    if buffer.is_empty() {
+        return Ok(());
+    }
+    let all = async {
+        writer.write_all(buffer).await?;
+        writer.flush().await
+    };
+    let done = tokio::time::timeout(timeout, all).await;
+    buffer.clear();
+    match done {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(e)) => Err(format!("write failed: {e}")),
+        Err(_) => Err("write timed out: the peer does not read".into()),
+    }
+}

@@ -2,8 +2,8 @@
 
 use super::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use super::guard::{Check, NodeGuard};
-use super::link::{Socket, WRITE_BATCH_MAX, WRITE_WAIT_MAX, buffered, flush, gather};
-use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId};
+use super::link::{Socket, WRITE_BATCH_MAX, buffered, gather};
+use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId, WRITE_WAIT_MAX, flush};
 use crate::limits::{
     Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
 };

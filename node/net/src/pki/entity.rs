@@ -13,12 +13,12 @@
 //! and witness keys, because any of them can become leader and sign. An identity authority has no
 //! nodes: its tool holds the statement key and a client certificate.
 
-use super::bundle::{Bundle, Contents, Purpose};
 use super::ca::{Authority, BACKDATE, PkiError};
 use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey};
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
 use super::trust::TrustError;
+use super::trust::bundle::{Bundle, Contents, Purpose};
 use crate::clock::system_clock;
 use crate::config::{
     CONFIG_FORMAT, ClusterNode, ClusterRole, Config, HomeOptions, KeyProvider, Keys, Limits,

@@ -11,7 +11,6 @@
 
 pub mod approvals;
 pub mod attest;
-pub mod bundle;
 pub mod ca;
 pub mod descriptor;
 mod drill;

@@ -15,7 +15,8 @@ use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::{BasicNode, ChangeMembers, Raft};
-use quorate_core::types::kv::{KvError, KvRead, Position};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::machine::Position;
 use quorate_core::types::{NodeId, Outcome};
 use quorate_net::workers::{ChangeSignals, Next, Step, WorkResult, Worker, Workers};
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,7 +234,7 @@ impl Group {
 
     /// Returns the node's feature level, which the group's state reaches a moment later.
     ///
-    /// Before proposing a command that a later level added, check [`quorate_core::migration::level`].
+    /// Before proposing a command that a later level added, check [`quorate_core::types::table::level()`].
     pub fn feature_level(&self) -> u32 {
         self.0.processes.level.get().number
     }

@@ -3,7 +3,7 @@
 //! A node stores a peer's higher level before it handles that peer's message. So an entry or a
 //! snapshot in a new format never reaches a data directory that an older version would open.
 
-use crate::storage::{StorageError, read_format, write_format};
+use crate::storage::{StorageError, initial_level, read_format, write_format};
 use crate::wal::Fatal;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -61,11 +61,6 @@ impl NodeLevel {
         let missing = || StorageError::Foreign { dir: dir.clone() };
         write_format(dir, level, &read_format(dir)?.ok_or_else(missing)?.1)
     }
-}
-
-/// The level of a new node: the lowest, so that joining never finalizes an upgrade.
-pub fn initial_level() -> FeatureLevel {
-    FeatureLevel::new(Build::current().level_min)
 }
 
 /// Answers with the level's number, as 4 big-endian bytes.

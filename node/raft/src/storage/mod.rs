@@ -13,21 +13,22 @@
 
 pub mod log_store;
 pub mod snapshot;
+pub mod state_error;
 pub mod state_machine;
 
 use self::log_store::LogStore;
 use self::snapshot::SnapshotError;
-use self::state_machine::{StateError, StateMachine, StateReader};
+use self::state_machine::{StateMachine, StateReader};
 use crate::GroupId;
-use crate::processes::level::initial_level;
 use crate::store::{self, StoreError, StoreKind};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::recovery::LEDGER_FILE;
 use crate::wal::{Wal, WalError, WalOptions};
 use parking_lot::Mutex;
-use quorate_core::types::kv::Machine;
+use quorate_core::types::machine::Machine;
 use quorate_core::version::{Build, FeatureLevel, VersionMismatch};
 use quorate_net::pki::files;
+use state_error::StateError;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -307,10 +308,16 @@ fn has_format(dir: &Path, kind: StoreKind) -> Result<bool, StorageError> {
     }
 }
 
+/// The level of a new node: the lowest, so that joining never finalizes an upgrade.
+pub fn initial_level() -> FeatureLevel {
+    FeatureLevel::new(Build::current().level_min)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::kv::{Kv, KvError, Position};
+    use quorate_core::types::kv::{Kv, KvError};
+    use quorate_core::types::machine::Position;
 
     struct Echo;
     impl Machine for Echo {

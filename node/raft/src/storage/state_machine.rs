@@ -7,6 +7,7 @@
 //! does not survive crashes. The file is written from a consistent view while applying continues.
 
 use super::snapshot::{self, AppliedState, Reader, SnapshotError};
+use super::state_error::StateError;
 use crate::planted;
 use crate::space::{Reservation, Space};
 use crate::store::{Changes, Store, StoreError, Txn, Usage, View, walk};
@@ -20,7 +21,8 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use quorate_core::migration;
-use quorate_core::types::kv::{KvError, KvRead, Machine, Position};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::machine::{Machine, Position};
 use quorate_net::workers::{ChangeSignals, ChangedRows};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -73,29 +75,6 @@ impl SnapshotSource {
             Self::Received(_) => None,
         }
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum StateError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotError),
-    #[error(transparent)]
-    Wal(#[from] WalError),
-    #[error(transparent)]
-    Kv(#[from] KvError),
-    #[error("group {group}: {reason}; the store is damaged or from a newer build")]
-    AppliedState { group: GroupId, reason: String },
-    #[error(
-        "group {group}: the state ends at {applied} but the log begins after {purged}; the \
-         entries in between are lost on this node", applied = describe_index(*applied)
-    )]
-    Behind { group: GroupId, applied: Option<u64>, purged: u64 },
-}
-
-fn describe_index(i: Option<u64>) -> String {
-    i.map_or_else(|| "nothing".into(), |i| format!("index {i}"))
 }
 
 struct MachineState {

@@ -7,7 +7,8 @@ use crate::store::{self, Store, StoreKind};
 use crate::wal::{Fatal, Wal, WalOptions};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use quorate_core::types::kv::{Kv, KvError, Machine, Position};
+use quorate_core::types::kv::{Kv, KvError};
+use quorate_core::types::machine::{Machine, Position};
 use std::sync::Arc;
 
 struct Nothing;

@@ -2,16 +2,16 @@
 
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{self, Reader, SnapshotError};
-use crate::storage::state_machine::{
-    Snapshot, SnapshotSource, StateError, StateMachine, StateReader,
-};
+use crate::storage::state_error::StateError;
+use crate::storage::state_machine::{Snapshot, SnapshotSource, StateMachine, StateReader};
 use crate::store::crash::{CrashDisk, CrashStore};
 use crate::store::{self, Store, StoreKind};
 use crate::wal::{Fatal, Wal, WalOptions};
 use crate::{Command, Entry, LeaderId, LogId, SnapshotFile, SnapshotMeta};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, StorageHelper};
-use quorate_core::types::kv::{Kv, KvError, KvRead, Machine, Position};
+use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::machine::{Machine, Position};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! Lists a log's structure for `quorate-node dump`. Changes nothing and shows no payload.
 
+use super::GroupId;
 use super::disk::{Disk, RealDisk, read_all};
+use super::error::WalError;
 use super::format::{self, Kind, LogPos, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::recovery::{ScanEnd, list_segments, read_ledger, scan_segment};
-use super::{GroupId, WalError};
 use std::path::{Path, PathBuf};
 
 /// One record, without its content.

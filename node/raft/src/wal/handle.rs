@@ -1,9 +1,10 @@
 //! One group's handle to the log, used by raft's log store.
 
+use super::error::{WalError, WriteCallback};
 use super::format::{self, EntriesBody, EntryHeader, EntryKind, Kind, LogPos};
 use super::group::{Cell, Floor, GroupLog};
-use super::writer::{GroupSlot, Op, WriteCallback};
-use super::{Fatal, GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal, WalError};
+use super::writer::{GroupSlot, Op};
+use super::{Fatal, GroupId, QUEUE_BYTES_MAX, RECORD_BYTES_MAX, Shared, Wal};
 use bytes::Bytes;
 
 pub type NewEntry = (LogPos, EntryKind, Vec<u8>);

@@ -16,6 +16,7 @@
 pub mod advice;
 pub mod disk;
 pub mod dump;
+pub(crate) mod error;
 pub mod fatal;
 pub mod format;
 pub mod group;
@@ -34,10 +35,10 @@ pub use self::format::{EntryHeader, EntryKind, LogPos};
 pub use self::group::Floor;
 pub use self::handle::{GroupWal, NewEntry};
 pub use self::recovery::Report;
-pub use self::writer::WriteCallback;
+pub use error::{WalError, WriteCallback};
 
 use self::format::{Kind, WalId};
-use self::group::{Cell, GroupLog, LogOrderError};
+use self::group::{Cell, GroupLog};
 use self::writer::{GroupSlot, Op, Start, Writer};
 use crate::GroupId;
 use bytes::Bytes;
@@ -55,46 +56,6 @@ pub const QUEUE_BYTES_MAX: usize = 64 << 20;
 pub const RECORD_BYTES_MAX: usize = 32 << 20;
 /// How long a committed position waits for a batch that it can be written with.
 const COMMITTED_DELAY_MAX: Duration = Duration::from_millis(10);
-
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum WalError {
-    #[error("log: cannot {what} {file}: {reason}")]
-    Io { what: &'static str, file: PathBuf, reason: String },
-    /// Records that were durable cannot be read any more.
-    #[error(
-        "log: {file} is damaged at offset {offset}: record {seq} is invalid, yet records up to {durable} \
-         were durable; acknowledged data is lost on this disk"
-    )]
-    Damaged { file: PathBuf, offset: u64, seq: u64, durable: u64 },
-    #[error("log: segment {file} is missing; restore the file if it was moved away")]
-    MissingSegment { file: PathBuf },
-    #[error("log: {file} is not a segment of this log; move it away")]
-    Stray { file: PathBuf },
-    /// A record has a valid checksum but invalid content.
-    #[error("log: {file} at offset {offset}: {reason}; this is a bug or a forged file")]
-    Corrupt { file: PathBuf, offset: u64, reason: String },
-    #[error("log: {file} has format version {version}, this build reads up to {max}; start the newer build again", max = format::FORMAT_VERSION)]
-    Newer { file: PathBuf, version: u16 },
-    #[error("log: {0}")]
-    Order(#[from] LogOrderError),
-    #[error("log: an entry of {bytes} bytes is over the limit of {RECORD_BYTES_MAX}")]
-    TooLarge { bytes: usize },
-    /// The log was closed or has failed before.
-    #[error("log: stopped: {0}")]
-    Stopped(String),
-}
-
-impl WalError {
-    pub(crate) fn io(what: &'static str, file: &Path, e: io::Error) -> Self {
-        Self::Io { what, file: file.to_owned(), reason: e.to_string() }
-    }
-}
-
-impl From<WalError> for io::Error {
-    fn from(e: WalError) -> Self {
-        io::Error::other(e)
-    }
-}
 
 #[derive(Clone)]
 pub struct WalOptions {

@@ -7,13 +7,14 @@
 //! Trailing zeros are preallocated space. In the newest segment, the same rule applies to them. In
 //! an older one, the next segment must continue with the next sequence.
 
+use super::GroupId;
 use super::disk::{Disk, DiskFile, read_all};
+use super::error::WalError;
 use super::format::{
     self, HeaderProblem, Kind, LEDGER_SLOT_BYTES, LEDGER_SLOT_STRIDE_BYTES, Ledger, LogPos,
     RECORD_HEADER_BYTES, RECORD_MAGIC, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader, WalId,
 };
 use super::group::{Cell, GroupLog, Loc};
-use super::{GroupId, WalError};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

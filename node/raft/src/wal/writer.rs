@@ -7,13 +7,14 @@
 //! - Garbage collection: rewritten records, fdatasync, both ledger slots, fdatasync, removal.
 
 use super::disk::DiskFile;
+use super::error::{WalError, WriteCallback};
 use super::format::{
     self, EntriesBody, Kind, LEDGER_SLOT_STRIDE_BYTES, Ledger, RECORD_HEADER_BYTES, RecordHeader,
     SEGMENT_HEADER_BYTES, SegmentHeader,
 };
 use super::group::{Cell, GroupLog, Loc};
 use super::recovery::{LEDGER_FILE, segment_path};
-use super::{GroupId, Shared, WalError};
+use super::{GroupId, Shared};
 use crate::planted;
 use crate::space::Reservation;
 use bytes::Bytes;
@@ -36,9 +37,6 @@ const PINNED_BYTES_MAX: u64 = 8 << 20;
 const GARBAGE_FACTOR: u64 = 2;
 /// Larger groups are not rewritten: they are busy enough to purge soon.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
-
-/// Called when a record is durable or has failed.
-pub type WriteCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// One record to be written.
 pub struct Op {

@@ -12,9 +12,9 @@ use quorate_net::config::Config;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
 use quorate_net::pki::{CertSource, TrustStore};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{
-    CustodianReply, CustodianRequest, Feed, PROTOCOL_VERSION, Receipt, ReleaseReply,
-    ReleaseRequest, ShareResult,
+    CustodianReply, CustodianRequest, Feed, Receipt, ReleaseReply, ReleaseRequest, ShareResult,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

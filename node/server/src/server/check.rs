@@ -4,7 +4,7 @@
 
 use super::{check_certificate, check_descriptor, data_owner, policies};
 use quorate_net::config::{ClusterRole, Config};
-use quorate_net::pki::bundle::Bundle;
+use quorate_net::pki::trust::bundle::Bundle;
 use quorate_net::pki::trust::json_files;
 use quorate_net::pki::{CertSource, Descriptor, TrustStore, files};
 use quorate_raft::storage;

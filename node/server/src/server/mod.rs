@@ -17,7 +17,7 @@ pub use check::check_files;
 pub use policies::PoliciesError;
 
 use quorate_core::types::HomeId;
-use quorate_core::types::kv::Machine;
+use quorate_core::types::machine::Machine;
 use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;

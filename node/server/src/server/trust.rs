@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::WallMs;
 use quorate_net::peer::{PeerClient, PeerIdentity, Service, ServiceError, services};
-use quorate_net::pki::bundle::{ACCEPTED_FILE, Bundle};
+use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
 use quorate_net::pki::{TrustError, files};
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_raft::cluster::WeakCluster;

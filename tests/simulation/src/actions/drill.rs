@@ -1,11 +1,11 @@
 //! A restore drill beside the running home.
 
-use super::routine::repair;
+use super::repair::repair;
 use super::users;
 use crate::deployment::{DIR, DRILL_DIR, HOME, MINUTE_MS, Reply, SECOND_MS};
-use crate::invariants::Invariant;
 use crate::machine::now_ms;
 use crate::model::ChatNo;
+use crate::violation::Invariant;
 use crate::world::World;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,14 +1,12 @@
 //! Faults of machines and of the network. All but old disks end at the next repair.
 
-use super::routine::{repair, wait_until_ready};
-use crate::deployment::{HOME, HOUR_MS, MINUTE_MS, replace_dir};
-use crate::invariants::Invariant;
+use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
+use crate::deployment::{HOME, MINUTE_MS, replace_dir};
 use crate::machine::now_ms;
 use crate::model::DiskImage;
+use crate::violation::Invariant;
 use crate::world::World;
 use std::path::{Path, PathBuf};
-
-pub const SKEW_MS_MAX: u64 = 2 * HOUR_MS;
 
 pub fn crash(w: &mut World) -> Option<()> {
     let host = w.pick_host().filter(|host| w.deployment.node(*host).is_running())?;

@@ -2,12 +2,12 @@
 
 use super::faults::{node_dirs, put_back};
 use super::members::{change_timer, invite, join_with, leave_as};
-use super::routine::repair;
+use super::repair::repair;
 use super::users::{pick_item, read_all_files};
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOME, MINUTE_MS, THRESHOLD};
-use crate::invariants::Invariant;
 use crate::machine::now_ms;
 use crate::model::{ChatNo, LostDevice, Misdeed, MoveStage, Release};
+use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_client::{Keystore, operation::Access};
@@ -18,17 +18,17 @@ use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
     SessionId, Share, codec,
 };
-use quorate_home::backup::incarnation::Incarnation;
+use quorate_home::rows::Incarnation;
 use quorate_net::config::Config;
 use quorate_net::peer::{PeerClient, services};
 use quorate_net::pki::{CertSource, TrustStore};
 use quorate_node::embedded::FalseShares;
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::backup::InventoryRequest;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseRequest};
 use quorate_protocol::peer::{
-    AbandonRequest, CustodianReply, CustodianRequest, KeyRef, PROTOCOL_VERSION, Reason,
-    ReleaseRequest, SealSession, SealedItem, SealingKeyStatement, ShareResult, StoreOutcome,
-    StoreRequest,
+    AbandonRequest, CustodianReply, CustodianRequest, KeyRef, Reason, ReleaseRequest, SealSession,
+    SealedItem, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
 };
 use std::collections::BTreeSet;
 use std::path::Path;

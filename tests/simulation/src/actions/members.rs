@@ -1,9 +1,9 @@
 //! Changes of a chat's members, and what only its admins may do.
 
 use crate::deployment::{DAY_MS, HOUR_MS};
-use crate::invariants::Invariant;
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, PendingDeletion, UserNo};
+use crate::violation::Invariant;
 use crate::world::World;
 
 /// Admins can read a removed text for 48 hours. The rest covers wrong clocks.

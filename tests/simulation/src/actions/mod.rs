@@ -6,12 +6,17 @@ mod hostile;
 mod members;
 mod officers;
 mod operators;
+mod repair;
 mod routine;
 mod users;
 
 pub use routine::{end_of_life, set_up};
 
 use crate::world::World;
+
+pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
+
+pub const SECOND_HOME: &str = "second-home";
 
 pub struct Action {
     pub name: &'static str,
@@ -46,7 +51,7 @@ pub static EVERYDAY: &[Action] = &[
     action("download", 4, users::download),
     action("read", 8, users::read),
     action("wait", 6, routine::wait),
-    action("repair", 6, routine::repair),
+    action("repair", 6, repair::repair),
     action("audit", 2, operators::audit),
 ];
 

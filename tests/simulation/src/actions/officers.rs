@@ -1,6 +1,6 @@
 //! Freezes, legal holds, shreds and disclosure orders.
 
-use super::routine::{let_hours_pass, repair};
+use super::repair::{let_hours_pass, repair};
 use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Order};

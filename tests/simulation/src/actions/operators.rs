@@ -1,21 +1,22 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
 use super::officers::DOCUMENTS;
-use super::routine::{AUTHORITIES, repair, wait_until_ready};
+use super::repair::{repair, wait_until_ready};
 use super::users::pick_item;
+use super::{AUTHORITIES, SECOND_HOME};
 use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
 };
-use crate::invariants::{INSPECTIONS_WAITING_MAX, Invariant};
+use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{Host, SECOND_HOME_SITE, now_ms};
 use crate::model::{MoveStage, Replacement};
+use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::deployment::ClientFile;
 use quorate_net::layout::Layout;
 use std::fs;
 use std::path::Path;
 
-pub const SECOND_HOME: &str = "second-home";
 const SECOND_HOME_CLIENT: Host = Host { site: SECOND_HOME_SITE, number: 100 };
 /// The auditor's own directory, which has no operator's certificate.
 const AUDITOR_DIR: &str = "auditor";

@@ -1,9 +1,9 @@
 //! What users do with messages, files, devices and accounts.
 
 use crate::deployment::{DAY_MS, DIR};
-use crate::invariants::Invariant;
 use crate::machine::now_ms;
 use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
+use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
 use std::fs;
@@ -246,7 +246,7 @@ pub fn recover_account(w: &mut World) -> Option<()> {
     let is_due = |(_, began_ms): &mut (_, u64)| *began_ms + RECOVERY_WAIT_MS < now_ms();
     let (keystore, _) = w.model.users[user].recovery.take_if(is_due)?;
     // After an unknown outcome, the model would not know which device works.
-    super::routine::repair(w);
+    super::repair::repair(w);
     let reply = w.quorate(format!("--keystore {keystore} recover finish"));
     w.tell_result(format!("{} finishes the recovery", w.name(user)), &reply)?;
     w.model.users[user].keystore = keystore;

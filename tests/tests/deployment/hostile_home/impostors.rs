@@ -12,6 +12,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
 use quorate_net::pki::{CertIdentity, CertRole, CertSource, Entity};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::*;
 use std::time::{Duration, SystemTime};
 

@@ -23,6 +23,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
 use quorate_net::pki::{CertSource, Entity, TrustStore};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::*;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,6 +18,7 @@ use quorate_custodian_node::GROUP;
 use quorate_log::Entry;
 use quorate_net::peer::services;
 use quorate_net::pki::Entity;
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::*;
 use std::time::Duration;
 

@@ -12,7 +12,8 @@ use quorate_custodian_node::{ExchangeReply, ExchangeRequest, NodeReply, NodeRequ
 use quorate_home_node::{ChunkReply, ChunkRequest, HomeRequest};
 use quorate_net::layout::Layout;
 use quorate_net::peer::services;
-use quorate_protocol::peer::{CustodianReply, CustodianRequest, PROTOCOL_VERSION};
+use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use quorate_raft::protocol::{Answer, Envelope, Message, WIRE_VERSION};
 use quorate_tests::deployment::{Deployment, READY_WAIT};
 use quorate_tests::source::{files, read, root};

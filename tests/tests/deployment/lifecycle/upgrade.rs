@@ -12,8 +12,9 @@ use quorate_net::peer::{
     CallError, PeerClient, PeerClientOptions, PeerIdentity, ServiceError, services,
 };
 use quorate_net::pki::{CertSource, TrustStore};
+use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::backup::{BACKUP_VERSION, Manifest, SignedFile};
-use quorate_protocol::peer::{CustodianRequest, PROTOCOL_VERSION};
+use quorate_protocol::peer::CustodianRequest;
 use quorate_tests::deployment::{NodeName, tail};
 use std::time::Duration;
 

@@ -8,9 +8,9 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{WallMs, codec};
 use quorate_core::version::refuse_preview;
 use quorate_protocol::backup::{
-    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, Binary, ChunkName, IndexPage, Manifest, PartHash,
-    PartInfo,
+    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, ChunkName, IndexPage, Manifest, PartHash, PartInfo,
 };
+use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;

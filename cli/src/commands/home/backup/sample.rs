@@ -7,8 +7,9 @@ use crate::output::list;
 use quorate_client::client::Client;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
-    BackupRequest, Binary, ChunkName, Manifest, PartRows, RestoreRequest, SampledRecord, SignedFile,
+    BackupRequest, ChunkName, Manifest, PartRows, RestoreRequest, SampledRecord, SignedFile,
 };
+use quorate_protocol::binary::Binary;
 use std::collections::BTreeSet;
 
 #[derive(Default, serde::Serialize)]

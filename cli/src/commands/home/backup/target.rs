@@ -7,9 +7,10 @@ use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
-    BackupRequest, Binary, ChunkName, FormerDescriptors, Manifest, RestoreRequest, RunBackupStep,
+    BackupRequest, ChunkName, FormerDescriptors, Manifest, RestoreRequest, RunBackupStep,
     SnapshotRequest,
 };
+use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

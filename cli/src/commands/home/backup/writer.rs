@@ -12,9 +12,10 @@ use quorate_client::client::ClientError;
 use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
-    BackupRequest, Binary, ChunkName, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
+    BackupRequest, ChunkName, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
     SnapshotRows,
 };
+use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
 use std::collections::BTreeSet;
 

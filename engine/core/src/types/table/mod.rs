@@ -21,16 +21,20 @@
 //! A state machine declares all its tables in one [`tables!`](crate::tables).
 
 mod key;
+mod level;
 mod row;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 pub use key::{AsKey, Key, KeyPart, StartsWith};
+pub use level::{PROGRESS, Progress, level};
 pub use row::{Nothing, Raw, RawArray, RowFormat};
 pub use scan::Scan;
+pub(crate) use versions::Simulated;
+pub use versions::{First, Migrate, RowVersion, Versions};
 
-use crate::migration::{self, Migrate, Simulated, Versions};
 use crate::types::kv::{Kv, KvError, KvRead, Row};
 use crate::version::NEWEST_LEVEL;
 use serde::Serialize;
@@ -133,7 +137,7 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         Ok(kv.get(&self.key(key))?.is_some())
     }
 
-    /// Writes the row in the version of the state's [feature level](migration::level).
+    /// Writes the row in the version of the state's [feature level](level()).
     pub fn put(
         &self,
         kv: &mut dyn Kv,
@@ -153,7 +157,7 @@ impl<K: Key, R: RowFormat> Table<K, R> {
         debug_assert!(self.holds(key), "the key belongs to another table");
         let mut value = self.encode_row(row);
         if let Some(versions) = self.id.versions() {
-            value = self.id.convert(value, versions.at(migration::level(kv)?))?;
+            value = self.id.convert(value, versions.at(level(kv)?))?;
         }
         kv.put(key, &value)
     }
@@ -224,7 +228,7 @@ impl<K: Key, R: RowFormat> Table<K, R> {
 }
 
 impl<K: Key, R: Serialize + DeserializeOwned> Table<K, R> {
-    /// Declares that the row type has predecessors, whose rows are read and [migrated](migration).
+    /// Declares that the row type has predecessors, whose rows are read and [migrated](crate::migration).
     pub const fn migrated(mut self) -> Self
     where
         R: Migrate,

@@ -6,13 +6,12 @@
 use crate::apply::Run;
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
-use crate::state::budget::{KEPT_DELETION_BUDGET, Spender};
-use crate::state::erasure::kept_deletions::{KeptDeletionKey, kept_deletions_are_due};
-use crate::state::erasure::pending_deletions::{
-    PERIOD_KEPT_MS, PendingPeriod, PeriodKey, cancel, obstacle,
-};
+use crate::state::budget::KEPT_DELETION_BUDGET;
+use crate::state::erasure::kept_deletions::kept_deletions_are_due;
+use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
 use crate::state::erasure::verify_deletion;
 use crate::state::retention::prune;
+use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey, Spender};
 use crate::state::tables;
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_core::types::WallMs;

@@ -7,8 +7,9 @@
 
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::audits::{FIELDS_KEEP_MS, SweepRow, due_sweep, entry_time, fields_kept_from};
-use crate::state::retention::{Age, Expiry, Named, Retention};
+use crate::state::audits::{due_sweep, entry_time, fields_kept_from};
+use crate::state::retention::{Age, Expiry, FIELDS_KEEP_MS, Named, Retention};
+use crate::state::rows::SweepRow;
 use crate::state::tables;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::table::TableId;

@@ -12,8 +12,8 @@ use super::trust::shares_a_key;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
-use crate::state::rows::{self, ChatRow, ForkRow, LinkRow};
-use crate::state::{chains, memberships, tables};
+use crate::state::rows::{ChatRow, ForkRow, LinkRow};
+use crate::state::{chains, memberships, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityKeys;
@@ -82,7 +82,7 @@ impl Run<'_> {
             Err(e) => return Ok(draft.refuse(e.to_string())),
         };
         draft.entry.identity_authority = Some(s.authority.clone());
-        let known = rows::authorities(self.kv)?;
+        let known = view::authorities(self.kv)?;
         let Some(record) = known.get(&s.authority) else {
             return Ok(draft.refuse(format!("authority {} is not registered here", s.authority)));
         };

@@ -3,9 +3,8 @@
 use crate::apply::{Draft, Run};
 use crate::command::Command;
 use crate::command::reply::Effect;
-use crate::state::budget::{
-    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender, UnloggedRow,
-};
+use crate::state::budget::{Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET};
+use crate::state::rows::{Spender, UnloggedRow};
 use crate::state::{chains, tables};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;

@@ -5,7 +5,8 @@
 //! allow twice the limit in a day, so this counts by the hour instead.
 //! See `docs/decisions/0019-brakes-for-erasure.md`.
 
-use crate::state::retention::{Age, Dated, Expires};
+use super::charges::{DAY_MS, HOUR_MS, HomeErasures};
+use crate::state::retention::{Age, Dated};
 use crate::state::rows::ShareRow;
 use crate::state::tables;
 use crate::state::view::approved_policy;
@@ -14,11 +15,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, HomeId, WallMs};
 use quorate_protocol::api::erasures::ErasureBudgetView;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
-const HOUR_MS: u64 = 60 * 60 * 1000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 /// The percentage refers to the fewest keys in this many days, so that storing junk does not raise it.
 const LOWEST_DAYS: u64 = 30;
 
@@ -70,52 +67,11 @@ fn part_of_payer(limit: u64, left: u64) -> u128 {
     left * left / limit * left / limit
 }
 
-/// Charges by the hour in which their keys are due. A scheduled key's hour is in the future.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Charges(BTreeMap<u64, u64>);
-
-impl Charges {
-    fn first_counted_hour(now_ms: WallMs) -> u64 {
-        now_ms.saturating_sub(DAY_MS) / HOUR_MS
-    }
-
-    fn used(&self, now_ms: WallMs) -> u64 {
-        self.0.range(Self::first_counted_hour(now_ms)..).map(|(_, units)| units).sum()
-    }
-
-    fn add(&mut self, hour: u64, units: u64, now_ms: WallMs) {
-        self.0 = self.0.split_off(&Self::first_counted_hour(now_ms));
-        *self.0.entry(hour).or_default() += units;
-    }
-}
-
-pub(crate) type AccountErasures = BTreeMap<(HomeId, bool), Charges>;
-
-impl Expires for AccountErasures {
-    fn remainder(self, age: Age) -> Option<Self> {
-        let first_hour = age.limit_ms() / HOUR_MS;
-        let is_recent = self.values().flat_map(|c| c.0.keys()).any(|hour| *hour >= first_hour);
-        is_recent.then_some(self)
-    }
-}
-
 /// The key of `CHARGED_EPOCH`, which starts with an hour.
 impl Dated for (u64, ChatId, EpochNo, HomeId) {
     fn first_kept(age: Age) -> u64 {
         age.now_ms / HOUR_MS
     }
-}
-
-/// A home's budget, and what it is computed from.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct HomeErasures {
-    setting: Option<ErasureBudget>,
-    keys: u64,
-    /// Day → the fewest keys on it. A day without a change has as many as the next change finds.
-    lowest: BTreeMap<u64, u64>,
-    charges: Charges,
-    /// When an erasure last had to wait. It is renewed once an hour.
-    exceeded_ms: Option<WallMs>,
 }
 
 impl HomeErasures {

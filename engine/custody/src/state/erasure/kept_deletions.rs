@@ -2,12 +2,13 @@
 
 use crate::state::erasure::ValidDeletion;
 use crate::state::erasure::pending::accepted;
+use crate::state::rows::KeptDeletionKey;
 use crate::state::view::{self, Held};
 use crate::state::{epochs, tables};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, HomeId, KeyEpoch, StatementHash, WallMs};
+use quorate_core::types::{ChatId, HomeId, KeyEpoch, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
 
 /// Beyond this many destroyed keys, an earlier one is assumed to exist.
@@ -35,22 +36,6 @@ impl ValidDeletion {
             }
         }
         Ok(earlier.len() == KEYS_READ_MAX)
-    }
-}
-
-/// Sorts the kept statements by home and chat, and then like a [`DeletionCursor`].
-pub(crate) struct KeptDeletionKey {
-    home: HomeId,
-    chat: ChatId,
-    at_ms: WallMs,
-    hash: StatementHash,
-}
-
-quorate_core::key_part! { struct KeptDeletionKey { home, chat, at_ms, hash } }
-
-impl KeptDeletionKey {
-    pub(crate) fn new(home: &HomeId, chat: &ChatId, at: DeletionCursor) -> Self {
-        Self { home: home.clone(), chat: *chat, at_ms: at.at_ms, hash: at.hash }
     }
 }
 

@@ -3,20 +3,23 @@
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
 pub(crate) mod budget;
+pub(crate) mod charges;
 pub(crate) mod frozen_periods;
+pub(crate) mod holds;
 pub(crate) mod kept_deletions;
 pub(crate) mod pending;
 pub(crate) mod pending_deletions;
 pub(crate) mod remaining;
 
+use super::rows::AcceptedErasure;
 use crate::command::{Erase, KeyKind};
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
-use crate::state::erasure::pending::{AcceptedErasure, accepted, pending};
-use crate::state::retention::{Age, Expires};
+use crate::state::erasure::pending::{accepted, pending};
 use crate::state::rows::{ShareRow, Tombstone, TombstoneCause, VersionState};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships, moves, tables, takeovers};
+use crate::state::{accounts, chains, epochs, memberships, moves, takeovers};
+use holds::hold;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
@@ -31,11 +34,7 @@ use quorate_protocol::erasure::{
     Attestation, ERASE_DELAY_MS, EraseCause, EraseKey, EraseOutcome, KeptReason,
 };
 use quorate_protocol::peer::FreezeScope;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// Limit for the holds that `status` reads.
-const LISTED_MAX: usize = 4096;
 
 /// What to do with one key.
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
@@ -347,27 +346,6 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     Ok(is_in_use || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))
 }
 
-/// A legal hold.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct HoldRow {
-    pub(crate) until_ms: WallMs,
-}
-
-impl Expires for HoldRow {
-    fn remainder(self, age: Age) -> Option<Self> {
-        (age.now_ms < self.until_ms).then_some(self)
-    }
-}
-
-/// Returns when the legal hold on `chat` ends, if one is in force.
-pub(crate) fn hold(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    now_ms: WallMs,
-) -> Result<Option<WallMs>, KvError> {
-    Ok(tables::HOLD.get(kv, chat)?.map(|row| row.until_ms).filter(|until_ms| now_ms < *until_ms))
-}
-
 pub(crate) fn is_frozen(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
     Ok(view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?)
 }
@@ -382,12 +360,6 @@ pub(crate) fn blocked(
         return Ok(Some(KeptReason::Held { until_ms }));
     }
     Ok(is_frozen(kv, chat)?.then_some(KeptReason::Frozen))
-}
-
-/// Returns the legal holds in force, with their ends.
-pub fn holds(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<(ChatId, WallMs)>, KvError> {
-    let all = tables::HOLD.all().rows(kv, LISTED_MAX)?.into_iter();
-    Ok(all.map(|(chat, row)| (chat, row.until_ms)).filter(|(_, end_ms)| now_ms < *end_ms).collect())
 }
 
 /// Returns the log index before which destroyed shares are purged.

@@ -2,43 +2,22 @@
 //!
 //! A cancellation is one row, however many keys it concerns. Readers compare it with each key's row.
 
+use super::holds::hold;
 use crate::state::erasure::budget::erasure_budgets;
-use crate::state::erasure::{frozen_periods, hold};
-use crate::state::rows::{PendingRow, TombstoneCause};
+use crate::state::erasure::frozen_periods;
+use crate::state::rows::{AcceptedErasure, PendingRow, TombstoneCause};
 use crate::state::tables;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::officers::ErasureScope;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, HomeId, KeyEpoch, KeyId, StatementHash, WallMs};
+use quorate_core::types::{KeyId, WallMs};
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
-use serde::{Deserialize, Serialize};
 
 /// Limit for a page of erasures, and for those that `status` counts.
 const PAGE_MAX: usize = 4096;
 /// How often a repeated request for an erasure that waits is stored and logged.
 const RENEW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-
-/// The request for which a share is to be destroyed. It is removed with the share.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AcceptedErasure {
-    pub(crate) home: HomeId,
-    pub(crate) chat: ChatId,
-    pub(crate) epoch: KeyEpoch,
-    pub(crate) entry: u64,
-    pub(crate) since_ms: WallMs,
-    /// When the home last asked, or up to [`RENEW_MS`] earlier.
-    pub(crate) asked_ms: WallMs,
-    pub(crate) statement: Option<StatementHash>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cancellation {
-    /// The entry of the decision. It concerns the requests before that entry.
-    pub(crate) entry: u64,
-    /// When it took effect.
-    pub(crate) time_ms: WallMs,
-}
 
 impl AcceptedErasure {
     pub(crate) fn load(kv: &dyn KvRead, id: &KeyId) -> Result<Option<Self>, KvError> {

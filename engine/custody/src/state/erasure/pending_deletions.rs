@@ -3,6 +3,7 @@
 //! The count begins when this custodian stores the statement. Neither the statement's date nor the
 //! home can shorten it.
 
+use crate::state::rows::{PendingPeriod, PeriodKey};
 use crate::state::standings::Standings;
 use crate::state::{chains, memberships, tables};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, is_shared, may_cancel};
@@ -10,38 +11,11 @@ use quorate_authz::deletion::{Mandate, MandateContext};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, DeploymentId, HomeId, StatementHash, WallMs};
+use quorate_core::types::{DeploymentId, HomeId, WallMs};
 use quorate_protocol::erasure::KeptReason;
-use serde::{Deserialize, Serialize};
 
 /// A home presents a statement for a year, if a freeze or a hold delays it.
 pub(crate) const PERIOD_KEPT_MS: u64 = 365 * 24 * 60 * 60 * 1000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PendingPeriod {
-    /// The statement's date.
-    pub(crate) signed_ms: WallMs,
-    /// When this custodian got it.
-    pub(crate) since_ms: WallMs,
-    pub(crate) is_cancelled: bool,
-}
-
-/// Identifies a pending deletion.
-#[derive(Clone, Copy)]
-pub(crate) struct PeriodKey {
-    pub(crate) chat: ChatId,
-    pub(crate) statement: StatementHash,
-}
-
-quorate_core::key_part! { struct PeriodKey { chat, statement } }
-
-pub(crate) fn record_departure(
-    kv: &mut dyn Kv,
-    chat: &ChatId,
-    now_ms: WallMs,
-) -> Result<(), KvError> {
-    tables::DEPARTED.put(kv, chat, &now_ms)
-}
 
 /// Returns why a statement may not destroy anything, now or ever.
 ///

@@ -1,13 +1,13 @@
 //! Adds texts to the admin list, and stores and retires admin keys.
 
 use super::erasure::retire;
-use super::remove;
+use super::queue;
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{EpochIntent, Reply, RetiredKeyId, SealedRecordKey};
-use crate::deletion::admin_list::{RemovedRow, TEXTS_MAX, admin_key, admin_key_id, admin_keys};
-use crate::deletion::rows::{DeletionId, EndingKeys};
-use crate::deletion::timers::{Timer, Writing};
+use crate::deletion::admin_list::{TEXTS_MAX, admin_key, admin_key_id, admin_keys};
+use crate::deletion::rows::{DeletionId, EndingKeys, RemovedRow, Timer};
+use crate::deletion::timers::Writing;
 use crate::limits::ADMIN_LIST_MS;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordHeader, RecordRow, table};
@@ -89,7 +89,7 @@ pub fn clear(
 ) -> KvResult<()> {
     let keys = admin_keys(cx.kv, table::ADMIN_KEY, chat, epoch, RETIRED_KEYS_MAX)?;
     if keys.len() == RETIRED_KEYS_MAX {
-        remove::queue(cx, &EndingKeys::AdminKeys { chat: *chat, epoch, cause })?;
+        queue(cx, &EndingKeys::AdminKeys { chat: *chat, epoch, cause })?;
     }
     keys.into_iter().try_for_each(|id| retire_key(cx, id, cause.as_slice()))
 }

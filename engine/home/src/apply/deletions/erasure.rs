@@ -7,9 +7,9 @@ use crate::deletion::later_statements::later_statements;
 use crate::deletion::read::{
     answer, backed_up, deletion, ended_by, has_waited, retired, successor, unreplicated,
 };
-use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow, RetiredRow};
-use crate::deletion::timers::Timer;
+use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow, RetiredRow, Timer};
 use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
+use crate::moves::rows::Holders;
 use crate::moves::state;
 use crate::read;
 use crate::rows::rules::LogIndex;
@@ -46,7 +46,7 @@ pub fn retire(
 fn mark_retired(
     cx: &mut Context<'_>,
     id: RetiredKeyId,
-    (policy, other_holders, expires_ms): (PolicyId, state::Holders, Option<WallMs>),
+    (policy, other_holders, expires_ms): (PolicyId, Holders, Option<WallMs>),
     causes: &[DeletionId],
     is_orphan: bool,
 ) -> KvResult<()> {
@@ -170,7 +170,7 @@ pub fn retire_orphans(
     for (epoch, key_id) in orphans(cx, chat, epoch)? {
         table::ORPHAN.delete(cx.kv, (chat, epoch, key_id))?;
         let id = RetiredKeyId::of_content(*chat, epoch, 0, key_id);
-        mark_retired(cx, id, (policy, state::Holders::new(), None), causes, true)?;
+        mark_retired(cx, id, (policy, Holders::new(), None), causes, true)?;
     }
     Ok(())
 }

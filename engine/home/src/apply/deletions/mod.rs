@@ -2,6 +2,7 @@
 
 pub(super) mod admin_list;
 pub(super) mod erasure;
+pub(super) mod lost_epochs;
 pub(super) mod pending;
 pub(super) mod rekey;
 pub(super) mod remove;
@@ -14,12 +15,12 @@ use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
 use crate::deletion::plan::{self, Plan, PlanError};
 use crate::deletion::read::{deletion, has_key_before};
-use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow};
-use crate::events::{self, Removal};
+use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
+use crate::events;
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::rules::LogIndex;
-use crate::rows::{KvResult, table};
+use crate::rows::{KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
@@ -277,4 +278,14 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
         &d.chat,
         Removal { messages, objects: d.objects.clone(), only_for },
     )
+}
+
+/// Leaves keys for [`drop_garbage`] to retire.
+fn queue(cx: &mut Context<'_>, keys: &EndingKeys) -> KvResult<()> {
+    // One command can queue a chat's epochs, and the admin keys of several of them.
+    let (chat, number) = match keys {
+        EndingKeys::Epochs(ending) => (ending.chat, 0),
+        EndingKeys::AdminKeys { chat, epoch, .. } => (*chat, u64::from(*epoch) + 1),
+    };
+    table::ENDING.put(cx.kv, (cx.now, chat, cx.at.index, number), keys)
 }

@@ -3,28 +3,28 @@
 //! The shard's log decides a race between a cancellation and the deadline. No key is retired before
 //! [`end`], so custodians are never asked to destroy anything for a cancelled deletion.
 
+use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
 use super::{Checked, carry_out, id_of, refused, remove, signer_context};
-use crate::apply::backup::{add_lost_epochs, retire_lost_epochs};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
-    EVERYTHING, PENDING_MAX, PendingRow, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
-    shown_header, shown_object,
+    PENDING_MAX, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
-use crate::deletion::rows::DeletionRow;
-use crate::deletion::timers::Timer;
-use crate::events::{self, ChatEvent, Removal};
+use crate::deletion::rows::{DeletionRow, PendingRow, Timer};
+use crate::deletion::withheld::EVERYTHING;
+use crate::events;
 use crate::objects::ObjectRef;
-use crate::read;
-use crate::rows::{CLOSURES, ClearedRow, KvResult, table};
+use crate::read::{self, shown_header, shown_object};
+use crate::rows::table::CLOSURES;
+use crate::rows::{ChatEvent, KvResult, Removal, table};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
 use quorate_authz::standing::Role;
-use quorate_core::types::{ChatId, EpochNo, MessageId, StatementHash};
+use quorate_core::types::{ChatId, MessageId, StatementHash};
 use quorate_protocol::code::StatementCode;
 
 /// Members among whom the last one to leave looks for another open account.
@@ -264,18 +264,6 @@ pub(in crate::apply) fn end(
     }
     table::DELETION.put(cx.kv, id.key(&chat), &recorded)?;
     add_lost_epochs(cx, &mandate, &lost)
-}
-
-/// Counts a deleted message for each pending `clear` that came before it was written.
-///
-/// Otherwise the end of a `clear` would have to read all later messages to count the deleted ones.
-pub(super) fn count_deleted(cx: &mut Context<'_>, chat: &ChatId, id: MessageId) -> KvResult<()> {
-    let last = ClearedRow { next: id, last_epoch: EpochNo::MAX };
-    let earlier = table::WITHHELD_CHAT.under(chat).through((chat, last));
-    for (key, count) in earlier.rows(cx.kv, WHOLE_CHAT_MAX)? {
-        table::WITHHELD_CHAT.put(cx.kv, key, &(count + 1))?;
-    }
-    Ok(())
 }
 
 /// Notes who leaves a chat or stops being an admin. Call it before storing `delta`.

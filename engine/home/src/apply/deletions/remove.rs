@@ -3,18 +3,19 @@
 //! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
 //! They also retire the keys of its older epochs.
 
-use super::{admin_list, erasure, pending, rekey};
+use super::{admin_list, erasure, queue, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
-use crate::deletion::read::hidden_range;
+use crate::deletion::pending::WHOLE_CHAT_MAX;
 use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
-use crate::events::{self, Removal};
+use crate::deletion::withheld::hidden_range;
+use crate::events;
 use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::rules::Owner;
 use crate::rows::table::TABLES;
-use crate::rows::{self, ChatRow, ClearedRow, KvResult, RecordHeader, table};
+use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, Removal, records, table};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
@@ -36,7 +37,7 @@ pub fn remove_message(
     chat: &ChatId,
     id: MessageId,
 ) -> KvResult<Option<RecordHeader>> {
-    let Some(row) = rows::record_header(cx.kv, chat, id)? else { return Ok(None) };
+    let Some(row) = records::record_header(cx.kv, chat, id)? else { return Ok(None) };
     table::RECORD.delete(cx.kv, (chat, id))?;
     if row.bytes > SMALL_RECORD_BYTES_MAX {
         table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
@@ -47,7 +48,7 @@ pub fn remove_message(
     cx.count_removal(chat, row.epoch, Some(id))?;
     if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
         cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
-        pending::count_deleted(cx, chat, id)?;
+        count_deleted(cx, chat, id)?;
     }
     Ok(Some(row))
 }
@@ -96,7 +97,7 @@ pub fn clear(
     }
     let Some((cleared, deleted_later)) = until else { return Ok(None) };
     hide_until(cx, chat, cleared, deleted_later)?;
-    let profile = rows::record_header(cx.kv, chat, 0)?.map(|row| row.epoch);
+    let profile = records::record_header(cx.kv, chat, 0)?.map(|row| row.epoch);
     let profile = profile.filter(|epoch| *epoch <= cleared.last_epoch);
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
@@ -119,16 +120,6 @@ fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
         return Ok(());
     }
     queue(cx, &EndingKeys::Epochs(EndingEpochs { before, ..ending }))
-}
-
-/// Leaves keys for [`drop_garbage`] to retire.
-pub(super) fn queue(cx: &mut Context<'_>, keys: &EndingKeys) -> KvResult<()> {
-    // One command can queue a chat's epochs, and the admin keys of several of them.
-    let (chat, number) = match keys {
-        EndingKeys::Epochs(ending) => (ending.chat, 0),
-        EndingKeys::AdminKeys { chat, epoch, .. } => (*chat, u64::from(*epoch) + 1),
-    };
-    table::ENDING.put(cx.kv, (cx.now, chat, cx.at.index, number), keys)
 }
 
 /// Removes a chat, and refuses its id for ever.
@@ -267,6 +258,18 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
         && let Ok((chat, account)) = table::MEMBER.decode_key(key)
     {
         table::ACCOUNT.delete(cx.kv, (account, chat))?;
+    }
+    Ok(())
+}
+
+/// Counts a deleted message for each pending `clear` that came before it was written.
+///
+/// Otherwise the end of a `clear` would have to read all later messages to count the deleted ones.
+pub(super) fn count_deleted(cx: &mut Context<'_>, chat: &ChatId, id: MessageId) -> KvResult<()> {
+    let last = ClearedRow { next: id, last_epoch: EpochNo::MAX };
+    let earlier = table::WITHHELD_CHAT.under(chat).through((chat, last));
+    for (key, count) in earlier.rows(cx.kv, WHOLE_CHAT_MAX)? {
+        table::WITHHELD_CHAT.put(cx.kv, key, &(count + 1))?;
     }
     Ok(())
 }

@@ -3,20 +3,21 @@
 use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
 use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
-use crate::backup::incarnation::Incarnation;
 use crate::backup::{compared_until, losses, parts, recent_deletions, restore_row};
 use crate::command::{BackupStep, Command, DeletionStep, Reply, RestoreStep};
 use crate::deletion::read::retired_ids;
 use crate::deletion::rows::DeletionId;
-use crate::rows::table;
+use crate::rows::{Incarnation, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::{KvRead, MemKv};
+use quorate_core::types::table::Progress;
 use quorate_core::types::{ChatId, EpochNo, KeyId};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
-use quorate_protocol::backup::{Binary, ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
+use quorate_protocol::backup::{ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
+use quorate_protocol::binary::Binary;
 use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use std::collections::BTreeSet;
 
@@ -84,7 +85,7 @@ fn an_old_key_waits_for_a_backup_with_the_switch_but_at_most_a_day() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_shard_serves_and_its_backup_restores_after_each_step_of_a_migration() {
-    use quorate_core::migration::{MigrationStep, Progress, apply_command};
+    use quorate_core::migration::{MigrationStep, apply_command};
     use quorate_core::version::{NEWEST_LEVEL, simulate_later};
 
     // Other tests stay at the old level, where the next version writes the same rows.
@@ -506,7 +507,7 @@ fn a_deletion_does_not_wait_for_an_orphan_from_after_the_revocation_of_its_devic
 #[test]
 fn a_restore_loads_only_the_tables_that_backups_have() {
     use crate::rows::table::TABLES;
-    use quorate_protocol::backup::{BACKUP_VERSION, Binary};
+    use quorate_protocol::{backup::BACKUP_VERSION, binary::Binary};
     let is_in_backups = |number: u8| {
         TABLES.iter().any(|table| table.id.number == number)
             && crate::backup::parts::is_backed_up(&[number])

@@ -14,7 +14,7 @@ use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
 use quorate_core::crypto::message::record_keys::{ListBinding, ListKey};
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::kv::Position;
+use quorate_core::types::machine::Position;
 use quorate_core::types::*;
 use quorate_log::HexBytes;
 use quorate_protocol::api::{DeletionLevel, OldKey, level_of};

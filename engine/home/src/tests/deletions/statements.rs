@@ -3,8 +3,8 @@
 use super::scene::{Scene, outcome, signed};
 use crate::command::{Command, DeletionStep, EditMessage, Reply};
 use crate::deletion::read as deleted;
-use crate::events::{ChatEvent, Cursor, Watcher};
-use crate::rows::table;
+use crate::events::{Cursor, Watcher};
+use crate::rows::{ChatEvent, table};
 use crate::tests::fixtures::*;
 use crate::{METADATA_MS_MAX, read};
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};

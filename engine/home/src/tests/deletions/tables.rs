@@ -13,7 +13,8 @@ use quorate_authz::membership::ChatKind;
 use quorate_core::types::codec;
 use quorate_core::types::kv::{Kv, MemKv};
 use quorate_core::types::table::{Declared, TableId};
-use quorate_protocol::backup::{BACKUP_VERSION, Binary, PartRows};
+use quorate_protocol::backup::{BACKUP_VERSION, PartRows};
+use quorate_protocol::binary::Binary;
 
 /// Returns a key of `table` that begins with `first`.
 fn key_in(table: TableId, first: &[u8]) -> Vec<u8> {

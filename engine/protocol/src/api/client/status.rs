@@ -1,6 +1,7 @@
 //! The state of a deployment, as one home node sees it.
 
 use crate::api::operator;
+use crate::program::ProgramStatus;
 use quorate_core::types::PolicyId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -78,7 +79,7 @@ pub struct NodeStatus {
     pub certificate_expires_ms: Option<u64>,
     /// The program that the node reported at its start. Only for custodians.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runs: Option<operator::ProgramStatus>,
+    pub runs: Option<ProgramStatus>,
     /// The node's background work. Only for a home's nodes, and only for its operators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workers: Vec<operator::WorkerStatus>,

@@ -15,7 +15,7 @@ use super::{
 use crate::api::keys::SecretText;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorate_authz::orders::Order;
+use quorate_authz::officers::Order;
 use quorate_core::crypto::blob::{self, BlobKey};
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientKey;

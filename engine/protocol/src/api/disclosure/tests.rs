@@ -1,8 +1,7 @@
 //! Tampers with a result of two chats in every possible way.
 
 use super::*;
-use quorate_authz::officers::{DocumentHash, OfficerKey};
-use quorate_authz::orders::OrderScope;
+use quorate_authz::officers::{DocumentHash, OfficerKey, OrderScope};
 use quorate_core::crypto::disclosure::PartSender;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::Secret;

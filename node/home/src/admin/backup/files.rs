@@ -6,9 +6,8 @@ use quorate_core::types::codec;
 use quorate_home::objects::{ChunkRef, ObjectRef};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::open_backup_file;
-use quorate_protocol::backup::{
-    BACKUP_VERSION, Binary, ChunkName, FORMER_DESCRIPTORS_MAX, SignedFile,
-};
+use quorate_protocol::backup::{BACKUP_VERSION, ChunkName, FORMER_DESCRIPTORS_MAX, SignedFile};
+use quorate_protocol::binary::Binary;
 
 pub fn chunk_ref(ChunkName { chat, blob, index, tag }: ChunkName) -> ChunkRef {
     ChunkRef { of: ObjectRef { chat, blob }, index, tag }

@@ -18,8 +18,9 @@ use quorate_home::objects::ChunkRef;
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::backup::{
-    BACKUP_VERSION, BackupRequest, Binary, ChunkName, Manifest, SnapshotRequest,
+    BACKUP_VERSION, BackupRequest, ChunkName, Manifest, SnapshotRequest,
 };
+use quorate_protocol::binary::Binary;
 use serde_json::{Value, json};
 use std::sync::Arc;
 

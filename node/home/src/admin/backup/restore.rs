@@ -10,9 +10,8 @@ use crate::objects::store::SealedChunk;
 use crate::operations::leader::Parts;
 use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
-use quorate_core::migration;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, CustodianId, Mono, WallMs};
+use quorate_core::types::{ChatId, CustodianId, Mono, WallMs, table};
 use quorate_home::backup::compare::{self, Answers, Comparison};
 use quorate_home::backup::{compared_until, losses, repeated_until, restore_row};
 use quorate_home::command::{BackupStep, RestoreStep, SetPolicy};
@@ -20,9 +19,8 @@ use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_home::rows::KvResult;
-use quorate_protocol::backup::{
-    Binary, CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest,
-};
+use quorate_protocol::backup::{CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest};
+use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{
     CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian,
 };
@@ -70,7 +68,7 @@ impl Restore<'_> {
             }
             // Below its level, a shard would write loaded rows back without their new fields.
             RestoreRequest::Begin { level, .. }
-                if self.read_all(migration::level)?.iter().any(|reached| *reached < level) =>
+                if self.read_all(table::level)?.iter().any(|reached| *reached < level) =>
             {
                 return Err(not_done(
                     "the shards are still raising their feature level; try again",

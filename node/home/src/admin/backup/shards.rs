@@ -1,13 +1,14 @@
 //! Reaches the shards' leaders from the node that serves a backup or restore.
 
+use crate::OPERATION_MS_MAX;
 use crate::error::{Result, not_done};
-use crate::forward::{Home, OPERATION_MS_MAX, internal_caller};
+use crate::forward::{Home, internal_caller};
 use crate::operations::admin::{ShardAction, ShardCommand};
 use crate::shard::sleep_ms;
 use futures::future::try_join_all;
 use quorate_core::types::codec;
 use quorate_home::command::{BackupStep, COMMAND_VERSION};
-use quorate_protocol::backup::Binary;
+use quorate_protocol::binary::Binary;
 
 const POLL_MS: u64 = 2;
 

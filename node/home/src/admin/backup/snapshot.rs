@@ -1,16 +1,16 @@
 //! Keeps views of all shards at one instant while a backup reads them.
 
 use super::shards::{catch_up, catch_up_with, commit, commit_everywhere};
-use crate::context::blocking;
 use crate::error::{OperationError, Result, invalid, not_done, unavailable};
 use crate::forward::Home;
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use parking_lot::Mutex;
 use quorate_core::types::{WallMs, codec};
 use quorate_home::backup::parts::{self, RowChanges};
 use quorate_home::command::BackupStep;
 use quorate_home::read;
-use quorate_protocol::backup::{BACKUP_VERSION, BackupPurpose, Binary, SnapshotRows};
+use quorate_protocol::backup::{BACKUP_VERSION, BackupPurpose, SnapshotRows};
+use quorate_protocol::binary::Binary;
 use quorate_raft::store::View;
 use std::collections::BTreeMap;
 use std::sync::Arc;

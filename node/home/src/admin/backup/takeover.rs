@@ -6,13 +6,14 @@ use crate::forward::Home;
 use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
-use quorate_home::backup::incarnation::Incarnation;
 use quorate_home::backup::restore_row;
 use quorate_home::command::BackupStep;
 use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
+use quorate_home::rows::Incarnation;
 use quorate_http::home_api::HomeError;
-use quorate_protocol::backup::{BackupRequest, Binary, RestoreRequest};
+use quorate_protocol::backup::{BackupRequest, RestoreRequest};
+use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
 use quorate_protocol::takeover::{
     CheckedKeys, ClusterToken, PreparedTakeover, SignedTakeover, TakeoverRequest, Takeovers, decide,

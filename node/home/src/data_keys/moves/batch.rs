@@ -1,22 +1,22 @@
 //! Carries one batch from the old custodians to the new ones, and verifies what they sign.
 
 use super::repair::Repairer;
+use super::requests::{BatchError, STEP_MS_MAX, ask_each, refusal};
 use crate::context::Context;
 use crate::data_keys::openings::Openings;
 use crate::error::{OperationError, Result, not_done, rejected};
 use crate::shard::Shard;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::Command;
 use quorate_home::command::{MoveStep, Reply, SwitchBatch};
 use quorate_home::moves::decide::{KeyVerdict, judge_key, may_leave_out};
-use quorate_home::moves::state::{self, MoveRow};
+use quorate_home::moves::rows::MoveRow;
+use quorate_home::moves::state;
 use quorate_home::quorum::join_names;
 use quorate_home::rows::EpochRow;
-use quorate_protocol::peer::{DealRequest, KeyRef, ReshareRequest, reshare_step};
-use quorate_protocol::request::Request;
+use quorate_protocol::peer::{DealRequest, KeyRef, reshare_step};
 use quorate_protocol::reshare::{
     self, Batch, BatchStatement, Check, Dealt, Delivery, Generation, KeyRefusal, Lie, MoveRefusal,
     MovedKey, Signed, StoredBatch, Transcript,
@@ -24,8 +24,6 @@ use quorate_protocol::reshare::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Timeout for dealing and for checking.
-pub const STEP_MS_MAX: u64 = 15_000;
 /// Timeout for storing. It is long, because each abandoned attempt leaves shares behind.
 const STORE_MS_MAX: u64 = 120_000;
 /// Pause after a key's first unfinished store. Each further one makes it four times as long.
@@ -34,7 +32,6 @@ const STORE_PAUSE_MS: u64 = 250;
 const ATTEMPTS_MAX: usize = 16;
 
 type Set = BTreeSet<CustodianId>;
-type KeyRefusals = BTreeMap<CustodianId, BTreeMap<KeyId, KeyRefusal>>;
 /// Keys by their policy, and by the custodians that lack their shares.
 type Groups = BTreeMap<(PolicyId, Set), Vec<Candidate>>;
 
@@ -56,18 +53,6 @@ impl Candidate {
     }
 }
 
-/// Why a batch did not move.
-pub enum BatchError {
-    Keys(KeyRefusals),
-    Other(OperationError),
-}
-
-impl From<OperationError> for BatchError {
-    fn from(e: OperationError) -> Self {
-        Self::Other(e)
-    }
-}
-
 pub struct Mover<'a> {
     pub cx: &'a Arc<Context>,
     pub openings: &'a Openings,
@@ -79,14 +64,6 @@ pub struct Mover<'a> {
     generation: Mutex<Generation>,
     /// For each key with unfinished stores: when the last one began, and the pause in milliseconds.
     unfinished: Mutex<BTreeMap<KeyId, (Mono, u64)>>,
-}
-
-/// Describes a custodian's refusal, or with `None` a reply that failed verification.
-pub fn refusal(id: &CustodianId, why: Option<MoveRefusal>) -> BatchError {
-    BatchError::Other(not_done(match why {
-        Some(why) => format!("{id} refuses: {why}"),
-        None => format!("{id} sent an invalid reply"),
-    }))
 }
 
 fn frozen_at(id: &CustodianId) -> OperationError {
@@ -487,28 +464,6 @@ impl<'a> Mover<'a> {
             cursor: cursor.to_vec(),
         })
     }
-}
-
-/// Asks several custodians at once. Fails if any of them refuses single keys of `batch`.
-pub async fn ask_each<R: Request<ReshareRequest>>(
-    cx: &Context,
-    ids: &[CustodianId],
-    batch: &Batch,
-    wait_ms: u64,
-    request: &(dyn Fn(&CustodianId) -> R + Sync),
-) -> Result<Vec<(CustodianId, Result<Result<R::Reply, MoveRefusal>>)>, BatchError> {
-    let asked = Vec::from_iter(ids.iter().map(|id| cx.ask_reshare(id, request(id), wait_ms)));
-    let replies = join_all(asked).await;
-    let (replies, mut refusals) =
-        (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
-    for (id, reply) in &replies {
-        if let Ok(Err(MoveRefusal::Keys(keys))) = reply
-            && batch.keys.iter().any(|key| keys.contains_key(&key.key_id))
-        {
-            refusals.insert(id.clone(), keys.clone());
-        }
-    }
-    if refusals.is_empty() { Ok(replies) } else { Err(BatchError::Keys(refusals)) }
 }
 
 fn transcript(dealt: &[Dealt]) -> Transcript {

@@ -2,6 +2,7 @@
 
 mod batch;
 mod repair;
+mod requests;
 mod retire;
 
 use crate::context::LedShard;
@@ -14,7 +15,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::{KeyId, Mono};
 use quorate_home::command::MoveStep;
-use quorate_home::moves::state::{self, MoveRow};
+use quorate_home::moves::rows::MoveRow;
+use quorate_home::moves::state;
 use quorate_home::rows::table;
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};

@@ -1,6 +1,6 @@
 //! Has the other custodians give one the shares that never reached it. The home opens no key.
 
-use super::batch::{BatchError, STEP_MS_MAX, ask_each, refusal};
+use super::requests::{BatchError, STEP_MS_MAX, ask_each, refusal};
 use crate::context::{Context, CustodianStanding};
 use crate::data_keys::openings::Openings;
 use crate::error::{Result, not_done};

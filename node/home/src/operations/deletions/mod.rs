@@ -4,10 +4,11 @@ mod pending;
 mod timers;
 
 use crate::access::{self, AuthorizedCaller};
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, invalid, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::shard::blocking;
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;

@@ -11,8 +11,9 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
 use quorate_home::deletion::pending::{
-    PendingRow, may_cancel, oldest_signed_ms, pending_deletion, pending_deletions,
+    may_cancel, oldest_signed_ms, pending_deletion, pending_deletions,
 };
+use quorate_home::deletion::rows::PendingRow;
 use quorate_home::rows::Meta;
 use quorate_home::{Command, read};
 use quorate_protocol::api::{

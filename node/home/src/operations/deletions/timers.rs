@@ -1,19 +1,19 @@
 //! Chat timers, objects that expire after being seen, and the admin list.
 
 use crate::access::{AuthorizedCaller, require_right};
-use crate::context::blocking;
 use crate::data_keys::collect::{Authority, KeySplit, gather, new_lease_key};
 use crate::error::{Result, invalid, not_done, rejected};
 use crate::objects::{download, no_object};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
+use crate::shard::blocking;
 use quorate_authz::membership::ChatAction;
 use quorate_core::types::{ChatId, DataKey, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{Reply, TimerStep};
 use quorate_home::deletion::admin_list::{ListedText, TextId, admin_key, admin_key_id, next_text};
-use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::ObjectRef;
+use quorate_home::read::shown_object;
 use quorate_protocol::api::timers::{
     ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
 };

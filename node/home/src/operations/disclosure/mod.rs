@@ -13,10 +13,10 @@ mod objects;
 pub mod register;
 mod scope;
 
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::error::{Result, invalid, unavailable};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keys::{OrderKeys, list_opened, obtain_keys, openers};

@@ -2,13 +2,13 @@
 //!
 //! The recipient gets each object's own key, which opens nothing else, and its encrypted chunks.
 
-use crate::context::{Context, blocking};
+use crate::context::Context;
 use crate::error::{Result, unavailable};
 use crate::objects::description::{self, Description};
 use crate::objects::{Objects, damaged, no_object, replicas};
 use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys, openers};
 use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope};
-use crate::shard::Shard;
+use crate::shard::{Shard, blocking};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_core::crypto::blob::{self, Manifest};
@@ -16,9 +16,8 @@ use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{BlobId, ChatId, EpochNo};
 use quorate_home::deletion::list::Ciphertext;
-use quorate_home::deletion::pending::shown_object;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
-use quorate_home::read;
+use quorate_home::read::{self, shown_object};
 use quorate_log::HexBytes;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, PART_OBJECTS_MAX,

@@ -8,7 +8,7 @@ use crate::error::{Result, invalid};
 use crate::operations::disclosure::keys::too_few_releases;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::orders::Order;
+use quorate_authz::officers::Order;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};

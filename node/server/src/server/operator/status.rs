@@ -3,7 +3,7 @@
 use super::handler::{Caller, Reply};
 use crate::server::state::NodeState;
 use quorate_authz::RELEASE_AUTHORITY;
-use quorate_core::migration::Progress;
+use quorate_core::types::table::Progress;
 use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
 use quorate_http::routes::Handle;

@@ -72,7 +72,7 @@ impl DeletionProof {
         let keys = Vec::from_iter(keys.iter().map(|k| (k.epoch, k.key_id, &k.other_splits)));
         let (id, at_ms) = (Envelope::from(&self.statement).hash(), self.home_signature.at_ms);
         let fields = (deployment, at_ms, id, recorded_ms, kept_by_others, admins_until_ms, keys);
-        crate::peer::signed(SIGN_DELETION_REPORT, &fields)
+        crate::signature::signed(SIGN_DELETION_REPORT, &fields)
     }
 
     /// Returns the deletion with the level that the attestations support.

@@ -1,8 +1,7 @@
 //! Tampers with the parts for two objects in every possible way.
 
 use super::*;
-use quorate_authz::officers::{DocumentHash, OfficerKey};
-use quorate_authz::orders::OrderScope;
+use quorate_authz::officers::{DocumentHash, OfficerKey, OrderScope};
 use quorate_core::crypto::disclosure::{PartSender, hash};
 use quorate_core::types::{CustodianId, KeyId};
 use rand::SeedableRng;

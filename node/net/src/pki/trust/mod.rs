@@ -1,10 +1,12 @@
 //! The descriptors that a node trusts: its own and those in the trust directory.
 
-use super::bundle::Bundle;
+pub mod bundle;
+
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::FileError;
 use crate::config::ClusterRole;
 use crate::workers::{Next, Workers};
+use bundle::Bundle;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
@@ -116,7 +118,7 @@ fn insert(entries: &mut Entries, own: &Descriptor, d: Descriptor) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
+fn supersedes(known: &Descriptor, new: &Descriptor) -> Result<(), TrustError> {
     if known.identity_key != new.identity_key || known.role != new.role {
         return Err(TrustError::Identity {
             id: new.id.clone(),
@@ -251,7 +253,7 @@ impl TrustStore {
     }
 
     /// Changes the directory with `write`, and then uses it whatever was trusted before.
-    pub(super) fn rewrite(
+    fn rewrite(
         &self,
         write: impl FnOnce(&Path) -> Result<(), TrustError>,
     ) -> Result<(), TrustError> {

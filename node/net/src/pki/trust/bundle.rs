@@ -4,9 +4,9 @@
 //! Its *accepted* bundle tells its own nodes whom to trust. The identity key is on no node, so
 //! nodes can pass that bundle on without being able to change it.
 
-use super::descriptor::Descriptor;
-use super::files::{self, Access, FILE_BYTES_MAX, FileError};
-use super::trust::{TrustError, TrustStore, json_files, supersedes};
+use super::{TrustError, TrustStore, json_files, supersedes};
+use crate::pki::descriptor::Descriptor;
+use crate::pki::files::{self, Access, FILE_BYTES_MAX, FileError};
 use ed25519_dalek::{Signature, Signer, SigningKey};
 use quorate_core::crypto::labels::SIGN_TRUST_BUNDLE;
 use quorate_core::types::{WallMs, codec};
@@ -192,7 +192,7 @@ impl Bundle {
     }
 
     /// Makes the trust directory `dir` contain exactly the members, unless it has a newer bundle.
-    pub(super) fn write_to(&self, dir: &Path) -> Result<(), TrustError> {
+    pub(in crate::pki) fn write_to(&self, dir: &Path) -> Result<(), TrustError> {
         let io = |source| FileError::Io { path: dir.to_owned(), source };
         files::make_dir(dir)?;
         // A node and a command may write at the same time.
@@ -224,9 +224,9 @@ impl Bundle {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testkit::entity;
     use super::*;
     use crate::config::ClusterRole::Custodian;
+    use crate::pki::testkit::entity;
 
     #[test]
     fn an_import_names_changes_and_refuses_impostors_and_older_revisions() {

@@ -1,0 +1,245 @@
+//! The actions that officers can propose.
+
+use super::{Bootstrap, Dependence, Floor, KeyHash, Officer, OfficerKey, Waits};
+use crate::auditor::Auditor;
+use crate::identity::AuthorityRecord;
+use quorate_core::types::{
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, NodeId,
+    OfficerId, PolicyId, StatementHash,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Consecutive statements of a chat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChatBranch {
+    pub chat: ChatId,
+    /// The number of the first one.
+    pub from: u64,
+    pub keep: Vec<StatementHash>,
+}
+
+/// An action that needs a quorum of officers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(tag = "do", rename_all = "snake_case", deny_unknown_fields)]
+#[strum(serialize_all = "snake_case")]
+pub enum Action {
+    /// The new key must also sign the proposal.
+    AddOfficer {
+        officer: Officer,
+    },
+    /// The officer's own approval does not count.
+    RemoveOfficer {
+        officer: OfficerId,
+    },
+    /// The new key must also sign the proposal. The old key's approval does not count.
+    ReplaceKey {
+        officer: OfficerId,
+        public: OfficerKey,
+    },
+    SetQuorum {
+        quorum: u8,
+    },
+    /// Numbers below the current floor change nothing.
+    RaiseFloor {
+        floor: Floor,
+    },
+    SetWaits {
+        waits: Waits,
+    },
+    /// Sets how many other custodians must cosign a decision. `None` means more than half.
+    SetWitnesses {
+        witnesses: Option<std::num::NonZeroU8>,
+    },
+    ApprovePolicy {
+        /// The policy's canonical form, in hex.
+        canonical: String,
+        members: BTreeMap<CustodianId, Dependence>,
+    },
+    /// Lets shares move from one policy to another for [`MOVE_MS`](super::MOVE_MS), and approves the new policy.
+    ApproveMove {
+        from: PolicyId,
+        /// The new policy's canonical form, in hex. It need not name this custodian.
+        canonical: String,
+        members: BTreeMap<CustodianId, Dependence>,
+    },
+    /// Lets keys of `policy` move without a spare dealer for [`MOVE_MS`](super::MOVE_MS), if only these do not deal.
+    ///
+    /// It replaces the policy's earlier declaration, so an empty set withdraws that.
+    DeclareLost {
+        policy: PolicyId,
+        custodians: BTreeSet<CustodianId>,
+    },
+    Thaw {
+        scope: ThawScope,
+    },
+    /// Destroys the shares of 1 to 64 keys for good.
+    Shred {
+        keys: Vec<ShredKey>,
+    },
+    /// Lets an auditor read the log's entries and disclosed fields.
+    AdmitAuditor {
+        auditor: Auditor,
+    },
+    DismissAuditor {
+        auditor: AuditorId,
+    },
+    /// Serves a home. `ca` is the BLAKE3 hash of its CA certificates (DER).
+    ApproveHome {
+        home: HomeId,
+        entity: String,
+        ca: KeyHash,
+    },
+    WithdrawHome {
+        home: HomeId,
+    },
+    /// Lets an identity authority confirm accounts.
+    ApproveAuthority {
+        record: AuthorityRecord,
+    },
+    WithdrawAuthority {
+        authority: AuthorityId,
+    },
+    /// Sets the trusted custodians. The set includes this one, so that all can approve the same set.
+    ApproveCustodians {
+        custodians: BTreeMap<CustodianId, ApprovedCustodian>,
+    },
+    /// Lets the node whose public keys have this fingerprint join, and get the custodian's keys.
+    ///
+    /// It ends when the node attests a key, or after [`NODE_APPROVAL_MS`](super::NODE_APPROVAL_MS).
+    ApproveNode {
+        node: NodeId,
+        key: KeyHash,
+    },
+    /// Lets operators install a key slot with one of these fingerprints. None lets them remove it.
+    ///
+    /// It replaces the earlier decision about this name.
+    ApproveSlot {
+        slot: CustodianId,
+        keys: BTreeSet<KeyHash>,
+    },
+    /// Accepts a log after a rollback: reopens this custodian, or cosigns another's new history.
+    #[serde(rename = "accept_head")]
+    #[strum(serialize = "accept_head")]
+    AcceptCheckpoint {
+        #[serde(rename = "head")]
+        checkpoint: CheckpointRef,
+    },
+    /// Agrees that another custodian replaces officers who have lost their quorum.
+    EndorseOfficers {
+        appointment: Box<Bootstrap>,
+    },
+    /// Makes this branch the chat's chain, and discards statements that conflict with it.
+    SettleChat(ChatBranch),
+    /// Discards these disputed statements of a forked account, and keeps its other ones.
+    SettleFork {
+        account: AccountId,
+        discard: BTreeSet<StatementHash>,
+    },
+    /// Keeps the chat's shares for [`HOLD_MS`](super::HOLD_MS) despite deletions and expiries. Releases nothing.
+    Hold {
+        chat: ChatId,
+    },
+    EndHold {
+        chat: ChatId,
+    },
+    /// Keeps the shares whose erasure is pending. A later deletion statement starts it again.
+    CancelErasures {
+        scope: ErasureScope,
+    },
+    SetErasureBudget {
+        home: HomeId,
+        budget: ErasureBudget,
+    },
+}
+
+/// How many keys a home may have destroyed in a day. The larger of the two numbers applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ErasureBudget {
+    pub keys: std::num::NonZeroU32,
+    /// Of the home's keys.
+    pub percent: u8,
+}
+
+impl Default for ErasureBudget {
+    fn default() -> Self {
+        Self { keys: const { std::num::NonZeroU32::new(1_000).unwrap() }, percent: 1 }
+    }
+}
+
+impl std::fmt::Display for ErasureBudget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} % of its keys a day, or {} if that is more", self.percent, self.keys)
+    }
+}
+
+/// The pending erasures that one decision cancels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ErasureScope {
+    Home(HomeId),
+    Chat(ChatId),
+}
+
+quorate_core::key_part! { enum ErasureScope { Home(home) = 0, Chat(chat) = 1 } }
+
+/// The legal entity and identity key that officers approved under a custodian's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApprovedCustodian {
+    pub entity: String,
+    pub identity: KeyHash,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ThawScope {
+    All,
+    Chat(ChatId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ShredKey {
+    pub chat: ChatId,
+    pub key: KeyId,
+}
+
+pub(super) const SHRED_KEYS_MAX: usize = 64;
+
+impl Action {
+    /// Returns the name used in log entries.
+    pub fn name(&self) -> &'static str {
+        self.into()
+    }
+
+    /// Turns the approval of a policy into that of a move to it. Other actions stay as they are.
+    #[must_use]
+    pub fn moving_from(self, from: PolicyId) -> Self {
+        match self {
+            Self::ApprovePolicy { canonical, members } => {
+                Self::ApproveMove { from, canonical, members }
+            }
+            other => other,
+        }
+    }
+
+    /// Returns the key that this action adds to the roster.
+    pub fn joins(&self) -> Option<OfficerKey> {
+        match self {
+            Action::AddOfficer { officer } => Some(officer.public),
+            Action::ReplaceKey { public, .. } => Some(*public),
+            _ => None,
+        }
+    }
+
+    /// Returns the officer whose own approval does not count.
+    pub fn concerned(&self) -> Option<&OfficerId> {
+        match self {
+            Action::RemoveOfficer { officer } | Action::ReplaceKey { officer, .. } => Some(officer),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Which stored messages a reader does not get: withheld ones and hidden ones.
+
+use crate::rows::{ChatRow, ClearedRow, KvResult, table};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
+use std::ops::Range;
+
+/// What a pending `chat` hides: everything, and also the profile.
+pub(crate) const EVERYTHING: ClearedRow =
+    ClearedRow { next: MessageId::MAX, last_epoch: EpochNo::MAX };
+
+/// Returns the largest part of a chat that a pending `clear` or `chat` hides, and its row's value.
+pub(crate) fn whole(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<(ClearedRow, u64)>> {
+    let largest = table::WITHHELD_CHAT.under(chat).reverse().first(kv)?;
+    Ok(largest.map(|((_, hidden, _), deleted_later)| (hidden, deleted_later)))
+}
+
+/// Returns the first message that no pending `clear` or `chat` hides.
+pub(crate) fn first_shown(kv: &dyn KvRead, chat: &ChatId) -> KvResult<MessageId> {
+    Ok(whole(kv, chat)?.map_or(1, |(hidden, _)| hidden.next))
+}
+
+/// Whether the deletion of the chat itself is pending.
+pub fn is_ending(kv: &dyn KvRead, chat: &ChatId) -> KvResult<bool> {
+    Ok(first_shown(kv, chat)? == EVERYTHING.next)
+}
+
+/// Counts a chat's deleted messages, including those that a pending `clear` or `chat` hides.
+pub fn deleted_count(kv: &dyn KvRead, row: &ChatRow) -> KvResult<u64> {
+    let count = |(hidden, later): (ClearedRow, u64)| hidden.next.min(row.next).max(1) - 1 + later;
+    Ok(whole(kv, &row.summary.chat)?.map_or(0, count).max(row.deleted))
+}
+
+/// Returns the first range of hidden messages that ends at or after `from`.
+pub(crate) fn withheld_range(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    from: MessageId,
+) -> KvResult<Option<(MessageId, MessageId)>> {
+    let next = first_shown(kv, chat)?;
+    if from.max(1) < next {
+        return Ok(Some((u64::from(next != EVERYTHING.next), next - 1)));
+    }
+    let found = table::WITHHELD_MESSAGE.under(chat).from((chat, from)).first(kv)?;
+    Ok(found.map(|((_, first, _), last)| (first, last)))
+}
+
+pub(crate) fn is_withheld(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<bool> {
+    Ok(withheld_range(kv, chat, id)?.is_some_and(|(first, _)| first <= id))
+}
+
+/// Returns the first range of messages that `account` hid and that ends at or after `from`.
+pub fn hidden_range(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    from: MessageId,
+) -> KvResult<Option<(MessageId, MessageId)>> {
+    let ranges = table::HIDDEN.between((chat, account, from), (chat, account, MessageId::MAX));
+    Ok(ranges.first(kv)?.map(|((.., last), first)| (first, last)))
+}
+
+/// Whether `account` has hidden all messages from `first` to `last`.
+pub fn hides(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    (first, last): (MessageId, MessageId),
+) -> KvResult<bool> {
+    Ok(hidden_range(kv, chat, account, last)?.is_some_and(|(start, _)| start <= first))
+}
+
+/// Like [`page_for`](super::read::page_for). Without an account, only pending deletions hide records.
+pub(crate) fn shown_page<T>(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
+    mut ids: Range<MessageId>,
+    limit: usize,
+    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
+) -> KvResult<Vec<T>> {
+    let mut page = Vec::new();
+    while page.len() < limit && !ids.is_empty() {
+        let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, ids.start))?;
+        let hidden = own.into_iter().chain(withheld_range(kv, chat, ids.start)?).min();
+        let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
+        page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
+        let Some((_, last)) = hidden else { break };
+        ids.start = last + 1;
+    }
+    Ok(page)
+}

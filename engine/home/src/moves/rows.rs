@@ -1,0 +1,55 @@
+//! The rows of a move.
+
+use crate::command::StartMove;
+use crate::rows::{self, MoveMark};
+use quorate_core::types::{CustodianId, KeyId, PolicyId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A shard's latest move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRow {
+    /// Its `lost` includes the custodians that earlier moves declared lost.
+    pub start: StartMove,
+    pub to: PolicyId,
+    /// The policy for new epochs before the start.
+    pub previous: Option<PolicyId>,
+    /// The policies under which interrupted batches may have left shares of unmoved keys.
+    pub attempted: BTreeSet<PolicyId>,
+    /// All policies that moves have replaced. A policy file cannot bring them back.
+    pub replaced: BTreeSet<PolicyId>,
+    pub paused: bool,
+    pub moved: u64,
+    /// Where a new leader continues to look for unmoved keys.
+    pub cursor: Vec<u8>,
+    pub findings: BTreeSet<String>,
+}
+
+/// The old shares of a batch whose destruction is not attested.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldSharesRow {
+    pub policies: BTreeSet<PolicyId>,
+    pub holders: BTreeMap<CustodianId, OldShares>,
+}
+
+/// The old shares of a batch that one custodian may hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OldShares {
+    All,
+    Only(BTreeSet<KeyId>),
+    /// It was declared lost, and is not asked any more.
+    Lost,
+}
+
+/// Live keys are counted by class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyClass {
+    pub policy: PolicyId,
+    pub mark: MoveMark,
+    pub unproven: bool,
+}
+
+rows::encoded_key_part!(KeyClass);
+
+/// For each policy, the custodians that may hold a share of one key under it.
+pub type Holders = BTreeMap<PolicyId, BTreeSet<CustodianId>>;

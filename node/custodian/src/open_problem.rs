@@ -1,0 +1,41 @@
+//! Why a custodian cannot start.
+
+use crate::consensus::GROUP;
+use crate::custodian::webhook::WebhookProblem;
+use crate::key_versions::vault::VaultProblem;
+use quorate_net::pki::files::FileError;
+use std::path::PathBuf;
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenProblem {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Vault(#[from] VaultProblem),
+    #[error("descriptor of {0}: not a custodian's; this node's role must be `custodian`")]
+    NotCustodian(String),
+    #[error("{0}: missing; name the key file that `custodian init` made")]
+    NoKey(&'static str),
+    #[error(
+        "{path}: not the {which} key in this custodian's descriptor; use the file `custodian init` made with it"
+    )]
+    OtherKey { which: &'static str, path: PathBuf },
+    #[error(
+        "cannot unlock this node with {path}: {cause}; each node has its own key file, so restore the one that belongs to this data directory"
+    )]
+    WrongKeyFile { path: PathBuf, cause: String },
+    #[error(transparent)]
+    Webhook(#[from] WebhookProblem),
+    #[error("raft group {GROUP} does not run on this node")]
+    NoGroup,
+}
+
+impl OpenProblem {
+    /// Whether the file of keys is damaged, or cannot be read or written.
+    pub fn is_disk_error(&self) -> bool {
+        matches!(
+            self,
+            Self::Vault(VaultProblem::Damaged { .. } | VaultProblem::File(FileError::Io { .. }))
+        )
+    }
+}

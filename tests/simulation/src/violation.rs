@@ -1,0 +1,33 @@
+//! The names of the invariants, and the report of a broken one.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum Invariant {
+    /// An acknowledged message or file that nobody deleted can be read once faults end.
+    Durability,
+    /// Deleted content is hidden at once, becomes unreadable, and never returns.
+    Deletion,
+    /// Nobody gets content or a share, or changes a chat, without permission.
+    Permission,
+    /// Every share that leaves a custodian has an entry in its log.
+    Logging,
+    /// Once faults end, nodes become ready, and restores, moves and renewals end.
+    Progress,
+    /// The audit of an honest history is clean.
+    HonestAudit,
+    /// The audit of a dishonest history is not.
+    DishonestAudit,
+    /// `quorate status` shows each worker that keeps failing.
+    VisibleFailure,
+    /// No node panics or exits.
+    NoCrash,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Violation {
+    pub invariant: Invariant,
+    pub what: String,
+}
