@@ -192,6 +192,82 @@ fn each_type_of_the_custodian_has_its_methods_in_one_folder() {
     none(folders.into_iter().filter(|(_, folders)| folders.len() > 1));
 }
 
+/// Expands the tree of a `use` item, such as `a::{b, c::{d, e}}`, into its paths.
+fn use_paths(tree: &str) -> Vec<Vec<&str>> {
+    let (mut paths, mut path, mut groups) = (Vec::new(), Vec::new(), vec![0]);
+    for token in tree.split_inclusive([':', ',', '{', '}', ';']) {
+        path.extend(token.trim_end_matches([':', ',', '{', '}', ';']).split_whitespace().next());
+        if token.ends_with('{') {
+            groups.push(path.len());
+        } else if token.ends_with([',', '}', ';']) {
+            let shared = *groups.last().unwrap();
+            if path.len() > shared {
+                paths.push(path.clone());
+            }
+            if token.ends_with('}') {
+                groups.pop();
+            }
+            path.truncate(*groups.last().unwrap());
+        }
+    }
+    paths
+}
+
+/// Returns the modules that reach themselves through `use crate::` and `use super::` lines.
+///
+/// Imports between a module and its descendants do not count.
+fn import_cycles(sources: &[(PathBuf, String)]) -> Vec<PathBuf> {
+    let module = |file: &Path| match file.file_stem().unwrap().to_str().unwrap() {
+        "mod" | "lib" | "main" => file.parent().unwrap().to_owned(),
+        _ => file.with_extension(""),
+    };
+    let modules: BTreeSet<PathBuf> = sources.iter().map(|(file, _)| module(file)).collect();
+    let mut imports = BTreeMap::<PathBuf, BTreeSet<PathBuf>>::new();
+    for (file, text) in sources {
+        let from = module(file);
+        let Some(root) = from.ancestors().find(|dir| dir.ends_with("src")) else { continue };
+        let trees =
+            text.split("\nuse ").skip(1).filter_map(|rest| rest.split_inclusive(';').next());
+        for path in trees.flat_map(use_paths) {
+            let mut to = from.clone();
+            for name in path {
+                match name {
+                    "crate" => root.clone_into(&mut to),
+                    "super" => assert!(to.pop()),
+                    _ if modules.contains(&to.join(name)) => to.push(name),
+                    _ => break,
+                }
+            }
+            if !to.starts_with(&from) && !from.starts_with(&to) {
+                imports.entry(from.clone()).or_default().insert(to);
+            }
+        }
+    }
+    let reaches_itself = |start: &&PathBuf| {
+        let (mut reached, mut next) = (BTreeSet::new(), vec![*start]);
+        while let Some(from) = next.pop() {
+            next.extend(imports.get(from).into_iter().flatten().filter(|to| reached.insert(*to)));
+        }
+        reached.contains(*start)
+    };
+    imports.keys().filter(reaches_itself).cloned().collect()
+}
+
+/// If this fails, move what the files share into a file that imports none of them.
+#[test]
+fn files_do_not_import_each_other_in_a_cycle() {
+    none(import_cycles(&sources()));
+
+    let example = [
+        ("src/a.rs", "\nuse crate::{\n    b::{self, c::{C, D}},\n    d::E,\n};"),
+        ("src/b/mod.rs", "\nuse self::c::C;"),
+        ("src/b/c.rs", "\nuse super::B;\nuse crate::d as other;"),
+        ("src/d.rs", "\nuse super::a::A;"),
+    ];
+    let cycle = import_cycles(&example.map(|(file, text)| (file.into(), text.into())));
+    assert_eq!(cycle, ["src/a", "src/b/c", "src/d"].map(PathBuf::from));
+}
+
 /// Rejects machine-specific paths and words. They are split so this file passes.
 #[test]
 fn nothing_of_one_workplace_is_in_the_project() {
