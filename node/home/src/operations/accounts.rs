@@ -141,6 +141,7 @@ pub struct ForgetChain {
 
 impl LeaderOperation for ForgetChain {
     type Reply = ();
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(self.shard)
     }

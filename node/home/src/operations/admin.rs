@@ -44,6 +44,7 @@ pub struct ListServices;
 
 impl LeaderOperation for ListServices {
     type Reply = Vec<ServiceRow>;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(0)
     }
@@ -60,6 +61,7 @@ pub struct ReadJournal {
 
 impl LeaderOperation for ReadJournal {
     type Reply = JournalPage;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(self.shard)
     }
@@ -170,6 +172,7 @@ pub struct ShardMove {
 
 impl LeaderOperation for ReadMove {
     type Reply = ShardMove;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(self.shard)
     }

@@ -59,6 +59,7 @@ impl LeaderOperation for AddChat {
 
 impl LeaderOperation for GetChat {
     type Reply = Chat;
+    const WRITES: bool = false;
     /// The profile may have been edited since the backup.
     fn is_drill_read(&self) -> bool {
         !self.query.profile
@@ -112,6 +113,7 @@ fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
 
 impl LeaderOperation for GetChatTip {
     type Reply = ChatTip;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -144,6 +146,7 @@ pub struct ListShardChats {
 
 impl LeaderOperation for ListShardChats {
     type Reply = Vec<Chat>;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(self.shard)
     }

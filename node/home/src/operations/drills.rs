@@ -44,6 +44,7 @@ fn nonce(request: &PostDrill) -> Result<Nonce> {
 
 impl LeaderOperation for DrillChat {
     type Reply = Drilled;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

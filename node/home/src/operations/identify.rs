@@ -26,6 +26,7 @@ pub struct Identified {
 
 impl LeaderOperation for Identify {
     type Reply = Identified;
+    const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
     }

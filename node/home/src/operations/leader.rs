@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     type Reply: Serialize + DeserializeOwned + Send + 'static;
     /// Whether it can have an effect, so that a lost answer leaves the outcome unknown.
-    const WRITES: bool = false;
+    const WRITES: bool;
     /// Whether it may run while the shard is being restored.
     const RESTORES: bool = false;
 

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -49,6 +50,7 @@ impl LeaderOperation for ListMembers {
 
 impl LeaderOperation for ListInvites {
     type Reply = Invites;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

@@ -50,6 +50,7 @@ impl LeaderOperation for EditMessage {
 
 impl LeaderOperation for GetMessage {
     type Reply = Message;
+    const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
     }
@@ -68,6 +69,7 @@ impl LeaderOperation for GetMessage {
 
 impl LeaderOperation for ListMessages {
     type Reply = Page;
+    const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
     }

@@ -32,6 +32,7 @@ impl LeaderOperation for StartUpload {
 
 impl LeaderOperation for GetUpload {
     type Reply = Upload;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -68,6 +69,7 @@ impl LeaderOperation for AbandonUpload {
 
 impl LeaderOperation for GetObject {
     type Reply = Object;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -81,6 +83,7 @@ impl LeaderOperation for GetObject {
 
 impl LeaderOperation for ListObjects {
     type Reply = ObjectList;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

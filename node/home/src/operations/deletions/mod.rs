@@ -35,6 +35,7 @@ use std::sync::Arc;
 
 impl LeaderOperation for PlanDeletion {
     type Reply = DeletionPlan;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -183,6 +184,7 @@ pub fn follow_up(
 
 impl LeaderOperation for ListDeletions {
     type Reply = DeletionList;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -204,6 +206,7 @@ impl LeaderOperation for ListDeletions {
 
 impl LeaderOperation for GetDeletion {
     type Reply = Deletion;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -215,6 +218,7 @@ impl LeaderOperation for GetDeletion {
 
 impl LeaderOperation for GetDeletionProof {
     type Reply = DeletionProof;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

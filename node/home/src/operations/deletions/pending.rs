@@ -27,6 +27,7 @@ const MOVE_PROFILE_MAX: Duration = Duration::from_secs(4);
 
 impl LeaderOperation for ListPendingDeletions {
     type Reply = PendingDeletionList;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

@@ -27,6 +27,7 @@ const PAGE_KEYS_MAX: usize = 16;
 
 impl LeaderOperation for GetChatTimer {
     type Reply = ChatTimer;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
@@ -73,6 +74,7 @@ impl LeaderOperation for MarkSeen {
 
 impl LeaderOperation for ListRemovedTexts {
     type Reply = RemovedTexts;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }

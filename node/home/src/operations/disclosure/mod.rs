@@ -62,6 +62,7 @@ pub struct DiscloseRecords(pub ExecuteOrder);
 
 impl LeaderOperation for DiscloseRecords {
     type Reply = Part;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         self.0.chat.map_or(ShardRef::Shard(0), ShardRef::Chat)
     }

@@ -51,6 +51,7 @@ pub struct ListDisclosures(pub u64);
 
 impl LeaderOperation for ListDisclosures {
     type Reply = RegisterPage;
+    const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(0)
     }
