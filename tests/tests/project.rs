@@ -430,7 +430,10 @@ fn free_form_json_in_messages_is_parsed_with_a_depth_limit() {
             let lines: Vec<_> =
                 item.lines().skip(1).take_while(|line| !["", "}"].contains(line)).collect();
             for pair in lines.windows(2).filter(|pair| !pair[1].contains("///")) {
-                let mut words = pair[1].split(|c: char| !c.is_alphanumeric());
+                // An enum's variant can be called `Content`, too.
+                let line = pair[1].trim_start();
+                let types = line.strip_prefix("Content(").or(line.strip_prefix("Content ="));
+                let mut words = types.unwrap_or(line).split(|c: char| !c.is_alphanumeric());
                 if words.any(|word| ["Content", "Value"].contains(&word)) {
                     fields.push((path.clone(), pair.concat()));
                 }
