@@ -17,6 +17,7 @@ pub mod deletion;
 pub mod events;
 mod keys;
 mod limits;
+pub mod moderation;
 pub mod moves;
 pub mod objects;
 pub mod proofs;

@@ -15,6 +15,7 @@ use crate::deletion::rows::{
     RetiredRow, Timer,
 };
 use crate::limits::METADATA_MS_MAX;
+use crate::moderation::TakedownRow;
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
@@ -171,6 +172,17 @@ quorate_core::tables! {
         owner: Owner::shard("a closed account stays closed"),
         backup: Backup::included(),
         expiry: Expiry::never(),
+    };
+
+    // ---- Moderation
+
+    /// The accounts that may not write in a chat, or join it.
+    pub BAN: Table<(ChatId, AccountId), Nothing> = Table::new(0x36, "ban"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The chats that an operator has taken down.
+    pub TAKEDOWN: Table<ChatId, TakedownRow> = Table::new(0x3b, "takedown"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
 
     // ---- Records
