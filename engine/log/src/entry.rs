@@ -25,6 +25,8 @@ use std::fmt;
 pub const FORMAT: u8 = 1;
 /// The `reason` of a release to the node of a restore drill. No caller can state it.
 pub const RESTORE_DRILL: &str = "restore_drill";
+/// The `reason` of a release that counts against an account's search budget.
+pub const SEARCH: &str = "search";
 
 /// `N` public bytes that print as lowercase hex.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

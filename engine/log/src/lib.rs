@@ -24,7 +24,7 @@ pub mod publish;
 
 pub use entry::{
     DisclosedField, DisclosedKind, Entry, EntryKind, EntryRandomness, EntryTooLarge, FORMAT,
-    HexBytes, KeyLine, KeyOutcome, OperatorMark, RESTORE_DRILL, Subject,
+    HexBytes, KeyLine, KeyOutcome, OperatorMark, RESTORE_DRILL, SEARCH, Subject,
 };
 pub use log::{
     DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, TIME_MS_MAX, TIP, disclosed_fields,

@@ -83,6 +83,9 @@ pub struct Access {
 }
 
 impl Access {
+    pub fn search(chats: Vec<ChatId>) -> Self {
+        Self { action: GrantAction::Search, chats }
+    }
     pub fn read(chats: Vec<ChatId>) -> Self {
         Self { action: GrantAction::Read, chats }
     }

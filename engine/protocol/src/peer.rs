@@ -294,7 +294,7 @@ pub enum Reason {
     Write,
     /// A drill or test deployment.
     Drill,
-    /// The home indexes or analyses content.
+    /// A user searches. Under a grant for searches only, the account's search budget pays.
     Search,
     /// The node of a restore drill reads. Only custodians set this, from the node's certificate.
     RestoreDrill,

@@ -122,6 +122,7 @@ fn figures(audit: &Audit) -> Vec<Figure> {
         sum("released", "shares of keys released", Proven, &|t| t.released.values().sum()),
         released("read", "… for reads", Declared),
         released("write", "… for writes", Declared),
+        released("search", "… for searches", Declared),
         released("deletion", "… to re-encrypt data after a deletion", Proven),
         released("order", "… under disclosure orders", Proven),
         released("drill", "… for drills", Declared),

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// Release reasons in stacking order. `page.css` gives each a colour-blind-safe colour.
-pub(super) const REASONS: [(&str, &str); 6] = [
+pub(super) const REASONS: [(&str, &str); 7] = [
     ("read", "reading"),
     ("write", "writing"),
+    ("search", "searching"),
     ("deletion", "deletions"),
     ("order", "disclosure orders"),
     ("drill", "drills"),

@@ -12,7 +12,7 @@ use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, Gr
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, KeyId};
-use quorate_log::{DisclosedKind, HexBytes, RESTORE_DRILL};
+use quorate_log::{DisclosedKind, HexBytes, RESTORE_DRILL, SEARCH};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl Run<'_> {
         let (reason, action) = match c.reason {
             Reason::Read => ("read", GrantAction::Read),
             Reason::Write => ("write", GrantAction::Write),
-            Reason::Search => ("search", GrantAction::Search),
+            Reason::Search => (SEARCH, GrantAction::Search),
             Reason::Drill => ("drill", GrantAction::Read),
             Reason::RestoreDrill => (RESTORE_DRILL, GrantAction::Read),
         };
@@ -81,6 +81,15 @@ impl Run<'_> {
         let budget = match c.reason {
             Reason::RestoreDrill => {
                 ReleaseBudget::open_for_drill(self.kv, now_ms, &account, &c.home)?
+            }
+            Reason::Search if grant.claims().actions == [GrantAction::Search] => {
+                ReleaseBudget::open_for_search(self.kv, now_ms, &account, &c.home, c.node)?
+            }
+            Reason::Search => {
+                // A home that calls its reads searches must gain nothing. The entry says `read`,
+                // because audits learn from the reason which budget paid.
+                draft.entry.reason = Some("read".to_owned());
+                ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?
             }
             _ => ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?,
         };

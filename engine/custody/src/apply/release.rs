@@ -5,7 +5,9 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
-use crate::state::budget::{ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET};
+use crate::state::budget::{
+    ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
+};
 use crate::state::erasure::pending::pending;
 use crate::state::retention::prune;
 use crate::state::rows::{self, RequestRow, ShareRow, TombstoneCause};
@@ -82,7 +84,7 @@ impl Denial {
             Self::RequestMismatch => Refusal::RequestMismatch,
             Self::Key(refusal) => refusal,
             Self::Budget(Exhausted { of, retry_ms }) => match of {
-                ACCOUNT_BUDGET => Refusal::AccountBudget { retry_ms },
+                ACCOUNT_BUDGET | SEARCH_BUDGET => Refusal::AccountBudget { retry_ms },
                 HOME_NODE_BUDGET | DRILL_BUDGET => Refusal::HomeNodeBudget { retry_ms },
                 _ => Refusal::OverallBudget { retry_ms },
             },

@@ -42,6 +42,8 @@ pub const REGISTER_BUDGET: Budget =
 /// This slows down a stolen device that reads everything.
 pub const ACCOUNT_BUDGET: Budget =
     Budget { name: "account", capacity: 2048, per_hour: 1024, id: 3 };
+/// Keys released for one account's searches, instead of [`ACCOUNT_BUDGET`].
+pub const SEARCH_BUDGET: Budget = Budget { name: "search", capacity: 8192, per_hour: 1024, id: 6 };
 /// Keys released to one node of a home.
 pub const HOME_NODE_BUDGET: Budget =
     Budget { name: "home node", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
@@ -131,8 +133,8 @@ pub struct Exhausted {
 pub struct ReleaseBudget {
     time_ms: WallMs,
     buckets: [(Budget, Spender, u64); 3],
-    /// The part of the account's level that this release must leave.
-    account_reserve: u64,
+    /// Whether this release must leave half of each bucket to others.
+    leaves_half: [bool; 3],
     taken: bool,
 }
 
@@ -145,7 +147,20 @@ impl ReleaseBudget {
         node: NodeId,
     ) -> Result<Self, KvError> {
         let node = Spender::HomeNode(home.clone(), node);
-        Self::open_with(kv, time_ms, account, (HOME_NODE_BUDGET, node))
+        Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), (HOME_NODE_BUDGET, node))
+    }
+
+    /// Opens the buckets for a search, which leaves half of the shared ones to reads.
+    pub fn open_for_search(
+        kv: &dyn KvRead,
+        time_ms: WallMs,
+        account: &AccountId,
+        home: &HomeId,
+        node: NodeId,
+    ) -> Result<Self, KvError> {
+        let node = (HOME_NODE_BUDGET, Spender::HomeNode(home.clone(), node));
+        let budget = Self::open_with(kv, time_ms, (SEARCH_BUDGET, account), node)?;
+        Ok(Self { leaves_half: [false, true, true], ..budget })
     }
 
     /// Opens the buckets for a restore drill, which leaves half of the account's to production.
@@ -156,14 +171,14 @@ impl ReleaseBudget {
         home: &HomeId,
     ) -> Result<Self, KvError> {
         let drills = (DRILL_BUDGET, Spender::Drills(home.clone()));
-        let account_reserve = ACCOUNT_BUDGET.capacity / 2 * HOUR_MS;
-        Ok(Self { account_reserve, ..Self::open_with(kv, time_ms, account, drills)? })
+        let budget = Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), drills)?;
+        Ok(Self { leaves_half: [true, false, false], ..budget })
     }
 
     fn open_with(
         kv: &dyn KvRead,
         time_ms: WallMs,
-        account: &AccountId,
+        account: (Budget, &AccountId),
         caller: (Budget, Spender),
     ) -> Result<Self, KvError> {
         let bucket = |budget: Budget, spender: Spender| {
@@ -173,19 +188,19 @@ impl ReleaseBudget {
         Ok(Self {
             time_ms,
             buckets: [
-                bucket(ACCOUNT_BUDGET, Spender::Account(*account))?,
+                bucket(account.0, Spender::Account(*account.1))?,
                 bucket(caller.0, caller.1)?,
                 bucket(OVERALL_BUDGET, Spender::Anybody)?,
             ],
-            account_reserve: 0,
+            leaves_half: [false; 3],
             taken: false,
         })
     }
 
     /// Takes the tokens for one key.
     pub fn take(&mut self) -> Result<(), Exhausted> {
-        for (of, _, level) in &self.buckets {
-            let needed = HOUR_MS + if *of == ACCOUNT_BUDGET { self.account_reserve } else { 0 };
+        for ((of, _, level), leaves_half) in self.buckets.iter().zip(self.leaves_half) {
+            let needed = HOUR_MS + if leaves_half { of.capacity / 2 * HOUR_MS } else { 0 };
             if *level < needed {
                 let retry_ms = (needed - level).div_ceil(of.per_hour);
                 return Err(Exhausted { of: *of, retry_ms });
@@ -253,6 +268,21 @@ mod tests {
         let mut production = open(&kv, 1000, 1, 1);
         assert_eq!(production.buckets[1].2, HOME_NODE_BUDGET.capacity * HOUR_MS);
         assert_eq!(std::iter::from_fn(|| production.take().ok()).count(), 1024);
+    }
+
+    #[test]
+    fn searches_leave_half_of_the_shared_budgets_to_reads() {
+        let (account, home) = (AccountId([1; 32]), HomeId::new("ae").unwrap());
+        let node = Spender::HomeNode(home.clone(), 1);
+        for (shared, spender) in [(HOME_NODE_BUDGET, node), (OVERALL_BUDGET, Spender::Anybody)] {
+            let mut kv = MemKv::default();
+            shared.spend_for(&mut kv, &spender, 1000, shared.capacity / 2 - 1).unwrap().unwrap();
+            let mut search = ReleaseBudget::open_for_search(&kv, 1000, &account, &home, 1).unwrap();
+            assert_eq!(search.take(), Ok(()));
+            assert_eq!(search.take().map_err(|e| e.of), Err(shared));
+            search.save(&mut kv).unwrap();
+            assert_eq!(open(&kv, 1000, 1, 1).take(), Ok(()));
+        }
     }
 
     #[test]

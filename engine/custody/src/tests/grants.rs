@@ -243,6 +243,30 @@ fn a_stolen_device_runs_dry_and_is_told_when_to_come_back() {
 }
 
 #[test]
+fn only_a_grant_for_searches_opens_the_search_budget() {
+    use GrantAction::{Read, Search};
+    let mut b = stored();
+    let mut n = 0;
+    // Returns how many keys are released before the account's budget ends, and the logged reason.
+    let mut drain = |actions: &[GrantAction], reason| {
+        let mut released = 0;
+        loop {
+            n += 1;
+            let grant = sign(Claims { id: GrantId([n; 16]), actions: actions.to_vec(), ..good() });
+            let all = Release { reason, ..under(&grant, n, true, vec![key_ref(1, 1); 256]) };
+            if let Err(why) = results(&b.effect(Command::Release(all)))[255] {
+                assert!(matches!(why, Refusal::AccountBudget { .. }), "{why:?}");
+                return (released, b.last_entry().reason.unwrap());
+            }
+            released += 256;
+        }
+    };
+    assert_eq!(drain(&[Search], Reason::Search), (SEARCH_BUDGET.capacity, "search".into()));
+    assert_eq!(drain(&[Search, Read], Reason::Search), (ACCOUNT_BUDGET.capacity, "read".into()));
+    assert_eq!(drain(&[Read], Reason::Read), (0, "read".into()));
+}
+
+#[test]
 fn the_log_names_accounts_by_commitments_to_disclosed_fields() {
     let mut b = stored();
     let Command::Release(c) = release(9, vec![key_ref(1, 1), key_ref(2, 3)]) else {

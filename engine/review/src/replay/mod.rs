@@ -29,7 +29,7 @@ use quorate_core::types::{
 use quorate_custody::ReleaseBudget;
 use quorate_log::{
     DisclosedField, Entry, EntryKind, Hash, HexBytes, KeyLine, KeyOutcome, LoggedName,
-    RESTORE_DRILL, Subject,
+    RESTORE_DRILL, SEARCH, Subject,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
@@ -655,9 +655,11 @@ impl Replay {
             return;
         };
         let sane = "only the replay writes these in-memory rows";
-        let budget = match is_drill_release(entry) {
-            true => ReleaseBudget::open_for_drill(&self.budgets, entry.time_ms, account, home),
-            false => ReleaseBudget::open(&self.budgets, entry.time_ms, account, home, node),
+        let (kv, at_ms) = (&self.budgets, entry.time_ms);
+        let budget = match entry.reason.as_deref().filter(|_| entry.kind == EntryKind::Release) {
+            Some(RESTORE_DRILL) => ReleaseBudget::open_for_drill(kv, at_ms, account, home),
+            Some(SEARCH) => ReleaseBudget::open_for_search(kv, at_ms, account, home, node),
+            _ => ReleaseBudget::open(kv, at_ms, account, home, node),
         };
         let mut budget = budget.expect(sane);
         let spent = (0..keys).find_map(|_| budget.take().err());

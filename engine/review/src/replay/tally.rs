@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-const REASONS: [&str; 5] = ["read", "write", "deletion", "order", "drill"];
+const REASONS: [&str; 6] = ["read", "write", "search", "deletion", "order", "drill"];
 
 /// Shares released, by reason.
 pub type ByReason = BTreeMap<String, u64>;

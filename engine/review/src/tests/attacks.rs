@@ -3,7 +3,7 @@
 use super::super::*;
 use super::world::*;
 use quorate_core::types::*;
-use quorate_custody::ACCOUNT_BUDGET;
+use quorate_custody::{ACCOUNT_BUDGET, SEARCH_BUDGET};
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::*;
 use quorate_protocol::peer::Receipt;
@@ -396,4 +396,18 @@ fn releases_to_a_restore_drill_need_no_receipt_and_are_listed_and_checked() {
     // A home can state the reason `drill` itself, so that excuses nothing.
     assert!(with((EntryKind::Release, "drill"), &[1]).codes().contains(&"release_without_receipt"));
     assert!(!with((EntryKind::Release, RESTORE_DRILL), &[99]).codes().is_empty());
+}
+
+#[test]
+fn searches_count_against_their_own_budget() {
+    let searched = |keys: u64| {
+        after(|w| {
+            for _ in 0..keys / 4 {
+                w.logs[0].release(LATE, (EntryKind::Release, "search"), 7, (CHAT, &[1, 2, 3, 4]));
+            }
+            w.logs[0].read(LATE, 9, &[1]);
+        })
+    };
+    assert_eq!(searched(SEARCH_BUDGET.capacity), [""; 0]);
+    assert_eq!(searched(SEARCH_BUDGET.capacity + 4), ["budget_exceeded"]);
 }
