@@ -15,6 +15,7 @@ mod help;
 mod home;
 #[cfg_attr(not(feature = "embedded"), path = "local/unavailable.rs")]
 mod local;
+mod names;
 mod officers;
 mod operator;
 mod transfer;

@@ -1,9 +1,39 @@
-//! A typed, read-only view of a message's content.
+//! The convention for the content of messages and profiles (`docs/content.md`).
 //!
 //! Content is a JSON object in the format of Telegram Desktop's export. [`ContentView`] only
 //! borrows it, so unknown fields are preserved. Accessors return `None` for unexpected shapes.
+//! [`SearchFields`] reads a few fields straight from the JSON text.
 
-use serde_json::{Map, Value};
+use super::BlobId;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+
+/// Key of a profile's title.
+pub const TITLE: &str = "name";
+/// Key of the id of the message that a message answers.
+pub const REPLY_TO: &str = "reply_to_message_id";
+/// Key of the object that maps fields with a path to the ids of uploaded objects.
+pub const FILES: &str = "quorate:files";
+
+/// Makes the profile of a chat.
+pub fn profile(title: &str) -> Map<String, Value> {
+    Map::from_iter([(TITLE.to_owned(), title.into())])
+}
+
+/// Makes a message with unformatted text.
+pub fn text_message(text: &str) -> Map<String, Value> {
+    let mut content = Map::from_iter([("type".to_owned(), "message".into())]);
+    set_text(&mut content, text);
+    content
+}
+
+/// Replaces a message's text and its formatting.
+pub fn set_text(content: &mut Map<String, Value>, text: &str) {
+    content.insert("text".into(), text.into());
+    content.insert("text_entities".into(), json!([{"type": "plain", "text": text}]));
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
@@ -100,10 +130,15 @@ impl<'a> ContentView<'a> {
             other => Kind::Other(other),
         }
     }
-    /// Returns the sending time in Unix seconds. Old exports lack it.
-    pub fn sent_unix(&self) -> Option<i64> {
-        self.str("date_unixtime")?.parse().ok()
+    /// Returns a profile's title.
+    pub fn title(&self) -> Option<&'a str> {
+        self.str(TITLE)
     }
+    /// Returns an imported message's own date in Unix milliseconds. It is only a claim.
+    pub fn original_ms(&self) -> Option<u64> {
+        original_ms(self.str("date_unixtime"), || self.str("date").map(Cow::Borrowed))
+    }
+    /// Returns the name of an imported message's own sender. It is only a claim.
     pub fn sender(&self) -> Option<&'a str> {
         self.str("from").or_else(|| self.str("actor"))
     }
@@ -116,7 +151,7 @@ impl<'a> ContentView<'a> {
         }
     }
     pub fn reply_to(&self) -> Option<i64> {
-        self.raw.get("reply_to_message_id").and_then(Value::as_i64)
+        self.raw.get(REPLY_TO).and_then(Value::as_i64)
     }
     /// Returns a forwarded message's author, or `Some(None)` if the author is unknown.
     pub fn forwarded_from(&self) -> Option<Option<&'a str>> {
@@ -176,6 +211,11 @@ impl<'a> ContentView<'a> {
             duration_seconds: self.num("duration_seconds"),
             thumbnail: self.str("thumbnail"),
         })
+    }
+    /// Returns the uploaded objects, each with the field that has its path.
+    pub fn files(&self) -> impl Iterator<Item = (&'a str, BlobId)> + use<'a> {
+        let files = self.raw.get(FILES).and_then(Value::as_object).into_iter().flatten();
+        files.filter_map(|(field, id)| Some((field.as_str(), id.as_str()?.parse().ok()?)))
     }
     pub fn reactions(&self) -> Vec<Reaction<'a>> {
         let list = self.raw.get("reactions").and_then(Value::as_array);
@@ -244,10 +284,99 @@ fn entity(value: &Value) -> Option<Entity<'_>> {
     }
 }
 
+/// The fields that a search needs, with the same values as in [`ContentView`].
+///
+/// Strings are borrowed from the JSON, unless they have escapes or formatting.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SearchFields<'a> {
+    /// The text without formatting.
+    pub text: Cow<'a, str>,
+    /// The name of the attached file.
+    pub file_name: Option<Cow<'a, str>>,
+    /// The name of an imported message's own sender.
+    pub sender: Option<Cow<'a, str>>,
+    /// An imported message's own date, in Unix milliseconds.
+    pub original_ms: Option<u64>,
+}
+
+impl<'a> SearchFields<'a> {
+    /// Reads the fields without building the object. A field of another shape is absent.
+    pub fn parse(json: &'a [u8]) -> Self {
+        #[derive(Default, Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            text: Option<&'a RawValue>,
+            text_entities: Option<&'a RawValue>,
+            file_name: Option<&'a RawValue>,
+            from: Option<&'a RawValue>,
+            actor: Option<&'a RawValue>,
+            date: Option<&'a RawValue>,
+            date_unixtime: Option<&'a RawValue>,
+        }
+        let fields: Fields<'a> = serde_json::from_slice(json).unwrap_or_default();
+        let formatted = || {
+            let spans = raw_spans(fields.text_entities).or_else(|| raw_spans(fields.text));
+            spans.into_iter().flatten().filter_map(raw_span_text).collect::<String>().into()
+        };
+        let unix = raw_string(fields.date_unixtime);
+        Self {
+            text: raw_string(fields.text).unwrap_or_else(formatted),
+            file_name: raw_string(fields.file_name),
+            sender: raw_string(fields.from).or_else(|| raw_string(fields.actor)),
+            original_ms: original_ms(unix.as_deref(), || raw_string(fields.date)),
+        }
+    }
+}
+
+fn raw_string(value: Option<&RawValue>) -> Option<Cow<'_, str>> {
+    let json = value?.get();
+    let inner = json.strip_prefix('"')?.strip_suffix('"')?;
+    match inner.contains('\\') {
+        true => serde_json::from_str(json).ok().map(Cow::Owned),
+        false => Some(Cow::Borrowed(inner)),
+    }
+}
+
+fn raw_spans(value: Option<&RawValue>) -> Option<Vec<&RawValue>> {
+    serde_json::from_str(value?.get()).ok().filter(|spans: &Vec<&RawValue>| !spans.is_empty())
+}
+
+fn raw_span_text(span: &RawValue) -> Option<Cow<'_, str>> {
+    #[derive(Deserialize)]
+    struct Span<'a> {
+        #[serde(borrow)]
+        text: Option<&'a RawValue>,
+    }
+    match span.get().starts_with('{') {
+        true => raw_string(serde_json::from_str::<Span<'_>>(span.get()).ok()?.text),
+        false => raw_string(Some(span)),
+    }
+}
+
+/// Old exports have only `date`, a local time without a zone. It is taken as UTC.
+fn original_ms<'a>(unix: Option<&str>, date: impl FnOnce() -> Option<Cow<'a, str>>) -> Option<u64> {
+    let seconds: u64 =
+        unix.and_then(|text| text.parse().ok()).or_else(|| unix_seconds(&date()?))?;
+    seconds.checked_mul(1_000)
+}
+
+/// Parses a time such as `2005-06-27T12:00:00`.
+fn unix_seconds(date: &str) -> Option<u64> {
+    let mut parts = date.split(['-', 'T', ':']);
+    let mut next =
+        |min: u64, max: u64| parts.next()?.parse::<u64>().ok().filter(|n| (min..=max).contains(n));
+    let (year, month, day) = (next(1970, 9999)?, next(1, 12)?, next(1, 31)?);
+    let seconds = next(0, 23)? * 3_600 + next(0, 59)? * 60 + next(0, 59)?;
+    // In a year that begins in March, the leap day comes last.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
+    const DAYS_UNTIL_1970: u64 = 719_469;
+    Some((days - DAYS_UNTIL_1970) * 86_400 + seconds)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn map(value: Value) -> Map<String, Value> {
         value.as_object().cloned().unwrap()
@@ -291,8 +420,8 @@ mod tests {
             (Kind::Message, Some("A"), Some("user77"))
         );
         assert_eq!(
-            (v.sent_unix(), v.reply_to(), v.forwarded_from()),
-            (Some(1_739_349_468), Some(-5), Some(None))
+            (v.original_ms(), v.reply_to(), v.forwarded_from()),
+            (Some(1_739_349_468_000), Some(-5), Some(None))
         );
         let file = v.media_file().unwrap();
         assert_eq!((file.exported, file.size, file.duration_seconds), (false, Some(9), Some(3)));
@@ -304,6 +433,47 @@ mod tests {
         assert_eq!(v.poll().unwrap().answers, [("y", 1)]);
         assert_eq!(v.location(), Some((1.5, -2.0)));
         assert_eq!(v.summary(), "[voice_message] t u");
+    }
+
+    #[test]
+    fn search_fields_equal_those_of_the_view() {
+        let shapes = [
+            json!(null),
+            json!(7),
+            json!(""),
+            json!("1119873600"),
+            json!("2004-02-29T23:59:59"),
+            json!("é\"\n\\"),
+            json!([]),
+            json!(["a\t", {"text": "b"}, {"text": 1}, ["c"], {}, 4]),
+            json!({"text": "d"}),
+        ];
+        for (a, b) in shapes.iter().flat_map(|a| shapes.iter().map(move |b| (a, b))) {
+            let raw = map(json!({
+                "text": a, "from": a, "date_unixtime": a, "file_name": a, "other": {"text": "e"},
+                "text_entities": b, "actor": b, "date": b,
+            }));
+            let (view, json) = (ContentView::new(&raw), serde_json::to_vec(&raw).unwrap());
+            let expected = SearchFields {
+                text: view.text().into(),
+                file_name: a.as_str().map(Cow::from),
+                sender: view.sender().map(Cow::from),
+                original_ms: view.original_ms(),
+            };
+            assert_eq!(SearchFields::parse(&json), expected, "{raw:?}");
+        }
+        assert!(matches!(SearchFields::parse(br#"{"text":"a"}"#).text, Cow::Borrowed("a")));
+        assert_eq!(SearchFields::parse(b"{\"text\":"), SearchFields::default());
+    }
+
+    #[test]
+    fn dates_without_a_zone_are_utc() {
+        assert_eq!(unix_seconds("1970-01-01T00:00:00"), Some(0));
+        assert_eq!(unix_seconds("2000-02-29T12:34:56"), Some(951_827_696));
+        assert_eq!(unix_seconds("2005-06-27T12:00:00"), Some(1_119_873_600));
+        for bad in ["", "2005-06-27", "1969-12-31T23:59:59", "2005-13-01T00:00:00"] {
+            assert_eq!(unix_seconds(bad), None, "{bad}");
+        }
     }
 
     #[test]
