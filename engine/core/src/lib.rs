@@ -13,3 +13,4 @@ pub mod refusal;
 pub mod sharing;
 pub mod types;
 pub mod version;
+pub mod words;

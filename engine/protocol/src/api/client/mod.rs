@@ -8,8 +8,12 @@ pub mod events;
 mod members;
 mod messages;
 pub mod objects;
+mod search;
 mod statements;
 mod status;
 pub mod timers;
 
-pub use {chats::*, content::*, deletions::*, members::*, messages::*, statements::*, status::*};
+pub use {
+    chats::*, content::*, deletions::*, members::*, messages::*, search::*, statements::*,
+    status::*,
+};

@@ -1,0 +1,297 @@
+//! The rules by which a search compares words with texts.
+//!
+//! A home finds messages with them, and a client marks the words in an excerpt.
+//! No stored data depends on these rules, so any release can change them.
+
+use memchr::memmem::Finder;
+use std::iter::once;
+use std::ops::Range;
+use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
+use unicode_normalization::{IsNormalized, UnicodeNormalization, is_nfc_quick};
+
+/// Most words in a query.
+pub const QUERY_WORDS_MAX: usize = 8;
+/// Longest query, before it is normalised.
+pub const QUERY_BYTES_MAX: usize = 256;
+/// How much of a normalised text is searched.
+pub const TEXT_BYTES_MAX: usize = 16 << 10;
+/// Most characters that are normalised together. Unicode's stream-safe format allows 31.
+const CLUSTER_CHARS_MAX: usize = 32;
+
+/// Why a text is not a query. No variant contains the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QueryError {
+    #[error("there is no word to search for")]
+    Empty,
+    #[error("there are more than {QUERY_WORDS_MAX} words")]
+    TooManyWords,
+    #[error("the words are longer than {QUERY_BYTES_MAX} bytes")]
+    TooLong,
+}
+
+/// Words that must all occur in a text. Its `Debug` output hides them.
+#[derive(Clone)]
+pub struct Query {
+    /// The longest comes first, because it is probably the rarest.
+    words: Vec<Word>,
+}
+
+#[derive(Clone)]
+struct Word {
+    finder: Finder<'static>,
+    /// Whether it matches only at the start of a word.
+    is_prefix: bool,
+}
+
+impl std::fmt::Debug for Query {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Query").finish_non_exhaustive()
+    }
+}
+
+impl Query {
+    /// Normalises `text` and splits it at white space.
+    pub fn parse(text: &str) -> Result<Self, QueryError> {
+        if text.len() > QUERY_BYTES_MAX {
+            return Err(QueryError::TooLong);
+        }
+        let word = |word: &str| Word {
+            finder: Finder::new(word).into_owned(),
+            is_prefix: word.starts_with(is_word_char),
+        };
+        let mut words: Vec<Word> = normalize(text).split_whitespace().map(word).collect();
+        words.sort_by_key(|word| std::cmp::Reverse(word.finder.needle().len()));
+        match words.len() {
+            0 => Err(QueryError::Empty),
+            1..=QUERY_WORDS_MAX => Ok(Self { words }),
+            _ => Err(QueryError::TooManyWords),
+        }
+    }
+
+    /// Whether every word occurs in a text that [`normalize`] returned.
+    pub fn matches(&self, normalized: impl AsRef<[u8]>) -> bool {
+        self.words.iter().all(|word| word.find(normalized.as_ref(), 0).is_some())
+    }
+
+    /// Finds one of the words in normalised texts that are joined by line breaks.
+    ///
+    /// No text between `from` and the returned position [matches](Self::matches).
+    pub fn find_candidate(&self, joined: &[u8], from: usize) -> Option<usize> {
+        self.words.first()?.find(joined, from)
+    }
+
+    /// Returns the byte ranges of all matches in a text that is not normalised.
+    ///
+    /// They are in order, do not touch each other, and begin and end between characters.
+    pub fn marks(&self, original: &str) -> Vec<Range<usize>> {
+        let (mut normalized, mut clusters) = (String::new(), Vec::new());
+        push_clusters(original, &mut normalized, |source, end| clusters.push((end, source)));
+        let source = |at: usize| &clusters[clusters.partition_point(|(end, _)| *end <= at)].1;
+        let mut found = Vec::new();
+        for word in &self.words {
+            let mut from = 0;
+            while let Some(at) = word.find(normalized.as_bytes(), from) {
+                from = at + word.finder.needle().len();
+                found.push(source(at).start..source(from - 1).end);
+            }
+        }
+        found.sort_by_key(|range| range.start);
+        found.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            if touches {
+                kept.end = kept.end.max(next.end);
+            }
+            touches
+        });
+        found
+    }
+}
+
+impl Word {
+    fn find(&self, text: &[u8], mut from: usize) -> Option<usize> {
+        loop {
+            let at = from + self.finder.find(text.get(from..)?)?;
+            if !self.is_prefix || !last_char(&text[..at]).is_some_and(is_word_char) {
+                return Some(at);
+            }
+            // No word starts inside a run of letters.
+            from = at + 1 + text[at..].iter().take_while(|b| b.is_ascii_alphanumeric()).count();
+        }
+    }
+}
+
+fn last_char(text: &[u8]) -> Option<char> {
+    let start = text.iter().rposition(|byte| byte & 0xc0 != 0x80)?;
+    std::str::from_utf8(&text[start..]).ok()?.chars().next()
+}
+
+/// Whether `c` is a digit, or a Latin, Greek or Cyrillic letter.
+///
+/// Other scripts have no spaces, or join articles to the word, so they match anywhere.
+fn is_word_char(c: char) -> bool {
+    matches!(c, '\0'..='\u{52f}' | '\u{1e00}'..='\u{1fff}') && c.is_alphanumeric()
+}
+
+/// Removes the differences that a search ignores: case, accents and vowel marks.
+///
+/// The result has at most [`TEXT_BYTES_MAX`] bytes.
+pub fn normalize(text: &str) -> String {
+    let mut out = String::new();
+    push_normalized(text, &mut out);
+    out
+}
+
+/// Appends what [`normalize`] returns.
+pub fn push_normalized(text: &str, out: &mut String) {
+    if text.is_ascii() {
+        let start = out.len();
+        out.push_str(&text[..text.len().min(TEXT_BYTES_MAX)]);
+        out[start..].make_ascii_lowercase();
+    } else {
+        push_clusters(text, out, |_, _| {});
+    }
+}
+
+/// Normalises each letter with its marks, and reports its range and the new length of `out`.
+fn push_clusters(text: &str, out: &mut String, mut pushed: impl FnMut(Range<usize>, usize)) {
+    let end_max = out.len() + TEXT_BYTES_MAX;
+    let mut chars = text.char_indices().peekable();
+    while let Some((start, first)) = chars.next() {
+        let (mut count, before) = (1, out.len());
+        while count < CLUSTER_CHARS_MAX && chars.next_if(|(_, c)| joins_previous(*c)).is_some() {
+            count += 1;
+        }
+        let end = chars.peek().map_or(text.len(), |(at, _)| *at);
+        match fold_common(first).filter(|_| count == 1) {
+            Some(folded) => out.push(folded),
+            None => push_cluster(&text[start..end], out),
+        }
+        if out.len() > end_max {
+            return out.truncate(before);
+        }
+        pushed(start..end, out.len());
+    }
+}
+
+/// A shortcut for frequent characters. It agrees with [`push_cluster`].
+fn fold_common(c: char) -> Option<char> {
+    match c {
+        '\0'..='\x7f' => Some(c.to_ascii_lowercase()),
+        '\u{410}'..='\u{42f}' => char::from_u32(u32::from(c) + 0x20),
+        '\u{430}'..='\u{44f}' | '\u{627}'..='\u{63a}' | '\u{641}'..='\u{64a}' => Some(c),
+        '\u{4e00}'..='\u{9fff}' => Some(c),
+        _ => None,
+    }
+}
+
+fn joins_previous(c: char) -> bool {
+    let joins = |c: char| {
+        is_ignored(c)
+            || canonical_combining_class(c) != 0
+            || is_nfc_quick(once(c)) != IsNormalized::Yes
+    };
+    fold_common(c).is_none() && once(c).nfkd().next().is_some_and(joins)
+}
+
+fn push_cluster(cluster: &str, out: &mut String) {
+    // The breve makes other Cyrillic letters, such as the short i.
+    let is_cyrillic = cluster.starts_with(|c| matches!(c, '\u{400}'..='\u{52f}'));
+    let kept = cluster.nfkd().filter(|c| !is_ignored(*c) || (is_cyrillic && *c == '\u{306}'));
+    // Upper case unites the two forms of sigma, and the sharp s with "ss".
+    let upper = kept.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
+    out.extend(upper.flat_map(char::to_lowercase).nfc());
+}
+
+fn is_ignored(c: char) -> bool {
+    match c {
+        // Accents, and the Arabic stroke that stretches a word.
+        '\u{300}'..='\u{36f}' | '\u{640}' => true,
+        // Hebrew and Arabic vowel marks.
+        '\u{590}'..='\u{6ff}' => is_combining_mark(c),
+        // Invisible: the soft hyphen, joiners, marks of direction, and variation selectors.
+        '\u{ad}' | '\u{200c}'..='\u{200f}' | '\u{fe00}'..='\u{fe0f}' => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// Returns the marked parts of `text`, or `None` if it does not match.
+    fn marked<'a>(words: &str, text: &'a str) -> Option<Vec<&'a str>> {
+        let query = Query::parse(words).unwrap();
+        let marks = query.marks(text).into_iter().map(|range| &text[range]);
+        query.matches(normalize(text)).then(|| marks.collect())
+    }
+
+    #[test]
+    fn words_match_without_case_accents_and_vowel_marks() {
+        for (words, text, marks) in [
+            ("LUNCH mon", "Monday: lunch? Lunchtime!", &["Mon", "lunch", "Lunch"][..]),
+            ("cafe", "Un CAFÉ, un cafe\u{301}", &["CAFÉ", "cafe\u{301}"]),
+            ("strasse", "Straße", &["Straße"]),
+            ("fin", "ﬁne", &["ﬁn"]),
+            ("ΟΔΟΣ", "οδός", &["οδός"]),
+            ("елка", "Ёлка и ЕЛКА", &["Ёлка", "ЕЛКА"]),
+            ("мой", "Мои\u{306}", &["Мои\u{306}"]),
+            ("كتاب", "الْكِتَابُ", &["كِتَابُ"]),
+            ("احمد", "أحمد", &["أحمد"]),
+            ("שלום", "שָׁלוֹם", &["שָׁלוֹם"]),
+            ("北京 iphone", "我在北京买iPhone", &["北京", "iPhone"]),
+            ("a-a", "ba-a-a", &["a-a"]),
+            ("ab abc", "abcd", &["abc"]),
+        ] {
+            assert_eq!(marked(words, text).as_deref(), Some(marks), "{words} in {text}");
+        }
+    }
+
+    #[test]
+    fn words_match_neither_inside_a_word_nor_a_part_of_a_letter() {
+        for (words, text) in [
+            ("unch", "lunch"),
+            ("23", "123"),
+            ("вет", "привет"),
+            ("мои", "мой"),
+            ("か", "が"),
+            ("하", "한"),
+            ("lunch dinner", "lunch"),
+        ] {
+            assert_eq!(marked(words, text), None, "{words} in {text}");
+        }
+    }
+
+    #[test]
+    fn queries_and_texts_have_limits() {
+        let error = |words: &str| Query::parse(words).err();
+        assert_eq!(error(" \u{301}\n"), Some(QueryError::Empty));
+        assert_eq!(error(&"a ".repeat(9)), Some(QueryError::TooManyWords));
+        assert_eq!(error(&"a".repeat(257)), Some(QueryError::TooLong));
+        assert_eq!((error(&"a ".repeat(8)), error(&"a".repeat(256))), (None, None));
+        for filler in [" ", "я", "\u{fdfa}"] {
+            let text = format!("early {} late", filler.repeat(TEXT_BYTES_MAX));
+            assert!(normalize(&text).len() <= TEXT_BYTES_MAX);
+            assert!(marked("early", &text).is_some() && marked("late", &text).is_none());
+        }
+    }
+
+    #[test]
+    fn the_shortcut_agrees_with_the_full_rules() {
+        for (c, folded) in ('\0'..='\u{ffff}').filter_map(|c| Some((c, fold_common(c)?))) {
+            let mut full = String::new();
+            push_cluster(&c.to_string(), &mut full);
+            assert_eq!(full, folded.to_string());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn each_word_of_any_text_is_marked_in_it(text in "\\PC{0,24}") {
+            let word = text.split_whitespace().next().unwrap_or_default();
+            if Query::parse(word).is_ok() {
+                prop_assert!(marked(word, &text).is_some_and(|marks| !marks.is_empty()));
+            }
+        }
+    }
+}
