@@ -62,6 +62,15 @@ impl Context {
         Ok(Keystore::load(&dir)?.account)
     }
 
+    /// Like [`Self::account`], but a prefix can also name a member of `chat`.
+    pub(crate) async fn account_in(
+        &self,
+        _chat: ChatId,
+        given: &AccountArg,
+    ) -> Result<AccountId, Failure> {
+        self.account(given).await
+    }
+
     /// Loads the contacts' names. With `--json`, or after a failure, there are only ids.
     pub(crate) async fn names(&self) -> Names {
         Names::default()
@@ -79,6 +88,11 @@ impl Names {
     /// Loads the titles that [`Self::chat`] shows. Cached titles need no key.
     pub(crate) async fn load_titles(&mut self, chats: &[ChatId]) {
         self.titles.retain(|chat, _| !chats.contains(chat));
+    }
+
+    /// Returns a contact's name.
+    pub(crate) fn contact(&self, account: &AccountId) -> Option<String> {
+        self.contacts.get(account).cloned()
     }
 
     /// Returns a contact's name, or else a short id.

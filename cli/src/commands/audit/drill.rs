@@ -4,6 +4,7 @@
 use super::known_policies;
 use crate::audit::{Dir, collect, files::to_json, text};
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::progress::Progress;
 use crate::sample::new_chat;
 use quorate_client::client::Client;
@@ -27,8 +28,8 @@ const MESSAGES_MAX: usize = 256;
 #[derive(Debug, clap::Args)]
 pub struct DrillArgs {
     /// A chat of the keystore in use [default: a new one]
-    #[arg(long, value_name = "ID")]
-    chat: Option<ChatId>,
+    #[arg(long, value_name = "CHAT")]
+    chat: Option<ChatArg>,
     /// Save the result in the directory of `audit run`, for the next audit
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
@@ -146,8 +147,12 @@ async fn perform(
 
 pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     let policies = known_policies(context)?;
+    let chat = match &args.chat {
+        Some(given) => Some(context.chat(given).await?),
+        None => None,
+    };
     let DrillOutcome { report, used, .. } =
-        perform(args.chat, &policies, Duration::ZERO, context).await?;
+        perform(chat, &policies, Duration::ZERO, context).await?;
     if let Some(dir) = &args.keep {
         keep(&Dir::open(dir)?, &report)?;
     }

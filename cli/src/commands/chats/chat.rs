@@ -5,6 +5,7 @@ use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
+use crate::commands::names::{AccountArg, ChatArg};
 use crate::output::{more, table, time};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
@@ -12,6 +13,7 @@ use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::idempotency_key;
 use quorate_core::types::ChatId;
+use quorate_core::types::content::TITLE;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::Value;
 
@@ -31,9 +33,9 @@ pub enum ChatCommand {
         /// Kind of chat; it cannot be changed later [default: group, or dialogue with --with]
         #[arg(long, value_enum)]
         kind: Option<KindArg>,
-        /// The other person of a dialogue: an account id, or a name on a local deployment
+        /// The other person of a dialogue: a contact's name, or an account id
         #[arg(long, value_name = "ACCOUNT")]
-        with: Option<String>,
+        with: Option<AccountArg>,
         /// Let anyone join and read all messages
         #[arg(long)]
         public: bool,
@@ -53,7 +55,7 @@ pub enum ChatCommand {
     /// Show a chat and its profile
     Show {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// Do not decrypt the profile: needs no key
         #[arg(long)]
         no_profile: bool,
@@ -80,9 +82,9 @@ pub enum KindArg {
     Channel,
 }
 
-fn chat_kind(
+async fn chat_kind(
     kind: Option<KindArg>,
-    with: Option<&str>,
+    with: Option<&AccountArg>,
     context: &Context,
 ) -> Result<ChatKind, Failure> {
     match (kind, with) {
@@ -90,7 +92,7 @@ fn chat_kind(
         (Some(KindArg::Own), None) => Ok(ChatKind::Own),
         (Some(KindArg::Channel), None) => Ok(ChatKind::Channel),
         (None | Some(KindArg::Dialogue), Some(with)) => {
-            Ok(ChatKind::Dialogue { with: members::account(with, &context.deployment()?)? })
+            Ok(ChatKind::Dialogue { with: context.account(with).await? })
         }
         (Some(KindArg::Dialogue), None) => {
             Err(Failure::usage("a dialogue needs a second person", "name them with --with ACCOUNT"))
@@ -105,9 +107,9 @@ fn chat_kind(
 pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
     match command {
         ChatCommand::Create { title, profile, key, kind, with, public } => {
-            let kind = chat_kind(kind, with.as_deref(), context)?;
+            let kind = chat_kind(kind, with.as_ref(), context).await?;
             let mut profile = profile.map_or_else(|| Ok(Content::new()), |p| content(&p))?;
-            profile.extend(title.map(|title| ("name".to_owned(), title.into())));
+            profile.extend(title.map(|title| (TITLE.to_owned(), title.into())));
             let key = key.unwrap_or_else(idempotency_key);
             let new = NewChat { idempotency_key: key.clone(), profile, kind, public, keep: true };
             let chat = context.client()?.create_chat(&new).await;
@@ -120,6 +122,7 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         ChatCommand::Timers(command) => timers::run(command, context).await,
         ChatCommand::List { limit, after, profile } => list(limit, after, profile, context).await,
         ChatCommand::Show { chat, no_profile } => {
+            let chat = context.chat(&chat).await?;
             let chat = context.client()?.chat(&chat.to_string(), !no_profile).await?;
             context.done(&chat, || describe(&chat))
         }

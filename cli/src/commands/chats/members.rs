@@ -5,13 +5,13 @@
 
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
+use crate::commands::names::{AccountArg, ChatArg};
 use crate::output::{remark, table, time};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite};
 use quorate_authz::standing::Role;
-use quorate_client::accounts::location::{self, keystores};
-use quorate_client::accounts::{Acceptance, Keystore, Tip, TrustedCustodians, now_ms};
+use quorate_client::accounts::{Acceptance, Tip, TrustedCustodians, now_ms};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::{self, read_limited};
@@ -40,7 +40,7 @@ pub enum MembersCommand {
     /// List a chat's members
     Members {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Add an account to a chat; needs the creator or an admin
     Add {
@@ -66,12 +66,12 @@ pub enum MembersCommand {
     /// Leave a chat
     Leave {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Create an invitation link; anyone who has it can join
     Invite {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// How many may join with it
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         uses: u32,
@@ -88,12 +88,12 @@ pub enum MembersCommand {
     /// List a chat's invites; needs the creator or an admin
     Invites {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Stop anyone from joining a public chat without an invite
     MakePrivate {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Join a chat with an invite's link (- for standard input), or a public chat by its id
     Join {
@@ -105,9 +105,17 @@ pub enum MembersCommand {
 #[derive(Debug, clap::Args)]
 pub struct Member {
     /// The chat
-    chat: ChatId,
-    /// Account id, or a name on a local deployment
-    account: String,
+    chat: ChatArg,
+    /// A contact's name, or an account id
+    account: AccountArg,
+}
+
+impl Member {
+    /// Finds the chat and the account.
+    pub(super) async fn find(&self, context: &Context) -> Result<(ChatId, AccountId), Failure> {
+        let chat = context.chat(&self.chat).await?;
+        Ok((chat, context.account_in(chat, &self.account).await?))
+    }
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -121,65 +129,64 @@ pub enum RoleArg {
 pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let session = MemberEditor::new(&deployment, context)?;
-    let account = |member: &Member| account(&member.account, &deployment);
     let (chat, change, text) = match command {
         MembersCommand::Members { chat } => {
-            let all = all_members(&session.client, &chat).await?;
-            let members = all.members.iter().cloned();
-            let rows = members.map(|m| [m.account, m.role, m.from_epoch.to_string()]);
-            return context.done(&all, || table(["account", "role", "reads from epoch"], rows));
+            let all = all_members(&session.client, &context.chat(&chat).await?).await?;
+            let names = context.names().await;
+            let rows = all.members.iter().cloned().map(|m| {
+                let name = m.account.parse().ok().and_then(|account| names.contact(&account));
+                [m.account, m.role, m.from_epoch.to_string(), name.unwrap_or_default()]
+            });
+            let header = ["account", "role", "reads from epoch", "contact"];
+            return context.done(&all, || table(header, rows));
         }
         MembersCommand::Add { member, admin, from_epoch } => {
-            let from_epoch = session.first_epoch(member.chat, from_epoch).await?;
+            let chat = context.chat(&member.chat).await?;
+            let account = context.account(&member.account).await?;
+            let from_epoch = session.first_epoch(chat, from_epoch).await?;
             let role = if admin { Role::Admin } else { Role::Member };
-            let change = ChatChange::Add { account: account(&member)?, role, from_epoch };
-            (member.chat, change, format!("Added {} to the chat", member.account))
+            let change = ChatChange::Add { account, role, from_epoch };
+            (chat, change, format!("Added {} to the chat", member.account))
         }
         MembersCommand::Remove(member) => {
-            let change = ChatChange::Remove { account: account(&member)? };
-            (member.chat, change, format!("Removed {} from the chat", member.account))
+            let (chat, account) = member.find(context).await?;
+            let change = ChatChange::Remove { account };
+            (chat, change, format!("Removed {} from the chat", member.account))
         }
         MembersCommand::Role { member, role } => {
             let (role, name) = match role {
                 RoleArg::Member => (Role::Member, "a member"),
                 RoleArg::Admin => (Role::Admin, "an admin"),
             };
-            let change = ChatChange::SetRole { account: account(&member)?, role };
-            (member.chat, change, format!("Made {} {name} of the chat", member.account))
+            let (chat, account) = member.find(context).await?;
+            let change = ChatChange::SetRole { account, role };
+            (chat, change, format!("Made {} {name} of the chat", member.account))
         }
-        MembersCommand::Leave { chat } => (chat, ChatChange::Leave, "Left the chat".into()),
-        MembersCommand::Invite { chat, revoke: Some(key), .. } => {
-            (chat, ChatChange::RevokeInvite { key }, "Revoked the invite".into())
+        MembersCommand::Leave { chat } => {
+            (context.chat_to_delete(&chat).await?, ChatChange::Leave, "Left the chat".into())
         }
+        MembersCommand::Invite { chat, revoke: Some(key), .. } => (
+            context.chat(&chat).await?,
+            ChatChange::RevokeInvite { key },
+            "Revoked the invite".into(),
+        ),
         MembersCommand::Invite { chat, uses, days, from_epoch, revoke: None } => {
+            let chat = context.chat(&chat).await?;
             let from_epoch = session.first_epoch(chat, from_epoch).await?;
             let expires_ms = now_ms() + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
             return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
         }
-        MembersCommand::Invites { chat } => return session.list_invites(chat).await,
-        MembersCommand::MakePrivate { chat } => {
-            (chat, ChatChange::SetPublic { public: false }, "Made the chat private".into())
+        MembersCommand::Invites { chat } => {
+            return session.list_invites(context.chat(&chat).await?).await;
         }
+        MembersCommand::MakePrivate { chat } => (
+            context.chat(&chat).await?,
+            ChatChange::SetPublic { public: false },
+            "Made the chat private".into(),
+        ),
         MembersCommand::Join { link } => return session.join(&link).await,
     };
     session.change(chat, &change, None, &text, json!({})).await
-}
-
-/// An account's id, or the account of a person on a local deployment.
-pub(super) fn account(text: &str, deployment: &Deployment) -> Result<AccountId, Failure> {
-    if let Ok(id) = text.parse() {
-        return Ok(id);
-    }
-    let next = "give the 64 hex characters that `quorate login` showed them";
-    let Some(all) = keystores(deployment) else {
-        return Err(Failure::usage(format!("\"{text:.80}\" is not an account id"), next));
-    };
-    location::check_name(text)?;
-    if !Keystore::exists(&all.join(text)) {
-        let what = format!("no account named {text} is logged in to this deployment");
-        return Err(Failure::usage(what, next));
-    }
-    Ok(Keystore::load(&all.join(text))?.account)
 }
 
 async fn all_members(client: &Client, chat: &ChatId) -> Result<Members, Failure> {

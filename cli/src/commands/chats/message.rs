@@ -1,11 +1,12 @@
 //! `quorate message`: send, edit, read, watch and delete messages.
 
 use super::chat::with_key;
+use super::content;
 use super::deletion::messages::{self, DeleteMessagesArgs};
 use super::deletion::{DeleteArgs, Tracker, explain_missing};
 use super::watch::watch;
-use super::{content, line};
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
 use crate::telegram::files;
@@ -13,10 +14,11 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::Source;
 use quorate_client::{Client, Replacement, idempotency_key};
 use quorate_core::types::ChatId;
+use quorate_core::types::content::{REPLY_TO, set_text};
 use quorate_protocol::api::{
     Content, DeletionLevel, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
@@ -36,8 +38,7 @@ pub struct Body {
 impl Body {
     fn add_text_to(&self, content: &mut Content) {
         if let Some(text) = &self.text {
-            content.insert("text".into(), text.as_str().into());
-            content.insert("text_entities".into(), json!([{"type": "plain", "text": text}]));
+            set_text(content, text);
         }
     }
 }
@@ -47,7 +48,7 @@ pub enum MessageCommand {
     /// Send a message
     Send {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         #[command(flatten)]
         body: Body,
         /// The message that it answers
@@ -60,7 +61,7 @@ pub enum MessageCommand {
     /// Replace your message and delete its former content; admins can replace the profile, message 0
     Edit {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The message
         id: u64,
         #[command(flatten)]
@@ -74,7 +75,7 @@ pub enum MessageCommand {
     /// Show a range of messages
     History {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// First message [default: such that the newest ones are shown]
         #[arg(long, value_name = "ID")]
         from: Option<u64>,
@@ -85,7 +86,7 @@ pub enum MessageCommand {
     /// Print messages as they arrive, until interrupted
     Watch {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Delete messages for everyone, or only for yourself
     ///
@@ -95,7 +96,7 @@ pub enum MessageCommand {
     /// Show one message
     Get {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The message; 0 is the chat's profile
         id: u64,
     },
@@ -104,25 +105,26 @@ pub enum MessageCommand {
 pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
     match command {
         MessageCommand::Send { chat, body, reply_to, file } => {
-            send(&chat.to_string(), body, reply_to, file, context).await
+            send(&context.chat(&chat).await?.to_string(), body, reply_to, file, context).await
         }
         MessageCommand::Edit { chat, id, body, revision, former } => {
-            edit(chat, id, body, revision, former, context).await
+            edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await
         }
         MessageCommand::History { chat, from, limit } => {
-            history(&chat.to_string(), from, limit, context).await
+            history(&context.chat(&chat).await?.to_string(), from, limit, context).await
         }
-        MessageCommand::Watch { chat } => watch(chat, context).await,
+        MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id } => {
-            let client = context.client()?;
+            let (chat, client) = (context.chat(&chat).await?, context.client()?);
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,
                 Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
             };
+            let names = context.names().await;
             context.done(&message, || {
                 let content = serde_json::to_string_pretty(&message.content).unwrap_or_default();
-                format!("{}\n{content}", line(&message))
+                format!("{}\n{content}", names.line(&message))
             })
         }
     }
@@ -139,7 +141,7 @@ async fn send(
         Some(given) => content(given)?,
         None => Content::from_iter([("type".to_owned(), Value::from("message"))]),
     };
-    message.extend(reply_to.map(|id| ("reply_to_message_id".to_owned(), id.into())));
+    message.extend(reply_to.map(|id| (REPLY_TO.to_owned(), id.into())));
     body.add_text_to(&mut message);
     let mut uploaded = None;
     if let Some(file) = &file {
@@ -243,20 +245,20 @@ async fn newest(
 }
 
 async fn history(chat: &str, from: Option<u64>, limit: usize, context: &Context) -> CommandResult {
-    let client = context.client()?;
+    let (client, names) = (context.client()?, context.names().await);
     let (mut next, mut left, mut skipped) = (from.unwrap_or(1), limit, 0);
     if from.is_none()
         && let last = client.chat(chat, false).await?.messages
         && last > limit as u64
     {
         let (messages, before_membership) = newest(&client, chat, last, limit).await?;
-        messages.iter().try_for_each(|message| context.show(message, || line(message)))?;
+        messages.iter().try_for_each(|message| context.show(message, || names.line(message)))?;
         (left, skipped) = (0, before_membership);
     }
     while left > 0 {
         let page = client.page(chat, next, left.min(MESSAGES_PER_CALL_MAX)).await?;
         for message in &page.messages {
-            context.show(message, || line(message))?;
+            context.show(message, || names.line(message))?;
         }
         skipped += page.skipped;
         left = left.saturating_sub(page.messages.len());

@@ -6,14 +6,9 @@ pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod timers;
 pub(crate) mod watch;
-use crate::output::time;
 use quorate_client::exit::Failure;
-use quorate_core::types::content::ContentView;
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, sender_label};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
 use std::io::Read;
-
-/// Hex digits of an account id in a line. With far fewer, an attacker could search for a similar id.
-const ACCOUNT_CHARS: usize = 20;
 
 /// Parses content from the command line: JSON itself, `@FILE`, or `-` for standard input.
 fn content(given: &str) -> Result<Content, Failure> {
@@ -33,17 +28,4 @@ fn content(given: &str) -> Result<Content, Failure> {
         let next = "give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input";
         Failure::usage(format!("the content is not a JSON object: {e}"), next)
     })
-}
-
-/// Formats a message on one line.
-fn line(message: &Message) -> String {
-    let view = ContentView::new(&message.content);
-    let edited = match message.revision {
-        0 => String::new(),
-        revision => format!(" (edited, revision {revision})"),
-    };
-    let from = sender_label(&message.account.to_string()[..ACCOUNT_CHARS], &message.content);
-    // A line break would let the content imitate another member's message.
-    let summary = view.summary().replace(['\n', '\u{2028}', '\u{2029}'], " ");
-    format!("{:>6}  {}  {from}: {summary}{edited}", message.id, time(message.sent_ms))
 }

@@ -1,10 +1,10 @@
 //! `quorate chat ttl|removed`.
 
-use super::{line, members};
+use super::members;
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::output::{more, time};
 use quorate_client::exit::CommandResult;
-use quorate_core::types::ChatId;
 use quorate_protocol::api::timers::{CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
@@ -15,7 +15,7 @@ pub enum TimersCommand {
     /// Show or set how long a chat keeps new messages and objects
     Ttl {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// A time from 1s to 365d, such as 90m or 24h; or off
         #[arg(value_parser = chat_timer)]
         time: Option<TimerArg>,
@@ -23,7 +23,7 @@ pub enum TimersCommand {
     /// List the texts that members of a group or channel deleted or edited in the last 48 hours
     Removed {
         /// The chat, in which you must be an admin
-        chat: ChatId,
+        chat: ChatArg,
         /// Continue a list at this position
         #[arg(long, value_name = "POSITION")]
         after: Option<String>,
@@ -63,19 +63,23 @@ pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
     let client = context.client()?;
     match command {
         TimersCommand::Ttl { chat, time: Some(TimerArg(ttl_s)) } => {
+            let chat = context.chat_to_delete(&chat).await?;
             members::set_timer(chat, ttl_s, &describe(ttl_s), context).await
         }
         TimersCommand::Ttl { chat, time: None } => {
+            let chat = context.chat(&chat).await?;
             let timer = client.call(&GetChatTimer { chat }).await?;
             context.done(&timer, || describe(timer.ttl_s))
         }
         TimersCommand::Removed { chat, after } => {
+            let chat = context.chat(&chat).await?;
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
             let page = client.call(&ListRemovedTexts { chat, query }).await?;
+            let names = context.names().await;
             context.done(&page, || {
                 let texts = page.texts.iter();
                 let lines =
-                    texts.map(|t| format!("until {}{}", time(t.until_ms), line(&t.message)));
+                    texts.map(|t| format!("until {}{}", time(t.until_ms), names.line(&t.message)));
                 lines.collect::<Vec<_>>().join("\n") + &more(page.next.as_deref())
             })
         }

@@ -1,7 +1,7 @@
 //! `quorate message watch`: prints messages as they arrive.
 
-use super::line;
 use crate::commands::Context;
+use crate::commands::names::Names;
 use crate::output::{remark, time, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -22,7 +22,8 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
     let (client, id) = (context.client()?, chat.to_string());
     let shown = client.chat(&id, false).await?.messages;
     let mut events = client.watch(vec![chat]);
-    let mut reader = Watcher { client, chat: id, shown, behind: false, context };
+    let names = context.names().await;
+    let mut reader = Watcher { client, chat: id, shown, behind: false, names, context };
     loop {
         // The timeout for retrying a read must not cancel an attempt to open the stream.
         let event = match reader.behind && events.is_open() {
@@ -82,6 +83,7 @@ struct Watcher<'a> {
     shown: u64,
     /// There may be more messages that could not be read.
     behind: bool,
+    names: Names,
     context: &'a Context,
 }
 
@@ -95,7 +97,7 @@ impl Watcher<'_> {
                 Err(e) => return self.retry_later(e),
             };
             for message in &page.messages {
-                self.context.show(message, || line(message))?;
+                self.context.show(message, || self.names.line(message))?;
             }
             let last = page.messages.last().map_or(self.shown, |message| message.id);
             self.shown = last.max(page.next.unwrap_or(0).saturating_sub(1));
@@ -112,7 +114,7 @@ impl Watcher<'_> {
             return Ok(());
         }
         match self.client.message(&self.chat, id).await {
-            Ok(message) => self.context.show(&message, || line(&message))?,
+            Ok(message) => self.context.show(&message, || self.names.line(&message))?,
             Err(e) => remark(format!("Message {id} was edited and cannot be read now: {e}")),
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! `quorate freeze drill`.
 
+use crate::commands::names::ChatArg;
 use crate::commands::officers::statements::{decide_locally, local_keyring};
 use crate::commands::{Context, temporary_dir};
 use crate::local::create;
@@ -8,7 +9,6 @@ use crate::local::drill::{FreezeDrill, FreezeResult, failed};
 use futures::future::try_join_all;
 use quorate_authz::officers::{Action, ThawScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::types::ChatId;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::operator::FreezeRequest;
 use quorate_protocol::peer::FreezeScope;
@@ -35,8 +35,8 @@ pub struct FreezeDrillArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// A chat that you may read, on a running deployment
-    #[arg(long, value_name = "ID", requires_all = ["at", "reason"])]
-    chat: Option<ChatId>,
+    #[arg(long, value_name = "CHAT", requires_all = ["at", "reason"])]
+    chat: Option<ChatArg>,
     /// The message to read
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     message: u64,
@@ -53,21 +53,23 @@ pub struct FreezeDrillArgs {
 
 pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     let FreezeCommand::Drill(args) = command;
-    if let Some(chat) = args.chat {
+    if let Some(chat) = &args.chat {
+        let chat = context.chat(chat).await?;
+        let scope = ThawScope::Chat(chat);
         let deployment = context.deployment()?;
         let user = deployment.signer(&context.keystore(&deployment)?)?;
         let reason = args.reason.clone().unwrap_or_default();
         let freeze = FreezeRequest { scope: FreezeScope::Chat(chat), reason };
         let (chat, message, custodians) = (chat.to_string(), args.message, args.at.clone());
         let drill = FreezeDrill { deployment, user, chat, message, custodians, freeze };
-        return measure(&drill, &args, None, context).await;
+        return measure(&drill, &args, scope, None, context).await;
     }
     let temporary = temporary_dir("quorate-drill-")?;
     let dir = args.dir.clone().unwrap_or_else(|| temporary.path().join("deployment"));
     let layout = create(args.topology.as_deref(), &dir)?;
     let mut embedded = Embedded::start(layout).await.map_err(failed)?;
     let result = match FreezeDrill::prepare(&embedded).await {
-        Ok(drill) => measure(&drill, &args, Some(&mut embedded), context).await,
+        Ok(drill) => measure(&drill, &args, ThawScope::All, Some(&mut embedded), context).await,
         Err(e) => Err(e),
     };
     embedded.shutdown().await;
@@ -78,6 +80,7 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
 async fn measure(
     drill: &FreezeDrill,
     args: &FreezeDrillArgs,
+    scope: ThawScope,
     mut embedded: Option<&mut Embedded>,
     context: &Context,
 ) -> CommandResult {
@@ -85,7 +88,6 @@ async fn measure(
     let thawing = drill.custodians.iter().filter(|_| !args.leave_frozen);
     let keyrings: Vec<_> =
         thawing.map(|c| local_keyring(&drill.deployment, c)).collect::<Result<_, _>>()?;
-    let scope = args.chat.map_or(ThawScope::All, ThawScope::Chat);
     let cases = if embedded.is_some() { vec![Notified, CutOff, Restarted] } else { vec![Notified] };
     let mut outcome = Ok(Exit::Ok);
     for case in cases.repeat(args.rounds as usize) {

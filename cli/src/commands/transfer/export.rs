@@ -1,6 +1,7 @@
 //! `quorate export telegram ARCHIVE|CHAT --out FILE`.
 
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::output::{StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves};
 use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::export::{ExportSummary, export};
@@ -8,7 +9,6 @@ use crate::telegram::files::download::MediaWriter;
 use quorate_client::client::ClientOptions;
 use quorate_client::directory::Directory;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::types::ChatId;
 use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub enum ExportCommand {
 #[derive(Debug, clap::Args)]
 pub struct TelegramExport {
     /// An archive (`import` prints its id) or a chat
-    chat: ChatId,
+    chat: ChatArg,
     /// File to write, or - for standard output
     #[arg(long, short)]
     out: PathBuf,
@@ -44,7 +44,7 @@ pub struct TelegramExport {
 
 pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let ExportCommand::Telegram(args) = command;
-    let chat = args.chat.to_string();
+    let chat = context.chat(&args.chat).await?.to_string();
     let to_stdout = args.out.as_os_str() == "-";
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
     let client = context.client()?.with_options(options).with_budget_wait(announce_budget_wait);

@@ -3,6 +3,7 @@
 use crate::commands::Context;
 use crate::commands::chats::deletion::{DeleteArgs, delete};
 use crate::commands::chats::timers::parse_seconds;
+use crate::commands::names::ChatArg;
 use crate::output::{StdoutWriter, more, table, time, until_reader_leaves};
 use crate::progress::Progress;
 use quorate_authz::deletion::DeletionScope;
@@ -23,7 +24,7 @@ pub enum ObjectCommand {
     /// Upload a file; run it again to continue an interrupted upload
     Put {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The file
         file: PathBuf,
         /// Name in the chat [default: the file's name]
@@ -45,7 +46,7 @@ pub enum ObjectCommand {
     /// Download an object; run it again to continue an interrupted download
     Get {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The object
         id: BlobId,
         /// File to write, or - for standard output [default: the object's name]
@@ -61,7 +62,7 @@ pub enum ObjectCommand {
     /// List a chat's objects in order of id
     List {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// Maximum number of objects
         #[arg(long, default_value_t = 100)]
         limit: usize,
@@ -72,7 +73,7 @@ pub enum ObjectCommand {
     /// Delete objects for everyone
     Delete {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The objects, at most 32
         #[arg(required = true, value_name = "ID")]
         ids: Vec<BlobId>,
@@ -82,7 +83,7 @@ pub enum ObjectCommand {
     /// Cancel an unfinished upload and delete its data
     Abandon {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The upload
         id: BlobId,
     },
@@ -91,6 +92,7 @@ pub enum ObjectCommand {
 pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
     match command {
         ObjectCommand::Put { chat, file, name, media_type, key, seen_ttl, quiet } => {
+            let chat = context.chat(&chat).await?;
             let mut source = Source::of(&file, &context.deployment()?.secret()?)?;
             source.name = name.or(source.name);
             source.media_type = media_type.or(source.media_type);
@@ -101,6 +103,7 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             context.done(&object, || object.id.clone())
         }
         ObjectCommand::Get { chat, id, out, force, quiet } => {
+            let chat = context.chat(&chat).await?;
             let (client, chat_id, chat) = (context.client()?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
             let mark_seen = async {
@@ -133,12 +136,16 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             }
             context.done(&value, || text.clone())
         }
-        ObjectCommand::List { chat, limit, after } => list(chat, limit, after, context).await,
+        ObjectCommand::List { chat, limit, after } => {
+            list(context.chat(&chat).await?, limit, after, context).await
+        }
         ObjectCommand::Delete { chat, ids, how } => {
+            let chat = context.chat_to_delete(&chat).await?;
             let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&ids);
             delete(&context.client()?, chat, &[target], how, context).await
         }
         ObjectCommand::Abandon { chat, id } => {
+            let chat = context.chat_to_delete(&chat).await?;
             context.client()?.call(&AbandonUpload { chat, object: id }).await?;
             let value = serde_json::json!({"id": id, "abandoned": true});
             context.done(&value, || format!("Cancelled upload {id}"))

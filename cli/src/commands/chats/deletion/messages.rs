@@ -2,6 +2,7 @@
 
 use super::{DeleteArgs, check, delete};
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::output::{list, remark};
 use crate::telegram::files;
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
@@ -22,7 +23,7 @@ type IdRange = (u64, u64);
 #[derive(Debug, clap::Args)]
 pub struct DeleteMessagesArgs {
     /// The chat
-    chat: ChatId,
+    chat: ChatArg,
     /// Messages, such as 7, or ranges, such as 10-25
     #[arg(required = true, value_name = "ID", value_parser = parse_range)]
     ids: Vec<IdRange>,
@@ -51,7 +52,7 @@ fn for_me(range: &IdRange) -> DeletionTarget {
 
 pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandResult {
     args.ids.iter().try_for_each(|range| check(&for_me(range)))?;
-    let (client, chat) = (context.client()?, args.chat);
+    let (client, chat) = (context.client()?, context.chat_to_delete(&args.chat).await?);
     let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
         args.ids.iter().partition(|(a, b)| a == b);
     let mut found =

@@ -7,6 +7,7 @@ mod text;
 pub(crate) use pending::explain_missing;
 
 use crate::commands::Context;
+use crate::commands::names::ChatArg;
 use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
@@ -60,7 +61,7 @@ pub struct DeleteArgs {
 #[derive(Debug, clap::Args)]
 pub struct WholeChatArgs {
     /// The chat
-    chat: ChatId,
+    chat: ChatArg,
     /// Confirm it: this affects all members; only if there are others can an admin cancel it, for 24 hours
     #[arg(long)]
     yes: bool,
@@ -73,12 +74,12 @@ pub enum DeletionCommand {
     /// List your deletions in a chat, oldest first
     List {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Show how far a deletion has come, and what it waits for
     Show {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The deletion
         id: StatementHash,
         /// Tell whether old disks of these custodians would open the deleted content
@@ -93,12 +94,12 @@ pub enum DeletionCommand {
     /// List everybody's pending and cancelled deletions in a chat
     Pending {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
     },
     /// Cancel pending deletions, as an admin or a person in a dialogue
     Cancel {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The deletions [default: all that are pending]
         #[arg(value_name = "ID")]
         ids: Vec<StatementHash>,
@@ -106,7 +107,7 @@ pub enum DeletionCommand {
     /// Sign a deletion again, after a custodian has cancelled or refused it
     Retry {
         /// The chat
-        chat: ChatId,
+        chat: ChatArg,
         /// The deletion
         id: StatementHash,
         /// Sign it; without this flag, only show what it deletes
@@ -128,11 +129,11 @@ pub enum DeletionCommand {
 pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
     match command {
         DeletionCommand::List { chat } => {
-            let all = context.client()?.deletions(chat).await?;
+            let all = context.client()?.deletions(context.chat(&chat).await?).await?;
             context.done(&json!({"deletions": all}), || text::list(&all))
         }
         DeletionCommand::Show { chat, id, returned, proof: file, until } => {
-            let client = context.client()?;
+            let (chat, client) = (context.chat(&chat).await?, context.client()?);
             let tracker = Tracker::new(&client, chat, until, context)?;
             let proof = tracker.wait(id).await?;
             if let Some(file) = file {
@@ -141,10 +142,14 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             show(&proof.deletion, &returned.into_iter().collect(), context)?;
             tracker.require_level(&proof.deletion)
         }
-        DeletionCommand::Pending { chat } => pending::list(chat, context).await,
-        DeletionCommand::Cancel { chat, ids } => pending::cancel(chat, &ids, context).await,
+        DeletionCommand::Pending { chat } => {
+            pending::list(context.chat(&chat).await?, context).await
+        }
+        DeletionCommand::Cancel { chat, ids } => {
+            pending::cancel(context.chat(&chat).await?, &ids, context).await
+        }
         DeletionCommand::Retry { chat, id, yes, until } => {
-            let client = context.client()?;
+            let (chat, client) = (context.chat_to_delete(&chat).await?, context.client()?);
             let tracker = Tracker::new(&client, chat, until, context)?;
             let original = original_statement(&client, chat, id).await?;
             if !yes {
@@ -403,6 +408,7 @@ pub(crate) async fn whole_chat(
     context: &Context,
 ) -> CommandResult {
     let WholeChatArgs { chat, yes, how } = args;
+    let chat = context.chat_to_delete(&chat).await?;
     if !yes {
         let what = format!(
             "this deletes all messages and files of chat {chat} for everyone; \
