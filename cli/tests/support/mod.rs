@@ -385,6 +385,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         messages: room.messages.len() as u64 - 1,
         deleted: room.deleted,
         pending_until_ms: None,
+        allows_subscribers: false,
         ttl_s: None,
         kind: "group".into(),
         public: false,

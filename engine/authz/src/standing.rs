@@ -49,4 +49,16 @@ pub enum MemberStanding {
     UnknownChat,
     /// Two statements have the same number. The chain is halted and its members count as unknown.
     Forked,
+    /// The account is not in the chat, but may read content from `from_epoch` on.
+    Subscriber { from_epoch: EpochNo },
+}
+
+impl MemberStanding {
+    /// Returns the first epoch that a member or subscriber may read.
+    pub fn first_epoch(self) -> Option<EpochNo> {
+        match self {
+            Self::Member { from_epoch, .. } | Self::Subscriber { from_epoch } => Some(from_epoch),
+            Self::NotMember | Self::UnknownChat | Self::Forked => None,
+        }
+    }
 }

@@ -62,6 +62,8 @@ pub enum Fault {
     SkipFsync,
     /// A read does not ask the other nodes whether this one still leads.
     StaleRead,
+    /// Making a chat private does not end its subscribers' access.
+    SubscriberReadsPrivate,
     /// A home node ends timers by its own clock, without comparing it with the custodians'.
     TimerByOneClock,
     /// A restarted node restores its state without tombstones.

@@ -321,6 +321,7 @@ mod tests {
             tip: Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 },
             kind: Default::default(),
             public_from: None,
+            subscribers_from: None,
             creator: true,
             members: 1,
             admins: 0,

@@ -99,6 +99,19 @@ pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<O
     })
 }
 
+/// Returns the first epoch that an account may read, as a member or as a subscriber.
+pub fn first_readable_epoch(
+    kv: &dyn KvRead,
+    id: &ChatId,
+    account: &AccountId,
+) -> KvResult<Option<EpochNo>> {
+    if let Some(member) = member(kv, id, account)? {
+        return Ok(Some(member.from_epoch));
+    }
+    let first = chat(kv, id)?.and_then(|row| row.summary.subscribers_from);
+    Ok(if first.is_some() && table::CLOSURES.is_closed(kv, account)? { None } else { first })
+}
+
 /// Whether an account is closed and all its chats are updated.
 pub fn closing_is_complete(kv: &dyn KvRead, account: &AccountId) -> KvResult<bool> {
     Ok(!table::ACCOUNT.under(account).any(kv)? && table::CLOSURES.is_closed(kv, account)?)

@@ -22,6 +22,9 @@ quorate_core::open_enum! {
         Join = "join",
         Leave = "leave",
         SetRole = "set_role",
+        AddMany = "add_many",
+        SetPublic = "set_public",
+        AllowSubscribers = "allow_subscribers",
 
         // Actions of officers.
         Thaw = "thaw",

@@ -26,6 +26,7 @@ quorate_core::open_enum! {
         TooManyPending = "too_many_pending",
         AlreadyPending = "already_pending",
         LastMember = "last_member",
+        AlreadyMember = "already_member",
 
         // The signer may not do it.
         Device = "device",
@@ -144,6 +145,7 @@ quorate_core::open_enum! {
         GrantEpoch = "grant_epoch",
         IdempotencyKeyInvalid = "idempotency_key_invalid",
         NotMember = "not_member",
+        Subscriber = "subscriber",
         ChatUnknown = "chat_unknown",
         Closing = "closing",
         Unread = "unread",

@@ -293,7 +293,7 @@ fn close_unread(events: &Events, now: u64) {
 struct ChatCursor {
     watcher: Watcher,
     frozen: bool,
-    /// Whether this node has seen the account as a member. Tells a removal from a lagging node.
+    /// Whether this node has seen that the account may read. Tells a removal from a lagging node.
     member: bool,
 }
 
@@ -400,9 +400,9 @@ impl Stream {
         let account = self.subscription.account;
         for (chat, state) in &mut self.chats {
             // If the store cannot be read, no events are sent either.
-            let Ok(member) = cx.shard(chat).is_member(chat, &account) else { continue };
+            let Ok(member) = cx.shard(chat).may_read(chat, &account) else { continue };
             if state.member && !member {
-                let detail = format!("the account is no longer a member of chat {chat}");
+                let detail = format!("the account may no longer read chat {chat}");
                 return Some(end_denied(GrantRefusal::NotMember, detail));
             }
             state.member = member;
@@ -554,7 +554,7 @@ pub async fn open(
             None => (cx.shard(chat).view(|kv| latest(kv, chat))?.unwrap_or_default(), false),
         };
         // Read this now, so that a removal before the stream's first poll is noticed too.
-        let member = cx.shard(chat).is_member(chat, &account).unwrap_or(false);
+        let member = cx.shard(chat).may_read(chat, &account).unwrap_or(false);
         cursors.insert(*chat, ChatCursor { watcher: Watcher::at(at), frozen, member });
     }
     let subscription = Arc::new(Subscription {

@@ -178,11 +178,11 @@ impl StatementReplies {
     }
 }
 
-/// Sends a statement to every custodian, and invalidates the chain's cache before and after.
+/// Sends a statement to every custodian, and invalidates affected lookups before and after.
 pub async fn broadcast(access: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
-    access.directory.forget(&chain);
+    access.directory.forget_affected(&chain, statement);
     let replies = submit_to_all(&access.cx, chain, statement).await;
-    access.directory.forget(&chain);
+    access.directory.forget_affected(&chain, statement);
     replies
 }
 

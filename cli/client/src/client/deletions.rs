@@ -10,7 +10,7 @@ use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
 use quorate_protocol::api::{
     CancelDeletion, Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage,
     ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
-    PostStatement, RetryDeletion, StatementAcks, SubmitChatStatement, SubmitDeletion, Written,
+    PostStatement, RetryDeletion, StatementAcks, SubmitDeletion, Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
@@ -131,18 +131,13 @@ impl Client {
         chat: ChatId,
         ttl_s: Option<u32>,
     ) -> Result<(Tip, StatementAcks), ClientError> {
-        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
         let mut races = 0..RACES_MAX;
         loop {
             let from_epoch = self.call(&GetChatTimer { chat }).await?.next_epoch;
-            let tip = self.members(&chat.to_string(), None, 1).await?;
             let change = ChatChange::SetTimer { ttl_s, from_epoch };
-            let statement = signer.chat_statement(chat, (tip.number, tip.hash), change, None);
-            let body = PostStatement { statement: (&statement).into() };
-            let result = self.call(&SubmitChatStatement { chat, body }).await;
-            let is_overtaken = matches!(&result, Err(ClientError::Problem(p)) if p.code == ErrorCode::Statement(StatementCode::Fork));
-            if !(is_overtaken || plan_changed(&result)) || races.next().is_none() {
-                return Ok(((tip.number + 1, StatementHash(statement.hash())), result?));
+            let result = self.change_chat(chat, &change, None).await;
+            if !plan_changed(&result) || races.next().is_none() {
+                return result;
             }
         }
     }

@@ -9,12 +9,14 @@ mod deletions;
 mod error;
 mod events;
 mod failover;
+mod members;
 mod operations;
 pub mod transport;
 
 pub use deletions::Replacement;
 pub use error::ClientError;
 pub use events::EventStream;
+pub use members::Races;
 pub use operations::NewChat;
 pub use transport::{Identity, SetupError, Transport};
 

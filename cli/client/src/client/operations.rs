@@ -91,13 +91,14 @@ impl Client {
         self.call(&GetChat { chat: id(chat)?, query: ChatQuery { profile } }).await
     }
 
-    /// Appends messages, all or none.
+    /// Appends messages, all or none. A subscriber of a group joins it first.
     pub async fn append(
         &self,
         chat: &str,
         messages: Vec<NewMessage>,
     ) -> Result<Appended, ClientError> {
-        self.call(&AppendMessages { chat: id(chat)?, body: Append { messages } }).await
+        let chat = id(chat)?;
+        self.call_as_member(chat, &AppendMessages { chat, body: Append { messages } }).await
     }
 
     /// Appends messages whose JSON is already written: the body of an [`Append`].
@@ -188,7 +189,8 @@ impl Client {
         chat: &str,
         request: &BeginUpload,
     ) -> Result<Upload, ClientError> {
-        self.call(&StartUpload { chat: id(chat)?, body: request.clone() }).await
+        let chat = id(chat)?;
+        self.call_as_member(chat, &StartUpload { chat, body: request.clone() }).await
     }
 
     /// Uploads one chunk; the same chunk may be sent again.

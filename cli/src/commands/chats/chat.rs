@@ -185,6 +185,7 @@ fn describe(chat: &Chat) -> String {
     let Chat { id, kind, epochs, .. } = chat;
     let messages = chat.messages.saturating_sub(chat.deleted);
     let public = if chat.public { ", public" } else { "" };
+    let public = if chat.allows_subscribers { ", public, allows subscribers" } else { public };
     let created = time(chat.created_ms);
     let timer = chat.ttl_s.map_or_else(|| "off".to_owned(), timers::format_seconds);
     let mut out = format!(

@@ -1,4 +1,5 @@
-//! `quorate chat members|add|remove|role|leave|invite|invites|join|make-private`.
+//! `quorate chat members|add|remove|role|leave|invite|invites|join|make-private`, and the
+//! commands for large chats, `add-many` and `allow-subscribers`.
 //!
 //! The device signs each change, and the home passes it on to every custodian. A change is done once
 //! a blocking set of custodians has signed that they know it.
@@ -6,13 +7,16 @@
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg};
-use crate::output::{remark, table, time};
+use crate::output::{more, remark, table, time};
+use crate::progress::Progress;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite};
+use quorate_authz::membership::{
+    ADD_MANY_MAX, ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite,
+};
 use quorate_authz::standing::Role;
-use quorate_client::accounts::{Acceptance, Tip, TrustedCustodians, now_ms};
-use quorate_client::client::{Client, ClientError};
+use quorate_client::accounts::{Acceptance, TrustedCustodians, now_ms};
+use quorate_client::client::{Client, ClientError, Races};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::{self, read_limited};
 use quorate_client::{Deployment, private_file};
@@ -25,12 +29,15 @@ use quorate_protocol::api::{
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const MEMBERS_PER_PAGE: usize = 200;
-/// How often a change is signed again after a concurrent change won.
+/// Room for as many account ids as a chat can have members.
+const ACCOUNT_LIST_BYTES_MAX: u64 = 80 << 20;
+/// How often a timer is signed again because a new epoch has begun.
 const RACES_MAX: usize = 3;
 /// First part of an invite's link.
 const LINK: &str = "quorate-join";
@@ -41,6 +48,12 @@ pub enum MembersCommand {
     Members {
         /// The chat
         chat: ChatArg,
+        /// Maximum number of members
+        #[arg(long, default_value_t = 1_000)]
+        limit: usize,
+        /// Begin after this account id
+        #[arg(long, value_name = "ACCOUNT")]
+        after: Option<AccountId>,
     },
     /// Add an account to a chat; needs the creator or an admin
     Add {
@@ -49,6 +62,16 @@ pub enum MembersCommand {
         /// Make them an admin
         #[arg(long)]
         admin: bool,
+        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        #[arg(long, value_name = "EPOCH")]
+        from_epoch: Option<EpochNo>,
+    },
+    /// Add all accounts in a file as members; needs the creator or an admin
+    AddMany {
+        /// The chat
+        chat: ChatArg,
+        /// File with one account id on each line, or - for standard input
+        file: PathBuf,
         /// First key epoch that they may read; 0 is the beginning [default: the present one]
         #[arg(long, value_name = "EPOCH")]
         from_epoch: Option<EpochNo>,
@@ -90,7 +113,12 @@ pub enum MembersCommand {
         /// The chat
         chat: ChatArg,
     },
-    /// Stop anyone from joining a public chat without an invite
+    /// Let every account read a public chat without joining; needs the creator or an admin
+    AllowSubscribers {
+        /// The chat
+        chat: ChatArg,
+    },
+    /// Stop anyone from joining a public chat without an invite, and end its subscribers' access
     MakePrivate {
         /// The chat
         chat: ChatArg,
@@ -130,15 +158,16 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let session = MemberEditor::new(&deployment, context)?;
     let (chat, change, text) = match command {
-        MembersCommand::Members { chat } => {
-            let all = all_members(&session.client, &context.chat(&chat).await?).await?;
+        MembersCommand::Members { chat, limit, after } => {
+            let all =
+                list_members(&session.client, context.chat(&chat).await?, after, limit).await?;
             let names = context.names().await;
             let rows = all.members.iter().cloned().map(|m| {
                 let name = m.account.parse().ok().and_then(|account| names.contact(&account));
                 [m.account, m.role, m.from_epoch.to_string(), name.unwrap_or_default()]
             });
             let header = ["account", "role", "reads from epoch", "contact"];
-            return context.done(&all, || table(header, rows));
+            return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
         }
         MembersCommand::Add { member, admin, from_epoch } => {
             let chat = context.chat(&member.chat).await?;
@@ -148,6 +177,16 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             let change = ChatChange::Add { account, role, from_epoch };
             (chat, change, format!("Added {} to the chat", member.account))
         }
+        MembersCommand::AddMany { chat, file, from_epoch } => {
+            let (accounts, chat) = (read_accounts(&file)?, context.chat(&chat).await?);
+            let from_epoch = session.first_epoch(chat, from_epoch).await?;
+            return session.add_many(chat, &accounts, from_epoch).await;
+        }
+        MembersCommand::AllowSubscribers { chat } => (
+            context.chat(&chat).await?,
+            ChatChange::AllowSubscribers,
+            "Allowed subscribers: every account can read the chat until it is made private".into(),
+        ),
         MembersCommand::Remove(member) => {
             let (chat, account) = member.find(context).await?;
             let change = ChatChange::Remove { account };
@@ -189,15 +228,47 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     session.change(chat, &change, None, &text, json!({})).await
 }
 
-async fn all_members(client: &Client, chat: &ChatId) -> Result<Members, Failure> {
-    let chat = chat.to_string();
-    let mut all = client.members(&chat, None, MEMBERS_PER_PAGE).await?;
-    while let Some(next) = all.next.take() {
-        let page = client.members(&chat, Some(&next), MEMBERS_PER_PAGE).await?;
+async fn list_members(
+    client: &Client,
+    chat: ChatId,
+    after: Option<AccountId>,
+    limit: usize,
+) -> Result<Members, Failure> {
+    let (chat, after) = (chat.to_string(), after.map(|account| account.to_string()));
+    let mut all = client.members(&chat, after.as_deref(), limit.clamp(1, MEMBERS_PER_PAGE)).await?;
+    while all.members.len() < limit
+        && let Some(next) = all.next.take()
+    {
+        let wanted = (limit - all.members.len()).min(MEMBERS_PER_PAGE);
+        let page = client.members(&chat, Some(&next), wanted).await?;
         all.members.extend(page.members);
         all.next = page.next.filter(|n| *n > next);
     }
     Ok(all)
+}
+
+/// Reads one account id from each line, and drops repetitions. The result is not empty.
+fn read_accounts(file: &Path) -> Result<Vec<AccountId>, Failure> {
+    let mut text = String::new();
+    let mut read =
+        |from: &mut dyn Read| from.take(ACCOUNT_LIST_BYTES_MAX).read_to_string(&mut text);
+    let length = match file == Path::new("-") {
+        true => read(&mut std::io::stdin()),
+        false => std::fs::File::open(file).and_then(|mut file| read(&mut file)),
+    };
+    let next = "give one account id of 64 hex characters on each line";
+    if length.map_err(|e| Failure::file("read", file, &e))? as u64 == ACCOUNT_LIST_BYTES_MAX {
+        return Err(Failure::usage("the list is longer than any chat's members", next));
+    }
+    let mut accounts = BTreeSet::new();
+    for (n, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        let wrong = |_| Failure::usage(format!("line {} is not an account id", n + 1), next);
+        accounts.insert(line.trim().parse::<AccountId>().map_err(wrong)?);
+    }
+    if accounts.is_empty() {
+        return Err(Failure::usage("the list has no accounts", next));
+    }
+    Ok(Vec::from_iter(accounts))
 }
 
 struct MemberEditor<'a> {
@@ -270,6 +341,7 @@ impl<'a> MemberEditor<'a> {
     async fn follow_up(&self, chat: ChatId, change: &ChatChange) {
         match change {
             ChatChange::Add { from_epoch: 1.., .. }
+            | ChatChange::AddMany { from_epoch: 1.., .. }
             | ChatChange::Invite { invite: Invite { from_epoch: 1.., .. }, .. } => {
                 if let Err(e) = self.client.call(&ResealProfile { chat }).await {
                     remark(format!(
@@ -287,17 +359,6 @@ impl<'a> MemberEditor<'a> {
             }
             _ => {}
         }
-    }
-
-    /// Asks the home for the chat's tip. If the answer is false, no custodian accepts the next statement.
-    async fn tip(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, Failure> {
-        // Only members can list members.
-        if let ChatChange::Join { invite, .. } = *change {
-            let tip = self.client.call(&GetChatTip { chat, query: TipQuery { invite } }).await?;
-            return Ok((tip.number, tip.hash));
-        }
-        let page = self.client.members(&chat.to_string(), None, 1).await?;
-        Ok((page.number, page.hash))
     }
 
     /// Signs `change` as the chat's next statement and submits it. Returns the statement's number.
@@ -334,9 +395,9 @@ impl<'a> MemberEditor<'a> {
         }
         let signer = self.client.signer().ok_or(ClientError::NoKeystore)?;
         files::make_dir(&self.pending)?;
-        let mut races = 0;
+        let mut races = Races::default();
         loop {
-            let tip = self.tip(chat, change).await?;
+            let tip = self.client.tip_for(chat, change).await?;
             let statement = signer.chat_statement(chat, tip, change.clone(), invite);
             small_file::save(file, &statement)?;
             match send(tip.0 + 1, &statement).await {
@@ -348,14 +409,58 @@ impl<'a> MemberEditor<'a> {
                     }
                     return Err(failure);
                 }
-                Err(ClientError::Problem(p)) if raced(&p.code) && races < RACES_MAX => races += 1,
                 Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
                 Err(e) => {
                     let _ = std::fs::remove_file(file);
-                    return Err(e.into());
+                    if !races.should_retry(&e, tip).await {
+                        return Err(e.into());
+                    }
                 }
             }
         }
+    }
+
+    /// Submits a change, and fails unless enough custodians have confirmed it.
+    async fn confirm(
+        &self,
+        chat: ChatId,
+        change: &ChatChange,
+        invite: Option<&SigningKey>,
+    ) -> Result<(u64, Acceptance), Failure> {
+        let file = self.pending.join(format!("{chat}.json"));
+        let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
+        // These work only at custodians that have them, so those must be enough for a key.
+        let needs_quorum = change.gives_access() || matches!(change, ChatChange::SetTimer { .. });
+        acceptance.require_done(change.name(), needs_quorum)?;
+        // At worst, a file that stays is submitted again.
+        let _ = std::fs::remove_file(file);
+        Ok((number, acceptance))
+    }
+
+    /// Adds accounts with one statement for each [`ADD_MANY_MAX`] of them.
+    async fn add_many(
+        &self,
+        chat: ChatId,
+        accounts: &[AccountId],
+        from_epoch: EpochNo,
+    ) -> CommandResult {
+        let change = |part: &[_]| ChatChange::AddMany { accounts: part.to_vec(), from_epoch };
+        let total = accounts.len();
+        let (first, last) = accounts.split_at(total.saturating_sub(ADD_MANY_MAX));
+        let progress = Progress::of("adding", "accounts", total as u64, first.is_empty());
+        for (n, part) in first.chunks(ADD_MANY_MAX).enumerate() {
+            if let Err(mut failure) = self.confirm(chat, &change(part), None).await {
+                let done = n * ADD_MANY_MAX;
+                failure.what += &format!("\n  {done} of {total} accounts were added before that");
+                failure.next += "; repeating the command is safe, because it skips members";
+                return Err(failure);
+            }
+            progress.advance(part.len() as u64, 0);
+        }
+        progress.advance(last.len() as u64, 0);
+        progress.end();
+        let text = format!("Added the listed accounts to the chat, {total} in all");
+        self.change(chat, &change(last), None, &text, json!({"accounts": total})).await
     }
 
     /// Submits a change. Once it is confirmed, prints `text`, or `value` with the common fields added.
@@ -367,15 +472,7 @@ impl<'a> MemberEditor<'a> {
         text: &str,
         mut value: Value,
     ) -> CommandResult {
-        use ChatChange::{Add, Invite, Join, SetTimer};
-        let file = self.pending.join(format!("{chat}.json"));
-        let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
-        // These work only at custodians that have them, so those must be enough for a key.
-        let needs_quorum =
-            matches!(change, Add { .. } | Invite { .. } | Join { .. } | SetTimer { .. });
-        acceptance.require_done(change.name(), needs_quorum)?;
-        // At worst, a file that stays is submitted again.
-        let _ = std::fs::remove_file(file);
+        let (number, acceptance) = self.confirm(chat, change, invite).await?;
         let by = &acceptance.confirmed;
         value["chat"] = json!(chat);
         value["change"] = json!(change.name());
@@ -427,10 +524,6 @@ impl<'a> MemberEditor<'a> {
         let change = ChatChange::Join { invite, from_epoch };
         self.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
     }
-}
-
-fn raced(code: &ErrorCode) -> bool {
-    matches!(code, ErrorCode::Statement(StatementCode::Fork | StatementCode::Behind))
 }
 
 struct Link {

@@ -271,7 +271,9 @@ impl Mandate {
         let (role, from_epoch) = match member {
             MemberStanding::UnknownChat => return Err(MandateRefusal::ChatUnknown),
             MemberStanding::Forked => return Err(MandateRefusal::ChatForked),
-            MemberStanding::NotMember => return Err(MandateRefusal::NotMember),
+            MemberStanding::NotMember | MemberStanding::Subscriber { .. } => {
+                return Err(MandateRefusal::NotMember);
+            }
             MemberStanding::Member { role, from_epoch } => (role, from_epoch),
         };
         require(role >= d.what.required_role(kind), MandateRefusal::RoleMissing)?;

@@ -231,6 +231,10 @@ pub fn decide_key(
             require(!for_admins || role >= Role::Admin, GrantRefusal::ActionNotGranted)?;
             require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
         }
+        MemberStanding::Subscriber { from_epoch } => {
+            require(!for_admins, GrantRefusal::NotMember)?;
+            require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
+        }
     }
 }
 

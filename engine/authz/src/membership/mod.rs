@@ -15,6 +15,9 @@
 //! nobody could then remove an account whose device was stolen. Anyone can join a public chat, even
 //! after being removed: a ban would protect nothing.
 //!
+//! An admin of a public chat can allow subscribers: every account may then read what it could read
+//! after joining. That ends when nobody can join any more, because the chat is private or empty.
+//!
 //! Nobody grants more than they hold: an addition, an invite or a public chat opens no epoch that
 //! the admin behind it may not read, and an invite ends with its issuer's admin rights.
 
@@ -27,7 +30,7 @@ mod timer;
 
 pub use rights::{ChatAction, ChatKind, ChatRefusal};
 pub use statement::{
-    ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
+    ADD_MANY_MAX, ChatChange, ChatGenesis, ChatPayload, ChatStatement, Invite, MEMBERS_MAX, chat_id,
 };
 pub use succession::{ClosureTables, Succession};
 pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
@@ -37,6 +40,7 @@ use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_positi
 use super::envelope::{Envelope, EnvelopeError};
 use super::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
@@ -88,6 +92,8 @@ pub struct ChatSummary {
     pub kind: ChatKind,
     /// If set, anyone may join and read from this epoch on.
     pub public_from: Option<EpochNo>,
+    /// If set, every account may read from this epoch on without joining.
+    pub subscribers_from: Option<EpochNo>,
     /// Whether a member has the creator's role.
     pub creator: bool,
     /// Includes the creator and admins.
@@ -206,6 +212,12 @@ pub enum MembershipRefusal {
     EpochNotHeld { first: EpochNo },
     #[error("a timer must {0}")]
     Timer(&'static str),
+    #[strum(serialize = "malformed")]
+    #[error("add_many must name 1 to {ADD_MANY_MAX} accounts, each once")]
+    AccountList,
+    #[strum(serialize = "not_public")]
+    #[error("only a public chat can have subscribers; create one with `--public`")]
+    PrivateSubscribers,
 }
 
 impl MembershipRefusal {
@@ -305,6 +317,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         tip: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
         kind: g.kind,
         public_from: g.public.then_some(0),
+        subscribers_from: None,
         creator: role == Role::Creator,
         members: count,
         admins: if role == Role::Admin { count } else { 0 },
@@ -382,7 +395,8 @@ impl ChatStep<'_> {
             _ => !kind.has_fixed_members(),
         };
         require(fits_kind, Refusal::FixedMembers(kind.name()))?;
-        if let ChatChange::Add { .. } | ChatChange::Invite { .. } = self.statement.change
+        if let ChatChange::Add { .. } | ChatChange::AddMany { .. } | ChatChange::Invite { .. } =
+            self.statement.change
             && let Some(timer) = &mut self.delta.summary.timer
         {
             timer.admitted_ms = Some(self.delta.summary.tip.at_ms);
@@ -431,10 +445,33 @@ impl ChatStep<'_> {
                 let admin = self.require_admin()?;
                 require(self.delta.summary.public_from.is_some() != public, Refusal::SamePublic)?;
                 self.delta.summary.public_from = public.then_some(admin.from_epoch);
+                if !planted(Fault::SubscriberReadsPrivate) {
+                    self.delta.summary.subscribers_from = None;
+                }
             }
             ChatChange::SetTimer { ttl_s, from_epoch } => self.set_timer(ttl_s, from_epoch)?,
+            ChatChange::AddMany { ref accounts, from_epoch } => {
+                self.add_many(accounts, from_epoch)?
+            }
+            ChatChange::AllowSubscribers => {
+                self.require_admin()?;
+                let first = self.delta.summary.public_from.ok_or(Refusal::PrivateSubscribers)?;
+                self.delta.summary.subscribers_from = Some(first);
+            }
         }
         Ok(self.delta)
+    }
+
+    fn add_many(&mut self, accounts: &[AccountId], from_epoch: EpochNo) -> Checked {
+        require_held(self.require_admin()?.from_epoch, from_epoch)?;
+        let is_distinct = BTreeSet::from_iter(accounts).len() == accounts.len();
+        require(is_distinct && (1..=ADD_MANY_MAX).contains(&accounts.len()), Refusal::AccountList)?;
+        for account in accounts {
+            if self.reads.member(account)?.is_none() {
+                self.add(*account, Member::new(Role::Member, from_epoch))?;
+            }
+        }
+        Ok(())
     }
 
     fn set_timer(&mut self, ttl_s: Option<u32>, from_epoch: EpochNo) -> Checked {
@@ -501,6 +538,10 @@ impl ChatStep<'_> {
     fn remove(&mut self, account: AccountId, member: Member) -> Checked {
         let chat = &mut self.delta.summary;
         chat.members = chat.members.saturating_sub(1);
+        // Nobody can join an empty chat, or make it private.
+        if chat.members == 0 {
+            chat.subscribers_from = None;
+        }
         match member.role {
             Role::Creator => chat.creator = false,
             Role::Admin => chat.admins = chat.admins.saturating_sub(1),

@@ -101,6 +101,8 @@ pub enum ChatRefusal {
     NotAdmin,
     #[error("the deletion of the chat is pending")]
     BeingDeleted,
+    #[error("only members can do this, and the account reads the chat as a subscriber")]
+    Subscriber,
 }
 
 impl ChatRefusal {
@@ -111,6 +113,9 @@ impl ChatRefusal {
 
     pub fn next_step(self) -> &'static str {
         match self {
+            Self::Subscriber => {
+                "join with `quorate chat join CHAT`; in a channel, only admins write"
+            }
             Self::NotAuthor => "send a message of your own instead",
             Self::BeingDeleted => "ask an admin to run `quorate deletion cancel CHAT`",
             Self::NotMember | Self::ReadOnly | Self::NotAdmin => "ask an admin of the chat",

@@ -10,6 +10,8 @@ use quorate_core::types::{
 use serde::{Deserialize, Serialize};
 
 pub const MEMBERS_MAX: u32 = 1 << 20;
+/// Maximum number of accounts in one [`ChatChange::AddMany`].
+pub const ADD_MANY_MAX: usize = 128;
 
 /// Derives a chat's id from its genesis statement.
 pub fn chat_id(envelope: &Envelope) -> ChatId {
@@ -88,6 +90,10 @@ pub enum ChatChange {
     SetPublic { public: bool },
     /// Sets how long new content is kept. The keys of `from_epoch` and later must expire with it.
     SetTimer { ttl_s: Option<u32>, from_epoch: EpochNo },
+    /// Adds 1 to [`ADD_MANY_MAX`] distinct accounts as members. It skips those in the chat.
+    AddMany { accounts: Vec<AccountId>, from_epoch: EpochNo },
+    /// Lets every account read a public chat without joining, until the chat becomes private.
+    AllowSubscribers,
 }
 
 impl ChatChange {
@@ -105,6 +111,8 @@ impl ChatChange {
             | ChatChange::RevokeInvite { .. }
             | ChatChange::SetPublic { public: false } => true,
             ChatChange::Add { .. }
+            | ChatChange::AddMany { .. }
+            | ChatChange::AllowSubscribers
             | ChatChange::Invite { .. }
             | ChatChange::Join { .. }
             | ChatChange::SetTimer { .. }
@@ -112,7 +120,22 @@ impl ChatChange {
         }
     }
 
-    /// Returns the account that the change names.
+    /// Whether the change lets somebody read. Enough custodians to open a key must then know it.
+    pub fn gives_access(&self) -> bool {
+        use ChatChange::{Add, AddMany, AllowSubscribers, Invite, Join};
+        matches!(self, Add { .. } | AddMany { .. } | AllowSubscribers | Invite { .. } | Join { .. })
+    }
+
+    /// Returns the accounts that the signer adds. A join adds only the signer, so it has none.
+    pub fn added(&self) -> &[AccountId] {
+        match self {
+            ChatChange::Add { account, .. } => std::slice::from_ref(account),
+            ChatChange::AddMany { accounts, .. } => accounts,
+            _ => &[],
+        }
+    }
+
+    /// Returns the account that the change names, if it is about a single one.
     pub fn subject(&self) -> Option<AccountId> {
         match self {
             ChatChange::Add { account, .. }

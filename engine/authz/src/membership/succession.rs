@@ -11,8 +11,6 @@ use quorate_core::types::table::{Nothing, Table};
 use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
 
-const MEMBERS_PER_READ: usize = 1024;
-
 /// Exists for each chat that has, or had, a closed account as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
@@ -32,6 +30,8 @@ impl Succession {
 #[derive(Clone, Copy, Debug)]
 pub struct ClosureTables {
     pub members: Table<(ChatId, AccountId), Member>,
+    /// The members in the order of succession, so that no command has to read all of them.
+    pub ranks: Table<(ChatId, u64, AccountId), Nothing>,
     pub closed: Table<AccountId, Nothing>,
     pub successions: Table<ChatId, Succession>,
 }
@@ -59,53 +59,68 @@ impl ClosureTables {
         Ok(self.succession(kv, chat)?.is_some_and(|s| s.acting_admin.is_none()))
     }
 
-    /// Updates a chat's succession after `account` closed, or after its member row changed.
-    ///
-    /// It reads all members only at the chat's first closing, and when the acting admin changes.
+    /// Writes or deletes a member's row, and updates the chat's succession.
+    pub fn set_member(
+        &self,
+        kv: &mut dyn Kv,
+        (chat, account): (&ChatId, &AccountId),
+        member: Option<&Member>,
+    ) -> Result<(), KvError> {
+        self.remove_rank(kv, chat, account)?;
+        match member {
+            Some(member) => {
+                self.members.put(kv, (chat, account), member)?;
+                self.ranks.insert(kv, (chat, rank_of(member), account))?;
+            }
+            None => self.members.delete(kv, (chat, account))?,
+        }
+        self.update(kv, chat, account)
+    }
+
+    /// Updates a chat's succession after `account` closed.
     pub fn update(
         &self,
         kv: &mut dyn Kv,
         chat: &ChatId,
         account: &AccountId,
     ) -> Result<(), KvError> {
-        let acting_admin = match self.succession(kv, chat)? {
-            None if !self.is_closed(kv, account)? => return Ok(()),
-            Some(Succession { acting_admin }) if acting_admin != Some(*account) => {
-                let rank = |id: &AccountId| -> Result<_, KvError> {
-                    Ok(self.members.get(kv, (chat, id))?.map(rank_of))
-                };
-                let Some(new) = rank(account)? else { return Ok(()) };
-                let present = acting_admin.as_ref().map(rank).transpose()?.flatten();
-                if present.is_some_and(|present| present <= new) || self.is_closed(kv, account)? {
-                    return Ok(());
-                }
-                Some(*account)
-            }
-            _ => self.first_in_rank(kv, chat)?,
-        };
-        self.successions.put(kv, chat, &Succession { acting_admin })
+        let before = self.succession(kv, chat)?;
+        if self.is_closed(kv, account)? {
+            self.remove_rank(kv, chat, account)?;
+        } else if before.is_none() {
+            return Ok(());
+        }
+        let next = Succession { acting_admin: self.first_in_rank(kv, chat)? };
+        if before == Some(next) { Ok(()) } else { self.successions.put(kv, chat, &next) }
     }
 
-    fn first_in_rank(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
-        let (mut members, mut best) = (self.members.under(chat), None);
-        loop {
-            let page = members.next_page(kv, MEMBERS_PER_READ)?;
-            for &((_, account), member) in &page {
-                let rank = rank_of(member);
-                if best.is_none_or(|(best, _)| rank < best) && !self.is_closed(kv, &account)? {
-                    best = Some((rank, account));
-                }
-            }
-            if page.is_empty() || matches!(best, Some((None, _))) {
-                return Ok(best.map(|(_, account)| account));
-            }
+    fn remove_rank(
+        &self,
+        kv: &mut dyn Kv,
+        chat: &ChatId,
+        account: &AccountId,
+    ) -> Result<(), KvError> {
+        match self.members.get(kv, (chat, account))? {
+            Some(member) => self.ranks.delete(kv, (chat, rank_of(&member), account)),
+            None => Ok(()),
         }
+    }
+
+    fn first_in_rank(&self, kv: &mut dyn Kv, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
+        while let Some(((_, rank, account), _)) = self.ranks.under(chat).first(kv)? {
+            if !self.is_closed(kv, &account)? {
+                return Ok(Some(account));
+            }
+            // The closing of this account is in progress, and has not reached this chat.
+            self.ranks.delete(kv, (chat, rank, account))?;
+        }
+        Ok(None)
     }
 }
 
 /// Sorts admins first, and other members in the order in which they joined.
-fn rank_of(member: Member) -> Option<u64> {
-    (member.role == Role::Member).then_some(member.since)
+fn rank_of(member: &Member) -> u64 {
+    if member.role == Role::Member { member.since.saturating_add(1) } else { 0 }
 }
 
 #[cfg(test)]
@@ -117,6 +132,7 @@ mod tests {
 
     const TABLES: ClosureTables = ClosureTables {
         members: Table::new(1, "member"),
+        ranks: Table::new(4, "member-rank"),
         closed: Table::new(2, "closed"),
         successions: Table::new(3, "succession"),
     };
@@ -129,16 +145,15 @@ mod tests {
             for (n, event) in events {
                 let id = AccountId([n; 32]);
                 match event {
-                    0 => { closed.insert(id); tables.close(&mut kv, &id).unwrap() }
-                    1 => { members.remove(&id); tables.members.delete(&mut kv, (chat, id)).unwrap() }
+                    0 => { closed.insert(id); tables.close(&mut kv, &id).unwrap(); tables.update(&mut kv, &chat, &id).unwrap() }
+                    1 => { members.remove(&id); tables.set_member(&mut kv, (&chat, &id), None).unwrap() }
                     _ => {
                         let role = if event == 2 { Role::Admin } else { Role::Member };
-                        let member = Member { since: u64::from(n) * 5 % 7, ..Member::new(role, 0) };
+                        let member = Member { since: u64::from(n) * 5 % 4, ..Member::new(role, 0) };
                         members.insert(id, member);
-                        tables.members.put(&mut kv, (chat, id), &member).unwrap();
+                        tables.set_member(&mut kv, (&chat, &id), Some(&member)).unwrap();
                     }
                 }
-                tables.update(&mut kv, &chat, &id).unwrap();
                 let succession = tables.succession(&kv, &chat).unwrap();
                 prop_assert_eq!(succession.is_none(), closed.is_empty());
                 let Some(Succession { acting_admin }) = succession else { continue };

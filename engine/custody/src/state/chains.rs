@@ -73,10 +73,13 @@ pub fn member(
     if let Some(succession) = tables::CLOSURES.succession(kv, id)? {
         row = row.map(|member| succession.promote(account, member));
     }
-    Ok(row.map_or(MemberStanding::NotMember, |m| MemberStanding::Member {
-        role: m.role,
-        from_epoch: m.from_epoch,
-    }))
+    if let Some(member) = row {
+        return Ok(MemberStanding::Member { role: member.role, from_epoch: member.from_epoch });
+    }
+    Ok(match chat(kv, id)?.and_then(|summary| summary.subscribers_from) {
+        Some(from_epoch) => MemberStanding::Subscriber { from_epoch },
+        None => MemberStanding::NotMember,
+    })
 }
 
 pub fn home_row(kv: &dyn KvRead, id: &HomeId) -> Result<Option<HomeRow>, KvError> {

@@ -37,7 +37,7 @@ use std::collections::BTreeSet;
 
 /// The tables that say who acts as admin after accounts were closed.
 pub const CLOSURES: ClosureTables =
-    ClosureTables { members: MEMBER, closed: CLOSED, successions: SUCCESSION };
+    ClosureTables { members: MEMBER, ranks: MEMBER_RANK, closed: CLOSED, successions: SUCCESSION };
 
 quorate_core::tables! {
     /// Every table of a custodian.
@@ -246,6 +246,10 @@ quorate_core::tables! {
     /// The members of each chat.
     pub(crate) MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x23, "member"),
         { about: About::Account, kept: until("the member leaves") };
+    /// The members of each chat in the order in which they would become its acting admin.
+    pub(crate) MEMBER_RANK: Table<(ChatId, u64, AccountId), Nothing> =
+        Table::new(0x7d, "member-rank"),
+        { about: About::Account, kept: until("the member leaves, or closes its account") };
     /// The invites of each chat.
     pub(crate) INVITE: Table<(ChatId, PublicKey), IssuedInvite> = Table::new(0x24, "invite"),
         { about: About::Account, kept: until("a statement of the chat ends the invite") };

@@ -151,7 +151,8 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;
-        let why = format!("an admin is removing a member; try again in {seconds} seconds");
+        let why =
+            format!("an admin is restricting access to the chat; try again in {seconds} seconds");
         return Ok(Reply::refused(StatementCode::RemovalPending, why, None));
     }
     note_removal(cx, &statement)?;
@@ -211,11 +212,13 @@ fn precedence(cx: &Context<'_>, chat: &ChatId) -> KvResult<Option<Role>> {
     Ok(row.filter(|row| cx.now.abs_diff(row.at_ms) < PRECEDENCE_MS).map(|row| row.role))
 }
 
-/// Reserves the next number for the signer's rank, if `lost` is an admin's removal or demotion.
+/// Reserves the next number for the signer's rank, if `lost` removes, demotes or makes private.
 ///
-/// Otherwise its target could stay in the chat by always submitting another statement first.
+/// Otherwise its target could keep its rights by always submitting another statement first.
 fn claim_precedence(cx: &mut Context<'_>, lost: &membership::ChatStatement) -> KvResult<()> {
-    if let ChatChange::Remove { .. } | ChatChange::SetRole { role: Role::Member, .. } = lost.change
+    if let ChatChange::Remove { .. }
+    | ChatChange::SetRole { role: Role::Member, .. }
+    | ChatChange::SetPublic { public: false } = lost.change
         && let Some(Member { role, .. }) = read::member(cx.kv, &lost.chat, &lost.account)?
         && role >= precedence(cx, &lost.chat)?.unwrap_or(Role::Admin)
     {
@@ -268,14 +271,12 @@ fn store_statement(
 
 fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResult<()> {
     for (who, member) in &delta.members {
-        if let Some(member) = member {
-            table::MEMBER.put(cx.kv, (chat, who), member)?;
+        table::CLOSURES.set_member(cx.kv, (chat, who), member.as_ref())?;
+        if member.is_some() {
             table::ACCOUNT.insert(cx.kv, (who, chat))?;
         } else {
-            table::MEMBER.delete(cx.kv, (chat, who))?;
             table::ACCOUNT.delete(cx.kv, (who, chat))?;
         }
-        table::CLOSURES.update(cx.kv, chat, who)?;
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
         Some(invite) => table::INVITE.put(cx.kv, (chat, key), invite),

@@ -35,8 +35,12 @@ use quorate_protocol::peer::{DisclosureSeen, Receipt, SealSession};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
-pub const CLOSURES: ClosureTables =
-    ClosureTables { members: MEMBER, closed: CLOSED_ACCOUNT, successions: SUCCESSION };
+pub const CLOSURES: ClosureTables = ClosureTables {
+    members: MEMBER,
+    ranks: MEMBER_RANK,
+    closed: CLOSED_ACCOUNT,
+    successions: SUCCESSION,
+};
 
 /// How long a custodian may be down and still get the statements that no backup has.
 const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
@@ -131,6 +135,10 @@ quorate_core::tables! {
     };
     /// A chat's members, with the roles that its chain gave them.
     pub MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x10, "member"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// A chat's members in the order in which they would become its acting admin.
+    pub MEMBER_RANK: Table<(ChatId, u64, AccountId), Nothing> = Table::new(0x30, "member-rank"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// Invites that are neither revoked nor used up.

@@ -175,6 +175,11 @@ impl Narrator {
             (true, LoggedName::Join) => format!("joined {chat}"),
             (true, LoggedName::Leave) => format!("left {chat}"),
             (true, LoggedName::Add) => format!("added {other} to {chat}"),
+            (true, LoggedName::AddMany) => {
+                let count = entry.accounts.len().saturating_sub(1);
+                format!("added {} to {chat}", counted(count, "account"))
+            }
+            (true, LoggedName::AllowSubscribers) => format!("let every account read {chat}"),
             (true, LoggedName::Remove) => format!("removed {other} from {chat}"),
             (true, LoggedName::SetRole) => format!("changed the role of {other} in {chat}"),
             (true, change) => format!("changed {chat}: {}", change.to_string().replace('_', " ")),

@@ -20,6 +20,8 @@ pub(super) struct Accounts {
     members: BTreeSet<(ChatId, AccountId)>,
     /// Members that left or were removed. A settlement can discard that statement.
     former: BTreeSet<(ChatId, AccountId)>,
+    /// Chats that have allowed subscribers, and whether they still do.
+    subscribers: BTreeMap<ChatId, bool>,
     /// Chats of which officers chose a branch, so that numbers can repeat.
     settled: BTreeSet<ChatId>,
     activity: BTreeMap<AccountId, Activity>,
@@ -123,9 +125,12 @@ impl Accounts {
 
     /// Returns `false` if the log proves that a member of the chat has an open account.
     pub(super) fn is_orphaned(&self, chat: &ChatId) -> bool {
-        let mut members =
-            self.members.range((*chat, AccountId([0; 32]))..=(*chat, AccountId([0xff; 32])));
-        self.gaps || members.all(|(_, account)| self.closed.contains(account))
+        self.gaps || self.members_of(*chat).all(|account| self.closed.contains(account))
+    }
+
+    fn members_of(&self, chat: ChatId) -> impl Iterator<Item = &AccountId> {
+        let all = (chat, AccountId([0; 32]))..=(chat, AccountId([0xff; 32]));
+        self.members.range(all).map(|(_, account)| account)
     }
 
     /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
@@ -135,6 +140,10 @@ impl Accounts {
             self.gaps |= chat.is_none();
             self.settled.extend(chat);
             self.members.extend(self.former.iter().filter(|(of, _)| Some(*of) == chat));
+            // The statement that made the chat private may be among the discarded ones.
+            if let Some(allows) = chat.and_then(|chat| self.subscribers.get_mut(&chat)) {
+                *allows = true;
+            }
         }
         if entry.change != Some(LoggedName::SettleFork) {
             return;
@@ -152,8 +161,11 @@ impl Accounts {
             self.gaps = true;
             return false;
         };
-        let may_replace =
-            self.settled.contains(&chat) && matches!(change, LoggedName::Add | LoggedName::Join);
+        let gives_access = matches!(
+            change,
+            LoggedName::Add | LoggedName::AddMany | LoggedName::Join | LoggedName::AllowSubscribers
+        );
+        let may_replace = self.settled.contains(&chat) && gives_access;
         if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
             return false;
         }
@@ -167,6 +179,20 @@ impl Accounts {
             LoggedName::Leave => (fields.account(0), false),
             LoggedName::Add => (fields.account(1), true),
             LoggedName::Remove => (fields.account(1), false),
+            LoggedName::AddMany => {
+                self.members.extend(fields.accounts().skip(1).flatten().map(|who| (chat, who)));
+                self.gaps |= fields.is_incomplete();
+                return true;
+            }
+            LoggedName::AllowSubscribers => {
+                self.subscribers.insert(chat, true);
+                return true;
+            }
+            // It must change the visibility, and a chat with subscribers is public.
+            LoggedName::SetPublic => {
+                self.subscribers.entry(chat).and_modify(|allows| *allows = false);
+                return true;
+            }
             _ => return true,
         };
         match (who, comes) {
@@ -192,6 +218,11 @@ impl Accounts {
     pub(super) fn could_sign(&self, account: &AccountId, device: &DeviceId, chat: &ChatId) -> bool {
         let member = !self.is_non_member(chat, account) || self.former.contains(&(*chat, *account));
         member && (self.gaps || self.devices.contains_key(&(*account, *device)))
+    }
+
+    /// Whether every account may read a chat under a grant.
+    pub(super) fn allows_subscribers(&self, chat: &ChatId) -> bool {
+        self.subscribers.get(chat) == Some(&true) && self.members_of(*chat).next().is_some()
     }
 
     /// Whether the log proves that an account is not a member of a chat.

@@ -27,7 +27,10 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
             ),
         ) => (1, 1, 0),
         (EntryKind::AccountStatement | EntryKind::AccountClosed, _) => (1, 0, 0),
-        (EntryKind::ChatStatement, Some(LoggedName::Add | LoggedName::Remove)) => (2, 0, 1),
+        (
+            EntryKind::ChatStatement,
+            Some(LoggedName::Add | LoggedName::AddMany | LoggedName::Remove),
+        ) => (2, 0, 1),
         (EntryKind::ChatStatement, _) => (1, 0, 1),
         (_, Some(LoggedName::SettleFork)) => (1, 0, 0),
         (_, Some(LoggedName::SettleChat)) => (0, 0, 1),
@@ -84,6 +87,9 @@ impl DisclosedFields {
 
     pub(crate) fn account(&self, n: usize) -> Option<AccountId> {
         self.accounts.get(n).copied().flatten().map(AccountId)
+    }
+    pub(crate) fn accounts(&self) -> impl Iterator<Item = Option<AccountId>> + '_ {
+        self.accounts.iter().map(|a| a.map(AccountId))
     }
     pub(crate) fn device(&self, n: usize) -> Option<DeviceId> {
         self.devices.get(n).copied().flatten().map(DeviceId)

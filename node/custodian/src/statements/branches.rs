@@ -139,6 +139,10 @@ impl Exchange {
 
 fn describe(statement: &Envelope) -> Option<String> {
     let Ok(ChatPayload::Statement(s)) = statement.read("chat statement") else { return None };
-    let subject = s.change.subject().map(|account| format!(" {account}")).unwrap_or_default();
+    let subject = match (s.change.subject(), s.change.added().len()) {
+        (Some(account), _) => format!(" {account}"),
+        (None, 0) => String::new(),
+        (None, count) => format!(" ({count} accounts)"),
+    };
     Some(format!("{}{subject} by {}", s.change.name(), s.account))
 }

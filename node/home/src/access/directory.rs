@@ -3,8 +3,8 @@
 //! An answer counts when the custodians that agree on it satisfy the policy. They could release the
 //! chat's keys to anyone, so this adds no trust. An answer is cached until the device expires, until
 //! the feed of an agreeing custodian names the account or chat or falls silent, or until a statement
-//! about them passes through this home. Chat statements pass through the shard's leader, so a new
-//! leader clears its cache.
+//! that can change it passes through this home. Chat statements pass through the shard's leader, so
+//! a new leader clears its cache.
 
 use crate::context::Context;
 use crate::context::locks::LockMap;
@@ -12,7 +12,9 @@ use crate::error::{OperationError, Result, no_quorum, not_done};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{ChatRange, GrantRefusal};
+use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
 use quorate_core::types::{
@@ -45,13 +47,15 @@ pub struct Subject {
     pub chat: Option<ChatId>,
 }
 
-/// Confirms a live device and, if a chat was named, its account's membership.
+/// Confirms a live device and, if a chat was named, its account's right to read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The device's public key.
     pub public: [u8; 32],
-    /// The first epoch that the member may read.
+    /// The first epoch that the account may read.
     pub from_epoch: Option<EpochNo>,
+    /// Whether the account may read without being a member.
+    pub is_subscriber: bool,
 }
 
 /// A cached answer. Times are on the monotonic clock.
@@ -186,6 +190,26 @@ impl Directory {
             ChainId::Account(account) => who.account != *account,
             ChainId::Chat(chat) => who.chat != Some(*chat),
         });
+    }
+
+    /// Invalidates the answers that a statement of `chain` can make wrong.
+    ///
+    /// Refusals are not cached, so a statement that only gives rights affects only those it adds.
+    pub fn forget_affected(&self, chain: &ChainId, statement: &Envelope) {
+        match (chain, statement.read("chat statement")) {
+            (ChainId::Chat(chat), Ok(ChatPayload::Statement(s))) if !s.change.restricts() => {
+                let joins = matches!(s.change, ChatChange::Join { .. });
+                let added = s.change.added().iter().chain(joins.then_some(&s.account));
+                let added = BTreeSet::from_iter(added);
+                self.slots.retain(|who| who.chat != Some(*chat) || !added.contains(&who.account));
+            }
+            _ => self.forget(chain),
+        }
+    }
+
+    /// Invalidates the answer about one device in one chat.
+    pub fn forget_subject(&self, who: &Subject) {
+        self.slots.remove(who);
     }
 
     pub fn clear(&self) {
@@ -386,12 +410,13 @@ fn agreed_standing(policy: &Policy, replies: &LookupReplies, nth: usize) -> Opti
 
 fn standing_of(reply: &LookupReply, nth: usize) -> Option<Standing> {
     let public = *reply.device.live()?;
-    let from_epoch = match reply.chats.get(nth) {
+    let member = reply.chats.get(nth);
+    let from_epoch = match member {
         None => None,
-        Some(MemberStanding::Member { from_epoch, .. }) => Some(*from_epoch),
-        Some(_) => return None,
+        Some(member) => Some(member.first_epoch()?),
     };
-    Some(Standing { public, from_epoch })
+    let is_subscriber = matches!(member, Some(MemberStanding::Subscriber { .. }));
+    Some(Standing { public, from_epoch, is_subscriber })
 }
 
 /// Returns the most common refusal, unless the outstanding answers could still form a quorum.
@@ -422,7 +447,7 @@ fn denial(reply: &LookupReply, nth: usize) -> Option<GrantRefusal> {
         DeviceStanding::Unknown => return Some(GrantRefusal::DeviceUnknown),
     }
     match reply.chats.get(nth)? {
-        MemberStanding::Member { .. } => None,
+        MemberStanding::Member { .. } | MemberStanding::Subscriber { .. } => None,
         MemberStanding::NotMember => Some(GrantRefusal::NotMember),
         MemberStanding::UnknownChat => Some(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Some(GrantRefusal::ChatForked),

@@ -14,7 +14,7 @@ use quorate_authz::grant::{
     Grant, GrantAction, GrantContext, GrantHash, GrantRefusal, GrantSecret, KnownGrants,
     decide_grant, decide_key,
 };
-use quorate_authz::membership::ChatAction;
+use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::planted::{Fault, planted};
@@ -67,9 +67,19 @@ impl AuthorizedCaller {
         *self.grant.device()
     }
 
-    /// Whether the caller's membership begins after `epoch`.
+    /// Whether the caller's right to read begins after `epoch`.
     pub fn joined_after(&self, epoch: EpochNo) -> bool {
-        matches!(self.member, Some((_, MemberStanding::Member { from_epoch, .. })) if epoch < from_epoch)
+        self.member.and_then(|(_, member)| member.first_epoch()).is_some_and(|first| epoch < first)
+    }
+
+    /// Fails if the caller reads the chat as a subscriber.
+    pub fn require_member(&self) -> Result<()> {
+        match self.member {
+            Some((_, MemberStanding::Subscriber { .. })) => {
+                Err(HomeError::Forbidden { why: ChatRefusal::Subscriber }.into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Adds the membership that follows from a genesis which a quorum has just acknowledged.
@@ -110,6 +120,8 @@ pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
 }
 
 /// Checks a caller's grant. If `chat` is given, the grant must name it and come from a member.
+///
+/// A subscriber is admitted, too, unless the action is writing.
 pub async fn admit(
     access: &Access,
     caller: &Caller,
@@ -211,15 +223,26 @@ async fn admit_under(
         meanwhile(&grant);
     }
     // Readers often go on to the grant's other chats, so look those up too.
-    let standing =
-        cx.unless_cut_off(Box::pin(access.directory.standing(cx, who, &claims.chats))).await?;
+    let look_up = || cx.unless_cut_off(Box::pin(access.directory.standing(cx, who, &claims.chats)));
+    let mut standing = look_up().await?;
     access.grants.verify(&grant, &standing.public).map_err(denied)?;
-    // The role does not affect access to keys.
-    let role = Role::Member;
-    let member = chat
-        .zip(standing.from_epoch)
-        .map(|(chat, from_epoch)| (chat, MemberStanding::Member { role, from_epoch }));
-    Ok(AuthorizedCaller { grant, public: PublicKey(standing.public), member })
+    let writes = action == GrantAction::Write;
+    // No feed reports a join, and custodians can learn of one from each other.
+    if writes && standing.is_subscriber {
+        access.directory.forget_subject(&who);
+        standing = look_up().await?;
+    }
+    let member = standing.from_epoch.map(|from_epoch| match standing.is_subscriber {
+        true => MemberStanding::Subscriber { from_epoch },
+        // The role does not affect access to keys.
+        false => MemberStanding::Member { role: Role::Member, from_epoch },
+    });
+    let (public, member) = (PublicKey(standing.public), chat.zip(member));
+    let caller = AuthorizedCaller { grant, public, member };
+    if writes {
+        caller.require_member()?;
+    }
+    Ok(caller)
 }
 
 #[derive(Clone, Debug)]

@@ -25,6 +25,11 @@ impl<K: Eq + Hash, V: Default, const MAX: usize> LockMap<K, V, MAX> {
         locks.entry(key).or_default().clone()
     }
 
+    /// Drops one entry, even if it is in use: later callers get a fresh value.
+    pub fn remove(&self, key: &K) {
+        self.0.lock().remove(key);
+    }
+
     /// Drops the other entries, even those in use: later callers get a fresh value.
     pub fn retain(&self, keep: impl Fn(&K) -> bool) {
         self.0.lock().retain(|key, _| keep(key));

@@ -229,6 +229,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         id: id.to_string(),
         kind: row.summary.kind.name().into(),
         public: row.summary.public_from.is_some(),
+        allows_subscribers: row.summary.subscribers_from.is_some(),
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         deleted,

@@ -51,6 +51,7 @@ impl LeaderOperation for DrillChat {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, request, shard) = (self.chat, self.body, &leader.shard);
         let who = leader.reader(chat).await?;
+        who.require_member()?;
         let (only, nonce) = (named(&request)?, nonce(&request)?);
         let mut found = Vec::new();
         for (epoch, key_id) in epochs(shard, &chat)? {

@@ -97,7 +97,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Admits the caller as a member who may read the chat.
+    /// Admits the caller as a member or subscriber who may read the chat.
     pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
         let who = access::admit(&self.access, &self.caller, GrantAction::Read, Some(chat)).await;
         who.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, Reason::Read))

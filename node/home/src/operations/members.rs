@@ -22,7 +22,7 @@ impl LeaderOperation for ListMembers {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, after, limit) = (&self.chat, self.query.after, self.query.limit.0);
-        leader.reader(*chat).await?;
+        leader.reader(*chat).await?.require_member()?;
         let (row, rows) = leader.shard.view(|kv| {
             let mut rows = Vec::new();
             for (id, row) in read::members(kv, chat, after.as_ref(), limit)? {

@@ -142,8 +142,9 @@ pub fn prefetch(
         let epochs: BTreeSet<_> =
             headers.iter().flatten().map(|(_, header)| header.epoch).collect();
         // Custodians would refuse and log each epoch from before the membership.
-        let member = cx.shard(&chat).view(|kv| read::member(kv, &chat, &grant.claims().account));
-        let first = member.ok().flatten().map_or(0, |member| member.from_epoch);
+        let account = &grant.claims().account;
+        let first = cx.shard(&chat).view(|kv| read::first_readable_epoch(kv, &chat, account));
+        let first = first.ok().flatten().unwrap_or(0);
         for epoch in epochs.into_iter().filter(|epoch| *epoch >= first) {
             if let Ok(key) = cx.current_key(chat, epoch) {
                 data_keys.prefetch(&grant, key, epoch, Reason::Read);

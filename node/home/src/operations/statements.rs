@@ -124,11 +124,7 @@ impl LeaderOperation for SubmitChatStatement {
         {
             leader.shard.propose(Command::EndIfOrphaned(chat)).await?;
         }
-        let gives_access = matches!(
-            s.change,
-            ChatChange::Add { .. } | ChatChange::Invite { .. } | ChatChange::Join { .. }
-        );
-        Ok((index, replies.into_reply(&leader.cx.active_policy(), gives_access)?))
+        Ok((index, replies.into_reply(&leader.cx.active_policy(), s.change.gives_access())?))
     }
 }
 

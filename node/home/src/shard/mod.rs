@@ -219,8 +219,9 @@ impl Shard {
         found.ok_or_else(|| not_done(format!("the epoch of key {} is not known here", key.key_id)))
     }
 
-    pub fn is_member(&self, chat: &ChatId, account: &AccountId) -> Result<bool> {
-        Ok(self.view(|kv| read::member(kv, chat, account))?.is_some())
+    /// Whether an account is a member of a chat, or the chat allows subscribers.
+    pub fn may_read(&self, chat: &ChatId, account: &AccountId) -> Result<bool> {
+        Ok(self.view(|kv| read::first_readable_epoch(kv, chat, account))?.is_some())
     }
 }
 

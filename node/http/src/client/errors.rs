@@ -137,9 +137,8 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
         Unconfirmed | AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form
         | TooLarge | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind
         | OtherAccount | UnknownAuthority | ThroughHome | AuthorityNotApproved
-        | CustodianNotApproved | Unvouched | Unreadable | Invalid | Refused | Other(_) => {
-            problem::STATEMENT_INVALID
-        }
+        | CustodianNotApproved | AlreadyMember | Unvouched | Unreadable | Invalid | Refused
+        | Other(_) => problem::STATEMENT_INVALID,
     }
 }
 

@@ -88,6 +88,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         messages: messages.len() as u64 - 1,
         deleted: 0,
         pending_until_ms: None,
+        allows_subscribers: false,
         ttl_s: None,
         kind: "group".into(),
         public: false,

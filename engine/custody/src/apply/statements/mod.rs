@@ -18,8 +18,8 @@ use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::membership::{
-    self, ChatPayload, INVITES_MAX, IssuedInvite, Member, MembershipContext, MembershipDelta,
-    MembershipReads, MembershipRefusal, Succession, chat_id,
+    self, ADD_MANY_MAX, ChatChange, ChatPayload, INVITES_MAX, IssuedInvite, Member,
+    MembershipContext, MembershipDelta, MembershipReads, MembershipRefusal, Succession, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::types::kv::{Kv, KvError};
@@ -129,6 +129,13 @@ impl Run<'_> {
         if let Some(subject) = subject {
             draft.open(DisclosedKind::Account, subject.0);
         }
+        if let ChatPayload::Statement(s) = &payload
+            && let ChatChange::AddMany { accounts, .. } = &s.change
+        {
+            for account in accounts.iter().take(ADD_MANY_MAX) {
+                draft.open(DisclosedKind::Account, account.0);
+            }
+        }
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
@@ -193,11 +200,7 @@ impl Run<'_> {
         let chat = delta.summary.chat;
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
-            match member {
-                Some(m) => tables::MEMBER.put(self.kv, (chat, who), m)?,
-                None => tables::MEMBER.delete(self.kv, (chat, who))?,
-            }
-            tables::CLOSURES.update(self.kv, &chat, who)?;
+            tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;
             let times = (delta.summary.tip.at_ms, draft.time_ms());
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }

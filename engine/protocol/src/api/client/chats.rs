@@ -33,6 +33,9 @@ pub struct Chat {
     pub kind: ChatKindName,
     /// Whether anyone may join.
     pub public: bool,
+    /// Whether every account may read it without joining.
+    #[serde(default)]
+    pub allows_subscribers: bool,
     /// Unix milliseconds.
     pub created_ms: u64,
     /// Messages ever written, not counting the profile. This is also the highest id.

@@ -67,9 +67,9 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         "leave" if kind != "own" => OK,
         _ if is_change && matches!(kind, "own" | "dialogue") => "statement_fixed_members",
         "join" => "statement_not_public",
-        "add" | "remove" | "set_role" | "invite" | "revoke_invite" | "set_public" => {
-            only_if(is_admin, "statement_role")
-        }
+        "allow_subscribers" if is_admin => "statement_not_public",
+        "add" | "add_many" | "remove" | "set_role" | "invite" | "revoke_invite" | "set_public"
+        | "allow_subscribers" => only_if(is_admin, "statement_role"),
         "head" | "list_chats" => only_if(is_member, "not_found"),
         // These ask for a deletion that the creator signed.
         "deletions" | "deletion" | "deletion_proof" | "retry_deletion" => {
@@ -395,6 +395,8 @@ impl Scene {
         let account = self.guest.or(self.kind.partner()).unwrap_or(creator.account);
         let change = match case {
             "add" => added,
+            "add_many" => ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0 },
+            "allow_subscribers" => ChatChange::AllowSubscribers,
             "remove" => ChatChange::Remove { account },
             "set_role" => ChatChange::SetRole { account, role: Role::Admin },
             "leave" => ChatChange::Leave,
