@@ -391,7 +391,7 @@ impl ChatStep<'_> {
         let kind = self.delta.summary.kind;
         let fits_kind = match self.statement.change {
             ChatChange::SetTimer { .. } => true,
-            ChatChange::Leave => kind != ChatKind::Own,
+            ChatChange::Leave => !matches!(kind, ChatKind::Own | ChatKind::Settings),
             _ => !kind.has_fixed_members(),
         };
         require(fits_kind, Refusal::FixedMembers(kind.name()))?;

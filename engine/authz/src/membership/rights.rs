@@ -30,6 +30,8 @@ pub enum ChatKind {
     Group,
     /// Like a group, but only admins write.
     Channel,
+    /// Like `Own`, for the account's drafts and contacts. Inboxes do not show it.
+    Settings,
 }
 
 impl ChatKind {
@@ -43,7 +45,7 @@ impl ChatKind {
 
     /// Whether the genesis names all members that the chat will ever have.
     pub fn has_fixed_members(&self) -> bool {
-        matches!(self, Self::Own | Self::Dialogue { .. })
+        matches!(self, Self::Own | Self::Settings | Self::Dialogue { .. })
     }
 
     /// Returns the account that a dialogue's creator talks to.

@@ -28,7 +28,7 @@ pub struct CreateChat {
 pub struct Chat {
     /// Hex id.
     pub id: String,
-    /// `own`, `dialogue`, `group` or `channel`.
+    /// `own`, `dialogue`, `group`, `channel` or `settings`.
     #[schema(value_type = String)]
     pub kind: ChatKindName,
     /// Whether anyone may join.
@@ -188,5 +188,6 @@ quorate_core::open_enum! {
         Dialogue = "dialogue",
         Group = "group",
         Channel = "channel",
+        Settings = "settings",
     }
 }

@@ -55,6 +55,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
     let is_creator = actor.rank == Rank::Creator;
     let is_member = is_admin || actor.rank == Rank::Member;
     let only_if = |allowed, refusal| if allowed { OK } else { refusal };
+    let kind = if kind == "settings" { "own" } else { kind };
     let is_change = ChatChange::VARIANTS.contains(&case);
     match case {
         _ if actor.is_service && case != "append" => "service_credential",
@@ -182,6 +183,7 @@ impl Scene {
         let all = [(Rank::Admin, admin), (Rank::Member, member), (Rank::Removed, removed)];
         let (kind, others) = match kind {
             "own" => (ChatKind::Own, &all[..0]),
+            "settings" => (ChatKind::Settings, &all[..0]),
             "dialogue" => (ChatKind::Dialogue { with: admin.account }, &all[..1]),
             "group" => (ChatKind::Group, &all[..]),
             "channel" => (ChatKind::Channel, &all[..]),
@@ -440,7 +442,7 @@ fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
     let (mut cells, mut wrong) = (0, Vec::new());
     for &kind in ChatKind::VARIANTS {
         let mut scene = world.wait(Scene::new(kind, &people, &credential));
-        let exists = |case: &&str| kind != "own" || !case.contains("another's");
+        let exists = |case: &&str| !matches!(kind, "own" | "settings") || !case.contains("another's");
         for case in cases(&document).into_iter().filter(exists) {
             for actor in scene.actors.clone() {
                 // Except when it appends, a service is refused before its account is looked at.
