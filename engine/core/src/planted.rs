@@ -52,6 +52,12 @@ pub enum Fault {
     ReceiverLies,
     /// An edit ignores the revision that it was based on.
     RevisionIgnored,
+    /// A key that was released for a search also serves reads and writes.
+    SearchLeaseReads,
+    /// A search does not check whether its hits are deleted, hidden or edited.
+    SearchReturnsDeleted,
+    /// A search leaves out every other epoch, and does not say so.
+    SearchSkipsEpoch,
     /// A custodian releases or deals a wrong share, correctly sealed.
     ShareAltered,
     /// Every other release overwrites the log entry of the one before.

@@ -4,6 +4,7 @@
 //! No stored data depends on these rules, so any release can change them.
 
 use memchr::memmem::Finder;
+use memchr::{memchr, memchr_iter, memrchr};
 use std::iter::once;
 use std::ops::Range;
 use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
@@ -73,11 +74,21 @@ impl Query {
         self.words.iter().all(|word| word.find(normalized.as_ref(), 0).is_some())
     }
 
-    /// Finds one of the words in normalised texts that are joined by line breaks.
-    ///
-    /// No text between `from` and the returned position [matches](Self::matches).
-    pub fn find_candidate(&self, joined: &[u8], from: usize) -> Option<usize> {
-        self.words.first()?.find(joined, from)
+    /// Returns the numbers of the lines that [match](Self::matches), counted from 0.
+    pub fn matching_lines(&self, normalized: &[u8]) -> impl Iterator<Item = usize> {
+        let (mut from, mut passed) = (0, 0);
+        std::iter::from_fn(move || {
+            loop {
+                let at = self.words.first()?.find(normalized, from)?;
+                let start = memrchr(b'\n', &normalized[..at]).map_or(0, |newline| newline + 1);
+                let end = memchr(b'\n', &normalized[at..]).map_or(normalized.len(), |n| at + n);
+                let line = passed + memchr_iter(b'\n', &normalized[from..at]).count();
+                (from, passed) = (end + 1, line + 1);
+                if self.matches(&normalized[start..end]) {
+                    return Some(line);
+                }
+            }
+        })
     }
 
     /// Returns the byte ranges of all matches in a text that is not normalised.
@@ -260,6 +271,12 @@ mod tests {
         ] {
             assert_eq!(marked(words, text), None, "{words} in {text}");
         }
+    }
+
+    #[test]
+    fn all_words_must_be_on_one_line() {
+        let lines = b"bb a\nbb\na\n\nabb a\na bb bb\nbb a";
+        assert!(Query::parse("a bb").unwrap().matching_lines(lines).eq([0, 5, 6]));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub mod proofs;
 pub mod read;
 pub mod register;
 pub mod rows;
+pub mod search;
 
 #[cfg(test)]
 mod tests;

@@ -55,7 +55,7 @@ pub struct Home {
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Its reply has the type that the operation names.
-    Operation(Caller, AnyOperation),
+    Operation(Caller, Box<AnyOperation>),
     Node(NodeRequest),
 }
 
@@ -161,7 +161,8 @@ impl Home {
         self.at_leader(shard, O::WRITES, move |node, wait_ms| match node {
             None => Box::pin(perform(&self.parts, caller.clone(), operation)),
             Some(node) => Box::pin(async move {
-                let request = Request::Operation(caller.clone(), operation.clone().into());
+                let request =
+                    Request::Operation(caller.clone(), Box::new(operation.clone().into()));
                 self.send(node, &request, wait_ms).await.map_err(OperationError::from)?
             }),
         })

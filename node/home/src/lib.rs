@@ -6,6 +6,7 @@
 //!                               └─▶ operations ─▶ access: may the caller?
 //!                                     ├─ write_records ─▶ data_keys::create_epoch ─▶ custodians
 //!                                     ├─ open_records ─▶ leases ◀─ data_keys::fetch ─▶ custodians
+//!                                     ├─ search ─▶ leases, and text blocks in `context::scans`
 //!                                     ├─ objects ─▶ chunks in files ◀─▶ other home nodes
 //!                                     └─ shard (raft group of `quorate_home`)
 //!  admin::maintenance: starts the workers; queue: delivers what custodians have not confirmed

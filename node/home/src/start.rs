@@ -27,11 +27,12 @@ impl Home {
         let cx = Arc::new(Context::new(config, groups, transport, workers)?);
         let access = Arc::new(Access::new(cx.clone()));
         let (requests, waiting) = mpsc::channel(fetch::QUEUE_MAX);
-        let data_keys = Arc::new(DataKeys::new(cx.clone(), access.clone(), requests));
+        let (searches, searching) = mpsc::channel(fetch::QUEUE_MAX);
+        let data_keys = Arc::new(DataKeys::new(cx.clone(), access.clone(), requests, searches));
         let objects = Arc::new(Objects::open(cx.clone(), access.clone(), data_keys.clone())?);
         let events = Arc::new(Events::new(cx.clone(), access.clone()));
         let (writers, locks) = Default::default();
-        let fetcher = Some(tokio::spawn(fetch::run(cx.clone(), waiting))).into();
+        let fetcher = Some(tokio::spawn(fetch::run(cx.clone(), waiting, searching))).into();
         events::start(&events, &cx.workers);
         let parts = Parts { cx, access, data_keys, objects, writers, locks };
         maintenance::start(&parts, &parts.cx.workers);

@@ -17,7 +17,7 @@ labels! {
     SUBKEY_MESSAGE = "quorate/subkey/message/1";
     /// Subkey that wraps blob keys.
     SUBKEY_BLOB_WRAP = "quorate/subkey/blob-wrap/1";
-    /// Subkey for a search index.
+    /// Subkey that seals text blocks, for searches.
     SUBKEY_INDEX = "quorate/subkey/index/1";
     /// Subkey for keyed digests of content.
     SUBKEY_DIGEST = "quorate/subkey/digest/1";

@@ -19,7 +19,7 @@ pub struct Subkeys {
     pub message: Secret<32>,
     /// Wraps blob keys ([`blob`](super::blob)).
     pub blob_wrap: Secret<32>,
-    /// For a search index.
+    /// Seals the texts for searches ([`text_block`](super::text_block)).
     pub index: Secret<32>,
     /// Keys [`Subkeys::digest`].
     pub digest: Secret<32>,

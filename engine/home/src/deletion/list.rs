@@ -49,9 +49,9 @@ impl<'a> Ciphertext<'a> {
 /// Gives the record keys of one epoch. Its secrets are not in locked memory, so drop it soon.
 #[derive(Debug)]
 pub struct Opener {
-    deployment: DeploymentId,
+    pub(crate) deployment: DeploymentId,
     key: KeyRef,
-    subkeys: Subkeys,
+    pub(crate) subkeys: Subkeys,
     list_key: ListKey,
     /// The parts of the list that were loaded last.
     part: Vec<(ListItem, RecordKey)>,

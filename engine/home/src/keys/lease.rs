@@ -10,6 +10,7 @@ use crate::limits::LEASE_MS_MAX;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, EpochNo, KeyId, Mono, PolicyId};
+use quorate_protocol::api::SEARCH_KEYS_MAX;
 use quorate_protocol::peer::{Feed, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +29,18 @@ impl Default for LeaseLimits {
     }
 }
 
+impl LeaseLimits {
+    /// Returns how many search leases there may be, besides the [`Self::max`] others.
+    pub fn search_max(&self) -> usize {
+        self.max.saturating_mul(2).max(SEARCH_KEYS_MAX)
+    }
+
+    /// Returns the limit for both kinds of leases together.
+    pub fn total_max(&self) -> usize {
+        self.max + self.search_max()
+    }
+}
+
 /// A key to lease, and where it came from.
 #[derive(Debug)]
 pub struct NewLease<K> {
@@ -38,6 +51,8 @@ pub struct NewLease<K> {
     pub releases: Vec<(CustodianId, u64)>,
     /// When the key was requested or generated. The lease's age counts from here.
     pub asked: Mono,
+    /// Whether it was released for a search. Then it serves nothing else.
+    pub is_for_search: bool,
     pub holder: K,
 }
 
@@ -58,6 +73,7 @@ struct Lease<K> {
     policy: Arc<Policy>,
     since: Mono,
     used: u64,
+    is_for_search: bool,
     holder: K,
 }
 
@@ -65,8 +81,8 @@ struct Lease<K> {
 pub struct LeaseTable<K> {
     limits: LeaseLimits,
     leases: BTreeMap<KeyId, Lease<K>>,
-    /// By last use, for eviction.
-    order: BTreeMap<u64, KeyId>,
+    /// By last use, for eviction. Search leases are in the second map, and evict only each other.
+    order: [BTreeMap<u64, KeyId>; 2],
     /// By start, for expiry.
     ages: BTreeSet<(Mono, KeyId)>,
     uses: u64,
@@ -82,7 +98,7 @@ impl<K> LeaseTable<K> {
                 age_ms_max: planted::extend_lease(limits.age_ms_max.min(LEASE_MS_MAX)),
             },
             leases: BTreeMap::new(),
-            order: BTreeMap::new(),
+            order: Default::default(),
             ages: BTreeSet::new(),
             uses: 0,
             swept: 0,
@@ -112,20 +128,26 @@ impl<K> LeaseTable<K> {
     /// Leases a key and returns the evicted ones. An error hands the key back to be dropped.
     pub fn insert(&mut self, now: Mono, request: NewLease<K>) -> Result<Vec<K>, (LeaseRefusal, K)> {
         let refused = self.refusal(now, &request);
-        let NewLease { key, epoch, policy, asked, holder, .. } = request;
+        let NewLease { key, epoch, policy, asked, is_for_search, holder, .. } = request;
         if let Some(refused) = refused {
             return Err((refused, holder));
         }
+        if is_for_search && self.get(now, &key).is_some() {
+            return Ok(vec![holder]);
+        }
         // If two readers fetched the same key, the later lease replaces the earlier one.
         let mut removed = Vec::from_iter(self.remove(&key.key_id));
-        while self.leases.len() >= self.limits.max {
-            let Some((_, &oldest)) = self.order.first_key_value() else { break };
+        let kind = usize::from(is_for_search);
+        let max = if is_for_search { self.limits.search_max() } else { self.limits.max };
+        while self.order[kind].len() >= max {
+            let Some((_, &oldest)) = self.order[kind].first_key_value() else { break };
             removed.extend(self.remove(&oldest));
         }
         self.uses += 1;
-        self.order.insert(self.uses, key.key_id);
+        self.order[kind].insert(self.uses, key.key_id);
         self.ages.insert((asked, key.key_id));
-        let lease = Lease { key, epoch, policy, since: asked, used: self.uses, holder };
+        let lease =
+            Lease { key, epoch, policy, since: asked, used: self.uses, is_for_search, holder };
         self.leases.insert(key.key_id, lease);
         Ok(removed)
     }
@@ -146,17 +168,26 @@ impl<K> LeaseTable<K> {
         None
     }
 
-    /// Returns a key whose lease has not expired, and marks it as used.
+    /// Returns a key whose lease has not expired, and marks it as used. Ignores search leases.
     pub fn get(&mut self, now: Mono, key: &KeyRef) -> Option<(&K, EpochNo)> {
+        if self.leases.get(&key.key_id)?.is_for_search && !planted(Fault::SearchLeaseReads) {
+            return None;
+        }
+        self.get_for_search(now, key)
+    }
+
+    /// Like [`Self::get`], for a lease of either kind.
+    pub fn get_for_search(&mut self, now: Mono, key: &KeyRef) -> Option<(&K, EpochNo)> {
         let age_max = self.limits.age_ms_max;
         let lease = self.leases.get_mut(&key.key_id)?;
         if lease.key != *key || now.saturating_sub(lease.since) >= age_max {
             return None;
         }
-        self.order.remove(&lease.used);
+        let order = &mut self.order[usize::from(lease.is_for_search)];
+        order.remove(&lease.used);
         self.uses += 1;
         lease.used = self.uses;
-        self.order.insert(lease.used, key.key_id);
+        order.insert(lease.used, key.key_id);
         Some((&lease.holder, lease.epoch))
     }
 
@@ -201,7 +232,7 @@ impl<K> LeaseTable<K> {
 
     pub fn remove(&mut self, key_id: &KeyId) -> Option<K> {
         let lease = self.leases.remove(key_id)?;
-        self.order.remove(&lease.used);
+        self.order[usize::from(lease.is_for_search)].remove(&lease.used);
         self.ages.remove(&(lease.since, *key_id));
         Some(lease.holder)
     }

@@ -21,6 +21,7 @@ fn grantee(n: u8, asked: Mono, releases: &[(&str, u64)]) -> NewLease<u8> {
         policy: Arc::new(policy()),
         releases: releases.iter().map(|(c, at)| (id(c), *at)).collect(),
         asked,
+        is_for_search: false,
         holder: n,
     }
 }
@@ -53,6 +54,23 @@ fn it_is_bounded_in_number_least_recently_used_first() {
     // Reinserting a key replaces its own entry and evicts no other.
     assert_eq!(t.insert(4, grantee(3, 4, &[])).unwrap(), vec![3]);
     assert_eq!(t.len(), 2);
+}
+
+#[test]
+fn a_search_lease_serves_no_read_and_displaces_no_other_lease() {
+    let for_search = |n| NewLease { is_for_search: true, ..grantee(n, 1, &[]) };
+    let mut t = table(1);
+    t.insert(1, for_search(1)).unwrap();
+    assert!(t.get(1, &key(1)).is_none() && t.get_for_search(1, &key(1)).is_some());
+    // A release for reading replaces it, and a later release for a search changes nothing.
+    assert_eq!(t.insert(1, grantee(1, 1, &[])).unwrap(), vec![1]);
+    t.insert(1, for_search(1)).unwrap();
+    for n in 0..2 * t.limits().search_max() as u128 {
+        let key = KeyRef { key_id: KeyId(n.to_be_bytes()), ..key(2) };
+        t.insert(1, NewLease { key, ..for_search(2) }).unwrap();
+    }
+    assert_eq!(t.len(), t.limits().total_max());
+    assert!(t.get(1, &key(1)).is_some() && t.get_for_search(1, &key(1)).is_some());
 }
 
 #[test]

@@ -40,6 +40,7 @@ planes! {
         SubmitDeletion, PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion,
         ListPendingDeletions, CancelDeletion,
         GetStatus, GetDeployment,
+        SearchMessages,
         drills::DrillChat,
         events::RenewStream,
         objects::StartUpload, objects::GetUpload, objects::CompleteUpload, objects::AbandonUpload,

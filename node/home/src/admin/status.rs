@@ -82,7 +82,7 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
         leases: LeaseStatus {
             live: live as u64,
             oldest_ms,
-            max: limits.max as u64,
+            max: limits.total_max() as u64,
             age_ms_max: limits.age_ms_max,
             memory_locked: cx.leases.is_locked(),
         },

@@ -50,7 +50,7 @@ pub struct Leases {
 
 impl Leases {
     pub fn new(limits: LeaseLimits, clock: Clock) -> std::io::Result<Self> {
-        let slab = LockedSlab::new(limits.max + SPARE_SLOTS)?;
+        let slab = LockedSlab::new(limits.total_max() + SPARE_SLOTS)?;
         if !slab.is_locked() {
             tracing::warn!(
                 "key memory is not locked: raise RLIMIT_MEMLOCK (`ulimit -l`, LimitMEMLOCK=)"
@@ -73,12 +73,19 @@ impl Leases {
         self.table.lock().get(now, key).map(|(holder, _)| holder.clone())
     }
 
+    /// Like [`Self::get`], but also returns a key that was released only for searches.
+    pub fn get_for_search(&self, key: &KeyRef) -> Option<LeasedKey> {
+        let now = self.clock.mono();
+        self.table.lock().get_for_search(now, key).map(|(holder, _)| holder.clone())
+    }
+
     /// Fails with the outer error if locked memory is full, and the inner if the table refuses.
     pub fn insert(&self, lease: NewLease<DataKey>) -> Result<Result<LeasedKey, LeaseRefusal>> {
-        let NewLease { key, epoch, policy, releases, asked, holder } = lease;
+        let NewLease { key, epoch, policy, releases, asked, is_for_search, holder } = lease;
         let locked = self.slab.store(holder).ok_or_else(|| not_done("all key slots are in use"))?;
         let leased = LeasedKey { id: key, key: Arc::new(locked), generated: releases.is_empty() };
-        let lease = NewLease { key, epoch, policy, releases, asked, holder: leased.clone() };
+        let lease =
+            NewLease { key, epoch, policy, releases, asked, is_for_search, holder: leased.clone() };
         let inserted = self.table.lock().insert(self.clock.mono(), lease);
         self.inserted.raise();
         Ok(inserted.map(|_evicted| leased).map_err(|(refused, _)| refused))

@@ -11,6 +11,7 @@ pub mod leases;
 pub mod locks;
 pub mod moves;
 mod receipts;
+pub mod scans;
 mod takeovers;
 
 use crate::context::custodians::{AskError, Custodians, Transport};

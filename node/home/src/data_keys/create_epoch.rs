@@ -185,7 +185,15 @@ async fn open_next(
         End::Opened { .. } => {
             let (key, epoch) = (opening.key(), opening.epoch());
             let holder = opening.into_key().ok_or_else(|| not_done("the new epoch has no key"))?;
-            let lease = NewLease { key, epoch, policy, releases: Vec::new(), asked, holder };
+            let lease = NewLease {
+                key,
+                epoch,
+                policy,
+                releases: Vec::new(),
+                asked,
+                is_for_search: false,
+                holder,
+            };
             Ok(Some((key, cx.lease(lease)?)))
         }
         End::Superseded => Ok(None),

@@ -1,12 +1,13 @@
 //! Fetches and leases data keys for many readers with few requests.
 //!
 //! Requests for the same key under the same grant share one answer. Requests for different keys
-//! under one grant are batched, up to [`KEYS_MAX`].
+//! under one grant are batched, up to [`KEYS_MAX`]. Searches have their own queue, so they delay no reader.
 
 use crate::context::Context;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
 use crate::error::{OperationError, Result, not_done};
+use crate::shard::sleep_ms;
 use quorate_authz::grant::{Grant, GrantHash, GrantRefusal};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::policy::Policy;
@@ -24,6 +25,8 @@ use tokio::task::JoinSet;
 pub const QUEUE_MAX: usize = 16_384;
 /// Collections running at once.
 const JOBS_MAX: usize = 32;
+/// How long a search's key waits for those of the other chats that its client searches.
+const SEARCH_BATCHING_MS: u64 = 10;
 /// How long one lease key is used.
 const LEASE_KEY_MS_MAX: u64 = 600_000;
 
@@ -47,9 +50,17 @@ struct Batch {
 }
 type Batches = BTreeMap<(GrantHash, Reason), Batch>;
 
-/// Serves key requests until the node stops.
-pub async fn run(cx: Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>) {
+/// Serves the key requests of searches and all others, until the node stops.
+pub async fn run(
+    cx: Arc<Context>,
+    requests: mpsc::Receiver<KeyRequest>,
+    searches: mpsc::Receiver<KeyRequest>,
+) {
     let _task = quorate_net::tasks::essential("fetch-keys");
+    tokio::join!(serve(&cx, requests, 0), serve(&cx, searches, SEARCH_BATCHING_MS));
+}
+
+async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batching_ms: u64) {
     let mut lease_key: Option<(u64, Arc<RecipientKey>)> = None;
     let mut waiting: HashMap<FetchId, Vec<KeyRequest>> = HashMap::new();
     let mut jobs: JoinSet<(GrantHash, Results)> = JoinSet::new();
@@ -80,6 +91,9 @@ pub async fn run(cx: Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>) {
                     }
                 }
             }
+        }
+        if batching_ms > 0 && !batches.is_empty() && requests.len() + 1 < KEYS_MAX {
+            sleep_ms(batching_ms).await;
         }
         while !batches.is_empty() && batches.values().all(|f| f.keys.len() < KEYS_MAX) {
             let Ok(request) = requests.try_recv() else { break };
@@ -121,6 +135,7 @@ async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<RecipientKey>, batch: Batc
             Err(e) => results.push((key.key_id, Err(e))),
         }
     }
+    let is_for_search = batch.reason == Reason::Search;
     let authority = Authority::Grant(batch.grant, batch.reason);
     for (split, quorum) in gather(&cx, lease_key, authority, found).await {
         let opened = match quorum {
@@ -129,7 +144,15 @@ async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<RecipientKey>, batch: Batc
         };
         let KeySplit { key, policy, .. } = split;
         let result = opened.and_then(|UnleasedKey { epoch, data_key, releases }| {
-            cx.lease(NewLease { key, epoch, policy, releases, asked, holder: data_key })
+            cx.lease(NewLease {
+                key,
+                epoch,
+                policy,
+                releases,
+                asked,
+                is_for_search,
+                holder: data_key,
+            })
         });
         let outcome = if result.is_ok() { "leased" } else { "failed" };
         metrics::counter!("quorate_home_keys_total", "outcome" => outcome).increment(1);

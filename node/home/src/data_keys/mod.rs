@@ -15,7 +15,8 @@ use crate::context::Context;
 use crate::context::large_reads::LargeReads;
 use crate::context::leases::LeasedKey;
 use crate::context::locks::LockMap;
-use crate::error::{Result, not_done};
+use crate::context::scans::Scans;
+use crate::error::{OperationError, Result, not_done};
 use deleters::Deleters;
 use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
@@ -40,6 +41,7 @@ pub struct DataKeys {
     pub cx: Arc<Context>,
     access: Arc<Access>,
     requests: mpsc::Sender<KeyRequest>,
+    searches: mpsc::Sender<KeyRequest>,
     pub sessions: Arc<SealSessions>,
     pub stores: ShareQueues,
     pub openings: Arc<Openings>,
@@ -48,23 +50,31 @@ pub struct DataKeys {
     pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
     pub deleters: Deleters,
     pub large_reads: LargeReads,
+    pub scans: Scans,
 }
 
 impl DataKeys {
-    /// [`fetch::run`] must serve the other end of the channel.
-    pub fn new(cx: Arc<Context>, access: Arc<Access>, requests: mpsc::Sender<KeyRequest>) -> Self {
+    /// [`fetch::run`] must serve the other ends of the channels.
+    pub fn new(
+        cx: Arc<Context>,
+        access: Arc<Access>,
+        requests: mpsc::Sender<KeyRequest>,
+        searches: mpsc::Sender<KeyRequest>,
+    ) -> Self {
         let sessions = Arc::new(SealSessions::new(cx.shards.len()));
         let stores = ShareQueues::new(sessions.clone());
         Self {
             cx,
             access,
             requests,
+            searches,
             sessions,
             stores,
             openings: Arc::default(),
             chains: LockMap::default(),
             deleters: Deleters::default(),
             large_reads: LargeReads::default(),
+            scans: Scans::default(),
         }
     }
 
@@ -135,6 +145,28 @@ impl DataKeys {
             (key_id, self.key(KeyRef { chat, key_id }, epoch, Reason::Read, who).await)
         };
         join_all(epochs.into_iter().map(get)).await
+    }
+
+    /// Fetches keys into search leases, and returns the failures.
+    pub async fn lease_for_search(
+        &self,
+        keys: Vec<KeyRef>,
+        who: &AuthorizedCaller,
+    ) -> Vec<(KeyId, OperationError)> {
+        let (mut answers, mut failed) = (Vec::new(), Vec::new());
+        for key in keys {
+            let (done, answer) = oneshot::channel();
+            let request =
+                KeyRequest { key, reason: Reason::Search, grant: who.grant.clone(), done };
+            // If the queue has closed, the answer is an error.
+            let _ = self.searches.send(request).await;
+            answers.push((key.key_id, answer));
+        }
+        for (key_id, answer) in answers {
+            let leased = answer.await.unwrap_or_else(|_| Err(not_done("shutting down")));
+            failed.extend(leased.err().map(|e| (key_id, e)));
+        }
+        failed
     }
 
     /// Gets an existing epoch's key for writing.

@@ -16,6 +16,7 @@ pub mod messages;
 pub mod objects;
 pub mod open_records;
 mod planted;
+mod search;
 pub mod statements;
 pub mod write_records;
 
@@ -64,6 +65,7 @@ operations! {
     AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
     PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
     ListPendingDeletions, CancelDeletion,
+    SearchMessages,
     GetChatTimer, MarkSeen, ListRemovedTexts,
     StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,
     // Operations without a client route.

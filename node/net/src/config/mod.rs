@@ -357,7 +357,7 @@ pub struct HomeOptions {
     /// Raft groups the chats are spread over. Cannot change after the first start.
     pub shards: u32,
     pub lease_age_s_max: u64,
-    /// Maximum number of data keys that one node holds at once.
+    /// Maximum number of data keys that one node holds at once. Searches get twice as many more.
     pub lease_count_max: usize,
     /// How long to wait for all custodians before an epoch opens under-replicated.
     pub margin_wait_ms: u64,

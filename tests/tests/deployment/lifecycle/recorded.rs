@@ -107,7 +107,7 @@ fn check_exchange(line: &str) -> anyhow::Result<String> {
         }
         services::HOME => match serde_json::from_slice(request)? {
             HomeRequest::Operation(_, operation) => {
-                format!("operation {:?}", discriminant(&operation))
+                format!("operation {:?}", discriminant(&*operation))
             }
             HomeRequest::Node(request) => format!("{:?}", discriminant(&request)),
         },

@@ -172,5 +172,3 @@ operation! {
     grant: Search, |o| vec![o.chat],
     reply: 200 SearchPage, "The hits, and where to continue",
 }
-
-impl crate::operation::Served for SearchMessages {}

@@ -338,7 +338,7 @@ impl<'a> Mover<'a> {
             let reply = shard.propose(Command::Move(MoveStep::Switch(Box::new(stored)))).await;
             quorate_net::failpoint!("home::move_switched");
             refs.iter()
-                .filter(|key| context.leases.get(key).is_some())
+                .filter(|key| context.leases.get_for_search(key).is_some())
                 .for_each(|key| _ = context.check_lease(key, None));
             reply
         });
