@@ -406,6 +406,7 @@ fn message(id: u64, account: AccountId, device: &str, content: Content) -> Messa
         account,
         device: device.to_owned(),
         epoch: 0,
+        views: None,
         content,
     }
 }

@@ -40,6 +40,8 @@ pub enum Fault {
     LeaseSurvivesSwitch,
     /// The list of record keys also contains those of deleted records.
     ListKeepsDeleted,
+    /// A lower read mark replaces a higher one.
+    MarkGoesBack,
     /// A custodian attests that it destroyed the old shares of moved keys, but keeps them.
     OldShareKept,
     /// A sealed share stays in the outbox after its custodian has stored it.
@@ -70,6 +72,8 @@ pub enum Fault {
     StaleRead,
     /// Making a chat private does not end its subscribers' access.
     SubscriberReadsPrivate,
+    /// A sync stream does not hear of a change that follows another within 250 ms.
+    SyncMissesWakeup,
     /// A home node ends timers by its own clock, without comparing it with the custodians'.
     TimerByOneClock,
     /// A restarted node restores its state without tombstones.

@@ -100,6 +100,13 @@ pub enum Command {
     Timer(TimerStep),
     Move(MoveStep),
     Backup(BackupStep),
+    /// Raises read marks, and skips those that would not move. Idempotent.
+    SetMarks(Vec<NewMark>),
+    /// Deletes the read mark of an account that is not a member. Idempotent.
+    Unsubscribe {
+        chat: ChatId,
+        account: AccountId,
+    },
 }
 
 /// What the code around a command must know about the data in it.
@@ -124,7 +131,7 @@ impl Command {
             Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
             Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
             Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
-            Self::CreateChat(_) | Self::Backup(BackupStep::Restore(..)) => {
+            Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {
                 Footprint { adds_data: true, sealed_under: None }
             }
             Self::SetPolicy(_)
@@ -143,6 +150,7 @@ impl Command {
             | Self::AccountStatement(_)
             | Self::CloseAccount(_)
             | Self::EndIfOrphaned(_)
+            | Self::Unsubscribe { .. }
             | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
             | Self::Register(RegisterStep::Enter(_) | RegisterStep::Witnessed(..))
             | Self::Deletion(
@@ -186,6 +194,14 @@ impl Command {
             ) => Footprint { adds_data: false, sealed_under: None },
         }
     }
+}
+
+/// An account has read a chat up to a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewMark {
+    pub chat: ChatId,
+    pub account: AccountId,
+    pub id: MessageId,
 }
 
 /// A step of [`crate::moves`].

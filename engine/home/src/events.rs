@@ -4,11 +4,12 @@
 //! any node can continue a stream that another node began; a lagging node sends nothing until it has
 //! caught up. Message ids are their own count. Each edit and deletion has a row.
 
-use crate::deletion::read::record_for;
+use crate::deletion::withheld::hides;
 use crate::read;
-use crate::rows::{ChatEvent, EditRow, KvResult, Removal, table};
+use crate::rows::{ChatEvent, ChatRow, EditRow, KvResult, Removal, table};
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{AccountId, ChatId, MessageId};
+use quorate_protocol::api::events::Event;
 use std::fmt;
 use std::str::FromStr;
 
@@ -65,12 +66,38 @@ impl ChatEvent {
     pub fn is_for(&self, kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
         Ok(match self {
             Self::Written(id) | Self::Edited(EditRow { message: id, .. }) => {
-                record_for(kv, chat, account, *id)?.is_some()
+                !hides(kv, chat, account, (*id, *id))?
+                    && read::shown_header(kv, chat, *id)?.is_some()
             }
             Self::Deleted(removal) => removal.only_for.is_none_or(|only| only == *account),
             Self::Missed | Self::Members(_) => true,
             Self::DeletionPending(..) | Self::DeletionCancelled(..) => true,
         })
+    }
+
+    /// Converts the event for clients. `at` is the position after it.
+    pub fn into_api(self, chat: &ChatId, at: Cursor) -> Event {
+        let (chat, position) = (chat.to_string(), at.to_string());
+        match self {
+            Self::Written(id) => Event::Message { chat, id, revision: 0, position },
+            Self::Edited(EditRow { message, revision }) => {
+                Event::Message { chat, id: message, revision, position }
+            }
+            Self::Deleted(Removal { messages, objects, .. }) => {
+                let objects = objects.iter().map(ToString::to_string).collect();
+                Event::Deleted { chat, messages, objects, position }
+            }
+            Self::DeletionPending(deletion, account, until_ms) => {
+                let (deletion, account) = (deletion.to_string(), account.to_string());
+                Event::DeletionPending { chat, deletion, account, until_ms, position }
+            }
+            Self::DeletionCancelled(deletion, account) => {
+                let (deletion, account) = (deletion.to_string(), account.to_string());
+                Event::DeletionCancelled { chat, deletion, account, position }
+            }
+            Self::Missed => Event::Missed { chat, position },
+            Self::Members(number) => Event::Members { chat, number, position },
+        }
     }
 }
 
@@ -98,14 +125,54 @@ pub(crate) fn record(kv: &mut dyn Kv, chat: &ChatId, event: &ChatEvent) -> KvRes
 
 /// Returns the position after the chat's newest event, if this node knows the chat.
 pub fn latest(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Cursor>> {
-    let Some(row) = read::chat(kv, chat)? else { return Ok(None) };
+    read::chat(kv, chat)?.map(|row| position(kv, &row)).transpose()
+}
+
+pub(crate) fn position(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Cursor> {
     let tip = row.summary.tip;
     let [a, b, c, d, ..] = tip.hash.0;
-    Ok(Some(Cursor {
+    Ok(Cursor {
         messages: row.next.saturating_sub(1),
-        edits: edits(kv, chat)?,
+        edits: edits(kv, &row.summary.chat)?,
         chain: ChainTip { number: tip.number, hash: u32::from_be_bytes([a, b, c, d]) },
-    }))
+    })
+}
+
+/// Returns a page of an account's edits and deletions, the position after it, and if more follow.
+///
+/// The caller must have run ReadIndex, so that a position ahead of the chat's is from before a
+/// restore. Returns `None` if the chat does not exist.
+pub fn edits_after(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    after: Cursor,
+) -> KvResult<Option<(Vec<Event>, Cursor, bool)>> {
+    /// Events that are read for one page.
+    const PAGE_EVENTS_MAX: usize = 256;
+    /// A page ends once its deletions name this many ranges and objects.
+    const PAGE_ITEMS_MAX: usize = 4_096;
+    let Some(end) = latest(kv, chat)? else { return Ok(None) };
+    let is_ahead = after.messages > end.messages || after.edits > end.edits;
+    if is_ahead || end.edits - after.edits > EDITS_KEPT {
+        return Ok(Some((vec![ChatEvent::Missed.into_api(chat, end)], end, false)));
+    }
+    let mut watcher = Watcher::at(Cursor { edits: after.edits, ..end });
+    let (mut events, mut items) = (Vec::new(), 0);
+    for _ in 0..PAGE_EVENTS_MAX.min((end.edits - after.edits) as usize) {
+        for (event, at) in watcher.next_events(kv, chat, 1)? {
+            if let ChatEvent::Deleted(removal) = &event {
+                items += removal.messages.len() + removal.objects.len();
+            }
+            if event.is_for(kv, chat, account)? {
+                events.push(event.into_api(chat, at));
+            }
+        }
+        if items >= PAGE_ITEMS_MAX {
+            break;
+        }
+    }
+    Ok(Some((events, watcher.cursor, watcher.cursor.edits < end.edits)))
 }
 
 /// A reader of one chat, at one node.
@@ -169,7 +236,6 @@ impl Watcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::ChatRow;
     use proptest::prelude::*;
     use quorate_authz::chain::Tip;
     use quorate_authz::membership::ChatSummary;

@@ -109,6 +109,7 @@ quorate_core::open_enum! {
         ContentTooLarge = "content_too_large",
         RangeUnsatisfiable = "range_unsatisfiable",
         IdempotencyMismatch = "idempotency_mismatch",
+        MarkBeyondLast = "mark_beyond_last",
         IfMatchMissing = "if_match_missing",
         UploadsInProgress = "uploads_in_progress",
         Corrupt = "corrupt",

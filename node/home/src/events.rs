@@ -13,7 +13,7 @@ use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
 use quorate_home::events::{Cursor, Watcher, latest};
-use quorate_home::rows::{ChatEvent, EditRow, Removal, table};
+use quorate_home::rows::{ChatEvent, table};
 use quorate_http::home_api::{Caller, HomeError, Notification};
 use quorate_net::workers::{
     ChangedRows, Next, Signal, Step, TICK, Wakeup, WorkResult, Worker, Workers,
@@ -316,6 +316,7 @@ struct Stream {
     chats: BTreeMap<ChatId, ChatCursor>,
     queue: VecDeque<Notification>,
     checked: u64,
+    restored_ms: WallMs,
     opened: bool,
     over: bool,
 }
@@ -337,6 +338,7 @@ impl Stream {
                 stream: stream_name((self.events.cx.config.node, self.subscription.id)),
                 chats: self.subscription.chats.iter().map(ToString::to_string).collect(),
                 ends_ms: self.subscription.grant.lock().1,
+                restored_ms: self.restored_ms,
             };
             return Some(self.notification(event));
         }
@@ -466,37 +468,7 @@ impl Stream {
             if matches!(is_wanted, Ok(false)) {
                 continue;
             }
-            let position = at.to_string();
-            let chat_text = chat.to_string();
-            let event = match what {
-                ChatEvent::Written(id) => {
-                    Event::Message { chat: chat_text, id, revision: 0, position }
-                }
-                ChatEvent::Edited(EditRow { message, revision }) => {
-                    Event::Message { chat: chat_text, id: message, revision, position }
-                }
-                ChatEvent::Deleted(Removal { messages, objects, .. }) => {
-                    let objects = objects.iter().map(ToString::to_string).collect();
-                    Event::Deleted { chat: chat_text, messages, objects, position }
-                }
-                ChatEvent::DeletionPending(deletion, account, until_ms) => {
-                    let (deletion, account) = (deletion.to_string(), account.to_string());
-                    Event::DeletionPending {
-                        chat: chat_text,
-                        deletion,
-                        account,
-                        until_ms,
-                        position,
-                    }
-                }
-                ChatEvent::DeletionCancelled(deletion, account) => {
-                    let (deletion, account) = (deletion.to_string(), account.to_string());
-                    Event::DeletionCancelled { chat: chat_text, deletion, account, position }
-                }
-                ChatEvent::Missed => Event::Missed { chat: chat_text, position },
-                ChatEvent::Members(number) => Event::Members { chat: chat_text, number, position },
-            };
-            self.queue.push_back(self.notification(event));
+            self.queue.push_back(self.notification(what.into_api(&chat, at)));
         }
         let state = self.chats.get_mut(&chat).expect("a chat of this stream");
         if state.frozen != frozen {
@@ -557,6 +529,7 @@ pub async fn open(
         let member = cx.shard(chat).may_read(chat, &account).unwrap_or(false);
         cursors.insert(*chat, ChatCursor { watcher: Watcher::at(at), frozen, member });
     }
+    let restored_ms = cx.restored_ms()?;
     let subscription = Arc::new(Subscription {
         id: rand::random(),
         account,
@@ -574,6 +547,7 @@ pub async fn open(
         chats: cursors,
         queue: VecDeque::new(),
         checked: cx.clock.mono(),
+        restored_ms,
         opened: false,
         over: false,
     };

@@ -78,6 +78,9 @@ pub enum HomeError {
     Invalid { detail: String },
     #[error("the idempotency key was used for another request")]
     IdempotencyMismatch,
+    /// A read mark names a message that the chat never had.
+    #[error("the chat's last id is {last}")]
+    MarkBeyondLast { last: MessageId },
     #[error("no quorum of custodians: {detail}")]
     Quorum { detail: String, problem: QuorumProblem, outcome: Outcome },
     /// The shard leader is unreachable or overloaded. Retrying is safe.

@@ -131,7 +131,7 @@ impl Client {
     pub async fn page(&self, chat: &str, from: u64, limit: usize) -> Result<Page, ClientError> {
         let (chat, mut limit) = (id(chat)?, limit);
         loop {
-            let query = PageQuery { from: Some(from), limit: PageLimit(limit) };
+            let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
             match self.call(&ListMessages { chat, query }).await {
                 Err(ClientError::TooLarge { .. }) if limit > 1 => limit /= 2,
                 other => return other,

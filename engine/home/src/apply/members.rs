@@ -5,6 +5,7 @@
 
 use crate::apply::context::Context;
 use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_removal};
+use crate::apply::marks;
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
 use crate::read;
@@ -265,6 +266,9 @@ fn store_statement(
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
     write(cx, chat, delta)?;
+    for (account, _) in delta.members.iter().filter(|(_, member)| member.is_none()) {
+        marks::delete(cx, chat, account)?;
+    }
     let key = (chat, delta.summary.tip.number);
     table::STATEMENT.put(cx.kv, key, statement)
 }

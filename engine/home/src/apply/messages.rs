@@ -4,9 +4,9 @@
 //! changed since.
 
 use crate::apply::context::{Context, conflict};
-use crate::apply::rights;
+use crate::apply::{marks, rights};
 use crate::command::{
-    ConflictReason, EditMessage, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
+    ConflictReason, EditMessage, NewMark, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
     WriteResult,
 };
 use crate::deletion::rows::{Deadline, Timer};
@@ -25,7 +25,7 @@ use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
 use quorate_core::types::KeyId;
 use quorate_protocol::peer::KeyRef;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     if let Some(reason) = validate(&c.records, c.first) {
@@ -65,6 +65,12 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &record.account, action)? {
             return Ok(Reply::Forbidden(why));
         }
+    }
+    // An author has read its own message. With the profile, the creator accepts the chat.
+    let mut last_ids = BTreeMap::new();
+    last_ids.extend(c.records.iter().map(|record| record.account).zip(c.first..));
+    for (account, id) in last_ids {
+        marks::put(cx, &NewMark { chat: c.key.chat, account, id })?;
     }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {

@@ -13,6 +13,7 @@ mod context;
 mod deletions;
 mod epochs;
 pub(crate) mod expiry;
+mod marks;
 mod members;
 mod messages;
 mod moves;
@@ -111,6 +112,8 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
         Command::CloseAccount(account) => accounts::close(&mut cx, &account)?,
         Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(&mut cx, &chat)?,
+        Command::SetMarks(c) => marks::set(&mut cx, &c)?,
+        Command::Unsubscribe { chat, account } => marks::unsubscribe(&mut cx, &chat, &account)?,
         Command::SetTimeBack => {
             cx.meta.time_ms = proposal.now_ms;
             cx.meta.sweep_ms = before.sweep_ms.min(proposal.now_ms);

@@ -1,12 +1,12 @@
 //! Queries about deletions, members' views, and the work that a leader has left.
 
 use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
-use super::withheld::{hides, shown_page};
+use super::withheld::{first_shown, hides, last_hidden, shown_page};
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read::{self, shown_record};
 use crate::rows::rules::LogIndex;
-use crate::rows::{self, KvResult, table};
+use crate::rows::{self, KvResult, RecordHeader, table};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::Table;
@@ -59,6 +59,43 @@ pub fn page_for<T>(
     read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
 ) -> KvResult<Vec<T>> {
     shown_page(kv, chat, Some(account), ids, limit, read)
+}
+
+/// Walks backwards over the messages in `ids` that `account`, or any account, gets.
+///
+/// Returns up to `limit` headers, the newest first, and the id before which it has not looked. That
+/// is `ids.start` if no message is left. Many hidden ranges end the walk early.
+pub fn last_shown(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<(Vec<(MessageId, RecordHeader)>, MessageId)> {
+    /// Hidden ranges that one call passes.
+    const RANGES_MAX: usize = 64;
+    let first_kept = read::cleared(kv, chat)?.map_or(1, |row| row.next);
+    let floor = ids.start.max(first_kept).max(first_shown(kv, chat)?);
+    let (mut found, mut end, mut ranges) = (Vec::new(), ids.end, 0);
+    while end > floor && found.len() < limit && ranges < RANGES_MAX {
+        let hidden = last_hidden(kv, chat, account, end)?;
+        let start = hidden.map_or(floor, |(_, last)| last.saturating_add(1).clamp(floor, end));
+        let large = table::LARGE_RECORD.between((chat, start), (chat, end)).reverse().first(kv)?;
+        let large = large.map(|((_, id), header)| (id, header));
+        let small =
+            table::RECORD.between((chat, large.map_or(start, |(id, _)| id + 1)), (chat, end));
+        let small = small.reverse().rows(kv, limit - found.len())?;
+        found.extend(small.iter().map(|((_, id), row)| (*id, RecordHeader::from(row))));
+        found.extend(large.filter(|_| found.len() < limit));
+        end = match found.last() {
+            Some((id, _)) if found.len() == limit || large.is_some() => *id,
+            _ => {
+                ranges += 1;
+                hidden.map_or(floor, |(first, _)| first)
+            }
+        };
+    }
+    Ok((found, if end > floor { end } else { ids.start }))
 }
 
 /// The end of a collection window, with its chat and epoch.

@@ -60,6 +60,31 @@ pub fn hidden_range(
     Ok(ranges.first(kv)?.map(|((.., last), first)| (first, last)))
 }
 
+/// Returns the last range that begins before `end`, and that `account` or a pending deletion hides.
+///
+/// It ignores a pending `clear` or `chat`, and may return only the end of a long range.
+pub(crate) fn last_hidden(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
+    end: MessageId,
+) -> KvResult<Option<(MessageId, MessageId)>> {
+    /// Rows of withheld messages that are read at once.
+    const RUN_MAX: usize = 64;
+    let mut own = None;
+    if let Some(account) = account {
+        own = hidden_range(kv, chat, account, end)?.filter(|(first, _)| *first < end);
+        if own.is_none() {
+            let earlier = table::HIDDEN.between((chat, account, 0u64), (chat, account, end));
+            own = earlier.reverse().first(kv)?.map(|((.., last), first)| (first, last));
+        }
+    }
+    let keys = table::WITHHELD_MESSAGE.between(chat, (chat, end)).reverse().keys(kv, RUN_MAX)?;
+    let run = keys.chunk_by(|later, earlier| later.1 - earlier.1 <= 1).next();
+    let withheld = run.map(|run| (run[run.len() - 1].1, run[0].1));
+    Ok(own.into_iter().chain(withheld).max_by_key(|(_, last)| *last))
+}
+
 /// Whether `account` has hidden all messages from `first` to `last`.
 pub fn hides(
     kv: &dyn KvRead,

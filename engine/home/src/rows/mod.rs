@@ -206,6 +206,7 @@ impl RecordRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordHeader {
     pub revision: Revision,
+    pub sent_ms: WallMs,
     pub account: AccountId,
     pub epoch: EpochNo,
     pub key_id: KeyId,
@@ -217,9 +218,9 @@ pub struct RecordHeader {
 
 impl From<&RecordRow> for RecordHeader {
     fn from(row: &RecordRow) -> Self {
-        let RecordRow { revision, account, epoch, key_id, .. } = *row;
+        let RecordRow { revision, sent_ms, account, epoch, key_id, .. } = *row;
         let nonce = row.sealed.first_chunk().copied().unwrap_or_default();
-        Self { revision, account, epoch, key_id, bytes: row.sealed.len(), nonce }
+        Self { revision, sent_ms, account, epoch, key_id, bytes: row.sealed.len(), nonce }
     }
 }
 

@@ -193,6 +193,21 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
 
+    // ---- Read marks
+
+    /// The id up to which an account has read in a chat.
+    pub MARK: Table<(AccountId, ChatId), MessageId> = Table::new(0x24, "mark"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The accounts that have a [`MARK`] in a chat. Dropping a row of either drops the other.
+    pub MARKED_BY: Table<(ChatId, AccountId), Nothing> = Table::new(0x25, "marked-by"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// How many marks have passed each message of a channel.
+    pub VIEWS: Table<(ChatId, MessageId), u64> = Table::new(0x26, "views"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+
     // ---- Records
 
     /// Messages and profiles.

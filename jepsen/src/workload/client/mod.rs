@@ -159,7 +159,7 @@ impl Client {
     pub async fn messages(&mut self, access: &ChatAccess) -> Result<Vec<api::Message>, Failure> {
         let (mut all, mut from) = (Vec::new(), 1);
         loop {
-            let query = PageQuery { from: Some(from), limit: PageLimit(256) };
+            let query = PageQuery { from: Some(from), before: None, limit: PageLimit(256) };
             let page = self.call(access, &ListMessages { chat: access.id, query }).await;
             let page = page.map_err(Failure::without_effect)?;
             all.extend(page.messages);

@@ -143,6 +143,13 @@ impl Context {
         u32::try_from(self.shards.len()).unwrap_or(u32::MAX)
     }
 
+    /// Returns when the latest restore or takeover of this home ended, or 0.
+    pub fn restored_ms(&self) -> Result<u64> {
+        let latest =
+            |ms: u64, shard: &Shard| Ok(ms.max(shard.view(read::meta)?.backup.restored_ms));
+        self.shards.iter().try_fold(0, latest)
+    }
+
     /// Addresses another node of this home.
     pub fn peer(&self, node: NodeId) -> PeerTarget {
         PeerTarget { role: ClusterRole::Home, cluster: self.config.home.to_string(), node }

@@ -5,6 +5,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::write_records::{self, NewRecords};
 use crate::operations::{deletions, open_records, planted};
 use quorate_authz::grant::Grant;
+use quorate_home::marks;
 use quorate_protocol::api::{
     AppendMessages, Appended, EditMessage, GetMessage, ListMessages, Message, Page, Written,
 };
@@ -79,10 +80,22 @@ impl LeaderOperation for ListMessages {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, from, limit) = (self.chat, self.query.from.unwrap_or(1), self.query.limit.0);
         let ahead = |grant: &Arc<Grant>| {
-            open_records::prefetch(&leader.data_keys, grant, chat, from, limit)
+            if self.query.before.is_none() {
+                open_records::prefetch(&leader.data_keys, grant, chat, from, limit);
+            }
         };
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
         leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
-        Ok((leader.index, open_records::page(&leader.data_keys, &who, chat, from, limit).await?))
+        let keys = &leader.data_keys;
+        let mut page = match self.query.before {
+            Some(before) => open_records::last_page(keys, &who, chat, from..before, limit).await?,
+            None => open_records::page(keys, &who, chat, from, limit).await?,
+        };
+        let ids = Vec::from_iter(page.messages.iter().map(|message| message.id));
+        let views = leader.shard.view(|kv| marks::views(kv, &chat, &ids))?;
+        page.messages
+            .iter_mut()
+            .for_each(|message| message.views = views.get(&message.id).copied());
+        Ok((leader.index, page))
     }
 }

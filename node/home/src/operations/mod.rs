@@ -9,8 +9,10 @@ pub mod chats;
 pub mod deletions;
 pub mod disclosure;
 pub mod drills;
+pub mod events;
 pub mod identify;
 pub mod leader;
+pub mod marks;
 pub mod members;
 pub mod messages;
 pub mod objects;
@@ -25,10 +27,13 @@ use admin::{ChangeMove, ChangeService, ListServices, ReadJournal, ReadMove, Shar
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
 use disclosure::register::{EnterDisclosure, ListDisclosures};
+use events::ReadIndex;
 use identify::Identify;
 use leader::{LeaderOperation, Parts, perform};
 use objects::PlaceObjects;
 use quorate_http::home_api::Caller;
+use quorate_protocol::api::events::ListChatEvents;
+use quorate_protocol::api::sync::{DeleteMark, SetMark};
 use quorate_protocol::api::{drills::*, objects::*, timers::*, *};
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +73,9 @@ operations! {
     SearchMessages,
     GetChatTimer, MarkSeen, ListRemovedTexts,
     StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,
+    SetMark, DeleteMark, ListChatEvents,
     // Operations without a client route.
+    ReadIndex,
     ChangeMove, ReadMove,
     ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
     EnterDisclosure, ListDisclosures, Identify, PlaceObjects, NumberAccountStatement,

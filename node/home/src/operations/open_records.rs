@@ -13,13 +13,14 @@ use crate::shard::blocking;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
-use quorate_home::deletion::read::{page_for, record_for};
-use quorate_home::rows::RecordRow;
+use quorate_home::deletion::read::{last_shown, page_for, record_for};
+use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::{Content, Message, Page};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 type Records = Vec<(MessageId, RecordRow)>;
@@ -63,6 +64,40 @@ pub async fn page(
             }
         }
     }
+}
+
+/// Like [`page`], for the last messages in `ids`. Its `next` is the end of the earlier ids.
+pub async fn last_page(
+    data_keys: &Arc<DataKeys>,
+    who: &AuthorizedCaller,
+    chat: ChatId,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> Result<Page> {
+    let (shard, account, range) = (data_keys.cx.shard(&chat).clone(), who.account(), ids.clone());
+    let walk = move |_: &Turn| {
+        shard.chat(&chat)?;
+        shard.view(|kv| last_shown(kv, &chat, Some(&account), range.clone(), limit))
+    };
+    let (mut headers, mut end) = in_turn(data_keys, account, false, walk).await??;
+    let mut bytes = 0;
+    let is_too_much = |(_, header): &(MessageId, RecordHeader)| {
+        bytes += header.bytes;
+        bytes > PAGE_BYTES_MAX
+    };
+    if let Some(count @ 1..) = headers.iter().position(is_too_much) {
+        headers.truncate(count);
+        end = headers[count - 1].0;
+    }
+    let mut all = Page { messages: Vec::new(), skipped: 0, next: (end > ids.start).then_some(end) };
+    // A page ends early at large messages, even at those that the reader has hidden.
+    while let Some(&(from, _)) = headers.last() {
+        let part = page(data_keys, who, chat, from, headers.len()).await?;
+        all.messages.extend(part.messages.into_iter().filter(|message| message.id < ids.end));
+        all.skipped += part.skipped;
+        headers.retain(|(id, _)| *id > from && part.next.is_some_and(|next| *id >= next));
+    }
+    Ok(all)
 }
 
 /// Runs `work` on a blocking thread. The turn lasts until the caller has the result.
@@ -250,6 +285,7 @@ pub fn open(
         account,
         device: device.to_string(),
         epoch,
+        views: None,
         content,
     })
 }

@@ -1,6 +1,7 @@
 //! Typed access to one shard's raft group, and the node's clocks.
 
 mod clock;
+mod marks;
 mod proposals;
 mod raft;
 
@@ -98,6 +99,7 @@ pub struct Shard {
     pub number: u32,
     pub group: Arc<dyn ShardGroup>,
     proposals: ProposalQueue,
+    marks: Arc<marks::MarkQueue>,
     /// The monotonic time until which new commands wait.
     held_until: Arc<AtomicU64>,
     /// Lets one reader of each chat end its overdue timers, while the others wait.
@@ -112,6 +114,7 @@ impl Shard {
             proposals: ProposalQueue::start(group.clone()),
             group,
             clock,
+            marks: Arc::default(),
             held_until: Arc::default(),
             ending_timers: Arc::default(),
         }

@@ -59,7 +59,7 @@ impl Home {
         from: MessageId,
         limit: usize,
     ) -> HomeResult<Page> {
-        let query = PageQuery { from: Some(from), limit: PageLimit(limit) };
+        let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
         self.perform(caller, ListMessages { chat, query }).await
     }
     pub async fn chat_statement(

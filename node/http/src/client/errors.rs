@@ -57,6 +57,7 @@ impl From<HomeError> for Failure {
             }
             HomeError::Invalid { .. } => problem::INVALID.because(detail),
             HomeError::IdempotencyMismatch => problem::IDEMPOTENCY_MISMATCH.because(detail),
+            HomeError::MarkBeyondLast { .. } => problem::MARK_BEYOND_LAST.because(detail),
             HomeError::Quorum { problem, outcome, .. } => {
                 no_quorum(detail, problem).outcome(outcome)
             }

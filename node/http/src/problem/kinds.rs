@@ -93,6 +93,7 @@ kinds! {
     CONTENT_TOO_LARGE = 413, ContentTooLarge, "A message is too large", CORRECT;
     RANGE_UNSATISFIABLE = 416, RangeUnsatisfiable, "The range is outside the object",
         "request a range that starts before the end, or omit Range";
+    MARK_BEYOND_LAST = 422, MarkBeyondLast, "No such message", "mark an id of the inbox row; after a restore, drop your copies first";
     IDEMPOTENCY_MISMATCH = 422, IdempotencyMismatch, "The idempotency key was already used",
         "use a new idempotency key for every change, and reuse it only with the same body";
     IF_MATCH_MISSING = 428, IfMatchMissing, "An edit must name the revision it replaces",

@@ -25,7 +25,7 @@ pub const WRITE: Statuses = &[
     (413, "The body or a message in it is too large"),
     (409, "The statement does not follow the tip of its chain"),
     (415, "The body is not declared as JSON"),
-    (422, "The idempotency key was used for another request, or the statement is refused"),
+    (422, "The idempotency key was used for another request, or the statement or mark is refused"),
     (507, "The home's disks are nearly full"),
 ];
 pub const EDIT: Statuses =

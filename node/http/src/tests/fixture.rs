@@ -107,6 +107,7 @@ fn record(id: MessageId, device: &str, content: serde_json::Map<String, Value>) 
         account: Default::default(),
         device: device.into(),
         epoch: 0,
+        views: None,
         content,
     }
 }

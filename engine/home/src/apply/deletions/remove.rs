@@ -43,6 +43,7 @@ pub fn remove_message(
         table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
     }
     table::FORMER_EPOCHS.delete(cx.kv, (chat, id))?;
+    table::VIEWS.delete(cx.kv, (chat, id))?;
     table::EPOCH_ITEM.delete(cx.kv, (chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
     cx.count_removal(chat, row.epoch, Some(id))?;
@@ -197,6 +198,7 @@ fn hide_until(
     let (from, to) = ((chat, 1), (chat, cleared.next));
     add_garbage(cx, table::RECORD.between(from, to))?;
     add_garbage(cx, table::FORMER_EPOCHS.between(from, to))?;
+    add_garbage(cx, table::VIEWS.between(from, to))?;
     add_garbage(cx, table::REMOVED_TEXT.between(from, to))?;
     add_garbage(cx, table::EPOCH_ITEM.under(chat).from((chat, 0)).through((chat, last_epoch)))
 }
@@ -254,6 +256,14 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
         if let Ok((chat, _, ListItem::Object(blob))) = table::EPOCH_ITEM.decode_key(key) {
             remove_object(cx, &ObjectRef { chat, blob })?;
         }
+    } else if table::MARK.holds(key)
+        && let Ok((account, chat)) = table::MARK.decode_key(key)
+    {
+        table::MARKED_BY.delete(cx.kv, (chat, account))?;
+    } else if table::MARKED_BY.holds(key)
+        && let Ok((chat, account)) = table::MARKED_BY.decode_key(key)
+    {
+        table::MARK.delete(cx.kv, (account, chat))?;
     } else if table::MEMBER.holds(key)
         && let Ok((chat, account)) = table::MEMBER.decode_key(key)
     {

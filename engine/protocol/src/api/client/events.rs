@@ -1,8 +1,9 @@
 //! The events of `GET /v1/events`. They never contain message content.
 
 use crate::code::ErrorCode;
+use quorate_core::types::ChatId;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// Longest `Last-Event-ID`. It has a position for each of up to 64 chats.
 pub const EVENT_ID_BYTES_MAX: usize = 8 << 10;
@@ -19,6 +20,8 @@ pub enum Event {
         chats: Vec<String>,
         /// When the stream ends unless it is renewed, Unix milliseconds.
         ends_ms: u64,
+        /// When the home was last restored, or 0. If it changes, drop all copies of content.
+        restored_ms: u64,
     },
     /// A message was written or edited.
     Message {
@@ -120,4 +123,37 @@ operation! {
     grant: Read, |_| Vec::new(),
     authorization: "`Bearer GRANT~SECRET`: the new grant and its secret",
     reply: 200 StreamRenewed, "The new end of the stream",
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ChatEventsQuery {
+    /// The chat's position when your copies were current, from an inbox row or an event.
+    pub after: String,
+}
+
+/// `GET /v1/chats/{chat}/events?after=POSITION`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChatEvents {
+    /// In order. New messages have no event here. After `missed`, read the chat again.
+    pub events: Vec<Event>,
+    /// Pass as `after` in the next request.
+    pub position: String,
+    /// Whether there are more events after `position`.
+    pub more: bool,
+    /// When the home was last restored, or 0. If it changes, drop all copies of content.
+    pub restored_ms: u64,
+}
+
+operation! {
+    /// List a chat's edits and deletions after a position.
+    ListChatEvents "chat_events" GET "/v1/chats/{chat}/events" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "events",
+    query: ChatEventsQuery,
+    grant: Read, |o| vec![o.chat],
+    reply: 200 ChatEvents, "The events",
 }

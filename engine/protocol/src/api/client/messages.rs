@@ -88,6 +88,9 @@ pub struct Message {
     pub device: String,
     /// The epoch whose key encrypts this revision.
     pub epoch: u32,
+    /// In a page of a channel, how many read marks have passed it. Absent if none has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub views: Option<u64>,
     #[schema(value_type = Object)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
@@ -96,11 +99,11 @@ pub struct Message {
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page {
-    /// In order of id, starting at `from`. Deleted messages leave gaps.
+    /// In order of id, also when going backwards. Deleted messages leave gaps.
     pub messages: Vec<Message>,
     /// Messages of this page that are left out, because the membership begins with a later epoch.
     pub skipped: u64,
-    /// Pass as `from` for the next page; absent at the end.
+    /// Pass as `from` for the next page, or as `before` if the request had that. Absent at the end.
     pub next: Option<u64>,
 }
 
@@ -150,6 +153,9 @@ pub struct PageQuery {
     /// First message id; 1 when omitted. 0 is the profile.
     #[param(value_type = Option<u64>)]
     pub from: Option<MessageId>,
+    /// Go backwards: list the last messages before this id, but none before `from`.
+    #[param(value_type = Option<u64>)]
+    pub before: Option<MessageId>,
     /// Messages in the page, 1 to 256; 50 when omitted.
     #[param(value_type = Option<usize>)]
     #[serde(default)]

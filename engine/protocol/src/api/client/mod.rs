@@ -11,6 +11,7 @@ pub mod objects;
 mod search;
 mod statements;
 mod status;
+pub mod sync;
 pub mod timers;
 
 pub use {

@@ -442,7 +442,8 @@ fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
     let (mut cells, mut wrong) = (0, Vec::new());
     for &kind in ChatKind::VARIANTS {
         let mut scene = world.wait(Scene::new(kind, &people, &credential));
-        let exists = |case: &&str| !matches!(kind, "own" | "settings") || !case.contains("another's");
+        let exists =
+            |case: &&str| !matches!(kind, "own" | "settings") || !case.contains("another's");
         for case in cases(&document).into_iter().filter(exists) {
             for actor in scene.actors.clone() {
                 // Except when it appends, a service is refused before its account is looked at.

@@ -1,0 +1,264 @@
+//! Derives the inbox of an account from applied state.
+//!
+//! A row has a [`ChatPart`], which a node reads once for all accounts, and an [`AccountPart`],
+//! which a new message does not change.
+
+use crate::deletion::read::{last_shown, page_for};
+use crate::deletion::withheld::{hidden_range, shown_page};
+use crate::events::{Cursor, position};
+use crate::marks::mark;
+use crate::rows::{ChatRow, KvResult, records, table};
+use crate::{moderation, read};
+use quorate_authz::membership::{ChatKind, ChatPayload};
+use quorate_authz::standing::Role;
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::table::TableId;
+use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, Revision, WallMs};
+use quorate_protocol::api::sync::{InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX};
+
+/// The tables whose changes [`Change::of`] knows.
+pub const INBOX_TABLES: [TableId; 8] = [
+    table::CHAT.id,
+    table::EDIT_COUNT.id,
+    table::TAKEDOWN.id,
+    table::SUCCESSION.id,
+    table::ACCOUNT.id,
+    table::MARK.id,
+    table::BAN.id,
+    table::HIDDEN.id,
+];
+
+/// Which parts of a chat's rows a written or deleted key may have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// The [`ChatPart`].
+    Chat,
+    /// The [`AccountPart`] of any account.
+    Roles,
+    /// The [`AccountPart`] of this account, and of its partner in a dialogue.
+    Account(AccountId),
+}
+
+impl Change {
+    /// Classifies a key by its table and the two ids that it begins with.
+    pub fn of(number: u8, [first, second]: [[u8; 32]; 2]) -> Option<(ChatId, Self)> {
+        let is_in = |tables: &[TableId]| tables.iter().any(|table| table.number == number);
+        if is_in(&[table::ACCOUNT.id, table::MARK.id]) {
+            Some((ChatId(second), Self::Account(AccountId(first))))
+        } else if is_in(&[table::BAN.id, table::HIDDEN.id]) {
+            Some((ChatId(first), Self::Account(AccountId(second))))
+        } else if is_in(&[table::SUCCESSION.id]) {
+            Some((ChatId(first), Self::Roles))
+        } else {
+            is_in(&INBOX_TABLES).then_some((ChatId(first), Self::Chat))
+        }
+    }
+}
+
+/// Selects the chats of an inbox: those with the lowest ids, if there are too many.
+#[derive(Debug, Default)]
+pub struct Selection {
+    marked: Vec<ChatId>,
+    unmarked: Vec<ChatId>,
+    /// Whether a chat was left out.
+    pub has_more: bool,
+}
+
+impl Selection {
+    /// Adds the account's chats in one shard. Call it for each shard, in order.
+    pub fn add_shard(&mut self, kv: &dyn KvRead, account: &AccountId) -> KvResult<()> {
+        let room = MARKED_CHATS_MAX - self.marked.len();
+        let mut marked = table::MARK.under(account).keys(kv, room + 1)?;
+        self.has_more |= marked.len() > room;
+        marked.truncate(room);
+        let room = UNMARKED_CHATS_MAX - self.unmarked.len();
+        let mut unmarked = table::ACCOUNT.under(account).keys(kv, marked.len() + room + 1)?;
+        unmarked.retain(|key| marked.binary_search(key).is_err());
+        self.has_more |= unmarked.len() > room;
+        self.unmarked.extend(unmarked.into_iter().take(room).map(|(_, chat)| chat));
+        self.marked.extend(marked.into_iter().map(|(_, chat)| chat));
+        Ok(())
+    }
+
+    /// Returns the chats in order of id. Some may have no row, such as a chat that became private.
+    pub fn into_chats(self) -> Vec<ChatId> {
+        let mut all = [self.marked, self.unmarked].concat();
+        all.sort_unstable();
+        all
+    }
+}
+
+/// The first and the last message that a reader gets, and the time of the last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Span {
+    first: MessageId,
+    last: MessageId,
+    last_ms: WallMs,
+}
+
+/// What the inbox rows of all accounts in a chat have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChatPart {
+    row: ChatRow,
+    /// The two accounts of a dialogue, even if one has left.
+    pub pair: Option<[AccountId; 2]>,
+    takedown: Option<String>,
+    position: Cursor,
+    profile_revision: Revision,
+    span: Span,
+}
+
+/// What an inbox row has for one account only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AccountPart {
+    mark: Option<MessageId>,
+    partner_mark: MessageId,
+    /// `None` for an account that is not a member.
+    role: Option<Role>,
+    is_banned: bool,
+    has_hidden: bool,
+    /// The first epoch that a member may read.
+    from_epoch: EpochNo,
+}
+
+impl AccountPart {
+    /// Whether the account has a mark, and whether it is a member. [`Selection`] depends on these.
+    pub fn standing(&self) -> (bool, bool) {
+        (self.mark.is_some(), self.role.is_some())
+    }
+}
+
+impl ChatPart {
+    /// Reads a chat. Returns `None` if it does not exist, or has no profile yet.
+    pub fn read(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Self>> {
+        let Some(row) = read::chat(kv, chat)?.filter(|row| row.next > 0) else { return Ok(None) };
+        let position = position(kv, &row)?;
+        let (profile_revision, span) = if position.edits == 0 && row.deleted == 0 {
+            (0, whole_span(kv, &row)?)
+        } else {
+            let profile = records::record_header(kv, chat, 0)?;
+            (profile.map_or(0, |header| header.revision), span(kv, &row, None, 1)?)
+        };
+        let pair = match row.summary.kind {
+            ChatKind::Dialogue { with } => creator(kv, chat)?.map(|creator| [creator, with]),
+            _ => None,
+        };
+        let takedown = moderation::takedown(kv, chat)?.map(|takedown| takedown.reason);
+        Ok(Some(Self { row, pair, takedown, position, profile_revision, span }))
+    }
+
+    /// Reads an account's part, and returns it with the row. Only readers of the chat have a row.
+    pub fn read_row(
+        &self,
+        kv: &dyn KvRead,
+        account: &AccountId,
+    ) -> KvResult<(AccountPart, Option<InboxRow>)> {
+        let chat = &self.row.summary.chat;
+        let member = read::member(kv, chat, account)?;
+        let partner_mark = self.partner(account).map(|partner| mark(kv, chat, &partner));
+        let own = AccountPart {
+            mark: mark(kv, chat, account)?,
+            partner_mark: partner_mark.transpose()?.flatten().unwrap_or(0),
+            role: member.map(|member| member.role),
+            is_banned: moderation::is_banned(kv, chat, account)?,
+            // Hiding a message counts as an edit.
+            has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
+            from_epoch: member.map_or(0, |member| member.from_epoch),
+        };
+        if !self.needs_store(&own) {
+            return Ok((own, self.row(account, &own)));
+        }
+        let epochs = table::EPOCH.under(chat).from((chat, self.first_epoch(&own)));
+        let opened = epochs.first(kv)?.filter(|(_, epoch)| epoch.opened_ms.is_some());
+        let from = match opened {
+            _ if self.first_epoch(&own) == 0 => 1,
+            Some((_, epoch)) => epoch.first.max(1),
+            None => self.row.next,
+        };
+        let span = span(kv, &self.row, Some(account), from)?;
+        Ok((own, self.row_with(account, &own, span)))
+    }
+
+    /// Whether the account gets fewer messages than others, so that only `read_row` is correct.
+    pub fn needs_store(&self, own: &AccountPart) -> bool {
+        own.has_hidden || self.first_epoch(own) > 0
+    }
+
+    /// Returns the row for a known account's part, unless [`Self::needs_store`].
+    pub fn row(&self, account: &AccountId, own: &AccountPart) -> Option<InboxRow> {
+        self.row_with(account, own, self.span)
+    }
+
+    fn first_epoch(&self, own: &AccountPart) -> EpochNo {
+        own.role.map_or(self.row.summary.subscribers_from.unwrap_or(0), |_| own.from_epoch)
+    }
+
+    fn partner(&self, account: &AccountId) -> Option<AccountId> {
+        self.pair?.into_iter().find(|other| other != account)
+    }
+
+    fn row_with(&self, account: &AccountId, own: &AccountPart, span: Span) -> Option<InboxRow> {
+        let role = match own.role {
+            Some(Role::Creator) => InboxRole::Creator,
+            Some(Role::Admin) => InboxRole::Admin,
+            Some(Role::Member) => InboxRole::Member,
+            None if own.mark.is_some() && self.row.summary.subscribers_from.is_some() => {
+                InboxRole::Subscriber
+            }
+            None => return None,
+        };
+        Some(InboxRow {
+            chat: self.row.summary.chat,
+            kind: self.row.summary.kind.name().into(),
+            partner: self.partner(account),
+            role,
+            banned: own.is_banned,
+            takedown: self.takedown.clone(),
+            position: self.position.to_string(),
+            profile_revision: self.profile_revision,
+            mark: own.mark,
+            partner_mark: own.partner_mark,
+            first: span.first,
+            last: span.last,
+            last_ms: span.last_ms,
+        })
+    }
+}
+
+fn creator(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<AccountId>> {
+    Ok(match table::STATEMENT.get(kv, (chat, 0u64))?.map(|genesis| genesis.read("genesis")) {
+        Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis.creator),
+        _ => None,
+    })
+}
+
+/// Like [`span`] with fewer reads, for a chat in which nothing was ever deleted or hidden.
+fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
+    let last = row.next - 1;
+    let header = if last > 0 { records::record_header(kv, &row.summary.chat, last)? } else { None };
+    Ok(Span { first: last.min(1), last, last_ms: header.map_or(row.created_ms, |h| h.sent_ms) })
+}
+
+/// Finds the ends of the messages from `from` on that `account`, or any account, gets.
+fn span(
+    kv: &dyn KvRead,
+    row: &ChatRow,
+    account: Option<&AccountId>,
+    from: MessageId,
+) -> KvResult<Span> {
+    let (chat, ids) = (&row.summary.chat, from..row.next);
+    let first = match account {
+        Some(account) => page_for(kv, chat, account, ids.clone(), 1, read::headers)?,
+        None => shown_page(kv, chat, None, ids.clone(), 1, read::headers)?,
+    };
+    let Some(&(first, header)) = first.first() else {
+        return Ok(Span { first: 0, last: 0, last_ms: row.created_ms });
+    };
+    Ok(match last_shown(kv, chat, account, first..ids.end, 1)? {
+        (found, _) if !found.is_empty() => {
+            Span { first, last: found[0].0, last_ms: found[0].1.sent_ms }
+        }
+        // The search gave up, so no later message is shown.
+        (_, end) => Span { first, last: end.saturating_sub(1).max(first), last_ms: header.sent_ms },
+    })
+}
