@@ -107,6 +107,7 @@ pub enum Command {
         chat: ChatId,
         account: AccountId,
     },
+    Moderation(ModerationStep),
 }
 
 /// What the code around a command must know about the data in it.
@@ -152,6 +153,14 @@ impl Command {
             | Self::EndIfOrphaned(_)
             | Self::Unsubscribe { .. }
             | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
+            | Self::Moderation(
+                ModerationStep::Block { .. }
+                | ModerationStep::Unblock { .. }
+                | ModerationStep::Ban { .. }
+                | ModerationStep::Unban { .. }
+                | ModerationStep::TakeDown { .. }
+                | ModerationStep::LiftTakedown { .. },
+            )
             | Self::Register(RegisterStep::Enter(_) | RegisterStep::Witnessed(..))
             | Self::Deletion(
                 DeletionStep::Record(_)
@@ -202,6 +211,17 @@ pub struct NewMark {
     pub chat: ChatId,
     pub account: AccountId,
     pub id: MessageId,
+}
+
+/// A change of a block, ban or takedown that `by` asks for. Repeating one is harmless.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ModerationStep {
+    Block { by: AccountId, account: AccountId },
+    Unblock { by: AccountId, account: AccountId },
+    Ban { chat: ChatId, by: AccountId, account: AccountId },
+    Unban { chat: ChatId, by: AccountId, account: AccountId },
+    TakeDown { chat: ChatId, reason: String, by: String },
+    LiftTakedown { chat: ChatId },
 }
 
 /// A step of [`crate::moves`].

@@ -18,6 +18,7 @@ quorate_core::open_enum! {
 
         // Changes of a chat, besides its genesis.
         Add = "add",
+        AddBot = "add_bot",
         Remove = "remove",
         Join = "join",
         Leave = "leave",

@@ -114,6 +114,7 @@ quorate_core::open_enum! {
         UploadsInProgress = "uploads_in_progress",
         Corrupt = "corrupt",
         DiskFull = "disk_full",
+        TakenDown = "taken_down",
         AccountBudget = "account_budget",
         CustodianBudget = "custodian_budget",
         QuorumRefused = "quorum_refused",
@@ -148,6 +149,7 @@ quorate_core::open_enum! {
         NotMember = "not_member",
         Subscriber = "subscriber",
         ChatUnknown = "chat_unknown",
+        Blocked = "blocked",
         Closing = "closing",
         Unread = "unread",
 

@@ -64,6 +64,8 @@ pub struct Audit {
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
     pub metadata: Option<Metadata>,
+    /// The takedowns that the home declares for the hours that begin in the period.
+    pub takedowns: Option<u64>,
     /// Freezes that began in the period.
     pub unavailable: Vec<FreezeSpan>,
     pub policies: Vec<PolicyView>,
@@ -160,6 +162,11 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
             register::check((&about, now_ms), &home.home, all, &request.period, &logs, &mut notes)
         });
     }
+    let counts = input::read_json::<BTreeMap<WallMs, u64>>(files, input::TAKEDOWNS);
+    let takedowns = notes.ok(Check::Register, "home", counts).flatten().map(|counts| {
+        let in_period = counts.into_iter().filter(|(hour, _)| request.period.has(*hour));
+        in_period.map(|(_, count)| count).fold(0, u64::saturating_add)
+    });
     let unavailable = freezes::spans(&known, &logs, &request.period);
     let parts = request.results.unwrap_or_default();
     let all_results = documents::results(parts, &executed, &known, &logs, &mut notes);
@@ -206,6 +213,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         receipts: counted,
         disclosed,
         metadata,
+        takedowns,
         unavailable,
         policies: known.iter().map(view).collect(),
         margins,

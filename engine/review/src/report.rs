@@ -138,6 +138,7 @@ fn figures(audit: &Audit) -> Vec<Figure> {
         metadata("metadata_disclosures", "metadata disclosures by the home", |m| m.disclosures),
         metadata("metadata_accounts", "… accounts affected", |m| m.accounts),
         metadata("metadata_records", "… records disclosed", |m| m.records),
+        total("takedowns", "public chats taken down by the home", Declared, audit.takedowns),
         sum("freezes", "freezes", Proven, &|t| t.freezes),
         sum("thaws", "freezes ended", Proven, &|t| t.thaws),
         total("unavailable", "freezes that made keys unavailable", Attested, Some(effective)),

@@ -33,6 +33,7 @@ mod deletion;
 mod error;
 mod events;
 mod forward;
+mod moderation;
 mod objects;
 mod operations;
 mod queue;

@@ -62,6 +62,8 @@ pub enum HomeError {
     /// The account's role in the chat does not allow the operation.
     #[error("{why}")]
     Forbidden { why: ChatRefusal },
+    #[error("the home's operator has taken the chat down: {reason}")]
+    TakenDown { reason: String },
     /// The service credential does not allow the operation.
     #[error("{detail}")]
     Service { why: ServiceRefusal, detail: String },

@@ -109,7 +109,7 @@ fn problem_failure(p: &Problem) -> Failure {
         ErrorCode::QuorumRefused | ErrorCode::QuorumUnreachable | ErrorCode::NoQuorum
     );
     let exit = match p.status {
-        401 | 403 => Exit::Denied,
+        401 | 403 | 451 => Exit::Denied,
         _ if p.quorum.is_some() || lacks_quorum => Exit::NoQuorum,
         404 | 409 | 410 | 412 => Exit::Conflict,
         400 | 413 | 422 => Exit::Usage,

@@ -24,7 +24,7 @@ use quorate_protocol::api::journal::GetJournal;
 use quorate_protocol::api::register::{GetRegister, RegisterPage, SignedDisclosure};
 use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
-    HomePolicies, Inconclusive, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
+    HomePolicies, Inconclusive, POLICY_FILE, RECEIPTS_PER_FILE, REGISTER, ReceiptLine, TAKEDOWNS,
     descriptor_file, log_file, log_files, possession_file, read_json, receipts, receipts_file,
     signed_checkpoint, witness_file,
 };
@@ -43,6 +43,8 @@ pub struct Journal {
     pub policies: HomePolicies,
     pub receipts: BTreeSet<ReceiptLine>,
     pub register: Vec<SignedDisclosure>,
+    /// The number of takedowns, by the start of their hour.
+    pub takedowns: BTreeMap<u64, u64>,
 }
 
 pub struct Collector<'a> {
@@ -62,15 +64,21 @@ pub async fn journal(deployment: &Deployment) -> Result<Journal, Failure> {
     let home = deployment.operator(&deployment.file.home)?;
     let (made_ms, mut receipts) = (now_ms(), BTreeSet::new());
     let (mut shard, mut after) = (0, "00".to_owned());
+    let mut takedowns = BTreeMap::<u64, u64>::new();
     loop {
         let page = home.call(&GetJournal { shard, after }).await?;
+        for (hour, count) in page.takedowns {
+            let sum = takedowns.entry(hour).or_default();
+            *sum = sum.saturating_add(count);
+        }
         receipts.extend(page.receipts);
         match page.next {
             Some(next) => after = next,
             None if shard + 1 < page.shards => (shard, after) = (shard + 1, "00".to_owned()),
             None => {
                 let register = register(deployment).await?.disclosures;
-                return Ok(Journal { made_ms, policies: page.policies, receipts, register });
+                let policies = page.policies;
+                return Ok(Journal { made_ms, policies, receipts, register, takedowns });
             }
         }
     }
@@ -212,7 +220,7 @@ impl Collector<'_> {
     }
 }
 
-/// Stores a journal. Receipts that the home has forgotten since the last audit stay.
+/// Stores a journal. Receipts and takedowns that the home has forgotten since the last audit stay.
 fn keep_journal(mut journal: Journal, dir: &Dir) -> Result<(), Failure> {
     dir.replace(HOME_POLICIES, &to_json(&journal.policies)?)?;
     let kept: Vec<SignedDisclosure> =
@@ -221,6 +229,12 @@ fn keep_journal(mut journal: Journal, dir: &Dir) -> Result<(), Failure> {
         dir.set_aside(REGISTER)?;
     }
     dir.write_json(REGISTER, &journal.register)?;
+    let kept: Option<BTreeMap<u64, u64>> = read_json(dir, TAKEDOWNS).map_err(damaged)?;
+    for (hour, count) in kept.into_iter().flatten() {
+        let most = journal.takedowns.entry(hour).or_default();
+        *most = count.max(*most);
+    }
+    dir.write_json(TAKEDOWNS, &journal.takedowns)?;
     journal.receipts.extend(receipts(dir).map_err(damaged)?);
     let all = Vec::from_iter(journal.receipts);
     // Receipts only move to later files, so an interruption loses none in this order.
@@ -243,6 +257,7 @@ pub fn record_inputs(dir: &Dir) -> Result<(), Failure> {
         (Check::Receipts, dir.series(receipts_file)),
         (Check::OrderResults, dir.series(results::name)),
         (Check::Possession, dir.series(possession_file)),
+        (Check::Register, vec![TAKEDOWNS.to_owned()]),
         (Check::Drill, vec![DRILL.to_owned()]),
     ] {
         for name in names.into_iter().filter(|name| dir.path(name).exists()) {

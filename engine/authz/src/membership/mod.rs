@@ -13,7 +13,7 @@
 //! can demote or remove an admin; after the creator has left, any admin can. Nobody can remove the
 //! creator. The last account with admin rights cannot leave while other members remain, because
 //! nobody could then remove an account whose device was stolen. Anyone can join a public chat, even
-//! after being removed: a ban would protect nothing.
+//! after being removed: only the home knows of bans.
 //!
 //! An admin of a public chat can allow subscribers: every account may then read what it could read
 //! after joining. That ends when nobody can join any more, because the chat is private or empty.
@@ -54,6 +54,8 @@ use std::collections::BTreeSet;
 pub const INVITES_MAX: u32 = 256;
 /// Epochs between two timers. A home names the first one, and must not use up all numbers with it.
 const TIMER_EPOCHS_MAX: EpochNo = 1 << 20;
+/// The first epoch of a bot. No key has this number or a higher one.
+pub const NO_EPOCH: EpochNo = EPOCHS_MAX;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,11 @@ impl Member {
     /// Creates a member who did not use an invite.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
         Self { role, from_epoch, invite: None, since: 0 }
+    }
+
+    /// Whether the member was added as a bot, which may read no epoch.
+    pub fn is_bot(&self) -> bool {
+        self.from_epoch == NO_EPOCH
     }
 }
 
@@ -407,6 +414,10 @@ impl ChatStep<'_> {
                 require(role != Role::Creator, Refusal::OneCreator)?;
                 self.add(account, Member::new(role, from_epoch))?;
             }
+            ChatChange::AddBot { account } => {
+                self.require_admin()?;
+                self.add(account, Member::new(Role::Member, NO_EPOCH))?;
+            }
             ChatChange::Remove { account } => {
                 let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
                 require(account != signer, Refusal::LeaveInstead)?;
@@ -526,6 +537,9 @@ impl ChatStep<'_> {
     }
 
     fn add(&mut self, account: AccountId, member: Member) -> Checked {
+        // Audits tell a bot from a reader by the name of the change.
+        let adds_bot = matches!(self.statement.change, ChatChange::AddBot { .. });
+        require(member.is_bot() == adds_bot, Refusal::Expected("a first epoch below 2147483648"))?;
         let chat = &mut self.delta.summary;
         require(self.reads.member(&account)?.is_none(), Refusal::AlreadyMember(account))?;
         require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;

@@ -99,12 +99,22 @@ pub enum ChatRefusal {
     ReadOnly,
     #[error("only the author of a message can edit it")]
     NotAuthor,
-    #[error("only admins can change a chat's profile, or list its invites or removed texts")]
+    #[error(
+        "only admins can change a chat's profile and bans, or list its invites or removed texts"
+    )]
     NotAdmin,
     #[error("the deletion of the chat is pending")]
     BeingDeleted,
     #[error("only members can do this, and the account reads the chat as a subscriber")]
     Subscriber,
+    #[error("an admin has banned this account from the chat")]
+    Banned,
+    #[error("the other person has blocked this account")]
+    Blocked,
+    #[error("the home's operator has taken the chat down")]
+    TakenDown,
+    #[error("an admin cannot be banned")]
+    BanOfAdmin,
 }
 
 impl ChatRefusal {
@@ -113,13 +123,21 @@ impl ChatRefusal {
         self.into()
     }
 
-    pub fn next_step(self) -> &'static str {
+    pub const fn next_step(self) -> &'static str {
         match self {
             Self::Subscriber => {
                 "join with `quorate chat join CHAT`; in a channel, only admins write"
             }
             Self::NotAuthor => "send a message of your own instead",
             Self::BeingDeleted => "ask an admin to run `quorate deletion cancel CHAT`",
+            Self::Banned => "ask another admin of the chat to lift the ban",
+            Self::Blocked => "only they can end the block; you can still read, delete and leave",
+            Self::TakenDown => {
+                "ask the home's operator; you can still delete messages by their ids, clear or delete the chat, and leave it"
+            }
+            Self::BanOfAdmin => {
+                "make them a member with `quorate chat role` first; in a dialogue, use `quorate account block`"
+            }
             Self::NotMember | Self::ReadOnly | Self::NotAdmin => "ask an admin of the chat",
         }
     }

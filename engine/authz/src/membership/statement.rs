@@ -94,6 +94,8 @@ pub enum ChatChange {
     AddMany { accounts: Vec<AccountId>, from_epoch: EpochNo },
     /// Lets every account read a public chat without joining, until the chat becomes private.
     AllowSubscribers,
+    /// Adds a member who may read no epoch, so custodians refuse it every key.
+    AddBot { account: AccountId },
 }
 
 impl ChatChange {
@@ -113,6 +115,7 @@ impl ChatChange {
             ChatChange::Add { .. }
             | ChatChange::AddMany { .. }
             | ChatChange::AllowSubscribers
+            | ChatChange::AddBot { .. }
             | ChatChange::Invite { .. }
             | ChatChange::Join { .. }
             | ChatChange::SetTimer { .. }
@@ -129,7 +132,9 @@ impl ChatChange {
     /// Returns the accounts that the signer adds. A join adds only the signer, so it has none.
     pub fn added(&self) -> &[AccountId] {
         match self {
-            ChatChange::Add { account, .. } => std::slice::from_ref(account),
+            ChatChange::Add { account, .. } | ChatChange::AddBot { account } => {
+                std::slice::from_ref(account)
+            }
             ChatChange::AddMany { accounts, .. } => accounts,
             _ => &[],
         }
@@ -139,6 +144,7 @@ impl ChatChange {
     pub fn subject(&self) -> Option<AccountId> {
         match self {
             ChatChange::Add { account, .. }
+            | ChatChange::AddBot { account }
             | ChatChange::Remove { account }
             | ChatChange::SetRole { account, .. } => Some(*account),
             _ => None,

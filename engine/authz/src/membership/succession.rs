@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Exists for each chat that has, or had, a closed account as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
-    /// An admin whose account is open, or else the longest-standing such member.
+    /// An admin whose account is open, or else the longest-standing such member. Never a bot.
     pub acting_admin: Option<AccountId>,
 }
 
@@ -54,7 +54,7 @@ impl ClosureTables {
         self.successions.get(kv, chat)
     }
 
-    /// Whether a member closed its account, and no member with an open account remains.
+    /// Whether a member closed its account, and only closed accounts and bots remain.
     pub fn is_deserted(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
         Ok(self.succession(kv, chat)?.is_some_and(|s| s.acting_admin.is_none()))
     }
@@ -70,7 +70,9 @@ impl ClosureTables {
         match member {
             Some(member) => {
                 self.members.put(kv, (chat, account), member)?;
-                self.ranks.insert(kv, (chat, rank_of(member), account))?;
+                if !member.is_bot() {
+                    self.ranks.insert(kv, (chat, rank_of(member), account))?;
+                }
             }
             None => self.members.delete(kv, (chat, account))?,
         }

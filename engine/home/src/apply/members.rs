@@ -6,6 +6,7 @@
 use crate::apply::context::Context;
 use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_removal};
 use crate::apply::marks;
+use crate::apply::moderation::statement_refusal;
 use crate::command::{ChatStatement, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
 use crate::read;
@@ -134,6 +135,9 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         }
         Err(e) => return Ok(refused(&e)),
     };
+    if let Some(refusal) = statement_refusal(cx, &row, &statement, &delta)? {
+        return Ok(refusal);
+    }
     if let ChatChange::SetTimer { from_epoch, .. } = statement.change {
         // The profile must not get a timer, so it has to exist first.
         if row.next == 0 {

@@ -181,7 +181,7 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
     let Some((mut chat, old)) = cx.chat(&id)?.zip(table::RECORD.get(cx.kv, (id, 0))?) else {
         return Ok(Reply::NotFound);
     };
-    if let Some(why) = rights::refusal(cx.kv, &id, &c.admin, ChatAction::Administer)? {
+    if let Some(why) = rights::role_refusal(cx.kv, &chat, &c.admin, ChatAction::Administer)? {
         return Ok(Reply::Forbidden(why));
     }
     if old.revision != c.revision {

@@ -16,6 +16,7 @@ pub(crate) mod expiry;
 mod marks;
 mod members;
 mod messages;
+mod moderation;
 mod moves;
 mod objects;
 pub mod preview;
@@ -114,6 +115,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(&mut cx, &chat)?,
         Command::SetMarks(c) => marks::set(&mut cx, &c)?,
         Command::Unsubscribe { chat, account } => marks::unsubscribe(&mut cx, &chat, &account)?,
+        Command::Moderation(c) => moderation::step(&mut cx, c)?,
         Command::SetTimeBack => {
             cx.meta.time_ms = proposal.now_ms;
             cx.meta.sweep_ms = before.sweep_ms.min(proposal.now_ms);

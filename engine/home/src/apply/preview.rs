@@ -39,7 +39,7 @@ pub fn refusal(kv: &dyn KvRead, now_ms: WallMs, command: Command) -> Option<Repl
     // At this index, a command does not sweep.
     let at = Position { term: 0, index: 1 };
     let reply = super::apply(&mut ReadOnlyKv(kv), at, Proposal { now_ms, command }).ok()?;
-    matches!(reply, Reply::Refused(_) | Reply::NotFound).then_some(reply)
+    matches!(reply, Reply::Refused(_) | Reply::Forbidden(_) | Reply::NotFound).then_some(reply)
 }
 
 /// Returns the reply with which an edit would be refused for its revision or its statement.

@@ -4,8 +4,9 @@
 //! commits after the removal or demotion of its author.
 
 use crate::deletion::withheld::is_ending;
+use crate::moderation::{exclusion, takedown};
 use crate::read;
-use crate::rows::KvResult;
+use crate::rows::{ChatRow, KvResult};
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, MessageId};
@@ -20,6 +21,21 @@ pub fn refusal(
     let Some(row) = read::chat(kv, chat)? else {
         return Ok(Some(ChatRefusal::NotMember));
     };
+    match role_refusal(kv, &row, account, action)? {
+        None if takedown(kv, chat)?.is_some() => Ok(Some(ChatRefusal::TakenDown)),
+        None => exclusion(kv, &row, account),
+        refused => Ok(refused),
+    }
+}
+
+/// Like [`refusal`], but ignores blocks, bans and takedowns, which must not stop a deletion.
+pub(super) fn role_refusal(
+    kv: &dyn KvRead,
+    row: &ChatRow,
+    account: &AccountId,
+    action: ChatAction,
+) -> KvResult<Option<ChatRefusal>> {
+    let chat = &row.summary.chat;
     let role = read::member(kv, chat, account)?.map(|member| member.role);
     let ending = is_ending(kv, chat)?.then_some(ChatRefusal::BeingDeleted);
     Ok(row.summary.kind.permits(role, action).err().or(ending))

@@ -5,6 +5,7 @@
 use crate::command::RestoreStep;
 use crate::deletion::pending::names_epoch;
 use crate::deletion::read::{record_for, rekey};
+use crate::moderation::takedown;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordRow, table};
 use quorate_authz::deletion::MANDATE_LIFE_MS;
@@ -253,6 +254,7 @@ pub fn sample(
     let Some(row) = read::record(kv, &chat, id)?.filter(is_unedited) else { return Ok(None) };
     let mut is_readable = false;
     if let Some(reader) = reader
+        && takedown(kv, &chat)?.is_none()
         && let Some(member) = read::member(kv, &chat, &reader)?
     {
         is_readable =

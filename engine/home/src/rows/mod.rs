@@ -164,6 +164,16 @@ pub struct ServiceRow {
     pub ended_ms: Option<WallMs>,
 }
 
+/// Why, when and by whom a chat was taken down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakedownRow {
+    /// The chat's members see this text.
+    pub reason: String,
+    /// The operator's name. Only operators see it.
+    pub by: String,
+    pub at_ms: WallMs,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenEpoch {
     pub epoch: EpochNo,

@@ -7,7 +7,7 @@ use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
     ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyRow, Incarnation, KeyList, KeySplitRow,
     Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, ReceiptKey, RecordHeader, RecordRow,
-    RestoreRow, ServiceRow,
+    RestoreRow, ServiceRow, TakedownRow,
 };
 use crate::command::RetiredKeyId;
 use crate::deletion::rows::{
@@ -15,7 +15,6 @@ use crate::deletion::rows::{
     RetiredRow, Timer,
 };
 use crate::limits::METADATA_MS_MAX;
-use crate::moderation::TakedownRow;
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
@@ -187,6 +186,28 @@ quorate_core::tables! {
     /// The accounts that may not write in a chat, or join it.
     pub BAN: Table<(ChatId, AccountId), Nothing> = Table::new(0x36, "ban"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The rows of [`BAN`] by account, so that closing it finds them.
+    pub BANNED_FROM: Table<(AccountId, ChatId), Nothing> = Table::new(0x37, "banned-from"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The number of a chat's bans.
+    pub BAN_COUNT: Table<ChatId, u32> = Table::new(0x38, "ban-count"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// An account, and one that it has blocked. Every shard has all rows.
+    pub BLOCK: Table<(AccountId, AccountId), Nothing> = Table::new(0x39, "block"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The rows of [`BLOCK`] by blocked account, so that closing it finds them.
+    pub BLOCKED_BY: Table<(AccountId, AccountId), Nothing> = Table::new(0x3a, "blocked-by"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The number of takedowns in each hour, for the transparency report.
+    pub TAKEDOWN_COUNT: Table<WallMs, u64> = Table::new(0x3c, "takedown-count"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::like_receipts(),
     };
     /// The chats that an operator has taken down.
     pub TAKEDOWN: Table<ChatId, TakedownRow> = Table::new(0x3b, "takedown"), {

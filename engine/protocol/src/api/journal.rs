@@ -5,6 +5,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, HomeId, PolicyId, RequestId, WallMs};
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// All policies that a home reports to have split keys under.
@@ -96,6 +97,9 @@ pub struct ReceiptView {
 pub struct JournalPage {
     pub shards: u32,
     pub policies: HomePolicies,
+    /// On a shard's first page: its number of takedowns, by the start of their hour.
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub takedowns: BTreeMap<WallMs, u64>,
     /// Up to 4,096.
     pub receipts: Vec<ReceiptLine>,
     /// The `after` value for the next page, or `None` on the last page.

@@ -8,6 +8,7 @@ pub mod disclosure;
 pub mod erasures;
 pub mod journal;
 pub mod keys;
+pub mod moderation;
 pub mod moves;
 pub mod officers;
 pub mod operator;

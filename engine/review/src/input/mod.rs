@@ -14,6 +14,7 @@
 //! | `acknowledgements.json` | [`Acknowledgements`](crate::Acknowledgements) |
 //! | `drill.json` | [`DrillReport`](crate::DrillReport) |
 //! | `documents.json` | the [`Document`](crate::Document)s behind disclosure orders |
+//! | `home/takedowns.json` | the home's number of takedowns, by the start of their hour |
 //! | `home/register.json` | the home's register of metadata disclosures, as its nodes signed it |
 
 pub(crate) mod bundle;
@@ -33,6 +34,7 @@ pub const ABOUT: &str = "about.json";
 pub const POLICY_FILE: &str = "policy.toml";
 pub const HOME_POLICIES: &str = "home/policies.json";
 pub const REGISTER: &str = "home/register.json";
+pub const TAKEDOWNS: &str = "home/takedowns.json";
 pub const RECEIPTS_PER_FILE: usize = 4096;
 /// Enough for 400 days of a busy home.
 const RECEIPT_FILES_MAX: usize = 100_000;

@@ -180,6 +180,7 @@ impl Narrator {
                 format!("added {} to {chat}", counted(count, "account"))
             }
             (true, LoggedName::AllowSubscribers) => format!("let every account read {chat}"),
+            (true, LoggedName::AddBot) => format!("added {other} to {chat} as a bot"),
             (true, LoggedName::Remove) => format!("removed {other} from {chat}"),
             (true, LoggedName::SetRole) => format!("changed the role of {other} in {chat}"),
             (true, change) => format!("changed {chat}: {}", change.to_string().replace('_', " ")),

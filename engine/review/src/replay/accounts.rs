@@ -174,6 +174,11 @@ impl Accounts {
             self.members.extend(fields.account(1).map(|partner| (chat, partner)));
             self.gaps |= fields.is_incomplete();
         }
+        if *change == LoggedName::AddBot {
+            // Like a former member, a bot can have signed a deletion, and must get no key.
+            self.former.extend(fields.account(1).map(|bot| (chat, bot)));
+            self.gaps |= fields.is_incomplete();
+        }
         let (who, comes) = match change {
             LoggedName::Genesis | LoggedName::Join => (fields.account(0), true),
             LoggedName::Leave => (fields.account(0), false),

@@ -29,7 +29,7 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
         (EntryKind::AccountStatement | EntryKind::AccountClosed, _) => (1, 0, 0),
         (
             EntryKind::ChatStatement,
-            Some(LoggedName::Add | LoggedName::AddMany | LoggedName::Remove),
+            Some(LoggedName::Add | LoggedName::AddMany | LoggedName::AddBot | LoggedName::Remove),
         ) => (2, 0, 1),
         (EntryKind::ChatStatement, _) => (1, 0, 1),
         (_, Some(LoggedName::SettleFork)) => (1, 0, 0),

@@ -20,7 +20,7 @@ use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, KeyEpoch, PublicKey, ServiceId};
 use quorate_home::apply::rights;
-use quorate_home::read;
+use quorate_home::{moderation, read};
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_net::grants::GrantCache;
 use std::sync::Arc;
@@ -119,10 +119,29 @@ pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
     named.then_some(()).ok_or_else(|| denied(GrantRefusal::ChatNotGranted))
 }
 
+/// Fails with the operator's reason if the chat is taken down. Admit the caller first.
+pub fn require_no_takedown(cx: &Context, chat: &ChatId) -> Result<()> {
+    match cx.shard(chat).view(|kv| moderation::takedown(kv, chat))? {
+        Some(takedown) => Err(HomeError::TakenDown { reason: takedown.reason }.into()),
+        None => Ok(()),
+    }
+}
+
 /// Checks a caller's grant. If `chat` is given, the grant must name it and come from a member.
 ///
-/// A subscriber is admitted, too, unless the action is writing.
+/// A subscriber is admitted, too, unless the action is writing. It refuses a chat that is taken down.
 pub async fn admit(
+    access: &Access,
+    caller: &Caller,
+    action: GrantAction,
+    chat: Option<ChatId>,
+) -> Result<AuthorizedCaller> {
+    let who = admit_despite_takedown(access, caller, action, chat).await?;
+    chat.map_or(Ok(()), |chat| require_no_takedown(&access.cx, &chat)).map(|()| who)
+}
+
+/// Like [`admit`], for what members need in order to delete and to leave.
+pub async fn admit_despite_takedown(
     access: &Access,
     caller: &Caller,
     action: GrantAction,
@@ -142,7 +161,14 @@ pub async fn admit_reader(
     meanwhile: impl FnOnce(&Arc<Grant>),
 ) -> Result<AuthorizedCaller> {
     let grant = parse_grant(access, caller)?;
-    admit_under(access, grant, GrantAction::Read, Some(chat), meanwhile).await
+    let available = require_no_takedown(&access.cx, &chat);
+    let meanwhile = |grant: &Arc<Grant>| {
+        if available.is_ok() {
+            meanwhile(grant);
+        }
+    };
+    let who = admit_under(access, grant, GrantAction::Read, Some(chat), meanwhile).await?;
+    available.map(|()| who)
 }
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
@@ -296,7 +322,7 @@ pub async fn author(
     caller: &Caller,
     chat: ChatId,
 ) -> Result<Author> {
-    match parse_grant(access, caller) {
+    let author = match parse_grant(access, caller) {
         Ok(grant) => {
             let admitted = admit_under(access, grant, GrantAction::Write, Some(chat), |_| {}).await;
             admitted.map(Author::Person)
@@ -306,7 +332,8 @@ pub async fn author(
             ..
         })) => admit_service(&access.cx, shard, caller, &chat).await,
         Err(e) => Err(e),
-    }
+    }?;
+    require_no_takedown(&access.cx, &chat).map(|()| author)
 }
 
 /// Checks a service credential against this home's own member list.

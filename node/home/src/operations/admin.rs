@@ -8,7 +8,7 @@ use quorate_core::types::codec;
 use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
 use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
-use quorate_home::{Command, read};
+use quorate_home::{Command, moderation, read};
 use quorate_protocol::api::journal::{HomePolicies, JournalPage, PolicyLine, ReceiptLine};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::binary::Binary;
@@ -84,10 +84,13 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
         write_margin: row.margins.write_margin,
         in_use: in_use == Some(id),
     });
+    // The first cursor is one zero byte, and all others are longer.
+    let takedowns = (after.len() <= 1).then(|| shard.view(moderation::takedown_counts));
     let full = receipts.len() == RECEIPTS_PER_FILE;
     Ok(JournalPage {
         shards: cx.shard_count(),
         policies: HomePolicies { home: cx.config.home.clone(), policies: policies.collect() },
+        takedowns: takedowns.transpose()?.unwrap_or_default(),
         receipts: receipts.iter().map(ReceiptLine::from).collect(),
         next: last.filter(|_| full).map(hex::encode),
     })

@@ -4,6 +4,7 @@ use crate::access::{self, Author, AuthorizedCaller};
 use crate::context::Context;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::moderation::require_not_blocked;
 use crate::operations::open_records;
 use crate::operations::write_records::{self, NewRecords};
 use crate::relay;
@@ -11,7 +12,7 @@ use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, decide_key};
-use quorate_authz::membership::{ChatAction, ChatPayload};
+use quorate_authz::membership::{ChatAction, ChatKind, ChatPayload};
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
 use quorate_home::command::{ChatStatement, Reply};
@@ -46,9 +47,9 @@ impl LeaderOperation for AddChat {
         let profile = write_records::encode_content(&request.profile)?;
         let creator =
             access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
-        check_genesis(&leader.cx, &creator, &id, &statement)?;
+        let kind = check_genesis(&leader.cx, &creator, &id, &statement)?;
         let is_new = leader.shard.view(|kv| read::chat(kv, &id))?.is_none()
-            && create(leader, id, &creator, statement).await?;
+            && create(leader, (id, kind), &creator, statement).await?;
         let who = if is_new { creator.into_creator_of(id) } else { leader.writer(id).await? };
         let messages = vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)];
         let records = NewRecords { who: Author::Person(who), profile: true, messages };
@@ -168,7 +169,7 @@ fn check_genesis(
     who: &AuthorizedCaller,
     id: &ChatId,
     statement: &Envelope,
-) -> Result<()> {
+) -> Result<ChatKind> {
     let genesis = match statement.read("genesis of a chat") {
         Ok(ChatPayload::Genesis(genesis)) => genesis,
         Ok(ChatPayload::Statement(_)) => return Err(invalid("the statement is not a genesis")),
@@ -182,7 +183,8 @@ fn check_genesis(
         return Err(invalid("the genesis and the grant are signed by different devices"));
     }
     let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
-    decide_key(&who.grant, creator, id, KeyEpoch::Content(0)).map_err(access::denied)
+    decide_key(&who.grant, creator, id, KeyEpoch::Content(0)).map_err(access::denied)?;
+    Ok(genesis.kind)
 }
 
 /// Registers the chat at the custodians first, because they release no keys of an unknown chat.
@@ -190,10 +192,14 @@ fn check_genesis(
 /// Returns whether the chat is new here, and the custodians signed that only its genesis exists.
 async fn create(
     leader: &Leader,
-    id: ChatId,
+    (id, kind): (ChatId, ChatKind),
     who: &AuthorizedCaller,
     statement: Envelope,
 ) -> Result<bool> {
+    // A later block refuses the profile instead, and a chat without one is never shown.
+    if let Some(partner) = kind.partner() {
+        require_not_blocked(&leader.shard, &partner, &who.account()).await?;
+    }
     let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
     if !leader.cx.current_policy().satisfied_by(&accepted) {

@@ -35,7 +35,7 @@ impl LeaderOperation for Identify {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         use GrantRefusal::{ChatForked, ChatNotGranted, ChatUnknown, NotMember, ServiceCredential};
-        let who = match leader.reader(self.0).await {
+        let who = match leader.despite_takedown(GrantAction::Read, self.0).await {
             Err(OperationError::Home(HomeError::Denied { why: ServiceCredential, .. })) => {
                 leader.cx.require_checked_clock().await?;
                 let id = access::identify_service(&leader.cx, &leader.shard, &leader.caller)?.0;

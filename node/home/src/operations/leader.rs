@@ -9,6 +9,7 @@ use crate::objects::Objects;
 use crate::operations::write_records::Writers;
 use crate::shard::{Shard, shard_of};
 use quorate_authz::grant::GrantAction;
+use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_http::home_api::{At, Caller, HomeError};
 use quorate_protocol::peer::Reason;
@@ -99,14 +100,25 @@ pub struct Leader {
 impl Leader {
     /// Admits the caller as a member or subscriber who may read the chat.
     pub async fn reader(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        let who = access::admit(&self.access, &self.caller, GrantAction::Read, Some(chat)).await;
-        who.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, Reason::Read))
+        let who = self.despite_takedown(GrantAction::Read, chat).await?;
+        access::require_no_takedown(&self.cx, &chat).map(|()| who)
     }
 
     /// Admits the caller as a member who may write to the chat.
     pub async fn writer(&self, chat: ChatId) -> Result<AuthorizedCaller> {
-        let who = access::admit(&self.access, &self.caller, GrantAction::Write, Some(chat)).await;
-        who.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, Reason::Write))
+        let who = self.despite_takedown(GrantAction::Write, chat).await?;
+        access::require_no_takedown(&self.cx, &chat).map(|()| who)
+    }
+
+    /// Admits a member even if the chat is taken down, so that it can still delete and leave.
+    pub async fn despite_takedown(
+        &self,
+        action: GrantAction,
+        chat: ChatId,
+    ) -> Result<AuthorizedCaller> {
+        let who = access::admit_despite_takedown(&self.access, &self.caller, action, Some(chat));
+        let reason = if action == GrantAction::Write { Reason::Write } else { Reason::Read };
+        who.await.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, reason))
     }
 }
 
@@ -141,8 +153,17 @@ pub async fn perform<O: LeaderOperation>(
         match operation.clone().run(&leader).await {
             // A write skips ReadIndex, so a new or deposed leader may have looked at old state.
             Err(OperationError::Home(
-                HomeError::NotFound { .. } | HomeError::RevisionMismatch { .. },
+                HomeError::NotFound { .. }
+                | HomeError::RevisionMismatch { .. }
+                | HomeError::TakenDown { .. },
             )) if !is_current => is_current = true,
+            // The shard's refusal lacks the operator's reason.
+            Err(e @ OperationError::Home(HomeError::Forbidden { why: ChatRefusal::TakenDown })) => {
+                if let ShardRef::Chat(chat) = operation.shard() {
+                    access::require_no_takedown(&leader.cx, &chat)?;
+                }
+                return Err(e);
+            }
             result => break result?,
         }
         leader.shard.read_index().await?;

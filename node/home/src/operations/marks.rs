@@ -24,6 +24,9 @@ impl LeaderOperation for SetMark {
         let (chat, shard) = (self.chat, &leader.shard);
         let new = NewMark { chat, account: admit(leader, &chat).await?, id: self.body.id };
         let effect = || shard.view(|kv| marks::effect(kv, &new));
+        if !matches!(effect()?, MarkEffect::NotReader) {
+            access::require_no_takedown(&leader.cx, &chat)?;
+        }
         // A new or deposed leader may look at old state, so only a move goes on without ReadIndex.
         let moves = || effect().map(|effect| matches!(effect, MarkEffect::Moves(_)));
         let mut index = if moves()? { 0 } else { shard.read_index().await? };

@@ -4,8 +4,10 @@ use crate::access::directory::{Subject, reserve_signer};
 use crate::access::require_right;
 use crate::error::{OperationError, Result, no_chat};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use quorate_authz::grant::GrantRefusal;
-use quorate_authz::membership::{ChatAction, ChatChange, ChatStatement, Invite, MembershipRefusal};
+use quorate_authz::grant::{GrantAction, GrantRefusal};
+use quorate_authz::membership::{
+    self, ChatAction, ChatChange, ChatStatement, Invite, MembershipRefusal,
+};
 use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, CustodianId, StatementHash};
 use quorate_home::read;
@@ -22,17 +24,18 @@ impl LeaderOperation for ListMembers {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, after, limit) = (&self.chat, self.query.after, self.query.limit.0);
-        leader.reader(*chat).await?.require_member()?;
+        // Clients read the tip here before they leave.
+        leader.despite_takedown(GrantAction::Read, *chat).await?.require_member()?;
         let (row, rows) = leader.shard.view(|kv| {
             let mut rows = Vec::new();
             for (id, row) in read::members(kv, chat, after.as_ref(), limit)? {
-                rows.push((id, row.from_epoch, read::member(kv, chat, &id)?.map(|m| m.role)));
+                rows.push((id, row, read::member(kv, chat, &id)?.map(|m| m.role)));
             }
             Ok((read::chat(kv, chat)?, rows))
         })?;
         let tip = row.ok_or_else(|| no_chat(chat))?.summary.tip;
         let next = rows.last().filter(|_| rows.len() == limit).map(|(id, ..)| id.to_string());
-        let member = |(account, from_epoch, role): (AccountId, _, _)| Member {
+        let member = |(account, row, role): (AccountId, membership::Member, _)| Member {
             account: account.to_string(),
             role: match role {
                 Some(Role::Creator) => "creator",
@@ -41,7 +44,8 @@ impl LeaderOperation for ListMembers {
                 None => "closed",
             }
             .to_owned(),
-            from_epoch,
+            from_epoch: row.from_epoch,
+            bot: row.is_bot(),
         };
         let members = rows.into_iter().map(member).collect();
         Ok((leader.index, Members { number: tip.number, hash: tip.hash, members, next }))

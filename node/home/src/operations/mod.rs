@@ -15,6 +15,7 @@ pub mod leader;
 pub mod marks;
 pub mod members;
 pub mod messages;
+pub mod moderation;
 pub mod objects;
 pub mod open_records;
 mod planted;
@@ -30,9 +31,11 @@ use disclosure::register::{EnterDisclosure, ListDisclosures};
 use events::ReadIndex;
 use identify::Identify;
 use leader::{LeaderOperation, Parts, perform};
+use moderation::{ChangeShardBlock, ChangeTakedown, ListShardBlocks, ListShardTakedowns};
 use objects::PlaceObjects;
 use quorate_http::home_api::Caller;
 use quorate_protocol::api::events::ListChatEvents;
+use quorate_protocol::api::moderation::{BanAccount, ListBans, UnbanAccount};
 use quorate_protocol::api::sync::{DeleteMark, SetMark};
 use quorate_protocol::api::{drills::*, objects::*, timers::*, *};
 use serde::{Deserialize, Serialize};
@@ -72,11 +75,13 @@ operations! {
     ListPendingDeletions, CancelDeletion,
     SearchMessages,
     GetChatTimer, MarkSeen, ListRemovedTexts,
+    BanAccount, UnbanAccount, ListBans,
     StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,
     SetMark, DeleteMark, ListChatEvents,
     // Operations without a client route.
     ReadIndex,
     ChangeMove, ReadMove,
+    ChangeShardBlock, ListShardBlocks, ChangeTakedown, ListShardTakedowns,
     ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
     EnterDisclosure, ListDisclosures, Identify, PlaceObjects, NumberAccountStatement,
 }

@@ -2,6 +2,7 @@
 
 use crate::objects::{download, no_object, relocate, upload};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use quorate_authz::grant::GrantAction;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::placement::Phase;
 use quorate_home::objects::{CopyProgress, ObjectRef, Placement};
@@ -62,7 +63,7 @@ impl LeaderOperation for AbandonUpload {
         ShardRef::Chat(self.chat)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let who = leader.writer(self.chat).await?;
+        let who = leader.despite_takedown(GrantAction::Write, self.chat).await?;
         Ok((upload::abandon(&leader.shard, &who, &of(self.chat, self.object)).await?, Nothing))
     }
 }

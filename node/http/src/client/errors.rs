@@ -5,6 +5,7 @@ use crate::input::etag;
 use crate::problem::{self, Failure, ProblemKind};
 use axum::http::header;
 use quorate_authz::grant::GrantRefusal;
+use quorate_authz::membership::ChatRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_protocol::api::QuorumProblem;
 use quorate_protocol::code::{ErrorCode, StatementCode};
@@ -37,6 +38,9 @@ impl From<HomeError> for Failure {
                 kind.because(detail).code(code).next_step(next_step)
             }
             HomeError::GrantSecret => problem::GRANT_SECRET.because(detail),
+            HomeError::TakenDown { .. } | HomeError::Forbidden { why: ChatRefusal::TakenDown } => {
+                problem::TAKEN_DOWN.because(detail)
+            }
             HomeError::Forbidden { why } => {
                 problem::FORBIDDEN.because(detail).code(why.code()).next_step(why.next_step())
             }

@@ -28,6 +28,7 @@ Except for the status and this document, every request needs a grant signed by t
         (name = "events", description = "Live notifications about chats"),
         (name = "members", description = "Signed statements about chats and accounts"),
         (name = "messages", description = "Append, read and edit messages"),
+        (name = "moderation", description = "Block accounts, and ban them from chats"),
         (name = "objects", description = "Photos, videos, documents: uploaded in chunks, read by range"),
         (name = "session", description = "Cookies that let browsers read messages and objects"),
         (name = "status", description = "The state of the deployment")

@@ -3,6 +3,7 @@
 //! Codes are stable, because programs branch on them. `Unspecified` is replaced by the code of the
 //! refusal that caused the error.
 
+use quorate_authz::membership::ChatRefusal;
 use quorate_protocol::code::ErrorCode;
 
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +101,7 @@ kinds! {
         "read the message and send its ETag as If-Match, so that no other edit is overwritten";
     TOO_MANY_UPLOADS = 429, UploadsInProgress, "Too many uploads are in progress",
         "complete or delete uploads of this chat; unfinished uploads expire after a day";
+    TAKEN_DOWN = 451, TakenDown, "The chat is taken down", ChatRefusal::TakenDown.next_step();
     CORRUPT = 500, Corrupt, "Stored data cannot be decrypted",
         "do not retry; report the ids in this error to the operator of the home";
     DISK_FULL = 507, DiskFull, "The home has no space for new data",

@@ -319,6 +319,7 @@ impl Perform<ListMembers> for FakeHome {
                     account: account.to_string(),
                     role: "member".into(),
                     from_epoch: 0,
+                    bot: false,
                 })
                 .collect();
             let next = (members.len() == limit).then(|| members[limit - 1].account.clone());

@@ -300,8 +300,8 @@ pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) ->
     if s.change != ChatChange::Leave || !is_recent {
         return Ok(false);
     }
-    for (account, _) in read::members(cx.kv, &s.chat, None, MEMBERS_READ_MAX)? {
-        if account != s.account && !CLOSURES.is_closed(cx.kv, &account)? {
+    for (account, member) in read::members(cx.kv, &s.chat, None, MEMBERS_READ_MAX)? {
+        if account != s.account && !member.is_bot() && !CLOSURES.is_closed(cx.kv, &account)? {
             return Ok(false);
         }
     }

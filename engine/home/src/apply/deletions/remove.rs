@@ -5,7 +5,7 @@
 
 use super::{admin_list, erasure, queue, rekey};
 use crate::apply::context::Context;
-use crate::apply::{epochs, objects};
+use crate::apply::{epochs, moderation, objects};
 use crate::deletion::pending::WHOLE_CHAT_MAX;
 use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
 use crate::deletion::withheld::hidden_range;
@@ -269,7 +269,7 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
     {
         table::ACCOUNT.delete(cx.kv, (account, chat))?;
     }
-    Ok(())
+    moderation::drop_counterpart(cx, key)
 }
 
 /// Counts a deleted message for each pending `clear` that came before it was written.

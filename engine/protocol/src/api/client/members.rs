@@ -28,6 +28,8 @@ pub struct Member {
     pub role: String,
     /// First key epoch the account may read.
     pub from_epoch: u32,
+    /// Whether it is a bot, which may read no epoch.
+    pub bot: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]

@@ -41,7 +41,8 @@ impl LeaderOperation for PlanDeletion {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, DeletionTarget { what, messages, range, objects, .. }) = (self.chat, self.body);
-        let (account, shard) = (leader.writer(chat).await?.account(), leader.shard.clone());
+        let account = leader.despite_takedown(GrantAction::Write, chat).await?.account();
+        let shard = leader.shard.clone();
         let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
         let selection = Selection { chat, account, what, ranges, objects };
         let now_ms = leader.cx.clock.wall();
@@ -74,7 +75,7 @@ impl LeaderOperation for SubmitDeletion {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, now) = (self.chat, self.body.now);
-        let who = leader.writer(chat).await?;
+        let who = leader.despite_takedown(GrantAction::Write, chat).await?;
         let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
         let outcome = match leader.shard.refusal(&step).await? {

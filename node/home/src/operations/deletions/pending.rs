@@ -41,7 +41,7 @@ impl LeaderOperation for ListPendingDeletions {
                 && may_cancel(kv, &chat, &account, signed_ms)?)
         })?;
         if !is_removed_admin {
-            leader.reader(chat).await?;
+            leader.despite_takedown(GrantAction::Read, chat).await?;
         }
         let (found, meta) = leader.shard.view(|kv| {
             Ok((pending_deletions(kv, &chat, after.as_ref(), limit)?, read::meta(kv)?))
@@ -73,7 +73,7 @@ impl LeaderOperation for CancelDeletion {
         leader.shard.read_index().await?;
         let account = who.account();
         if !leader.shard.view(|kv| may_cancel(kv, &chat, &account, 0))? {
-            leader.writer(chat).await?;
+            leader.despite_takedown(GrantAction::Write, chat).await?;
         }
         let (deployment, home) = (leader.cx.config.deployment, leader.cx.config.home.clone());
         let command =

@@ -16,6 +16,7 @@ use quorate_protocol::api::Status;
 use quorate_protocol::api::disclosure::objects::ObjectsOf;
 use quorate_protocol::api::disclosure::{DisclosePart, SignedPart, signed_bytes};
 use quorate_protocol::api::journal::*;
+use quorate_protocol::api::moderation::{LiftTakedown, ListTakedowns, TakeDownChat, Takedowns};
 use quorate_protocol::api::moves::*;
 use quorate_protocol::api::operator::*;
 use quorate_protocol::api::register::*;
@@ -118,6 +119,30 @@ impl Handle<RevokeCredential> for NodeState {
         tracing::warn!(operator = by.name, %service, "revoking a service credential");
         home.change_service(ServiceChange::End { service }).await.map_err(to_failure)?;
         confirm(format!("Revoked service credential {service}."))
+    }
+}
+
+impl Handle<ListTakedowns> for NodeState {
+    async fn handle(&self, _: Caller, list: ListTakedowns) -> Reply<Takedowns> {
+        home(self)?.takedowns(list.query.after).await.map_err(to_failure)
+    }
+}
+
+impl Handle<TakeDownChat> for NodeState {
+    async fn handle(&self, by: Caller, TakeDownChat { chat, body }: TakeDownChat) -> Reply {
+        let home = home(self)?;
+        tracing::warn!(operator = by.name, %chat, "taking a chat down");
+        home.change_takedown(chat, Some(body.reason), by.0.name).await.map_err(to_failure)?;
+        confirm(format!("Took down chat {chat}."))
+    }
+}
+
+impl Handle<LiftTakedown> for NodeState {
+    async fn handle(&self, by: Caller, LiftTakedown { chat }: LiftTakedown) -> Reply {
+        let home = home(self)?;
+        tracing::warn!(operator = by.name, %chat, "lifting a takedown");
+        home.change_takedown(chat, None, by.0.name).await.map_err(to_failure)?;
+        confirm(format!("Chat {chat} is available to its members."))
     }
 }
 

@@ -1,0 +1,175 @@
+//! Stores blocks, bans and takedowns, and refuses the statements that they forbid.
+
+use crate::apply::context::Context;
+use crate::apply::rights;
+use crate::command::{ModerationStep, Reply};
+use crate::limits::{BANS_MAX, OPERATOR_NAME_BYTES_MAX};
+use crate::moderation::{COUNTED_MS, blocks, exclusion, has_blocked, is_banned, takedown};
+use crate::read;
+use crate::rows::table::CLOSURES;
+use crate::rows::{ChatRow, KvResult, TakedownRow, table};
+use quorate_authz::membership::{ChatAction, ChatRefusal, ChatStatement, MembershipDelta};
+use quorate_authz::standing::Role;
+use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::moderation::{BLOCKS_MAX, check_reason};
+use quorate_protocol::code::StatementCode;
+
+pub(super) fn step(cx: &mut Context<'_>, step: ModerationStep) -> KvResult<Reply> {
+    match step {
+        ModerationStep::Block { by, account } => block(cx, by, account),
+        ModerationStep::Unblock { by, account } => unblock(cx, by, account).map(|()| Reply::Done),
+        ModerationStep::Ban { chat, by, account } => ban(cx, chat, by, account),
+        ModerationStep::Unban { chat, by, account } => {
+            // This also refuses a banned admin, so nobody lifts their own ban.
+            match rights::refusal(cx.kv, &chat, &by, ChatAction::Administer)? {
+                Some(why) => Ok(Reply::Forbidden(why)),
+                None => unban(cx, chat, account).map(|()| Reply::Done),
+            }
+        }
+        ModerationStep::TakeDown { chat, reason, by } => take_down(cx, chat, reason, by),
+        ModerationStep::LiftTakedown { chat } => match cx.chat(&chat)? {
+            Some(_) => table::TAKEDOWN.delete(cx.kv, chat).map(|()| Reply::Done),
+            None => Ok(Reply::NotFound),
+        },
+    }
+}
+
+fn block(cx: &mut Context<'_>, by: AccountId, account: AccountId) -> KvResult<Reply> {
+    if by == account {
+        return Ok(Reply::invalid("an account cannot block itself"));
+    }
+    // Nothing would ever drop a row that names a closed account.
+    if has_blocked(cx.kv, &by, &account)?
+        || CLOSURES.is_closed(cx.kv, &by)?
+        || CLOSURES.is_closed(cx.kv, &account)?
+    {
+        return Ok(Reply::Done);
+    }
+    if blocks(cx.kv, &by)?.len() >= BLOCKS_MAX {
+        let why = format!("an account can block at most {BLOCKS_MAX} others; unblock one first");
+        return Ok(Reply::invalid(why));
+    }
+    table::BLOCK.insert(cx.kv, (by, account))?;
+    table::BLOCKED_BY.insert(cx.kv, (account, by))?;
+    Ok(Reply::Done)
+}
+
+fn unblock(cx: &mut Context<'_>, by: AccountId, account: AccountId) -> KvResult<()> {
+    table::BLOCK.delete(cx.kv, (by, account))?;
+    table::BLOCKED_BY.delete(cx.kv, (account, by))
+}
+
+fn ban(cx: &mut Context<'_>, chat: ChatId, by: AccountId, account: AccountId) -> KvResult<Reply> {
+    if let Some(why) = rights::refusal(cx.kv, &chat, &by, ChatAction::Administer)? {
+        return Ok(Reply::Forbidden(why));
+    }
+    if is_banned(cx.kv, &chat, &account)? {
+        return Ok(Reply::Done);
+    }
+    if read::member(cx.kv, &chat, &account)?.is_some_and(|member| member.role >= Role::Admin) {
+        return Ok(Reply::Forbidden(ChatRefusal::BanOfAdmin));
+    }
+    if cx.chat(&chat)?.is_some_and(|row| row.summary.kind.has_fixed_members()) {
+        let why = "nobody can join this chat, so it has no bans; block the account instead";
+        return Ok(Reply::refused(StatementCode::FixedMembers, why, None));
+    }
+    // Nothing would ever drop a row that names a closed account.
+    if CLOSURES.is_closed(cx.kv, &account)? {
+        return Ok(Reply::Done);
+    }
+    let count = table::BAN_COUNT.get(cx.kv, chat)?.unwrap_or(0);
+    if count >= BANS_MAX {
+        return Ok(Reply::invalid(format!("a chat has at most {BANS_MAX} bans; lift one first")));
+    }
+    table::BAN.insert(cx.kv, (chat, account))?;
+    table::BANNED_FROM.insert(cx.kv, (account, chat))?;
+    table::BAN_COUNT.put(cx.kv, chat, &(count + 1))?;
+    Ok(Reply::Done)
+}
+
+fn unban(cx: &mut Context<'_>, chat: ChatId, account: AccountId) -> KvResult<()> {
+    table::BANNED_FROM.delete(cx.kv, (account, chat))?;
+    if !is_banned(cx.kv, &chat, &account)? {
+        return Ok(());
+    }
+    table::BAN.delete(cx.kv, (chat, account))?;
+    match table::BAN_COUNT.get(cx.kv, chat)? {
+        Some(count @ 2..) => table::BAN_COUNT.put(cx.kv, chat, &(count - 1)),
+        _ => table::BAN_COUNT.delete(cx.kv, chat),
+    }
+}
+
+fn take_down(cx: &mut Context<'_>, chat: ChatId, reason: String, by: String) -> KvResult<Reply> {
+    if let Err(why) = check_reason(&reason) {
+        return Ok(Reply::invalid(why.detail));
+    }
+    if by.len() > OPERATOR_NAME_BYTES_MAX {
+        return Ok(Reply::invalid("the operator's name is too long"));
+    }
+    let Some(row) = cx.chat(&chat)? else { return Ok(Reply::NotFound) };
+    let at_ms = match takedown(cx.kv, &chat)? {
+        Some(earlier) => earlier.at_ms,
+        None if row.summary.public_from.is_none() => {
+            return Ok(Reply::invalid("the chat is private; only public chats can be taken down"));
+        }
+        None => {
+            let hour = cx.now - cx.now % COUNTED_MS;
+            let count = table::TAKEDOWN_COUNT.get(cx.kv, hour)?.unwrap_or(0);
+            table::TAKEDOWN_COUNT.put(cx.kv, hour, &(count + 1))?;
+            cx.now
+        }
+    };
+    table::TAKEDOWN.put(cx.kv, chat, &TakedownRow { reason, by, at_ms })?;
+    Ok(Reply::Done)
+}
+
+/// Deletes the other row of a ban or block, after `key` went with its chat or account.
+pub(super) fn drop_counterpart(cx: &mut Context<'_>, key: &[u8]) -> KvResult<()> {
+    if table::BAN.holds(key)
+        && let Ok((chat, account)) = table::BAN.decode_key(key)
+    {
+        unban(cx, chat, account)
+    } else if table::BANNED_FROM.holds(key)
+        && let Ok((account, chat)) = table::BANNED_FROM.decode_key(key)
+    {
+        unban(cx, chat, account)
+    } else if table::BLOCK.holds(key)
+        && let Ok((by, account)) = table::BLOCK.decode_key(key)
+    {
+        unblock(cx, by, account)
+    } else if table::BLOCKED_BY.holds(key)
+        && let Ok((account, by)) = table::BLOCKED_BY.decode_key(key)
+    {
+        unblock(cx, by, account)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the refusal of a valid, new statement that would make the changes `delta`.
+///
+/// No custodian has the statement yet, so the chains stay equal. A statement that can take a right
+/// away is never refused. That includes appointing an admin, without which the last one cannot leave.
+pub(super) fn statement_refusal(
+    cx: &Context<'_>,
+    row: &ChatRow,
+    s: &ChatStatement,
+    delta: &MembershipDelta,
+) -> KvResult<Option<Reply>> {
+    if s.change.restricts() {
+        return Ok(None);
+    }
+    if takedown(cx.kv, &s.chat)?.is_some() {
+        return Ok(Some(Reply::Forbidden(ChatRefusal::TakenDown)));
+    }
+    if let Some(why) = exclusion(cx.kv, row, &s.account)? {
+        return Ok(Some(Reply::Forbidden(why)));
+    }
+    // Only additions name accounts other than the signer's here.
+    for (account, _) in &delta.members {
+        if has_blocked(cx.kv, account, &s.account)? {
+            return Ok(Some(Reply::Forbidden(ChatRefusal::Blocked)));
+        }
+    }
+    Ok(None)
+}
