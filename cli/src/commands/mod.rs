@@ -123,7 +123,7 @@ pub enum ChattingCommand {
     /// On a local deployment (`dev`, `deploy init`) the account is enrolled at once. Elsewhere this writes a request. An
     /// identity authority signs it and sends it to the custodians (`quorate identity enrol`). Finish with `--complete`.
     Login(login::LoginArgs),
-    /// Export, restrict or close your account
+    /// Export, restrict or close your account, and block others
     #[command(subcommand)]
     Account(account::AccountCommand),
     /// Manage your account's devices

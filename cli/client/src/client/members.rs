@@ -51,6 +51,44 @@ impl Races {
     }
 }
 
+/// Divides accounts among `add_many` statements, and finds those that have blocked the signer.
+#[derive(Debug)]
+pub struct MemberBatches<'a> {
+    /// The next batch is last.
+    waiting: Vec<&'a [AccountId]>,
+    /// The accounts that were left out.
+    pub blockers: Vec<AccountId>,
+}
+
+impl<'a> MemberBatches<'a> {
+    /// Starts with batches of the largest size.
+    pub fn new(accounts: &'a [AccountId]) -> Self {
+        Self { waiting: accounts.chunks(ADD_MANY_MAX).rev().collect(), blockers: Vec::new() }
+    }
+
+    /// Returns the accounts for the next statement.
+    pub fn pop(&mut self) -> Option<&'a [AccountId]> {
+        self.waiting.pop()
+    }
+
+    /// Halves a batch that the home refused with `blocked`, or leaves out its only account.
+    pub fn split(&mut self, batch: &'a [AccountId]) {
+        match batch.split_at(batch.len() / 2) {
+            ([], single) => self.blockers.extend(single),
+            (first, second) => self.waiting.extend([second, first]),
+        }
+    }
+}
+
+/// The result of [`Client::add_members`].
+#[derive(Debug)]
+pub struct AddedMembers {
+    /// The last statement, whose answers confirm the earlier ones too. `None` if there was none.
+    pub last: Option<(Tip, StatementAcks)>,
+    /// The accounts that were left out, because they have blocked the signer.
+    pub blockers: Vec<AccountId>,
+}
+
 fn code_of(error: &ClientError) -> Option<&ErrorCode> {
     match error {
         ClientError::Problem(problem) => Some(&problem.code),
@@ -105,20 +143,22 @@ impl Client {
 
     /// Adds any number of distinct accounts as members, who may read from `from_epoch` on.
     ///
-    /// It skips members, so repeat it after a failure. Returns the answers to the last statement,
-    /// which confirm the earlier ones too, or `None` if there are no accounts.
+    /// It skips members, so repeat it after a failure.
     pub async fn add_members(
         &self,
         chat: ChatId,
         accounts: &[AccountId],
         from_epoch: EpochNo,
-    ) -> Result<Option<(Tip, StatementAcks)>, ClientError> {
-        let mut last = None;
-        for accounts in accounts.chunks(ADD_MANY_MAX) {
-            let change = ChatChange::AddMany { accounts: accounts.to_vec(), from_epoch };
-            last = Some(self.change_chat(chat, &change, None).await?);
+    ) -> Result<AddedMembers, ClientError> {
+        let (mut batches, mut last) = (MemberBatches::new(accounts), None);
+        while let Some(batch) = batches.pop() {
+            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch };
+            match self.change_chat(chat, &change, None).await {
+                Err(error) if code_of(&error) == Some(&ErrorCode::Blocked) => batches.split(batch),
+                result => last = Some(result?),
+            }
         }
-        Ok(last)
+        Ok(AddedMembers { last, blockers: batches.blockers })
     }
 
     /// Calls an operation that writes to `chat`. A subscriber of a group joins it for that.

@@ -10,13 +10,14 @@ mod error;
 mod events;
 mod failover;
 mod members;
+mod moderation;
 mod operations;
 pub mod transport;
 
 pub use deletions::Replacement;
 pub use error::ClientError;
 pub use events::EventStream;
-pub use members::Races;
+pub use members::{AddedMembers, MemberBatches, Races};
 pub use operations::NewChat;
 pub use transport::{Identity, SetupError, Transport};
 

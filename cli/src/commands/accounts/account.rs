@@ -1,5 +1,6 @@
 //! `quorate account`: close, export or restrict the account, and choose when it closes by itself.
 
+use super::blocks::{self, BlocksCommand};
 use super::export;
 use super::recover::present_secret;
 use super::session::Session;
@@ -33,6 +34,8 @@ pub enum AccountCommand {
         #[arg(long)]
         lift: bool,
     },
+    #[command(flatten)]
+    Blocks(BlocksCommand),
     /// Write all chats, files and facts about the account; run it again to continue
     Export {
         /// An empty or new directory
@@ -47,6 +50,7 @@ pub enum AccountCommand {
 
 pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
     let (change, secret_fd, text) = match command {
+        AccountCommand::Blocks(command) => return blocks::run(command, context).await,
         AccountCommand::Export { dir } => return export::write(&dir, context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),
         AccountCommand::Restrict { lift } => {

@@ -161,6 +161,7 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     write_custodians(&client, account, &dir, &mut skipped).await?;
     save_json(&dir, "memberships.json", &json!(memberships))?;
     save_json(&dir, "contacts.json", &json!(contacts))?;
+    save_json(&dir, "blocks.json", &json!(client.blocks().await?))?;
     save_json(&dir, "deletions.json", &json!(deletions))?;
     save_json(&dir, "skipped.json", &json!(skipped))?;
 

@@ -1,6 +1,7 @@
 //! Log in, manage devices, and recover, export or close an account.
 
 pub(crate) mod account;
+pub(crate) mod blocks;
 pub(crate) mod device;
 mod export;
 pub(crate) mod forks;

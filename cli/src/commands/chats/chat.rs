@@ -1,5 +1,6 @@
 //! `quorate chat create|list|show|clear|delete`. Members are in [`super::members`].
 
+use super::bans::{self, BansCommand};
 use super::content;
 use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
@@ -67,6 +68,8 @@ pub enum ChatCommand {
     #[command(flatten)]
     Members(MembersCommand),
     #[command(flatten)]
+    Bans(BansCommand),
+    #[command(flatten)]
     Timers(TimersCommand),
 }
 
@@ -119,6 +122,7 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
         ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
         ChatCommand::Members(command) => members::run(command, context).await,
+        ChatCommand::Bans(command) => bans::run(command, context).await,
         ChatCommand::Timers(command) => timers::run(command, context).await,
         ChatCommand::List { limit, after, profile } => list(limit, after, profile, context).await,
         ChatCommand::Show { chat, no_profile } => {

@@ -7,7 +7,7 @@
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg};
-use crate::output::{more, remark, table, time};
+use crate::output::{list, more, remark, table, time};
 use crate::progress::Progress;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
@@ -16,7 +16,7 @@ use quorate_authz::membership::{
 };
 use quorate_authz::standing::Role;
 use quorate_client::accounts::{Acceptance, TrustedCustodians, now_ms};
-use quorate_client::client::{Client, ClientError, Races};
+use quorate_client::client::{Client, ClientError, MemberBatches, Races};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::{self, read_limited};
 use quorate_client::{Deployment, private_file};
@@ -164,7 +164,8 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             let names = context.names().await;
             let rows = all.members.iter().cloned().map(|m| {
                 let name = m.account.parse().ok().and_then(|account| names.contact(&account));
-                [m.account, m.role, m.from_epoch.to_string(), name.unwrap_or_default()]
+                let reads = if m.bot { "none (bot)".into() } else { m.from_epoch.to_string() };
+                [m.account, m.role, reads, name.unwrap_or_default()]
             });
             let header = ["account", "role", "reads from epoch", "contact"];
             return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
@@ -279,6 +280,17 @@ struct MemberEditor<'a> {
     context: &'a Context,
 }
 
+/// Signs the addition of a bot, and prints `text` once custodians have confirmed it.
+pub(super) async fn add_bot(
+    chat: ChatId,
+    account: AccountId,
+    text: &str,
+    context: &Context,
+) -> CommandResult {
+    let session = MemberEditor::new(&context.deployment()?, context)?;
+    session.change(chat, &ChatChange::AddBot { account }, None, text, json!({})).await
+}
+
 /// Signs a chat's timer, and prints `text` once enough custodians enforce it.
 pub(super) async fn set_timer(
     chat: ChatId,
@@ -353,7 +365,7 @@ impl<'a> MemberEditor<'a> {
                 let shown = self.client.chat(&chat.to_string(), false).await;
                 if shown.is_ok_and(|chat| chat.public) {
                     remark(
-                        "The chat is public, so they can join again; see `quorate chat make-private`.",
+                        "The chat is public, so they can join again; see `quorate chat ban` and `quorate chat make-private`.",
                     );
                 }
             }
@@ -444,23 +456,41 @@ impl<'a> MemberEditor<'a> {
         accounts: &[AccountId],
         from_epoch: EpochNo,
     ) -> CommandResult {
-        let change = |part: &[_]| ChatChange::AddMany { accounts: part.to_vec(), from_epoch };
-        let total = accounts.len();
-        let (first, last) = accounts.split_at(total.saturating_sub(ADD_MANY_MAX));
-        let progress = Progress::of("adding", "accounts", total as u64, first.is_empty());
-        for (n, part) in first.chunks(ADD_MANY_MAX).enumerate() {
-            if let Err(mut failure) = self.confirm(chat, &change(part), None).await {
-                let done = n * ADD_MANY_MAX;
-                failure.what += &format!("\n  {done} of {total} accounts were added before that");
-                failure.next += "; repeating the command is safe, because it skips members";
-                return Err(failure);
+        let (total, mut batches) = (accounts.len(), MemberBatches::new(accounts));
+        let progress = Progress::of("adding", "accounts", total as u64, total <= ADD_MANY_MAX);
+        let (mut done, mut last) = (0, None);
+        while let Some(batch) = batches.pop() {
+            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch };
+            match self.confirm(chat, &change, None).await {
+                Ok(confirmed) => {
+                    (done, last) = (done + batch.len(), Some((change, confirmed)));
+                    progress.advance(batch.len() as u64, 0);
+                }
+                Err(failure) if failure.code == ErrorCode::Blocked => batches.split(batch),
+                Err(mut failure) => {
+                    failure.what +=
+                        &format!("\n  {done} of {total} accounts were added before that");
+                    failure.next += "; repeating the command is safe, because it skips members";
+                    return Err(failure);
+                }
             }
-            progress.advance(part.len() as u64, 0);
         }
-        progress.advance(last.len() as u64, 0);
         progress.end();
-        let text = format!("Added the listed accounts to the chat, {total} in all");
-        self.change(chat, &change(last), None, &text, json!({"accounts": total})).await
+        let Some((change, confirmed)) = last else {
+            let what = "all listed accounts have blocked this account";
+            return Err(Failure::new(
+                Exit::Denied,
+                ErrorCode::Blocked,
+                what,
+                "send them an invite",
+            ));
+        };
+        let blockers = batches.blockers;
+        let text = format!("Added the listed accounts to the chat, {done} in all")
+            + &list("Left out, because they have blocked you", blockers.iter());
+        let value = json!({"accounts": done, "blockers": blockers});
+        self.show(chat, &change, confirmed, &text, value).await?;
+        Ok(if blockers.is_empty() { Exit::Ok } else { Exit::Partial })
     }
 
     /// Submits a change. Once it is confirmed, prints `text`, or `value` with the common fields added.
@@ -470,9 +500,20 @@ impl<'a> MemberEditor<'a> {
         change: &ChatChange,
         invite: Option<&SigningKey>,
         text: &str,
+        value: Value,
+    ) -> CommandResult {
+        let confirmed = self.confirm(chat, change, invite).await?;
+        self.show(chat, change, confirmed, text, value).await
+    }
+
+    async fn show(
+        &self,
+        chat: ChatId,
+        change: &ChatChange,
+        (number, acceptance): (u64, Acceptance),
+        text: &str,
         mut value: Value,
     ) -> CommandResult {
-        let (number, acceptance) = self.confirm(chat, change, invite).await?;
         let by = &acceptance.confirmed;
         value["chat"] = json!(chat);
         value["change"] = json!(change.name());

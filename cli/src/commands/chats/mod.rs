@@ -1,5 +1,6 @@
 //! Chats, their members and their messages.
 
+pub(crate) mod bans;
 pub(crate) mod chat;
 pub(crate) mod deletion;
 pub(crate) mod members;

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod disclosures;
 pub(crate) mod objects;
 pub(crate) mod services;
+pub(crate) mod takedowns;
 
 use super::entity::{self, EntityCommand};
 use crate::commands::Context;
@@ -25,6 +26,9 @@ pub enum HomeCommand {
     /// Register disclosures of metadata (who wrote when), for which no key is needed
     #[command(subcommand)]
     Disclosure(DisclosureCommand),
+    /// Take public chats down, with a reason that their members see
+    #[command(subcommand)]
+    Takedown(takedowns::TakedownCommand),
     /// Back up the running home. From then on, deletions wait up to a day for the next backup
     Backup(backup::BackupArgs),
     /// Load a backup into new, empty nodes, take over from the old home, and list the losses by chat
@@ -40,6 +44,7 @@ pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
         HomeCommand::Entity(command) => entity::run(ClusterRole::Home, command, context),
         HomeCommand::Objects(command) => objects::run(command, context).await,
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
+        HomeCommand::Takedown(command) => takedowns::run(command, context).await,
         HomeCommand::Backup(args) => backup::run(args, context).await,
         HomeCommand::Restore(args) => backup::restore::run(args, context).await,
         HomeCommand::NewDrill(args) => backup::drill::create(args, context),

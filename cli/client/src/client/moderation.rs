@@ -1,0 +1,49 @@
+//! Blocks and bans. Only the home enforces them, so no custodian confirms them.
+
+use super::{Client, ClientError};
+use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::MembersQuery;
+use quorate_protocol::api::moderation::{
+    BanAccount, BlockAccount, Blocks, ListBans, ListBlocks, UnbanAccount, UnblockAccount,
+};
+
+impl Client {
+    /// Keeps an account from writing to this one in dialogues, and from adding it to chats.
+    pub async fn block(&self, account: AccountId) -> Result<(), ClientError> {
+        self.call(&BlockAccount { account }).await.map(drop)
+    }
+
+    /// Ends a block, if there is one.
+    pub async fn unblock(&self, account: AccountId) -> Result<(), ClientError> {
+        self.call(&UnblockAccount { account }).await.map(drop)
+    }
+
+    /// Lists the accounts that this one has blocked.
+    pub async fn blocks(&self) -> Result<Blocks, ClientError> {
+        self.call(&ListBlocks {}).await
+    }
+
+    /// Keeps an account from writing in a chat, and from joining it. A member can still read.
+    pub async fn ban(&self, chat: ChatId, account: AccountId) -> Result<(), ClientError> {
+        self.call(&BanAccount { chat, account }).await.map(drop)
+    }
+
+    /// Lifts a ban, if there is one.
+    pub async fn unban(&self, chat: ChatId, account: AccountId) -> Result<(), ClientError> {
+        self.call(&UnbanAccount { chat, account }).await.map(drop)
+    }
+
+    /// Lists all banned accounts of a chat.
+    pub async fn bans(&self, chat: ChatId) -> Result<Vec<AccountId>, ClientError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let query = MembersQuery { after, ..MembersQuery::default() };
+            let page = self.call(&ListBans { chat, query }).await?;
+            all.extend(page.accounts);
+            if page.next <= after {
+                return Ok(all);
+            }
+            after = page.next;
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! `quorate chat ban|unban|bans`.
+
+use super::members::Member;
+use crate::commands::Context;
+use crate::commands::names::ChatArg;
+use crate::output::table;
+use quorate_client::exit::CommandResult;
+use serde_json::json;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum BansCommand {
+    /// Keep an account from writing in a chat and from joining it; needs the creator or an admin
+    Ban(Member),
+    /// Lift a ban
+    Unban(Member),
+    /// List a chat's banned accounts; needs the creator or an admin
+    Bans {
+        /// The chat
+        chat: ChatArg,
+    },
+}
+
+pub async fn run(command: BansCommand, context: &Context) -> CommandResult {
+    let client = context.client()?;
+    match command {
+        BansCommand::Ban(member) => {
+            let (chat, account) = member.find(context).await?;
+            client.ban(chat, account).await?;
+            context.done(&json!({"chat": chat, "account": account, "banned": true}), || {
+                format!("Banned account {account}. A member can read until `quorate chat remove`.")
+            })
+        }
+        BansCommand::Unban(member) => {
+            let (chat, account) = member.find(context).await?;
+            client.unban(chat, account).await?;
+            context.done(&json!({"chat": chat, "account": account, "banned": false}), || {
+                format!("Account {account} is not banned any more.")
+            })
+        }
+        BansCommand::Bans { chat } => {
+            let accounts = client.bans(context.chat(&chat).await?).await?;
+            let names = context.names().await;
+            let rows =
+                accounts.iter().map(|id| [id.to_string(), names.contact(id).unwrap_or_default()]);
+            context.done(&json!({"accounts": accounts}), || table(["account", "contact"], rows))
+        }
+    }
+}
