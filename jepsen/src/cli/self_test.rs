@@ -239,7 +239,9 @@ mod tests {
     fn every_planted_fault_has_a_run_that_finds_it() {
         // The fault `liar` plants the first one, and deployment tests plant the others in one custodian.
         let elsewhere = ["share-altered", "possession-from-notes", "dealer-lies", "receiver-lies"];
-        let named = PLANTED.iter().map(|p| p.name).chain(elsewhere);
+        // The simulation finds these.
+        let elsewhere = [&elsewhere[..], &["subscriber-reads-private"]].concat();
+        let named = PLANTED.iter().map(|p| p.name).chain(elsewhere.iter().copied());
         let named: std::collections::BTreeSet<&str> = named.collect();
         assert_eq!(named, all_names().into_iter().collect());
         assert_eq!(named.len(), PLANTED.len() + elsewhere.len(), "a fault is listed twice");

@@ -116,7 +116,25 @@ impl World {
                 let what = format!("{} of chat {chat} cannot be read: {why}", item.text);
                 of_chat.is_live = false;
                 self.violate(Invariant::Durability, Some(chat), what);
+            } else if reply.is_done {
+                self.check_subscriber_reads(chat);
             }
+        }
+    }
+
+    /// Checks that a user who is no member can read a chat that allows subscribers.
+    fn check_subscriber_reads(&mut self, chat: ChatNo) {
+        let (of_chat, users) = (&self.model.chats[chat], &self.model.users);
+        let is_stranger = |user: &UserNo| !of_chat.possible_members.contains(user);
+        let user = (0..users.len()).filter(is_stranger).find(|user| users[*user].is_active);
+        let is_promised = of_chat.has_subscribers
+            && !of_chat.is_forfeit
+            && of_chat.items.iter().any(|item| item.fate == Fate::Kept);
+        let Some(user) = user.filter(|_| is_promised) else { return };
+        let reply = self.insist(|world| world.read_chat(user, chat));
+        if !reply.is_done {
+            let what = format!("a subscriber cannot read chat {chat}: {}", reply.last_line());
+            self.violate(Invariant::Durability, Some(chat), what);
         }
     }
 

@@ -84,6 +84,11 @@ pub struct Chat {
     /// The users who may be members, with the creator.
     pub possible_members: BTreeSet<UserNo>,
     pub admins: BTreeSet<UserNo>,
+    /// It was created as a public group, and nobody has tried to make it private.
+    pub is_public: bool,
+    /// Whether it certainly allows subscribers.
+    pub has_subscribers: bool,
+    pub may_have_subscribers: bool,
     pub items: Vec<Item>,
     /// The timer that is certainly set.
     pub ttl_ms: Option<u64>,
@@ -109,6 +114,11 @@ pub struct Chat {
 }
 
 impl Chat {
+    /// Whether `user` may have the right to read, as a member or as a subscriber.
+    pub fn may_be_read_by(&self, user: UserNo) -> bool {
+        self.may_have_subscribers || self.possible_members.contains(&user)
+    }
+
     /// Withdraws the promise that the items which match `is_affected` are readable.
     pub fn doubt(&mut self, is_affected: impl Fn(&Item) -> bool) {
         for item in self.all_items().filter(|i| i.fate == Fate::Kept && is_affected(i)) {

@@ -28,6 +28,8 @@ const PERMISSION: Planted = planted(
     "bare-grant-accepted",
     "send 1, pass-hours 1, read 1, custodian-replays-grants 1",
 );
+const SUBSCRIBERS: Planted =
+    planted("permission", "subscriber-reads-private", "add-many 1, subscribe 1, make-private 1");
 const LOGGING: Planted = planted(
     "logging",
     "share-before-entry",
@@ -46,7 +48,7 @@ const VISIBLE_FAILURE: Planted = failpoint(
 );
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 
-const ALL_PLANTED: [Planted; 10] = [
+const ALL_PLANTED: [Planted; 11] = [
     DURABILITY,
     DELETION,
     PERMISSION,
@@ -57,6 +59,7 @@ const ALL_PLANTED: [Planted; 10] = [
     VISIBLE_FAILURE,
     NO_CRASH,
     DELETED_CHAT,
+    SUBSCRIBERS,
 ];
 
 struct Ran {
@@ -148,6 +151,7 @@ finds_planted_fault! {
     a_deletion_that_never_ends_is_found: DELETION,
     a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
     a_replayed_grant_that_works_is_found: PERMISSION,
+    a_subscriber_who_reads_a_private_chat_is_found: SUBSCRIBERS,
     a_release_without_a_log_entry_is_found: LOGGING,
     a_restore_that_never_ends_is_found: PROGRESS,
     an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,

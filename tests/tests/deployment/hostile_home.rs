@@ -12,6 +12,7 @@ mod mandates;
 mod order_accounts;
 mod refusals;
 mod replies;
+mod subscribers;
 mod taken;
 mod timers;
 mod timing;
@@ -108,6 +109,11 @@ fn a_hostile_home_gets_what_a_grant_names_and_nothing_else() {
 #[test]
 fn a_hostile_home_gets_what_a_deletion_names_and_nothing_else() {
     withstands(mandates::attack, 12);
+}
+
+#[test]
+fn a_hostile_home_gets_what_a_subscriber_may_read_and_nothing_else() {
+    withstands(subscribers::attack, 12);
 }
 
 #[test]

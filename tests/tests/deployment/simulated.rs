@@ -94,6 +94,14 @@ pub fn kill(node: &NodeName) {
     with(|d, _| d.crash(host_of(d, node)));
 }
 
+/// Delays each packet to and from a cluster by 75 to 100 % of `one_way`.
+pub fn delay(cluster: &str, one_way: Duration) {
+    with(|d, _| {
+        let site = d.hosts_of(cluster)[0].site;
+        d.machines.delay(site, one_way.as_millis() as u64);
+    });
+}
+
 /// Waits until every running node is ready.
 pub fn wait_ready() {
     let reasons = |d: &Deployment| {

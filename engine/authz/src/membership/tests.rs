@@ -427,6 +427,48 @@ fn a_genesis_is_the_creators_and_of_this_deployment() {
 }
 
 #[test]
+fn add_many_skips_members_and_refuses_bad_lists() {
+    let many = |list: &[u32], from_epoch| ChatChange::AddMany {
+        accounts: list.iter().copied().map(account).collect(),
+        from_epoch,
+    };
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+    let too_long = Vec::from_iter(10..11 + ADD_MANY_MAX as u32);
+    for list in [&[][..], &[3, 4, 3], &too_long] {
+        assert_eq!(w.act(2, many(list, 4)), "malformed");
+    }
+    assert_eq!(w.act(2, many(&[3], 3)), "epoch_not_held");
+    assert_eq!(w.act(2, many(&[1, 2, 3], 5)), "ok");
+    assert_eq!([1, 2, 3].map(|n| w.role(n).unwrap()), [Role::Creator, Role::Admin, Role::Member]);
+    assert_eq!([1, 2, 3].map(|n| w.rows.members[&account(n)].from_epoch), [0, 4, 5]);
+    assert_eq!(w.act(3, many(&[4], 5)), "role");
+    assert_eq!(w.act(2, many(&too_long[1..], 4)), "ok");
+    assert_eq!(w.summary.members as usize, 3 + ADD_MANY_MAX);
+    w.summary.members = MEMBERS_MAX - 1;
+    assert_eq!((w.act(2, many(&[4, 5], 4)), w.role(4)), ("full", None));
+}
+
+#[test]
+fn subscribers_read_only_while_anyone_could_join() {
+    let mut w = ChatWorld::new(false);
+    let set_public = |public| ChatChange::SetPublic { public };
+    assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+    assert_eq!(w.act(1, ChatChange::AllowSubscribers), "not_public");
+    for (who, change, expected) in [
+        (2, set_public(true), None),
+        (1, ChatChange::AllowSubscribers, Some(4)),
+        (2, set_public(false), None),
+        (1, set_public(true), None),
+        (2, ChatChange::AllowSubscribers, Some(0)),
+        (1, ChatChange::Leave, Some(0)),
+        (2, ChatChange::Leave, None),
+    ] {
+        assert_eq!((w.act(who, change), w.summary.subscribers_from), ("ok", expected));
+    }
+}
+
+#[test]
 fn a_join_among_ten_thousand_is_as_small_as_among_two() {
     let mut w = ChatWorld::new(true);
     let size = |w: &ChatWorld, n: u32| {

@@ -8,5 +8,6 @@ mod lifecycle;
 mod moves;
 mod possession;
 mod retention;
+mod subscribers;
 mod verdicts;
 mod world;

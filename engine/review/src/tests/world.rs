@@ -64,7 +64,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) -> usize {
+    pub(super) fn open(&mut self, kind: DisclosedKind, value: [u8; 32]) -> usize {
         let n = u16::try_from(self.disclosed_fields.len()).unwrap();
         let field = self.randomness.disclosed_field(n, kind, value);
         let list = match kind {

@@ -40,7 +40,7 @@ const REVOCATION_MS: u64 = 11 * MINUTE_MS;
 const GRANT_EXPIRED_MS: u64 = 140 * MINUTE_MS;
 
 /// Tries to read a chat, to write to it, and to delete in it, with a keystore that may do neither.
-fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
+pub(super) fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
     let id = w.chat_id(chat);
     let message = pick_item(w, chat, |item| !item.is_file).map_or("1".into(), |(_, id)| id);
     w.tell(format!("{who} tries to read and change chat {chat}"));
@@ -60,7 +60,7 @@ fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
 /// A user who was never a member, has left, or was removed.
 pub fn trespass(w: &mut World) -> Option<()> {
     let chat = pick_honest_chat(w)?;
-    let user = w.pick_user(|model, user| !model.chats[chat].possible_members.contains(&user))?;
+    let user = w.pick_user(|model, user| !model.chats[chat].may_be_read_by(user))?;
     w.turn_hostile("a user")?;
     intrude(w, &w.name(user), &w.model.users[user].keystore.clone(), chat);
     Some(())
@@ -221,8 +221,7 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
     let creator = w.model.chats[chat].creator;
     let (whose, grant, is_valid) = match w.pick(0..5)? {
         0 => {
-            let user =
-                w.pick_user(|model, user| !model.chats[chat].possible_members.contains(&user))?;
+            let user = w.pick_user(|model, user| !model.chats[chat].may_be_read_by(user))?;
             (
                 format!("of {}, who is no member", w.name(user)),
                 grant_of(&w.model.users[user].keystore, id),

@@ -9,11 +9,11 @@ use crate::world::World;
 /// Admins can read a removed text for 48 hours. The rest covers wrong clocks.
 const ADMIN_LIST_MS: u64 = 51 * HOUR_MS;
 
-fn pick_outsider(w: &mut World, chat: ChatNo) -> Option<UserNo> {
+pub(super) fn pick_outsider(w: &mut World, chat: ChatNo) -> Option<UserNo> {
     w.pick_user(|m, user| user != m.chats[chat].creator && !m.chats[chat].members.contains(&user))
 }
 
-fn record_entry(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
+pub(super) fn record_entry(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
     let chat = &mut w.model.chats[chat];
     chat.possible_members.insert(user);
     chat.members.extend(is_done.then_some(user));

@@ -3,6 +3,7 @@
 mod drill;
 mod faults;
 mod hostile;
+mod large_chats;
 mod members;
 mod officers;
 mod operators;
@@ -76,6 +77,14 @@ pub static FEATURES: &[&[Action]] = &[
         action("change-role", 2, members::change_role),
         action("trespass", 5, hostile::trespass),
         action("rejoin-with-altered-link", 12, hostile::rejoin_with_altered_link),
+    ],
+    // Large chats
+    &[
+        action("allow-subscribers", 3, large_chats::allow_subscribers),
+        action("subscribe", 5, large_chats::subscribe),
+        action("subscriber-sends", 2, large_chats::subscriber_sends),
+        action("make-private", 1, large_chats::make_private),
+        action("add-many", 4, large_chats::add_many),
     ],
     // Accounts
     &[

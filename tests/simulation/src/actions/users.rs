@@ -47,7 +47,17 @@ pub fn create_chat(w: &mut World) -> Option<()> {
 
 /// Creates a dialogue with `partner`, or else a group.
 pub fn create_chat_of(w: &mut World, creator: UserNo, partner: Option<UserNo>) -> Option<()> {
+    create_with(w, creator, partner, false)
+}
+
+pub(super) fn create_with(
+    w: &mut World,
+    creator: UserNo,
+    partner: Option<UserNo>,
+    is_public: bool,
+) -> Option<()> {
     let with = partner.map(|user| format!("--with {}", w.model.users[user].account));
+    let with = with.or(is_public.then(|| "--public".into()));
     let reply = w.as_user(creator, format!("chat create title {}", with.unwrap_or_default()));
     let kind = partner.map_or("a group".into(), |user| format!("a dialogue with {}", w.name(user)));
     w.tell_result(
@@ -59,6 +69,7 @@ pub fn create_chat_of(w: &mut World, creator: UserNo, partner: Option<UserNo>) -
         id,
         creator,
         is_group: partner.is_none(),
+        is_public,
         created_ms: now_ms(),
         is_live: true,
         members: partner.into_iter().collect(),
@@ -86,7 +97,12 @@ fn record(w: &mut World, chat: ChatNo, author: UserNo, text: String, id: Option<
 
 pub fn send(w: &mut World) -> Option<()> {
     let chat = w.pick_chat()?;
-    let (user, text) = (w.pick_member_or_creator(chat)?, w.new_name("text"));
+    let user = w.pick_member_or_creator(chat)?;
+    send_as(w, chat, user)
+}
+
+pub(super) fn send_as(w: &mut World, chat: ChatNo, user: UserNo) -> Option<()> {
+    let text = w.new_name("text");
     let reply = w.as_user(user, format!("message send {} {text}", w.chat_id(chat)));
     record(w, chat, user, text.clone(), reply.field("id"));
     w.tell_result(format!("{} sends {text} to chat {chat}", w.name(user)), &reply)
@@ -196,7 +212,7 @@ pub fn export(w: &mut World) -> Option<()> {
     let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
     w.check_deleted_is_hidden("an export", &exported, now_ms());
     for chat in 0..w.model.chats.len() {
-        if !w.model.chats[chat].possible_members.contains(&user) {
+        if !w.model.chats[chat].may_be_read_by(user) {
             w.check_shows_nothing(&format!("the export of {}", w.name(user)), chat, &exported);
         }
     }

@@ -6,6 +6,7 @@ mod closing;
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
+mod large;
 pub(crate) mod objects;
 mod rights;
 pub(crate) mod services;

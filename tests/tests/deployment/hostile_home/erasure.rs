@@ -23,7 +23,7 @@ const OLD: KeyId = KeyId([1; 16]);
 const NEW: KeyId = KeyId([2; 16]);
 
 /// Asks ch to erase a key of epoch 0.
-fn erase(
+pub(super) fn erase(
     h: &Hostile<'_>,
     chat: ChatId,
     cause: &EraseCause,

@@ -4,6 +4,7 @@ use super::guide::Shell;
 use crate::audits::audit::{auditor, value};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology_text};
 use anyhow::{Context, ensure};
+use quorate_authz::membership::ChatChange;
 use quorate_net::failpoints::EXIT_FAILPOINT;
 use quorate_node::embedded::topology::Topology;
 use quorate_protocol::api::drills::{DrilledKey, PostDrill};
@@ -142,6 +143,10 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     );
     start(&mut world, &CUSTODIANS);
     let chats = chats::<3>(&world);
+    for change in [ChatChange::SetPublic { public: true }, ChatChange::AllowSubscribers] {
+        world.wait(world.client().change_chat(chats[2].parse().unwrap(), &change, None)).unwrap();
+    }
+    world.wait(world.d.log_in("subscriber")).unwrap();
     world.d.kill(&node("sg", 1));
     world.d.start_node(&node("nz", 1)).unwrap();
 
@@ -179,6 +184,10 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
 
     world.d.stop(&node("ch", 1)).unwrap();
     let keys = read_all(&world, &chats, &[]);
+    // This needs the new custodian, which has learned who may read from its peers.
+    let history = |chat: &str| world.quorate_as("subscriber", &["message", "history", chat]).out;
+    until(|| history(&chats[2]).contains("stays"));
+    assert!(!history(&chats[1]).contains("stays"));
     let held = generations(&mut world, "ch", &keys[1..]);
     assert!(
         matches!((&held[0][..], &held[1][..]), ([(1..)], [0, (1..)])),
