@@ -11,7 +11,8 @@ use quorate_net::pki::Authority;
 use quorate_net::pki::descriptor::{Body, Descriptor, PublicKey};
 use quorate_net::pki::trust::bundle::{Bundle, Contents, Purpose};
 use quorate_node::embedded::topology::Topology;
-use quorate_protocol::api::{Append, CreateChat, Edit, PostStatement};
+use quorate_protocol::api::{Append, CreateChat, Edit, PostStatement, SearchRequest};
+use quorate_protocol::operation::RequestBody;
 use std::path::Path;
 
 fn target(
@@ -259,5 +260,25 @@ pub(crate) fn client_bodies() -> Target {
             | keeps::<Edit>(bytes)
             | keeps::<quorate_protocol::api::DeletionTarget>(bytes)
             | keeps::<PostStatement>(bytes)
+    })
+}
+
+/// A search that passes its check can be run, and marks its own words on character boundaries.
+pub(crate) fn search_request() -> Target {
+    let corpus = [
+        r#"{"words":"Café ёлка 北京 كِتَاب","limit":100,"after":"3:18446744073709551615"}"#,
+        r#"{"words":"\ufb01 e\u0301 \uac00","sender_name":"Zo\u00eb","since_ms":1,"until_ms":2,"keys_max":0}"#,
+    ];
+    let corpus = corpus.map(|t| t.as_bytes().to_vec()).into();
+    target(Kind::Text, corpus, 20_000, |bytes| {
+        let request = serde_json::from_slice::<SearchRequest>(bytes).ok();
+        let Some(request) = request.filter(|it| it.check(bytes.len()).is_ok()) else {
+            return false;
+        };
+        let ((query, _), text) = (request.queries().expect("it was checked"), &request.words);
+        assert!(query.matches(quorate_core::words::normalize(text)));
+        let marks = query.marks(text);
+        assert!(!marks.is_empty() && marks.into_iter().all(|mark| text.get(mark).is_some()));
+        true
     })
 }

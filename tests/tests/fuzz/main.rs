@@ -62,6 +62,7 @@ targets! {
     backup_manifest: lifecycle::backup_manifest();
     backup_index: lifecycle::backup_index();
     client_bodies: files::client_bodies();
+    search_request: files::search_request();
     grant: grants::grant();
     log_entry: audit::log_entry();
     log_proofs: audit::log_proofs();

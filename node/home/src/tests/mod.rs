@@ -12,6 +12,7 @@ mod grants;
 mod leaders;
 mod limits;
 mod orders;
+mod search;
 mod services;
 pub mod world;
 

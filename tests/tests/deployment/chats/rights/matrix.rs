@@ -18,7 +18,8 @@ use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
-    PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SubmitDeletion,
+    PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SearchMessages,
+    SearchRequest, SubmitDeletion,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -88,6 +89,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         }
         "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
         "ttl" => OK,
+        "search" => OK,
         "removed" => only_if(is_admin, "not_admin"),
         "seen" => "statement_no_timer",
         "edit another's" => "not_author",
@@ -261,6 +263,10 @@ impl Scene {
             }
             "page" => outcome(client.page(id, 1, 9).await),
             "message" => outcome(client.message(id, 1).await),
+            "search" => {
+                let body = SearchRequest { words: "mine".into(), ..SearchRequest::default() };
+                outcome(client.call(&SearchMessages { chat, body }).await)
+            }
             "drill" => outcome(client.drill(id, &Default::default()).await),
             "append" => outcome(client.append(id, vec![message("more")]).await),
             "edit own" => self.edit(actor, actor.message).await,
