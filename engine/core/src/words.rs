@@ -189,7 +189,9 @@ fn fold_common(c: char) -> Option<char> {
     match c {
         '\0'..='\x7f' => Some(c.to_ascii_lowercase()),
         '\u{410}'..='\u{42f}' => char::from_u32(u32::from(c) + 0x20),
-        '\u{430}'..='\u{44f}' | '\u{627}'..='\u{63a}' | '\u{641}'..='\u{64a}' => Some(c),
+        '\u{430}'..='\u{44f}' | '\u{627}'..='\u{63a}' | '\u{641}'..='\u{64a}' => {
+            Some(unify_arabic(c))
+        }
         '\u{4e00}'..='\u{9fff}' => Some(c),
         _ => None,
     }
@@ -210,7 +212,20 @@ fn push_cluster(cluster: &str, out: &mut String) {
     let kept = cluster.nfkd().filter(|c| !is_ignored(*c) || (is_cyrillic && *c == '\u{306}'));
     // Upper case unites the two forms of sigma, and the sharp s with "ss".
     let upper = kept.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
-    out.extend(upper.flat_map(char::to_lowercase).nfc());
+    out.extend(upper.flat_map(char::to_lowercase).map(unify_arabic).nfc());
+}
+
+/// Unites the letters that writers and keyboards exchange.
+fn unify_arabic(c: char) -> char {
+    match c {
+        // Alef wasla, and teh marbuta.
+        '\u{671}' => '\u{627}',
+        '\u{629}' => '\u{647}',
+        // Alef maksura, and the Persian forms of yeh and kaf.
+        '\u{649}' | '\u{6cc}' => '\u{64a}',
+        '\u{6a9}' => '\u{643}',
+        _ => c,
+    }
 }
 
 fn is_ignored(c: char) -> bool {
@@ -249,6 +264,7 @@ mod tests {
             ("мой", "Мои\u{306}", &["Мои\u{306}"]),
             ("كتاب", "الْكِتَابُ", &["كِتَابُ"]),
             ("احمد", "أحمد", &["أحمد"]),
+            ("مدرسه علي", "على مدرسة", &["على", "مدرسة"]),
             ("שלום", "שָׁלוֹם", &["שָׁלוֹם"]),
             ("北京 iphone", "我在北京买iPhone", &["北京", "iPhone"]),
             ("a-a", "ba-a-a", &["a-a"]),
