@@ -44,6 +44,7 @@ pub mod small_file;
 pub use accounts::location::{self, KeystoreChoice};
 pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
+pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
 pub use deployment::Deployment;
 pub use exit::Failure;
 pub use quorate_authz::deletion::DeletionScope;

@@ -5,20 +5,25 @@
 //! [`ClientError::Unknown`] only when it has used up its attempts.
 
 mod budget;
+mod connection;
 mod deletions;
 mod error;
 mod events;
 mod failover;
+mod inbox;
 mod members;
 mod moderation;
 mod operations;
+mod settings;
 pub mod transport;
 
 pub use deletions::Replacement;
 pub use error::ClientError;
 pub use events::EventStream;
+pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
 pub use operations::NewChat;
+pub use settings::{Contact, Draft, Settings};
 pub use transport::{Identity, SetupError, Transport};
 
 use crate::accounts::service::Service;

@@ -129,11 +129,29 @@ impl Client {
 
     /// Lists messages from number `from` on, one page. The page is shorter where it would be too large.
     pub async fn page(&self, chat: &str, from: u64, limit: usize) -> Result<Page, ClientError> {
-        let (chat, mut limit) = (id(chat)?, limit);
+        let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
+        self.fitting_page(ListMessages { chat: id(chat)?, query }).await
+    }
+
+    /// Lists the last messages before number `before`, one page in order of id.
+    ///
+    /// Pass `u64::MAX` for the newest messages, and then the page's `next` for earlier ones.
+    pub async fn page_before(
+        &self,
+        chat: &str,
+        before: u64,
+        limit: usize,
+    ) -> Result<Page, ClientError> {
+        let query = PageQuery { from: None, before: Some(before), limit: PageLimit(limit) };
+        self.fitting_page(ListMessages { chat: id(chat)?, query }).await
+    }
+
+    async fn fitting_page(&self, mut list: ListMessages) -> Result<Page, ClientError> {
         loop {
-            let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
-            match self.call(&ListMessages { chat, query }).await {
-                Err(ClientError::TooLarge { .. }) if limit > 1 => limit /= 2,
+            match self.call(&list).await {
+                Err(ClientError::TooLarge { .. }) if list.query.limit.0 > 1 => {
+                    list.query.limit.0 /= 2
+                }
                 other => return other,
             }
         }
