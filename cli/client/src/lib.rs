@@ -45,6 +45,7 @@ pub use accounts::location::{self, KeystoreChoice};
 pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
 pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
+pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use deployment::Deployment;
 pub use exit::Failure;
 pub use quorate_authz::deletion::DeletionScope;

@@ -14,6 +14,7 @@ mod inbox;
 mod members;
 mod moderation;
 mod operations;
+mod search;
 mod settings;
 pub mod transport;
 
@@ -23,6 +24,7 @@ pub use events::EventStream;
 pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
 pub use operations::NewChat;
+pub use search::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use settings::{Contact, Draft, Settings};
 pub use transport::{Identity, SetupError, Transport};
 

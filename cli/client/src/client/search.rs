@@ -1,0 +1,410 @@
+//! Searches several chats, and merges their hits by time (`docs/search.md`).
+//!
+//! All chats go back in time together, so that recent hits need only recent keys.
+
+use super::{Client, ClientError};
+use crate::accounts::now_ms;
+use futures::future::join_all;
+use quorate_authz::grant::GRANT_CHATS_MAX;
+use quorate_core::types::ChatId;
+use quorate_protocol::api::{
+    SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchHit, SearchMessages,
+    SearchPage, SearchRequest, SearchStop, SkippedEpoch,
+};
+use quorate_protocol::code::ErrorCode;
+use quorate_protocol::operation::Access;
+use std::cmp::Reverse;
+
+/// How far one step goes back in several chats.
+const WINDOW_MS: u64 = 90 * 24 * 60 * 60 * 1000;
+/// A search that is not exhaustive ends after the step that passes so many keys.
+const KEYS_MAX: usize = 1_024;
+/// Replies in a row that bring a chat no further. Then the home is taken to be faulty.
+const STALLS_MAX: u32 = 8;
+
+/// What to search for. The words and filters are those of [`SearchRequest`].
+#[derive(Clone, Debug)]
+pub struct SearchOptions {
+    /// Its `limit`, `horizon_ms`, `keys_max` and `after` are ignored.
+    pub filter: SearchRequest,
+    /// Most hits, in all chats together.
+    pub limit: usize,
+    /// Go on after 1,024 keys, and in chats that need more than 256 for 90 days.
+    pub exhaustive: bool,
+}
+
+impl SearchOptions {
+    /// Looks for the newest 20 messages with these words, of any sender and date.
+    pub fn new(words: &str) -> Self {
+        let filter = SearchRequest { words: words.to_owned(), ..SearchRequest::default() };
+        Self { filter, limit: SEARCH_HITS_DEFAULT, exhaustive: false }
+    }
+}
+
+/// Why a search ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SearchEnd {
+    /// Nothing is left, except the [gaps](Search::gaps).
+    Finished,
+    /// It has returned `limit` hits, and there may be more.
+    Limit,
+    /// It has fetched as many keys as a search may that is not exhaustive.
+    Keys,
+    /// Custodians release no more keys now. A later step continues the search.
+    Refused(SearchStop),
+}
+
+/// A part of a chat that a search left out.
+#[derive(Clone, Debug)]
+pub enum SearchGap {
+    /// The home could not search this epoch.
+    Epoch(SkippedEpoch),
+    /// The chat has too many keys for its time.
+    TooManyKeys {
+        /// Messages that were stored before this time were not searched.
+        before_ms: u64,
+    },
+    /// The home refused to search the chat, or the rest of it.
+    Failed(ClientError),
+}
+
+/// A search in progress. Call [`Search::step`] until [`Search::end`] returns a reason.
+pub struct Search {
+    client: Client,
+    filter: SearchRequest,
+    state: SearchState,
+}
+
+impl Client {
+    /// Prepares a search of these chats. The home gets a grant for each of them.
+    pub fn search(&self, chats: &[ChatId], options: SearchOptions) -> Search {
+        let state = SearchState::new(chats, options.limit, options.exhaustive, now_ms());
+        Search { client: self.clone(), filter: options.filter, state }
+    }
+}
+
+impl Search {
+    /// Goes further back, and returns the next hits, newest first. There may be none.
+    ///
+    /// A hit has no text: read it with [`Client::message`]. It may have changed meanwhile.
+    /// A chat that the home refuses becomes a gap, unless it refuses all. After an error, the
+    /// step can be repeated.
+    pub async fn step(&mut self) -> Result<Vec<(ChatId, SearchHit)>, ClientError> {
+        self.state.refused = None;
+        let horizon_ms = self.state.horizon_ms();
+        for group in self.state.due(horizon_ms).chunks(GRANT_CHATS_MAX) {
+            // Under one grant, the home fetches the keys of all these chats together.
+            let access = Access::search(group.iter().map(|n| self.state.chats[*n].id).collect());
+            let signer = self.client.signer();
+            let token = signer.and_then(|signer| signer.token(&access).ok());
+            let mut calls = Vec::new();
+            for &n in group {
+                let operation = self.state.request(n, horizon_ms, &self.filter);
+                let (client, access) = (&self.client, Some(access.clone()));
+                calls.push(async move { client.call_under(&operation, access).await });
+            }
+            for (&n, reply) in group.iter().zip(join_all(calls).await) {
+                let mut page = match reply {
+                    Ok(page) => page,
+                    Err(e @ ClientError::Problem(_)) => {
+                        self.state.chats[n].failure = Some(e);
+                        continue;
+                    }
+                    Err(e) => return Err(e),
+                };
+                if let (Some(signer), Some(token)) = (signer, &token)
+                    && page.stopped.take_if(|s| s.code == ErrorCode::GrantCeilingSpent).is_some()
+                {
+                    signer.forget(token.expose());
+                }
+                self.state.record(n, horizon_ms, page);
+            }
+            if self.state.refused.is_some() {
+                break;
+            }
+        }
+        match self.state.total_failure() {
+            Some(e) => Err(e),
+            None => Ok(self.state.take_hits()),
+        }
+    }
+
+    /// Steps until the search ends, and returns all further hits.
+    pub async fn finish(&mut self) -> Result<Vec<(ChatId, SearchHit)>, ClientError> {
+        let mut hits = self.step().await?;
+        while self.end().is_none() {
+            hits.extend(self.step().await?);
+        }
+        Ok(hits)
+    }
+
+    /// Returns why the search has ended, if it has.
+    pub fn end(&self) -> Option<SearchEnd> {
+        self.state.end()
+    }
+
+    /// Everything that was stored after this time has been searched, except the gaps.
+    ///
+    /// `None` means all history. An imported message counts as stored at its import.
+    pub fn reached_ms(&self) -> Option<u64> {
+        self.state.chats.iter().filter(|chat| chat.is_open()).map(|chat| chat.reached_ms).max()
+    }
+
+    /// Counts the keys that the home has fetched for this search.
+    pub fn keys_fetched(&self) -> usize {
+        self.state.keys
+    }
+
+    /// Lists what the search has left out so far.
+    pub fn gaps(&self) -> Vec<(ChatId, SearchGap)> {
+        let mut gaps = Vec::new();
+        for chat in &self.state.chats {
+            let epochs = chat.skipped.iter().cloned().map(SearchGap::Epoch);
+            let before_ms = chat.reached_ms;
+            let rest = chat.is_postponed.then_some(SearchGap::TooManyKeys { before_ms });
+            let failure = chat.failure.clone().map(SearchGap::Failed);
+            gaps.extend(epochs.chain(rest).chain(failure).map(|gap| (chat.id, gap)));
+        }
+        gaps
+    }
+}
+
+/// The decisions of a search, without I/O.
+struct SearchState {
+    chats: Vec<ChatProgress>,
+    /// Hits that may still be returned.
+    wanted: usize,
+    exhaustive: bool,
+    keys: usize,
+    refused: Option<SearchStop>,
+}
+
+#[derive(Default)]
+struct ChatProgress {
+    id: ChatId,
+    after: Option<SearchCursor>,
+    reached_ms: u64,
+    /// Hits that were not returned yet, because another chat may have newer ones.
+    hits: Vec<SearchHit>,
+    skipped: Vec<SkippedEpoch>,
+    /// Keys that were fetched since the chat last arrived at a horizon.
+    window_keys: usize,
+    stalls: u32,
+    is_finished: bool,
+    /// Anybody can give a chat many epochs, and that must not keep the others from their turn.
+    is_postponed: bool,
+    failure: Option<ClientError>,
+}
+
+impl ChatProgress {
+    fn is_open(&self) -> bool {
+        !self.is_finished && !self.is_postponed && self.failure.is_none()
+    }
+
+    /// Whether its further hits could be among the next `wanted`.
+    fn is_pending(&self, wanted: usize) -> bool {
+        self.is_open() && self.hits.len() < wanted
+    }
+}
+
+impl SearchState {
+    fn new(chats: &[ChatId], wanted: usize, exhaustive: bool, now_ms: u64) -> Self {
+        let distinct = std::collections::BTreeSet::from_iter(chats.iter().copied());
+        let start = |id| ChatProgress { id, reached_ms: now_ms, ..ChatProgress::default() };
+        let chats = distinct.into_iter().map(start).collect();
+        Self { chats, wanted, exhaustive, keys: 0, refused: None }
+    }
+
+    /// No hit that is still to be found is newer than this.
+    fn frontier_ms(&self) -> Option<u64> {
+        self.chats.iter().filter(|c| c.is_pending(self.wanted)).map(|c| c.reached_ms).max()
+    }
+
+    /// A single chat has no other to keep pace with, so it saves the round trips.
+    fn horizon_ms(&self) -> Option<u64> {
+        let frontier_ms = self.frontier_ms().filter(|_| self.chats.len() > 1)?;
+        Some(frontier_ms.saturating_sub(WINDOW_MS))
+    }
+
+    fn due(&self, horizon_ms: Option<u64>) -> Vec<usize> {
+        let is_due = |chat: &ChatProgress| {
+            chat.is_pending(self.wanted) && chat.reached_ms >= horizon_ms.unwrap_or(0)
+        };
+        (0..self.chats.len()).filter(|n| is_due(&self.chats[*n])).collect()
+    }
+
+    fn request(&self, n: usize, horizon_ms: Option<u64>, filter: &SearchRequest) -> SearchMessages {
+        let chat = &self.chats[n];
+        let body = SearchRequest {
+            horizon_ms,
+            limit: Some((self.wanted - chat.hits.len()).min(SEARCH_HITS_MAX)),
+            keys_max: Some(SEARCH_KEYS_MAX - chat.window_keys),
+            after: chat.after,
+            ..filter.clone()
+        };
+        SearchMessages { chat: chat.id, body }
+    }
+
+    fn record(&mut self, n: usize, horizon_ms: Option<u64>, page: SearchPage) {
+        let chat = &mut self.chats[n];
+        let reached_ms = page.reached_ms.map_or(chat.reached_ms, |ms| ms.min(chat.reached_ms));
+        let is_further =
+            reached_ms < chat.reached_ms || chat.after.is_none_or(|after| page.next < Some(after));
+        chat.stalls = if is_further || page.stopped.is_some() { 0 } else { chat.stalls + 1 };
+        if chat.stalls >= STALLS_MAX {
+            chat.failure = Some(ClientError::malformed("a search", "it does not advance"));
+        }
+        (chat.after, chat.reached_ms) = (page.next, reached_ms);
+        chat.is_finished = page.next.is_none();
+        chat.hits.extend(page.hits);
+        chat.skipped.extend(page.skipped);
+        let is_behind = !chat.is_finished && horizon_ms.is_some_and(|ms| reached_ms >= ms);
+        let keys = page.keys_fetched.min(SEARCH_KEYS_MAX);
+        chat.window_keys = if is_behind { chat.window_keys + keys } else { 0 };
+        if chat.window_keys >= SEARCH_KEYS_MAX {
+            (chat.is_postponed, chat.window_keys) = (page.stopped.is_none(), 0);
+        }
+        self.keys += keys;
+        self.refused = self.refused.take().or(page.stopped);
+    }
+
+    /// Returns an error if no chat could be searched at all, and lets all be asked again.
+    fn total_failure(&mut self) -> Option<ClientError> {
+        if !self.chats.iter().all(|chat| chat.failure.is_some() && chat.after.is_none()) {
+            return None;
+        }
+        self.chats.iter_mut().fold(None, |first, chat| first.or(chat.failure.take()))
+    }
+
+    fn take_hits(&mut self) -> Vec<(ChatId, SearchHit)> {
+        if self.exhaustive && self.frontier_ms().is_none() {
+            self.chats.iter_mut().for_each(|chat| chat.is_postponed = false);
+        }
+        // An interrupted search returns what it has, although newer hits may be missing.
+        let is_interrupted = self.refused.is_some() || self.is_out_of_keys();
+        let from_ms = self.frontier_ms().filter(|_| !is_interrupted).unwrap_or(0);
+        let mut ready = Vec::new();
+        for (n, chat) in self.chats.iter_mut().enumerate() {
+            ready.extend(chat.hits.extract_if(.., |hit| hit.at_ms >= from_ms).map(|hit| (n, hit)));
+        }
+        ready.sort_by_key(|(_, hit)| Reverse((hit.at_ms, hit.id)));
+        for (n, hit) in ready.split_off(self.wanted.min(ready.len())) {
+            self.chats[n].hits.push(hit);
+        }
+        self.wanted -= ready.len();
+        ready.into_iter().map(|(n, hit)| (self.chats[n].id, hit)).collect()
+    }
+
+    fn is_out_of_keys(&self) -> bool {
+        !self.exhaustive && self.keys >= KEYS_MAX
+    }
+
+    fn end(&self) -> Option<SearchEnd> {
+        if self.chats.iter().all(|chat| !chat.is_open() && chat.hits.is_empty()) {
+            Some(SearchEnd::Finished)
+        } else if self.wanted == 0 {
+            Some(SearchEnd::Limit)
+        } else if let Some(stop) = &self.refused {
+            Some(SearchEnd::Refused(stop.clone()))
+        } else {
+            self.is_out_of_keys().then_some(SearchEnd::Keys)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::AccountId;
+
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    const NOW_MS: u64 = 10_000 * DAY_MS;
+
+    /// A chat's epochs, oldest first: when each closed, and the date of its hit.
+    type Epochs = Vec<(u64, Option<u64>)>;
+
+    /// Makes `count` epochs up to now. Each `hit_every`-th has a hit.
+    fn epochs(count: u64, apart_ms: u64, hit_every: u64) -> Epochs {
+        let epoch = |age| (NOW_MS - age * apart_ms, age % hit_every == 0);
+        (1..=count).rev().map(epoch).map(|(at, has_hit)| (at, has_hit.then_some(at))).collect()
+    }
+
+    /// Answers as a home without leases does.
+    fn answer(epochs: &Epochs, request: &SearchRequest) -> SearchPage {
+        let mut page = SearchPage::default();
+        let end = request.after.map_or(epochs.len(), |after| after.epoch as usize + 1);
+        for (n, &(stored_ms, hit)) in epochs[..end].iter().enumerate().rev() {
+            let (epoch, id, account) = (n as u32, n as u64, AccountId([0; 32]));
+            if Some(stored_ms) < request.horizon_ms
+                || Some(page.keys_fetched) == request.keys_max
+                || Some(page.hits.len()) == request.limit
+            {
+                page.next = Some(SearchCursor { epoch, before: u64::MAX });
+                page.reached_ms = Some(stored_ms);
+                break;
+            }
+            page.keys_fetched += 1;
+            let found = |at_ms| SearchHit { id, revision: 0, account, epoch, stored_ms, at_ms };
+            page.hits.extend(hit.map(found));
+        }
+        page
+    }
+
+    /// Returns the dates of the hits, and the final state.
+    fn run(chats: &[Epochs], limit: usize, exhaustive: bool) -> (Vec<u64>, SearchState) {
+        let ids = Vec::from_iter((0..chats.len()).map(|n| ChatId([n as u8; 32])));
+        let (mut state, mut dates) = (SearchState::new(&ids, limit, exhaustive, NOW_MS), vec![]);
+        while state.end().is_none() {
+            let horizon_ms = state.horizon_ms();
+            for n in state.due(horizon_ms) {
+                let request = state.request(n, horizon_ms, &SearchRequest::default());
+                state.record(n, horizon_ms, answer(&chats[n], &request.body));
+            }
+            dates.extend(state.take_hits().iter().map(|(_, hit)| hit.at_ms));
+        }
+        (dates, state)
+    }
+
+    #[test]
+    fn hits_of_all_chats_come_newest_first_and_need_only_their_keys() {
+        let imported = vec![(NOW_MS - 2, Some(DAY_MS)), (NOW_MS - 1, Some(2 * DAY_MS))];
+        let chats = [epochs(300, 7 * DAY_MS, 9), epochs(40, 50 * DAY_MS, 2), imported, vec![]];
+        let mut all = Vec::from_iter(chats.iter().flatten().filter_map(|(_, hit)| *hit));
+        all.sort_by_key(|at| Reverse(*at));
+        let (dates, state) = run(&chats, 500, false);
+        assert_eq!((&dates, state.end(), state.keys), (&all, Some(SearchEnd::Finished), 342));
+        let (dates, state) = run(&chats, 3, false);
+        assert_eq!((&dates[..], state.end()), (&all[..3], Some(SearchEnd::Limit)));
+        assert!(state.keys < 40, "{}", state.keys);
+    }
+
+    #[test]
+    fn only_an_exhaustive_search_goes_on_after_its_keys() {
+        let chats = vec![epochs(200, 7 * DAY_MS, 200); 10];
+        let (dates, state) = run(&chats, 20, false);
+        assert_eq!((dates.len(), state.end()), (0, Some(SearchEnd::Keys)));
+        assert!((KEYS_MAX..KEYS_MAX + 140).contains(&state.keys), "{}", state.keys);
+        let (dates, state) = run(&chats, 20, true);
+        assert_eq!((dates.len(), state.end()), (10, Some(SearchEnd::Finished)));
+    }
+
+    #[test]
+    fn a_chat_with_an_epoch_for_each_message_does_not_use_up_the_keys() {
+        let chats = [epochs(2_000, 1, 2_000), epochs(100, 7 * DAY_MS, 100)];
+        let (dates, state) = run(&chats, 20, false);
+        assert_eq!((dates.len(), state.keys, state.chats[0].is_postponed), (1, 356, true));
+        let (dates, state) = run(&chats, 20, true);
+        assert_eq!((dates.len(), state.keys, state.chats[0].is_postponed), (2, 2_100, false));
+    }
+
+    #[test]
+    fn a_home_that_never_advances_ends_the_search() {
+        let mut state = SearchState::new(&[ChatId([1; 32])], 20, true, NOW_MS);
+        let next = Some(SearchCursor { epoch: 5, before: 9 });
+        for _ in 0..=STALLS_MAX {
+            assert_eq!(state.end(), None);
+            state.record(0, None, SearchPage { next, ..SearchPage::default() });
+        }
+        assert!(state.end().is_some() && state.chats[0].failure.is_some());
+    }
+}
