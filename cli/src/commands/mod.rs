@@ -141,6 +141,11 @@ pub enum ChattingCommand {
     /// Send, read, edit and delete messages
     #[command(subcommand)]
     Message(message::MessageCommand),
+    /// Search your chats for messages with these words
+    ///
+    /// Case, accents and vowel marks do not matter. The newest hits come first, and the last line says how far back the
+    /// search looked. The home sees the words.
+    Search(chats::search::SearchArgs),
     /// Upload, download and delete photos, videos and documents
     #[command(subcommand)]
     Object(object::ObjectCommand),
@@ -164,6 +169,7 @@ impl ChattingCommand {
             Self::Recover(command) => recover::run(command, context).await,
             Self::Chat(command) => chat::run(command, context).await,
             Self::Message(command) => message::run(command, context).await,
+            Self::Search(args) => chats::search::run(args, context).await,
             Self::Object(command) => object::run(command, context).await,
             Self::Deletion(command) => deletion::run(command, context).await,
             Self::Import(command) => import::run(command, context).await,

@@ -1,4 +1,4 @@
-//! `quorate demo`: stores chats, attacks them, deletes a message, and loses custodians.
+//! `quorate demo`: stores chats, attacks and searches them, deletes messages, and loses custodians.
 //!
 //! Every claim is checked against the running deployment. The home restarts before a step reads, which
 //! wipes its leases, so each read needs a quorum of custodians.
@@ -12,8 +12,11 @@ use crate::telegram::export::export;
 use crate::telegram::import::{ImportPlan, Phase, import};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::{
-    Client, ClientError, ClientOptions, DeletionScope, Deployment, Failure, Signer, idempotency_key,
+    Client, ClientError, ClientOptions, DeletionScope, Deployment, Failure, SearchOptions, Signer,
+    idempotency_key,
 };
+use quorate_core::types::ChatId;
+use quorate_core::types::content::ContentView;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::{
     Content, DeletionLevel, DeletionTarget, GetDeletionProof, NewMessage, Status,
@@ -29,6 +32,8 @@ const STATUS_WAIT: Duration = Duration::from_secs(30);
 const DELETION_WAIT: Duration = Duration::from_secs(60);
 /// The home asks only some custodians, so it may take several rounds until it asks the lying one.
 const LIAR_TRIES_MAX: usize = 12;
+/// Longest word that the demo searches for.
+const WORD_BYTES_MAX: usize = 64;
 /// Attempts for each request: enough to wait for elections.
 const ATTEMPTS_MAX: u32 = 24;
 
@@ -73,6 +78,7 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
         demo.read_back(&original, &archive).await?;
         demo.attack(&original, &user).await?;
         demo.delete().await?;
+        demo.search_and_delete().await?;
         demo.lose_custodians().await?;
         demo.send_false_shares().await
     };
@@ -218,28 +224,71 @@ impl Demo {
         let mut others = newest().await?.messages;
         others.retain(|message| message.id != sent);
 
-        let target = DeletionTarget::new(DeletionScope::Anyone, &[sent]);
-        let deletion = self.client.delete(chat, &target, true).await?.id;
-        let trusted = TrustedCustodians::of_layout(&self.embedded.layout)?;
-        let signatures = loop {
-            let proof = self.client.call(&GetDeletionProof { chat, deletion }).await?;
-            let status = trusted.verify_deletion(&proof)?;
-            if status.level >= DeletionLevel::Unreadable {
-                break proof.attestations.len();
-            }
-            if self.step.2.elapsed() > DELETION_WAIT {
-                return self.end(false, &format!("it waits for {}", status.waits_for.join("; ")));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        };
+        let signatures = self.delete_for_good(chat, sent).await?;
         let same = json!(newest().await?.messages) == json!(others);
         let state = if same { "are unchanged" } else { "CHANGED" };
         self.end(
             same,
             &format!("{signatures} signatures prove that it is unreadable; other messages {state}"),
-        )?;
-        // The next step stops custodians, so all of them need their share of the new key.
-        self.until(|s| s.outbox == 0).await.map(drop)
+        )
+    }
+
+    /// Deletes a message, and returns how many signatures prove that it is unreadable.
+    async fn delete_for_good(&self, chat: ChatId, id: u64) -> Result<usize, Failure> {
+        let target = DeletionTarget::new(DeletionScope::Anyone, &[id]);
+        let deletion = self.client.delete(chat, &target, true).await?.id;
+        let trusted = TrustedCustodians::of_layout(&self.embedded.layout)?;
+        loop {
+            let proof = self.client.call(&GetDeletionProof { chat, deletion }).await?;
+            let status = trusted.verify_deletion(&proof)?;
+            if status.level >= DeletionLevel::Unreadable {
+                // A later step stops custodians, so all of them need their share of the new key.
+                self.until(|s| s.outbox == 0).await?;
+                return Ok(proof.attestations.len());
+            }
+            if self.step.2.elapsed() > DELETION_WAIT {
+                self.end(false, &format!("it waits for {}", status.waits_for.join("; ")))?;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    async fn search_and_delete(&mut self) -> Result<(), Failure> {
+        let why = "The home stores no index that could keep deleted words. It decrypts the chats under the\n\
+                   user's grant and scans them, so a deleted message cannot be found.";
+        self.begin("Search the chats, delete the hit, search again", why)?;
+        let word = self.choose_word().await?;
+        let chats = self.chats.iter().map(|id| id.parse()).collect::<Result<Vec<ChatId>, _>>();
+        let chats = chats.map_err(failed)?;
+        let find = async || {
+            let options =
+                SearchOptions { limit: usize::MAX, exhaustive: true, ..SearchOptions::new(&word) };
+            let hits = self.client.search(&chats, options).finish().await?;
+            Ok::<_, Failure>(Vec::from_iter(hits.into_iter().map(|(chat, hit)| (chat, hit.id))))
+        };
+        let before = find().await?;
+        let Some(&(chat, id)) = before.first() else {
+            return self.end(false, &format!("found no message with {word:?}"));
+        };
+        self.delete_for_good(chat, id).await?;
+        let after = find().await?;
+        let (found, left) = (before.len(), after.len());
+        let seen = format!("messages with {word:?}: {found} before the deletion, {left} after it");
+        self.end(left + 1 == found && !after.contains(&(chat, id)), &seen)
+    }
+
+    /// Returns a long word of a stored message, because that is probably rare.
+    async fn choose_word(&self) -> Result<String, Failure> {
+        for chat in &self.chats {
+            let page = self.client.page(chat, 1, 50).await?.messages;
+            let texts = Vec::from_iter(page.iter().map(|m| ContentView::new(&m.content).text()));
+            let words = texts.iter().flat_map(|text| text.split(|c: char| !c.is_alphanumeric()));
+            let usable = words.filter(|word| (1..=WORD_BYTES_MAX).contains(&word.len()));
+            if let Some(word) = usable.max_by_key(|word| word.chars().count()) {
+                return Ok(word.to_owned());
+            }
+        }
+        Err(failed("no chat begins with a text to search for"))
     }
 
     async fn lose_custodians(&mut self) -> Result<(), Failure> {

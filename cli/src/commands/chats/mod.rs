@@ -5,6 +5,7 @@ pub(crate) mod chat;
 pub(crate) mod deletion;
 pub(crate) mod members;
 pub(crate) mod message;
+pub(crate) mod search;
 pub(crate) mod timers;
 pub(crate) mod watch;
 use quorate_client::exit::Failure;

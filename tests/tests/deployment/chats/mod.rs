@@ -9,5 +9,6 @@ pub(crate) mod files;
 mod large;
 pub(crate) mod objects;
 mod rights;
+mod search_command;
 pub(crate) mod services;
 mod single_shard;

@@ -1,0 +1,381 @@
+//! `quorate search`: find messages by their words.
+
+use crate::commands::Context;
+use crate::commands::names::{AccountArg, ChatArg, Names};
+use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
+use futures::StreamExt;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::{Client, ClientError, Inbox, Search, SearchEnd, SearchGap, SearchOptions};
+use quorate_core::types::content::ContentView;
+use quorate_core::types::{AccountId, ChatId};
+use quorate_core::words::{Query, normalize};
+use quorate_protocol::api::{Content, SEARCH_HITS_DEFAULT, SearchHit, SearchRequest};
+use quorate_protocol::code::ErrorCode;
+use serde::Serialize;
+use serde_json::json;
+use std::io::IsTerminal;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const LIMIT_MAX: u64 = 100_000;
+const EXCERPT_CHARS_MAX: usize = 120;
+/// Characters of an excerpt before its first marked word.
+const LEAD_CHARS_MAX: usize = 40;
+/// Hits that are read at once.
+const READS_MAX: usize = 20;
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// The home's `retry_ms` suffices for one key. This wait refills 85.
+const BUDGET_WAIT_MS_MIN: u64 = 5 * 60 * 1000;
+
+#[derive(Debug, clap::Args)]
+pub struct SearchArgs {
+    /// Words that must all occur; each may be the beginning of a longer word
+    #[arg(required = true)]
+    words: Vec<String>,
+    /// Search only this chat [default: all chats that you have opened]
+    #[arg(long)]
+    chat: Option<ChatArg>,
+    /// Find only messages of this account or contact, or of an imported sender with this name
+    #[arg(long, value_name = "SENDER")]
+    from: Option<AccountArg>,
+    /// Find only messages of this date or later, such as 2026-11-21 (UTC)
+    #[arg(long, value_name = "DATE", value_parser = moment)]
+    since: Option<u64>,
+    /// Find only messages from before this date
+    #[arg(long, value_name = "DATE", value_parser = moment)]
+    until: Option<u64>,
+    /// Maximum number of hits
+    #[arg(long, default_value_t = SEARCH_HITS_DEFAULT as u64,
+        value_parser = clap::value_parser!(u64).range(1..=LIMIT_MAX))]
+    limit: u64,
+    /// Go back to the beginning, however many keys it takes; wait if the search budget runs out
+    #[arg(long)]
+    all: bool,
+}
+
+pub async fn run(args: SearchArgs, context: &Context) -> CommandResult {
+    until_reader_leaves(find(args, context)).await
+}
+
+async fn find(args: SearchArgs, context: &Context) -> CommandResult {
+    let words = args.words.join(" ");
+    let query = Query::parse(&words).map_err(|e| Failure::usage(e, "give 1 to 8 words"))?;
+    if args.since.zip(args.until).is_some_and(|(since, until)| since >= until) {
+        let next = "give an --until after --since; a date means the start of that day";
+        return Err(Failure::usage("no message can be between --since and --until", next));
+    }
+    let client = context.client()?;
+    let (chats, inbox) = match &args.chat {
+        Some(chat) => (vec![context.chat(chat).await?], Inbox::default()),
+        None => {
+            let inbox = client.inbox().await?;
+            (inbox.accepted().filter(|row| row.last > 0).map(|row| row.chat).collect(), inbox)
+        }
+    };
+    let (sender, sender_name) = match &args.from {
+        Some(given) => find_sender(given, args.chat.as_ref().map(|_| chats[0]), context).await?,
+        None => (None, None),
+    };
+    let (since_ms, until_ms) = (args.since, args.until);
+    let filter =
+        SearchRequest { words, sender, sender_name, since_ms, until_ms, ..Default::default() };
+    let options = SearchOptions { filter, limit: args.limit as usize, exhaustive: args.all };
+    let mut search = client.search(&chats, options);
+    let (names, with_chat) = (None, args.chat.is_none());
+    let mut printer = HitPrinter { context, client, query, names, with_chat, shown: 0, unread: 0 };
+    let mut reported = Instant::now();
+    let end = loop {
+        printer.print(search.step().await?).await?;
+        match search.end() {
+            Some(SearchEnd::Refused(stop)) if args.all => {
+                let wait_ms = stop.retry_ms.unwrap_or(0).max(BUDGET_WAIT_MS_MIN);
+                let (reach, seconds) = (reach(&search), wait_ms.div_ceil(1000));
+                remark(format!("Searched {reach}. Waiting {seconds} s, because {}", stop.detail));
+                tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+            }
+            Some(end) => break end,
+            None if reported.elapsed() >= PROGRESS_EVERY => {
+                reported = Instant::now();
+                show_progress(&search, context)?;
+            }
+            None => {}
+        }
+    };
+    let names = printer.names.unwrap_or_default();
+    let describe = |(chat, gap): (ChatId, SearchGap)| Gap::new(chat, gap);
+    let summary = Summary {
+        event: "summary",
+        hits: printer.shown,
+        unreadable_hits: printer.unread,
+        chats: chats.len(),
+        unopened_chats: inbox.rows().filter(|row| row.mark.is_none() && row.last > 0).count(),
+        more_chats: inbox.has_more(),
+        keys_fetched: search.keys_fetched(),
+        reached_ms: search.reached_ms(),
+        complete: end == SearchEnd::Finished && search.gaps().is_empty(),
+        end: match &end {
+            SearchEnd::Finished => "finished".into(),
+            SearchEnd::Limit => "limit".into(),
+            SearchEnd::Keys => "keys".into(),
+            SearchEnd::Refused(stop) => stop.code.to_string(),
+        },
+        skipped: search.gaps().into_iter().map(describe).collect(),
+    };
+    context.show(&summary, || summary.text(&reach(&search), &end, &names))?;
+    let is_refused = matches!(end, SearchEnd::Refused(_));
+    let is_partial = is_refused || printer.unread > 0 || !summary.skipped.is_empty();
+    Ok(if is_partial { Exit::Partial } else { Exit::Ok })
+}
+
+/// Returns the account that `given` names, and the name to look for in imported messages.
+async fn find_sender(
+    given: &AccountArg,
+    chat: Option<ChatId>,
+    context: &Context,
+) -> Result<(Option<AccountId>, Option<String>), Failure> {
+    let name = given.to_string();
+    if let Ok(account) = name.parse() {
+        return Ok((Some(account), None));
+    }
+    Query::parse(&name).map_err(|e| Failure::usage(format!("--from: {e}"), "give a name"))?;
+    let found = match chat {
+        Some(chat) => context.account_in(chat, given).await,
+        None => context.account(given).await,
+    };
+    match found {
+        Ok(account) => Ok((Some(account), Some(name))),
+        Err(e) if e.code == ErrorCode::NotFound => {
+            if !context.output.json {
+                remark(format!("No account is called {name}; looking only at imported senders."));
+            }
+            Ok((None, Some(name)))
+        }
+        Err(e) => Err(e),
+    }
+}
+
+fn reach(search: &Search) -> String {
+    search.reached_ms().map_or("to the beginning".into(), |ms| format!("back to {}", time(ms)))
+}
+
+fn show_progress(search: &Search, context: &Context) -> Result<(), Failure> {
+    let (reached_ms, keys) = (search.reached_ms(), search.keys_fetched());
+    if !context.output.json {
+        remark(format!("Searching: {}, {keys} keys so far", reach(search)));
+        return Ok(());
+    }
+    let event = json!({"event": "progress", "reached_ms": reached_ms, "keys_fetched": keys});
+    context.output.line(&event)
+}
+
+/// Reads and prints hits.
+struct HitPrinter<'a> {
+    context: &'a Context,
+    client: Client,
+    query: Query,
+    /// Loaded for the first hit.
+    names: Option<Names>,
+    with_chat: bool,
+    shown: usize,
+    /// Hits whose message could not be read.
+    unread: usize,
+}
+
+impl HitPrinter<'_> {
+    async fn print(&mut self, hits: Vec<(ChatId, SearchHit)>) -> Result<(), Failure> {
+        if hits.is_empty() {
+            return Ok(());
+        }
+        let (context, client) = (self.context, &self.client);
+        let names = match &mut self.names {
+            Some(names) => names,
+            none => none.insert(context.names().await),
+        };
+        if self.with_chat {
+            let chats = std::collections::BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
+            names.load_titles(&Vec::from_iter(chats)).await;
+        }
+        let mut reads = Vec::new();
+        for (chat, hit) in hits {
+            reads.push(async move { (chat, client.message(&chat.to_string(), hit.id).await, hit) });
+        }
+        let mut reads = futures::stream::iter(reads).buffered(READS_MAX);
+        while let Some((chat, read, hit)) = reads.next().await {
+            let place = if self.with_chat { format!("{}  ", names.chat(&chat)) } else { "".into() };
+            let mut value = json!({"event": "hit", "chat": chat, "id": hit.id, "at_ms": hit.at_ms});
+            let line = match read {
+                Ok(message) => {
+                    let text = searched_text(&message.content);
+                    if message.revision != hit.revision && !self.query.matches(normalize(&text)) {
+                        continue;
+                    }
+                    let excerpt = Excerpt::new(&text, &self.query);
+                    let heading = plain(&format!("{place}{}", names.heading(&message)));
+                    value["excerpt"] = json!(excerpt);
+                    value["message"] = json!(message);
+                    format!("{heading}: {}", excerpt.marked(marks_for_stdout()))
+                }
+                // It was deleted after the search.
+                Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => continue,
+                Err(e) => {
+                    self.unread += 1;
+                    value["error"] = Failure::from(e.clone()).to_json()["error"].take();
+                    let (id, at) = (hit.id, time(hit.at_ms));
+                    plain(&format!("{place}{id:>6}  {at}  cannot be read: {e}"))
+                }
+            };
+            self.shown += 1;
+            match context.output.json {
+                true => context.output.line(&value)?,
+                false => context.output.line(&line)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn searched_text(content: &Content) -> String {
+    let text = ContentView::new(content).text();
+    match content.get("file_name").and_then(|name| name.as_str()) {
+        Some(name) => format!("[{name}] {text}"),
+        None => text,
+    }
+}
+
+/// Returns what precedes and follows a marked word.
+fn marks_for_stdout() -> (&'static str, &'static str) {
+    let is_plain = !std::io::stdout().is_terminal() || std::env::var_os("NO_COLOR").is_some();
+    if is_plain { ("«", "»") } else { ("\x1b[1;4m", "\x1b[0m") }
+}
+
+/// The part of a text around its first match.
+#[derive(Serialize)]
+struct Excerpt {
+    text: String,
+    /// The matches, as ranges of bytes.
+    marks: Vec<Range<usize>>,
+}
+
+impl Excerpt {
+    fn new(text: &str, query: &Query) -> Self {
+        let marks = query.marks(text);
+        let before = &text[..marks.first().map_or(0, |mark| mark.start)];
+        let start = before.char_indices().nth_back(LEAD_CHARS_MAX - 1).map_or(0, |(at, _)| at);
+        let beyond = text[start..].char_indices().nth(EXCERPT_CHARS_MAX);
+        let end = beyond.map_or(text.len(), |(at, _)| start + at);
+        let ellipsis = |is_cut| if is_cut { "…" } else { "" };
+        let (head, tail) = (ellipsis(start > 0), ellipsis(end < text.len()));
+        let moved = |at: usize| at.min(end) - start + head.len();
+        let inside = marks.into_iter().filter(|mark| mark.start < end);
+        Self {
+            text: format!("{head}{}{tail}", &text[start..end]),
+            marks: inside.map(|mark| moved(mark.start)..moved(mark.end)).collect(),
+        }
+    }
+
+    /// Returns one line in which only `open` and `close` can control a terminal.
+    fn marked(&self, (open, close): (&str, &str)) -> String {
+        let safe = |part: &str| plain(&part.replace(['\n', '\t', '\u{2028}', '\u{2029}'], " "));
+        let (mut line, mut at) = (String::new(), 0);
+        for mark in &self.marks {
+            let (before, word) = (safe(&self.text[at..mark.start]), safe(&self.text[mark.clone()]));
+            line += &format!("{before}{open}{word}{close}");
+            at = mark.end;
+        }
+        line + &safe(&self.text[at..])
+    }
+}
+
+/// The last line of the output.
+#[derive(Serialize)]
+struct Summary {
+    event: &'static str,
+    hits: usize,
+    unreadable_hits: usize,
+    chats: usize,
+    unopened_chats: usize,
+    /// Whether the account has more chats than an inbox holds.
+    more_chats: bool,
+    keys_fetched: usize,
+    reached_ms: Option<u64>,
+    /// Whether no other message of these chats matches.
+    complete: bool,
+    end: String,
+    skipped: Vec<Gap>,
+}
+
+#[derive(Serialize)]
+struct Gap {
+    chat: ChatId,
+    epoch: Option<u32>,
+    code: String,
+    detail: String,
+}
+
+impl Gap {
+    fn new(chat: ChatId, gap: SearchGap) -> Self {
+        let (epoch, code, detail) = match gap {
+            SearchGap::Epoch(skipped) => {
+                let (epoch, from, code) = (skipped.epoch, time(skipped.opened_ms), skipped.code);
+                (Some(epoch), code.to_string(), format!("epoch {epoch}, from {from} ({code})"))
+            }
+            SearchGap::TooManyKeys { before_ms } => {
+                let before = time(before_ms);
+                let detail = format!("all before {before}, which needs many keys; add --all");
+                (None, "too_many_keys".into(), detail)
+            }
+            SearchGap::Failed(e) => {
+                let failure = Failure::from(e);
+                (None, failure.code.to_string(), failure.what)
+            }
+        };
+        Self { chat, epoch, code, detail }
+    }
+}
+
+impl Summary {
+    fn text(&self, reach: &str, end: &SearchEnd, names: &Names) -> String {
+        let count = |n: usize, noun| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
+        let (hits, chats) = (count(self.hits, "message"), count(self.chats, "chat"));
+        let except = if self.skipped.is_empty() { "" } else { ", except for the parts below" };
+        let mut text = format!("Found {hits}. Searched {chats} {reach}{except}.");
+        match end {
+            SearchEnd::Finished => {}
+            SearchEnd::Limit => text += " There may be more: raise --limit.",
+            SearchEnd::Keys => text += " Add --all to go further back.",
+            SearchEnd::Refused(stop) => {
+                let why = &stop.detail;
+                text += &format!("\nThe search stopped, because {why}. Add --all to wait for it.");
+            }
+        }
+        if self.unopened_chats > 0 {
+            let chats = count(self.unopened_chats, "chat");
+            text += &format!("\nLeft out {chats} that you have not opened; --chat searches one.");
+        }
+        if self.more_chats {
+            text += "\nYou have more chats than an inbox holds; --chat searches one of the others.";
+        }
+        let line = |gap: &Gap| format!("{}: {}", names.chat(&gap.chat), gap.detail);
+        text + &list("Not searched", self.skipped.iter().map(line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn marked(words: &str, text: &str) -> String {
+        Excerpt::new(text, &Query::parse(words).unwrap()).marked(("<", ">"))
+    }
+
+    #[test]
+    fn an_excerpt_is_one_short_line_that_cannot_control_a_terminal() {
+        assert_eq!(marked("lunch", "a\x1b[2J\nLunch\u{202e}"), "a\u{fffd}[2J <Lunch>\u{fffd}");
+        assert_eq!(marked("a\x1b", "a\x1bc"), "<a\u{fffd}>c");
+        assert_eq!(marked("absent", "text"), "text");
+        let long = format!("{}北京{}北京北京", "我".repeat(100), "们".repeat(77));
+        let expected = format!("…{}<北京>{}<北>…", "我".repeat(40), "们".repeat(77));
+        assert_eq!(marked("北京", &long), expected);
+    }
+}

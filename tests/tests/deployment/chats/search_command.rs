@@ -1,0 +1,145 @@
+//! `quorate search`: what it finds and prints, and which budget pays.
+
+use crate::simulated;
+use crate::world::{CUSTODIANS, TESTER, World, topology};
+use quorate_authz::grant::Claims;
+use quorate_cli::local::attacks::home_node::HomeNode;
+use quorate_client::operation::Access;
+use quorate_custody::{Held, SEARCH_BUDGET};
+use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, Reason};
+use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Ends all epochs and leases.
+const EIGHT_DAYS: Duration = Duration::from_secs(8 * 86_400);
+
+/// Returns the exit code, the excerpts and the summary.
+fn search(world: &World, args: &[&str]) -> (Option<i32>, Vec<String>, Value) {
+    let ran = world.quorate(&[&["--json", "search"], args].concat());
+    let lines = ran.out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let mut lines = Vec::from_iter(lines);
+    let summary = lines.pop().unwrap_or_else(|| panic!("{args:?}: {ran:?}"));
+    let excerpts = lines.iter().filter_map(|line| line["excerpt"]["text"].as_str());
+    (ran.code, excerpts.map(str::to_owned).collect(), summary)
+}
+
+fn found(world: &World, args: &[&str]) -> Vec<String> {
+    let (code, excerpts, summary) = search(world, args);
+    assert_eq!((code, &summary["complete"]), (Some(0), &json!(true)), "{args:?}: {summary}");
+    excerpts
+}
+
+#[test]
+fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    let (travel, work) = (world.chat("travel"), world.chat("work"));
+    let texts = ["Lunch at the Café?", "Ёлка уже стоит", "أين الْكِتَابُ", "我们在北京见面"];
+    world.send(&travel, &texts.map(String::from));
+    world.send(&work, &["no\x1b[2J\nlunch today".into()]);
+    let message = |id: u64, from: &str, unix: &str| {
+        let text = format!("lunch with {from}");
+        json!({"id": id, "type": "message", "from": from, "date_unixtime": unix, "text": text})
+    };
+    let old = [message(1, "Ana", "1110000000"), message(2, "Bao", "1210000000")];
+    let export = json!({"name": "old", "type": "private_group", "id": 1, "messages": old});
+    let file = world.scratch().join("result.json");
+    std::fs::write(&file, export.to_string()).unwrap();
+    world.quorate_ok(&["import", "telegram", file.to_str().unwrap()]);
+
+    for (words, line) in [
+        ("CAFE lun", ": «Lun»ch at the «Café»?\n"),
+        ("елка", ": «Ёлка» уже стоит\n"),
+        ("كتاب", "«كِتَابُ»\n"),
+        ("北京", ": 我们在«北京»见面\n"),
+        ("today", ": no\u{fffd}[2J lunch «today»\n"),
+    ] {
+        let out = world.quorate_ok(&["search", words]);
+        assert!(out.contains(line) && out.contains("Found 1 message."), "{out}");
+        assert!(out.contains("to the beginning"), "{out}");
+    }
+
+    // The import came last, but its messages have their own dates.
+    let all = ["no\x1b[2J\nlunch today", texts[0], "lunch with Bao", "lunch with Ana"];
+    let me = world.person().account().to_string();
+    assert_eq!(found(&world, &["lunch"]), all);
+    assert_eq!(found(&world, &["lunch", "--chat", &travel]), all[1..2]);
+    assert_eq!(found(&world, &["lunch", "--chat", "old"]), all[2..]);
+    assert_eq!(found(&world, &["lunch", "--from", &me]), all[..2]);
+    assert_eq!(found(&world, &["lunch", "--from", "Ana"]), all[3..]);
+    assert_eq!(found(&world, &["lunch", "--since=2006-01-01", "--until=2009-01-01"]), all[2..3]);
+    let (_, newest, summary) = search(&world, &["lunch", "--limit", "1"]);
+    assert_eq!((&newest[..], &summary["end"]), (&[all[0].to_owned()][..], &json!("limit")));
+    assert_eq!(world.quorate(&["search", " "]).code, Some(2));
+
+    // A stranger's chat is searched only when it is named.
+    world.wait(world.d.log_in("stranger")).unwrap();
+    let run = |args: &[&str]| world.quorate_as("stranger", args).out.trim().to_owned();
+    let spam = run(&["chat", "create", "spam"]);
+    run(&["chat", "add", &spam, &me]);
+    run(&["message", "send", &spam, "free lunch"]);
+    let (_, excerpts, summary) = search(&world, &["lunch"]);
+    assert_eq!((excerpts.len(), &summary["unopened_chats"]), (4, &json!(1)), "{summary}");
+    assert_eq!(found(&world, &["lunch", "--chat", &spam]), ["free lunch"]);
+
+    world.quorate_ok(&["message", "delete", &travel, "1"]);
+    assert!(found(&world, &["cafe"]).is_empty());
+    let refused = world.quorate_as("stranger", &["search", "lunch", "--chat", &work]);
+    assert!(refused.code.is_some_and(|code| code != 0 && code != 6), "{refused:?}");
+}
+
+/// Returns the most shares that one custodian has released to the tester for `reason`.
+fn released(world: &World, reason: &str) -> usize {
+    let at = |custodian: &str| {
+        let query = ReleasesQuery { custodian: Some(custodian.parse().unwrap()), from: None };
+        let list = ListKeyReleases { account: world.person().account(), query };
+        let page = world.wait(world.client().call(&list)).unwrap();
+        assert_eq!(page.next, None);
+        let counted = page.releases.iter().filter(|r| r.reason.as_deref() == Some(reason));
+        counted.map(|r| r.released).sum::<usize>()
+    };
+    CUSTODIANS.map(at).into_iter().max().unwrap()
+}
+
+/// Asks each custodian for one key, again and again, as a hostile home can.
+fn spend_search_budget(world: &World) {
+    let stored = |kv: &dyn quorate_core::types::kv::KvRead| {
+        quorate_custody::stored_after(kv, None, 1).unwrap().0.remove(0)
+    };
+    let (key_id, Held::Share(row)) = simulated::custodian_state("ch", stored) else {
+        panic!("the first key is not held")
+    };
+    let claims = world.person().claims(&Access::search(vec![row.chat]));
+    let token = world.person().sign_token(Claims { ceiling: u32::MAX, ..claims }).unwrap();
+    let home = HomeNode::of(&world.d.layout).unwrap();
+    let keys = vec![KeyRef { chat: row.chat, key_id }; KEYS_PER_REQUEST_MAX];
+    let requests = SEARCH_BUDGET.capacity as usize / keys.len();
+    for n in 0..=requests {
+        for custodian in CUSTODIANS.map(|name| name.parse().unwrap()) {
+            let asked = home.release(&custodian, Reason::Search, token.grant(), keys.clone());
+            assert_eq!(world.wait(asked).is_ok(), n < requests, "request {n}");
+        }
+    }
+}
+
+#[test]
+fn a_search_reads_only_its_hits_and_reading_works_after_its_budget_is_spent() {
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    let chat = world.chat("diary");
+    for text in ["needle", "hay", "hay", "hay"] {
+        world.quorate_ok(&["message", "send", &chat, text]);
+        simulated::skip(EIGHT_DAYS);
+    }
+    assert!(found(&world, &["absent"]).is_empty());
+    assert_eq!((released(&world, "search"), released(&world, "read")), (4, 0));
+    assert!(world.quorate_ok(&["search", "needle"]).contains("«needle»"));
+    assert_eq!(released(&world, "read"), 1);
+
+    simulated::skip(EIGHT_DAYS);
+    spend_search_budget(&world);
+    let (code, excerpts, summary) = search(&world, &["needle"]);
+    assert_eq!((code, excerpts.len(), &summary["end"]), (Some(6), 0, &json!("account_budget")));
+    assert!(summary["reached_ms"].is_u64() && summary["complete"] == false, "{summary}");
+    let history = world.quorate_as(TESTER, &["message", "history", &chat]);
+    assert!(history.out.contains("needle"), "{history:?}");
+}
