@@ -12,6 +12,7 @@ pub mod messages;
 pub mod objects;
 #[cfg(feature = "embedded")]
 pub mod scale;
+pub mod search;
 
 use quorate_client::Failure;
 use serde::Serialize;

@@ -1,8 +1,10 @@
 //! `quorate bench`: the command line of [`crate::bench`].
 
 use super::Context;
+use super::names::ChatArg;
 use crate::bench::messages::{FILLED, MessageBench};
 use crate::bench::objects::ObjectBench;
+use crate::bench::search::SearchBench;
 use crate::bench::{self, BenchResult, Load};
 use crate::output::remark;
 use clap::builder::RangedU64ValueParser;
@@ -44,6 +46,12 @@ pub struct BenchArgs {
     /// Number of chats
     #[arg(long, default_value_t = 16, value_parser = up_to(10_000))]
     chats: usize,
+    /// The chat for `searches`
+    #[arg(long)]
+    chat: Option<ChatArg>,
+    /// The words for `searches`
+    #[arg(long, default_value = "absent")]
+    words: String,
     /// Full epochs for `deletions`; each loses one message
     #[arg(long, default_value_t = 100, value_parser = up_to(10_000))]
     epochs: usize,
@@ -80,6 +88,8 @@ pub enum BenchCase {
     Pages,
     /// Reads that first need a quorum of custodians
     Cold,
+    /// Searches of `--chat`, each until it has 20 hits or reaches the beginning
+    Searches,
     /// Deletions until they are unreadable; items are deletions
     Deletions,
     /// Edits, then deletions until they are hidden
@@ -145,6 +155,12 @@ async fn measure(
                 "cold reads: {before} keys leased before, {after} after, on the asked node (leases last at most {life_s} s)"
             ));
             result
+        }
+        BenchCase::Searches => {
+            let missing = || Failure::usage("`searches` needs a chat", "name one with --chat");
+            let chat = context.chat(args.chat.as_ref().ok_or_else(missing)?).await?;
+            let state = SearchBench { client: context.client()?, chat, words: args.words.clone() };
+            bench::run("searches", load, state.into(), SearchBench::search).await
         }
         BenchCase::Deletions => {
             bench::deletions::until_unreadable(context.client()?, load, args.epochs).await?
