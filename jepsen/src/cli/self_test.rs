@@ -240,7 +240,8 @@ mod tests {
         // The fault `liar` plants the first one, and deployment tests plant the others in one custodian.
         let elsewhere = ["share-altered", "possession-from-notes", "dealer-lies", "receiver-lies"];
         // The simulation finds these.
-        let elsewhere = [&elsewhere[..], &["subscriber-reads-private"]].concat();
+        let searches = ["search-lease-reads", "search-returns-deleted", "search-skips-epoch"];
+        let elsewhere = [&elsewhere[..], &["subscriber-reads-private"], &searches].concat();
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere.iter().copied());
         let named: std::collections::BTreeSet<&str> = named.collect();
         assert_eq!(named, all_names().into_iter().collect());

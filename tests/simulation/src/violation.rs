@@ -12,6 +12,8 @@ pub enum Invariant {
     Deletion,
     /// Nobody gets content or a share, or changes a chat, without permission.
     Permission,
+    /// A search finds what its user can read and nothing else, and its keys serve no read.
+    Search,
     /// Every share that leaves a custodian has an entry in its log.
     Logging,
     /// Once faults end, nodes become ready, and restores, moves and renewals end.

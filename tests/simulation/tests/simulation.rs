@@ -35,6 +35,12 @@ const LOGGING: Planted = planted(
     "share-before-entry",
     "home-asks-for-shares 1, home-asks-for-shares 1, send 1, home-asks-for-shares 1",
 );
+const FOUND_DELETED: Planted =
+    planted("search", "search-returns-deleted", "send 1, send 2, search 1, delete 1, search 1");
+const SKIPPED_EPOCH: Planted =
+    planted("search", "search-skips-epoch", "send 1, pass-weeks 1, send 2, search 1");
+const SEARCH_LEASE: Planted =
+    planted("search", "search-lease-reads", "send 1, pass-hours 1, search 1");
 const PROGRESS: Planted =
     failpoint("progress", "home::restore_compare=return", "back-up 1, restore 1");
 const HONEST_AUDIT: Planted =
@@ -48,7 +54,7 @@ const VISIBLE_FAILURE: Planted = failpoint(
 );
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 
-const ALL_PLANTED: [Planted; 11] = [
+const ALL_PLANTED: [Planted; 14] = [
     DURABILITY,
     DELETION,
     PERMISSION,
@@ -58,6 +64,9 @@ const ALL_PLANTED: [Planted; 11] = [
     DISHONEST_AUDIT,
     VISIBLE_FAILURE,
     NO_CRASH,
+    SEARCH_LEASE,
+    FOUND_DELETED,
+    SKIPPED_EPOCH,
     DELETED_CHAT,
     SUBSCRIBERS,
 ];
@@ -153,6 +162,9 @@ finds_planted_fault! {
     a_replayed_grant_that_works_is_found: PERMISSION,
     a_subscriber_who_reads_a_private_chat_is_found: SUBSCRIBERS,
     a_release_without_a_log_entry_is_found: LOGGING,
+    a_hit_that_was_deleted_is_found: FOUND_DELETED,
+    an_epoch_that_a_search_skips_is_found: SKIPPED_EPOCH,
+    a_read_under_a_search_lease_is_found: SEARCH_LEASE,
     a_restore_that_never_ends_is_found: PROGRESS,
     an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
     an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,

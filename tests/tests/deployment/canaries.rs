@@ -136,6 +136,11 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     assert!(found.is_empty(), "plaintext in {found:?}");
     world.d.start_all().unwrap();
     world.wait_ready();
+    // The canary is also a search's word. That must reach no log, metric or file.
+    let word = hex::encode(canary);
+    let found = world.quorate_ok(&["search", &word, "number", "14", "--chat", &chats[0]]);
+    assert!(found.contains("Found 1 message."), "{found}");
+    assert!(world.d.names().iter().all(|name| !world.metrics(name).contains(&word)));
     for chat in &chats {
         assert_eq!(world.texts(chat), texts, "the control does not find them");
     }

@@ -9,6 +9,7 @@ mod officers;
 mod operators;
 mod repair;
 mod routine;
+mod search;
 mod users;
 
 pub use routine::{end_of_life, set_up};
@@ -51,6 +52,7 @@ pub static EVERYDAY: &[Action] = &[
     action("upload", 6, users::upload),
     action("download", 4, users::download),
     action("read", 8, users::read),
+    action("search", 8, search::search),
     action("wait", 6, routine::wait),
     action("repair", 6, repair::repair),
     action("audit", 2, operators::audit),
