@@ -49,7 +49,7 @@ pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use deployment::Deployment;
 pub use exit::Failure;
 pub use quorate_authz::deletion::DeletionScope;
-pub use quorate_authz::membership::ChatKind;
+pub use quorate_authz::membership::{ChatChange, ChatKind};
 pub use quorate_net::layout;
 pub use quorate_protocol::{api, operation};
 

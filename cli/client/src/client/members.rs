@@ -83,8 +83,8 @@ impl<'a> MemberBatches<'a> {
 /// The result of [`Client::add_members`].
 #[derive(Debug)]
 pub struct AddedMembers {
-    /// The last statement, whose answers confirm the earlier ones too. `None` if there was none.
-    pub last: Option<(Tip, StatementAcks)>,
+    /// Each statement with its answers. Judge all: a hostile home could have withheld any of them.
+    pub statements: Vec<(Tip, StatementAcks)>,
     /// The accounts that were left out, because they have blocked the signer.
     pub blockers: Vec<AccountId>,
 }
@@ -150,15 +150,15 @@ impl Client {
         accounts: &[AccountId],
         from_epoch: EpochNo,
     ) -> Result<AddedMembers, ClientError> {
-        let (mut batches, mut last) = (MemberBatches::new(accounts), None);
+        let (mut batches, mut statements) = (MemberBatches::new(accounts), Vec::new());
         while let Some(batch) = batches.pop() {
             let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch };
             match self.change_chat(chat, &change, None).await {
                 Err(error) if code_of(&error) == Some(&ErrorCode::Blocked) => batches.split(batch),
-                result => last = Some(result?),
+                result => statements.push(result?),
             }
         }
-        Ok(AddedMembers { last, blockers: batches.blockers })
+        Ok(AddedMembers { statements, blockers: batches.blockers })
     }
 
     /// Calls an operation that writes to `chat`. A subscriber of a group joins it for that.

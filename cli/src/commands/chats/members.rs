@@ -1,5 +1,5 @@
 //! `quorate chat members|add|remove|role|leave|invite|invites|join|make-private`, and the
-//! commands for large chats, `add-many` and `allow-subscribers`.
+//! commands for large chats, `add-many|allow-subscribers|subscribe|unsubscribe`.
 //!
 //! The device signs each change, and the home passes it on to every custodian. A change is done once
 //! a blocking set of custodians has signed that they know it.
@@ -23,6 +23,7 @@ use quorate_client::{Deployment, private_file};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, StatementHash};
 use quorate_net::pki::files;
+use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
     GetChatTip, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement, TipQuery,
@@ -118,6 +119,16 @@ pub enum MembersCommand {
         /// The chat
         chat: ChatArg,
     },
+    /// Put a chat that allows subscribers into your inbox, without joining it
+    Subscribe {
+        /// The chat
+        chat: ChatArg,
+    },
+    /// End a subscription
+    Unsubscribe {
+        /// The chat
+        chat: ChatArg,
+    },
     /// Stop anyone from joining a public chat without an invite, and end its subscribers' access
     MakePrivate {
         /// The chat
@@ -188,6 +199,26 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             ChatChange::AllowSubscribers,
             "Allowed subscribers: every account can read the chat until it is made private".into(),
         ),
+        MembersCommand::Subscribe { chat } => {
+            let chat = context.chat(&chat).await?;
+            session.client.mark_read(chat, 0).await.map_err(|error| {
+                let mut failure = Failure::from(error);
+                if failure.code == ErrorCode::NotFound {
+                    failure.next =
+                        "check the id; if the chat allows no subscribers, try `quorate chat join`"
+                            .into();
+                }
+                failure
+            })?;
+            return context.done(&json!({"chat": chat}), || "Put the chat into your inbox".into());
+        }
+        MembersCommand::Unsubscribe { chat } => {
+            let chat = context.chat(&chat).await?;
+            session.client.call(&DeleteMark { chat }).await?;
+            let text =
+                "Ended any subscription. If you have joined the chat, use `quorate chat leave`.";
+            return context.done(&json!({"chat": chat}), || text.into());
+        }
         MembersCommand::Remove(member) => {
             let (chat, account) = member.find(context).await?;
             let change = ChatChange::Remove { account };

@@ -44,6 +44,7 @@ fn pick_subscribed(w: &mut World) -> Option<ChatNo> {
 pub fn subscribe(w: &mut World) -> Option<()> {
     let chat = pick_subscribed(w)?;
     let (user, id) = (pick_stranger(w, chat)?, w.chat_id(chat));
+    w.as_user(user, format!("chat subscribe {id}"));
     let reply = w.read_chat(user, chat);
     if let Some((item, number)) = pick_item(w, chat, |_| true)
         && w.as_user(user, format!("{} delete {id} {number}", item.noun())).is_done

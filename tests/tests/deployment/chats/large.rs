@@ -178,12 +178,24 @@ fn subscribers_only_read_until_they_join_or_the_chat_becomes_private() {
     let members = |chat: &str| world.wait(world.client().members(chat, None, 9)).unwrap().members;
     assert_eq!(read(&world, &bo, group), "not_member");
     assert_eq!(run("bo", &["chat", "allow-subscribers", group]), "not_member");
+    assert_eq!(run("bo", &["chat", "subscribe", group]), "not_found");
     for id in [group, channel] {
         world.quorate_ok(&["chat", "allow-subscribers", id]);
     }
 
     assert!(world.quorate_as("bo", &["message", "history", group]).out.contains("first"));
     assert!(world.quorate_as("bo", &["chat", "show", group]).out.contains("allows subscribers"));
+    let in_inbox = |chat: &str| world.quorate_as("bo", &["--json", "inbox"]).out.contains(chat);
+    assert_eq!(run("bo", &["chat", "subscribe", channel]), OK);
+    assert_eq!([channel, group].map(in_inbox), [true, false]);
+    assert!(
+        world
+            .quorate_as("bo", &["--json", "search", "fir", "--chat", channel])
+            .out
+            .contains("first")
+    );
+    assert_eq!(run("bo", &["chat", "unsubscribe", channel]), OK);
+    assert!(!in_inbox(channel));
     let mut stream = cy.client.watch(vec![chat]);
     assert!(matches!(world.wait(stream.next()), Ok(Event::Opened { .. })));
     world.send(group, &["second".into()]);
@@ -201,6 +213,12 @@ fn subscribers_only_read_until_they_join_or_the_chat_becomes_private() {
     world.quorate_ok(&["chat", "make-private", group]);
     world.send(group, &["private".into()]);
     assert_eq!(read(&world, &cy, group), "not_member");
+    assert!(
+        !world
+            .quorate_as("cy", &["--json", "search", "fir", "--chat", group])
+            .out
+            .contains("first")
+    );
     loop {
         match world.wait(stream.next()).unwrap() {
             Event::End { code, .. } => break assert_eq!(code.to_string(), "not_member"),
