@@ -16,18 +16,6 @@ use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, Revision, WallMs};
 use quorate_protocol::api::sync::{InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX};
 
-/// The tables whose changes [`Change::of`] knows.
-pub const INBOX_TABLES: [TableId; 8] = [
-    table::CHAT.id,
-    table::EDIT_COUNT.id,
-    table::TAKEDOWN.id,
-    table::SUCCESSION.id,
-    table::ACCOUNT.id,
-    table::MARK.id,
-    table::BAN.id,
-    table::HIDDEN.id,
-];
-
 /// Which parts of a chat's rows a written or deleted key may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -50,7 +38,8 @@ impl Change {
         } else if is_in(&[table::SUCCESSION.id]) {
             Some((ChatId(first), Self::Roles))
         } else {
-            is_in(&INBOX_TABLES).then_some((ChatId(first), Self::Chat))
+            let tables = [table::CHAT.id, table::EDIT_COUNT.id, table::TAKEDOWN.id];
+            is_in(&tables).then_some((ChatId(first), Self::Chat))
         }
     }
 }
@@ -106,6 +95,8 @@ pub struct ChatPart {
     position: Cursor,
     profile_revision: Revision,
     span: Span,
+    /// When a member last left or was removed.
+    departed_ms: WallMs,
 }
 
 /// What an inbox row has for one account only.
@@ -119,13 +110,8 @@ pub struct AccountPart {
     has_hidden: bool,
     /// The first epoch that a member may read.
     from_epoch: EpochNo,
-}
-
-impl AccountPart {
-    /// Whether the account has a mark, and whether it is a member. [`Selection`] depends on these.
-    pub fn standing(&self) -> (bool, bool) {
-        (self.mark.is_some(), self.role.is_some())
-    }
+    /// That of the [`ChatPart`] that it was read with.
+    departed_ms: WallMs,
 }
 
 impl ChatPart {
@@ -144,7 +130,8 @@ impl ChatPart {
             _ => None,
         };
         let takedown = moderation::takedown(kv, chat)?.map(|takedown| takedown.reason);
-        Ok(Some(Self { row, pair, takedown, position, profile_revision, span }))
+        let departed_ms = table::DEPARTED.get(kv, chat)?.unwrap_or(0);
+        Ok(Some(Self { row, pair, takedown, position, profile_revision, span, departed_ms }))
     }
 
     /// Reads an account's part, and returns it with the row. Only readers of the chat have a row.
@@ -164,6 +151,7 @@ impl ChatPart {
             // Hiding a message counts as an edit.
             has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
             from_epoch: member.map_or(0, |member| member.from_epoch),
+            departed_ms: self.departed_ms,
         };
         if !self.needs_store(&own) {
             return Ok((own, self.row(account, &own)));
@@ -179,9 +167,11 @@ impl ChatPart {
         Ok((own, self.row_with(account, &own, span)))
     }
 
-    /// Whether the account gets fewer messages than others, so that only `read_row` is correct.
+    /// Whether only `read_row` is correct: the account gets fewer messages, or may have left.
+    ///
+    /// A node can read a removal before it is reported. The removed member must get no later row.
     pub fn needs_store(&self, own: &AccountPart) -> bool {
-        own.has_hidden || self.first_epoch(own) > 0
+        own.has_hidden || self.first_epoch(own) > 0 || own.departed_ms != self.departed_ms
     }
 
     /// Returns the row for a known account's part, unless [`Self::needs_store`].

@@ -13,7 +13,7 @@ use crate::operations::chats::ListShardChats;
 use crate::operations::identify::{Identified, Identify};
 use crate::operations::leader::{LeaderOperation, Parts, ShardRef};
 use crate::shard::shard_of;
-use crate::{events, relay};
+use crate::{events, relay, sync};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
@@ -26,6 +26,7 @@ use quorate_http::home_api::{
 };
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
 use quorate_protocol::api::planes;
+use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
 use quorate_protocol::api::{
     AccountChain, Availability, ChatList, ChatsQuery, GetAccountChain, GetDeployment, GetStatus,
     ListChats, StatementAcks, Status, SubmitAccountStatement,
@@ -274,6 +275,17 @@ impl HomeApi for Home {
     ) -> Result<BoxStream<'static, Notification>, HomeError> {
         self.parts.cx.require_no_drill()?;
         events::open(&self.events, caller, after).await
+    }
+
+    async fn sync(
+        &self,
+        caller: Caller,
+        cursor: SyncCursor,
+    ) -> Result<BoxStream<'static, SyncEvent>, HomeError> {
+        self.parts.cx.require_no_drill()?;
+        let who = self.admitted(&caller).await?;
+        self.catch_up().await?;
+        Ok(sync::open(&self.events.inboxes, (caller, &*who.grant), cursor).await?)
     }
 
     async fn put_chunk(

@@ -7,6 +7,7 @@
 use crate::access::{self, Access};
 use crate::context::Context;
 use crate::error::{OperationError, Result, invalid, not_found, unavailable};
+use crate::sync::Inboxes;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
@@ -93,16 +94,19 @@ struct StreamTable {
 pub struct Events {
     cx: Arc<Context>,
     access: Arc<Access>,
+    /// The sync streams, which get the same reports of changed rows.
+    pub inboxes: Arc<Inboxes>,
     table: Mutex<StreamTable>,
     closing: AtomicBool,
     added: Signal,
 }
 
 impl Events {
-    pub fn new(cx: Arc<Context>, access: Arc<Access>) -> Self {
+    pub fn new(cx: Arc<Context>, access: Arc<Access>, inboxes: Arc<Inboxes>) -> Self {
         Self {
             cx,
             access,
+            inboxes,
             table: Mutex::default(),
             closing: AtomicBool::new(false),
             added: Signal::default(),
@@ -168,6 +172,7 @@ impl Events {
 
     /// Ends every stream, for shutdown.
     pub fn close(&self) {
+        self.inboxes.close();
         self.closing.store(true, Ordering::Relaxed);
         self.table.lock().by_id.values().for_each(|l| l.wake.notify_one());
     }
@@ -187,7 +192,8 @@ pub fn start(events: &Arc<Events>, workers: &Workers) {
     let signals = || cx.shards.iter().map(|shard| shard.group.signals());
     let worker =
         workers.add("wake-streams").woken_by([events.added.wakeup(0), cx.custodian_news.wakeup(0)]);
-    worker.woken_by(signals().flat_map(|of| of.tables(&CHAT_TABLES, 0))).spawn(StreamWaker {
+    // It reads every report at once, because one that is lost ends all sync streams.
+    worker.woken_by(signals().map(|of| of.applied.wakeup(0))).spawn(StreamWaker {
         events: events.clone(),
         changes: signals().map(|of| of.rows()).collect(),
         custodian_news: cx.custodian_news.wakeup(0),
@@ -238,12 +244,17 @@ impl StreamWaker {
             loop {
                 match changes.try_recv() {
                     Ok(ChangedRows::Some(rows)) => {
+                        self.events.inboxes.note_rows(&rows);
                         let of_chats = rows
                             .iter()
                             .filter(|row| CHAT_TABLES.iter().any(|table| table.number == row.0));
-                        chats.extend(of_chats.map(|(_, id)| ChatId(*id)));
+                        chats.extend(of_chats.map(|(_, [id, _])| ChatId(*id)));
                     }
-                    Ok(ChangedRows::All) | Err(TryRecvError::Lagged(_)) => all = true,
+                    Ok(ChangedRows::All) | Err(TryRecvError::Lagged(_)) => {
+                        let why = "this node has fallen behind, or has installed a snapshot";
+                        self.events.inboxes.end_all(ErrorCode::Unavailable, why);
+                        all = true;
+                    }
                     Err(_) => break,
                 }
             }

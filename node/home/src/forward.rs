@@ -13,6 +13,7 @@ use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
 use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
 use crate::operations::accounts::ForgetChain;
+use crate::operations::events::ReadIndex;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
 use crate::shard::{Shard, sleep_ms};
 use async_trait::async_trait;
@@ -41,6 +42,8 @@ const FORMER_LEADER_MS: u64 = 100;
 const FORGET_MS: u64 = 200;
 /// Timeout for status requests to another node.
 const PEER_STATUS_MS: u64 = 700;
+/// How long this node may take to apply the entries up to a read index.
+const CATCH_UP_MS_MAX: u64 = 5_000;
 
 /// A running home node.
 pub struct Home {
@@ -167,6 +170,24 @@ impl Home {
             }),
         })
         .await
+    }
+
+    /// Waits until this node has applied every write that any shard has acknowledged.
+    pub(crate) async fn catch_up(&self) -> Result<()> {
+        let cx = &self.parts.cx;
+        let of_shard = |number: u32| async move {
+            let index = self.run(internal_caller(), ReadIndex(number)).await?.index;
+            let began = cx.clock.mono();
+            while cx.shards[number as usize].group.applied() < index {
+                let waited_ms = cx.clock.mono() - began;
+                if waited_ms >= CATCH_UP_MS_MAX {
+                    return Err(not_done("this node lags behind its leader; use another node"));
+                }
+                sleep_ms(1 + waited_ms / 8).await;
+            }
+            Result::<()>::Ok(())
+        };
+        try_join_all((0..cx.shard_count()).map(of_shard)).await.map(drop)
     }
 
     /// Retries `attempt` until it succeeds, fails for good or runs out of time.

@@ -20,7 +20,7 @@
 //! ```text
 //!  Context ◀─ Access ◀─ DataKeys ◀─ Objects
 //!               ▲
-//!               └─ Events
+//!               └─ Inboxes ◀─ Events
 //! ```
 //!
 //! The deterministic logic (state machine, choice of custodians, lease rules) is in `quorate_home`.
@@ -40,6 +40,7 @@ mod queue;
 mod relay;
 pub mod shard;
 mod start;
+mod sync;
 #[cfg(test)]
 mod tests;
 

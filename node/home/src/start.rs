@@ -10,6 +10,7 @@ use crate::forward::Home;
 use crate::objects::Objects;
 use crate::operations::leader::Parts;
 use crate::shard::ShardGroup;
+use crate::sync::Inboxes;
 use quorate_net::workers::Workers;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -30,7 +31,8 @@ impl Home {
         let (searches, searching) = mpsc::channel(fetch::QUEUE_MAX);
         let data_keys = Arc::new(DataKeys::new(cx.clone(), access.clone(), requests, searches));
         let objects = Arc::new(Objects::open(cx.clone(), access.clone(), data_keys.clone())?);
-        let events = Arc::new(Events::new(cx.clone(), access.clone()));
+        let inboxes = Inboxes::start(cx.clone(), access.clone(), &cx.workers);
+        let events = Arc::new(Events::new(cx.clone(), access.clone(), inboxes));
         let (writers, locks) = Default::default();
         let fetcher = Some(tokio::spawn(fetch::run(cx.clone(), waiting, searching))).into();
         events::start(&events, &cx.workers);

@@ -10,6 +10,7 @@ use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{BlobId, ChatId, MessageId, Outcome, RequestId, Revision};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::GetObject;
+use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
 use quorate_protocol::api::{POSITION_HEADER, QuorumProblem};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::operation::Operation;
@@ -171,6 +172,12 @@ pub trait HomeApi: Perform<GetObject> {
         caller: Caller,
         after: Option<String>,
     ) -> impl Future<Output = Result<BoxStream<'static, Notification>, HomeError>> + Send;
+    /// Streams the rows of the account's inbox that differ from `cursor`, and then their changes.
+    fn sync(
+        &self,
+        caller: Caller,
+        cursor: SyncCursor,
+    ) -> impl Future<Output = Result<BoxStream<'static, SyncEvent>, HomeError>> + Send;
     /// Stores or replaces one chunk of an upload.
     fn put_chunk(
         &self,

@@ -7,7 +7,9 @@ use crate::connection::Connection;
 use crate::problem::{self, HttpResult, RETRY_MS};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
-use quorate_net::limits::{Activity, FairPool, Origin, Owner, Place, PoolLimits, Principal};
+use quorate_net::limits::{
+    Activity, ExtraPlace, FairPool, Origin, Owner, Place, PoolLimits, Principal, SYNC_STREAMS_MAX,
+};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,7 @@ pub(crate) enum Pool {
     Anonymous,
     Verified,
     EventStreams,
+    SyncStreams,
     LargeBodies,
     WaitingReplies,
     Uploads,
@@ -57,6 +60,7 @@ impl Pools {
             ("requests", PoolLimits::without_queue(requests_max)),
             ("verified_requests", PoolLimits::without_queue(requests_max)),
             ("event_streams", PoolLimits::without_queue(EVENT_STREAMS_MAX)),
+            ("sync_streams", PoolLimits::without_queue(SYNC_STREAMS_MAX)),
             ("large_bodies", transfers(LARGE_BODIES_MAX)),
             ("waiting_replies", PoolLimits::without_queue(WAITING_REPLIES_MAX)),
             ("uploads", transfers(UPLOADS_MAX)),
@@ -137,6 +141,11 @@ impl Places {
             connection.admission.place.set_principal(principal);
         }
         self.move_to(Pool::Verified).await
+    }
+
+    /// Lets the listener accept one more connection, for as long as the result is kept.
+    pub(crate) fn enlarge_listener(&self) -> Option<ExtraPlace> {
+        self.connection.as_ref().map(|connection| connection.admission.place.enlarge_pool())
     }
 
     pub(crate) fn take(&self) -> Vec<Place> {

@@ -49,6 +49,8 @@ pub struct ServeLimits {
     pub handshake_ms_max: u64,
     pub head_ms_max: u64,
     pub connections_max: usize,
+    /// Further connections, one for each open sync stream.
+    pub streams_max: usize,
     pub drain_ms_max: u64,
     pub idle_ms_max: u64,
     /// Addresses whose connections belong to many callers.
@@ -61,6 +63,7 @@ impl Default for ServeLimits {
             handshake_ms_max: HANDSHAKE_MS_MAX,
             head_ms_max: HEAD_MS_MAX,
             connections_max: CONNECTIONS_MAX,
+            streams_max: 0,
             drain_ms_max: DRAIN_MS_MAX,
             idle_ms_max: IDLE_MS_MAX,
             proxies: Vec::new(),
@@ -96,6 +99,7 @@ async fn serve(listener: TcpListener, server: Arc<Server>) {
     let _task = quorate_net::tasks::essential("http-listener");
     let Server { limits, stop, .. } = &*server;
     let listener = Acceptor::new(server.plane, listener, limits.connections_max, &limits.proxies);
+    listener.allow_extra(limits.streams_max);
     let mut tasks = JoinSet::new();
     loop {
         let incoming = tokio::select! {

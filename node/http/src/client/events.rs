@@ -1,16 +1,19 @@
-//! The event stream, as server-sent events (WHATWG HTML, section 9.2).
+//! The event stream and the sync stream, as server-sent events (WHATWG HTML, section 9.2).
 
 use super::session::{Authentication, Credential};
 use crate::home_api::{HomeApi, Notification};
+use crate::input;
 use crate::places::{Places, Pool};
 use crate::problem::{self, HttpResult, responses::ReadProblems};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::sse::{Event as Line, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use futures::StreamExt;
+use futures::{Stream, StreamExt};
 use quorate_protocol::api::HEARTBEAT_HEADER;
 use quorate_protocol::api::events::Event;
+use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
+use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,17 +44,56 @@ pub(super) async fn events<H: HomeApi>(
     let after = after.filter(|id| !id.is_empty()).map(str::to_owned);
     let notifications = home.events(reader.caller.clone(), after).await?;
     Places::of(&parts.extensions).move_to(Pool::EventStreams).await?;
-    let lines = notifications.map(|n| Ok::<_, Infallible>(line(&n)));
+    Ok(reader.protect(reply(&parts, notifications.map(|n| line(&n)))))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SyncQuery {
+    cursor: Option<String>,
+}
+
+/// Stream the account's inbox: the rows that differ from the cursor, and then each change.
+///
+/// The events are `opened`, `slice`, `synced`, `chat`, `left` and `end`. They contain no message content.
+/// The grant need not name a chat. The stream ends when it expires.
+#[utoipa::path(get, path = "/v1/sync", tag = "events",
+    params(("cursor" = Option<String>, Query, description = "The hash of each slice of the rows that you have (`docs/format.md`). Omit it if you have none"),
+        ("quorate-heartbeat-ms" = Option<u64>, Header, description = "Milliseconds between comments on an idle stream, 250 to 15000"),
+        ("authorization" = String, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret")),
+    responses((status = 200, body = SyncEvent, content_type = "text/event-stream", description = "Events until the stream ends"), ReadProblems))]
+pub(super) async fn sync<H: HomeApi>(
+    State(home): State<Arc<H>>,
+    parts: Parts,
+) -> HttpResult<Response> {
+    let reader = Credential::of(&parts, &*home, Authentication::Grant).await?;
+    let cursor = input::query::<SyncQuery>(&parts)?.cursor.map(|text| text.parse::<SyncCursor>());
+    let cursor = cursor.transpose().map_err(|why| problem::QUERY_INVALID.because(why))?;
+    let events = home.sync(reader.caller, cursor.unwrap_or_default()).await?;
+    let places = Places::of(&parts.extensions);
+    places.move_to(Pool::SyncStreams).await?;
+    let extra = places.enlarge_listener();
+    let lines = events.map(move |event| {
+        let _kept_with_the_stream = &extra;
+        named(event.name(), &event)
+    });
+    Ok(reply(&parts, lines))
+}
+
+/// Sends `lines`, and comments while there are none.
+fn reply(parts: &Parts, lines: impl Stream<Item = Line> + Send + 'static) -> Response {
     let asked = parts.headers.get(HEARTBEAT_HEADER).and_then(|ms| ms.to_str().ok()?.parse().ok());
     let interval_ms = asked.unwrap_or(HEARTBEAT_MS).clamp(HEARTBEAT_MS_MIN, HEARTBEAT_MS);
     let beat = KeepAlive::new().interval(Duration::from_millis(interval_ms)).text("still here");
-    let reply = Sse::new(lines).keep_alive(beat).into_response();
-    Ok(reader.protect(reply))
+    Sse::new(lines.map(Ok::<_, Infallible>)).keep_alive(beat).into_response()
+}
+
+fn named(name: &str, event: &impl Serialize) -> Line {
+    Line::default().event(name).data(serde_json::to_string(event).expect("an event is plain JSON"))
 }
 
 fn line(notification: &Notification) -> Line {
-    let data = serde_json::to_string(&notification.event).expect("an event is plain JSON");
-    let line = Line::default().event(notification.event.name()).data(data);
+    let line = named(notification.event.name(), &notification.event);
     match &notification.id {
         Some(id) => line.id(id),
         None => line,

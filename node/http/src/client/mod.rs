@@ -21,6 +21,7 @@ use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
 use quorate_protocol::api::LEADER_HEADER;
 use quorate_protocol::api::planes::Register;
+use quorate_protocol::api::sync::SYNC_PATH;
 use quorate_protocol::operation::{Operation, RequestBody};
 use session::{Authentication, Credential, open_session};
 use std::sync::Arc;
@@ -37,6 +38,7 @@ impl<H: HomeApi> Default for ClientPlane<H> {
         let routes = Router::new()
             .route("/v1/session", post(open_session::<H>))
             .route("/v1/events", get(events::events::<H>))
+            .route(SYNC_PATH, get(events::sync::<H>))
             .merge(objects::routes());
         Self { routes, document: openapi::client_plane() }
     }

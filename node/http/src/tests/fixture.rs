@@ -417,6 +417,15 @@ impl HomeApi for FakeHome {
         let events = [unavailable(device, after), unavailable("second".into(), None)];
         Ok(futures::stream::iter(events).boxed())
     }
+    async fn sync(
+        &self,
+        caller: Caller,
+        cursor: sync::SyncCursor,
+    ) -> Result<BoxStream<'static, sync::SyncEvent>, HomeError> {
+        let more =
+            self.run(caller, move |_, _| Ok(cursor != sync::SyncCursor::default())).await?.value;
+        Ok(futures::stream::iter([sync::SyncEvent::Synced { more }]).boxed())
+    }
     async fn put_chunk(
         &self,
         _: Caller,

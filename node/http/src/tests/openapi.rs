@@ -64,6 +64,7 @@ async fn the_document_has_every_route_and_every_reference_resolves() {
         ("/v1/chats/{chat}/objects/{object}/content", "get"),
         ("/v1/events", "get"),
         ("/v1/events/{stream}/grant", "post"),
+        ("/v1/sync", "get"),
         ("/v1/session", "post"),
         ("/v1/status", "get"),
         ("/v1/deployment", "get"),

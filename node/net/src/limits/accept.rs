@@ -50,6 +50,12 @@ impl Acceptor {
         Self { plane, listener, pool, sockets, proxies }
     }
 
+    /// Lets [`Place::enlarge_pool`] make room for up to this many more connections.
+    pub fn allow_extra(&self, connections: usize) {
+        self.sockets.add_permits(connections);
+        self.pool.allow_extra(connections);
+    }
+
     /// Returns the next connection. Cancelling the future loses none.
     pub async fn accept(&self) -> Incoming {
         let socket = self.sockets.clone().acquire_owned().await;

@@ -4,6 +4,8 @@
 const OPEN_FILES_MIN: u64 = 512;
 /// From this limit on, every listener has its full number of connections.
 const OPEN_FILES_WANTED: u64 = 4_096;
+/// Sync streams of one node.
+pub const SYNC_STREAMS_MAX: usize = 10_000;
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit in force.
 #[allow(unsafe_code)]
@@ -27,11 +29,14 @@ pub struct TooFewFiles(u64);
 /// The most connections of each listener.
 ///
 /// Together with waiting connections they use little more than half of the open files. The rest is
-/// reserved for the write-ahead log, stores, chunks and outgoing connections.
+/// reserved for the write-ahead log, stores, chunks and outgoing connections. Sync streams get three
+/// quarters of the files beyond 4,096.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// The client plane of a home, or the audit plane of a custodian.
     pub public: usize,
+    /// Further connections of a client plane, one for each sync stream.
+    pub streams: usize,
     pub peer: usize,
     /// Each of the operator, registry and health planes.
     pub management: usize,
@@ -49,6 +54,7 @@ impl ConnectionLimits {
             );
         }
         let files = limit.min(OPEN_FILES_WANTED) as usize;
-        Ok(Self { public: files / 4, peer: files / 8, management: files / 32 })
+        let streams = ((limit - files as u64) / 4 * 3).min(SYNC_STREAMS_MAX as u64) as usize;
+        Ok(Self { public: files / 4, streams, peer: files / 8, management: files / 32 })
     }
 }

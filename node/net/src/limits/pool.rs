@@ -72,6 +72,9 @@ struct Table {
     origins: HashMap<Origin, usize>,
     principals: HashMap<Principal, usize>,
     waiters: BTreeMap<u64, (Holder, Arc<Notify>)>,
+    /// The number of [`ExtraPlace`]s, and how many of them count.
+    extra: usize,
+    extra_max: usize,
 }
 
 fn decrement<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: K) {
@@ -81,6 +84,10 @@ fn decrement<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: K) {
 }
 
 impl Table {
+    fn is_full(&self, limits: &PoolLimits) -> bool {
+        self.holders.len() >= limits.places + self.extra.min(self.extra_max)
+    }
+
     fn insert(&mut self, id: u64, mut holder: Holder) {
         holder.since = Instant::now();
         if self.indexed {
@@ -187,6 +194,11 @@ impl FairPool {
         Arc::new(Self { labels, limits, table: Mutex::default() })
     }
 
+    /// Lets [`Place::enlarge_pool`] add up to this many places.
+    pub fn allow_extra(&self, places: usize) {
+        self.table.lock().extra_max = places;
+    }
+
     /// Takes a place, or returns `None` if the owner cannot get one in time.
     ///
     /// The pool cancels `revoked` when it gives the place to another owner. The holder must then
@@ -203,7 +215,7 @@ impl FairPool {
             let mut table = self.table.lock();
             table.last_id += 1;
             let (id, may_wait) = (table.last_id, table.waiters.len() < self.limits.waiters_max);
-            if table.holders.len() < self.limits.places {
+            if !table.is_full(&self.limits) {
                 table.insert(id, holder);
                 return Some(Place { pool: self.clone(), id });
             }
@@ -226,7 +238,7 @@ impl FairPool {
     /// Gives a waiter a place if there is one for it. Returns whether its wait is over.
     fn try_promote(&self, table: &mut Table, id: u64) -> bool {
         let Some((waiter, _)) = table.waiters.get(&id) else { return true };
-        if table.holders.len() >= self.limits.places {
+        if table.is_full(&self.limits) {
             let victim = table.victim(&waiter.owner, &self.limits);
             let Some(victim) = victim.and_then(|id| table.remove(id)) else { return false };
             victim.revoked.cancel();
@@ -260,6 +272,12 @@ impl Place {
         }
     }
 
+    /// Adds a place to the pool, so that long work with a limit of its own takes none from others.
+    pub fn enlarge_pool(&self) -> ExtraPlace {
+        self.pool.table.lock().extra += 1;
+        ExtraPlace(self.pool.clone())
+    }
+
     pub fn set_activity(&self, activity: Activity) {
         self.update(|holder| holder.activity = activity);
     }
@@ -290,5 +308,14 @@ impl Drop for Place {
                 table.set_indexed(false);
             }
         }
+    }
+}
+
+/// One more place in a [`FairPool`], until it is dropped.
+pub struct ExtraPlace(Arc<FairPool>);
+
+impl Drop for ExtraPlace {
+    fn drop(&mut self) {
+        self.0.table.lock().extra -= 1;
     }
 }

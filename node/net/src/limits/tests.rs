@@ -105,6 +105,22 @@ fn connections_leave_half_of_the_open_files() {
         let limits = ConnectionLimits::for_open_files(files).unwrap();
         assert!((limits.public + limits.peer + 3 * limits.management) as u64 <= files / 2);
     }
+    let streams = |files| ConnectionLimits::for_open_files(files).unwrap().streams;
+    assert_eq!([4_096, 8_096, 65_536].map(streams), [0, 3_000, 10_000]);
+}
+
+#[tokio::test]
+async fn an_extra_place_counts_while_it_is_kept_and_up_to_the_limit() {
+    let pool = FairPool::new("test", "test", PoolLimits::without_queue(1));
+    pool.allow_extra(1);
+    let acquire = || pool.acquire(owner(1, 1), Activity::Busy, CancellationToken::new());
+    let first = acquire().await.unwrap();
+    assert!(acquire().await.is_none());
+    let extra = [first.enlarge_pool(), first.enlarge_pool()];
+    let second = acquire().await.unwrap();
+    assert!(acquire().await.is_none());
+    drop((extra, second));
+    assert!(acquire().await.is_none());
 }
 
 #[test]

@@ -468,6 +468,7 @@ async fn start_planes(
         let public = matches!(plane, Plane::Client | Plane::Audit);
         let limits = ServeLimits {
             connections_max: if public { connections.public } else { connections.management },
+            streams_max: if matches!(plane, Plane::Client) { connections.streams } else { 0 },
             idle_ms_max: config.limits.idle_s_max * 1_000,
             proxies: config.limits.proxies.clone(),
             ..ServeLimits::default()

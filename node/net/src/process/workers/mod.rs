@@ -15,7 +15,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub use signals::{ChangeSignals, ChangedKeys, ChangedRows, Signal, Wakeup};
+pub use signals::{ChangeSignals, ChangedKeys, ChangedRow, ChangedRows, Signal, Wakeup};
 pub use status::{Step, problems};
 
 use futures::FutureExt;

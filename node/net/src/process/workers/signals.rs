@@ -56,13 +56,18 @@ impl Wakeup {
     }
 }
 
+/// The table of a key, and the two ids of 32 bytes that often follow, such as chat and account.
+///
+/// The first is padded with zeros. The second is zero unless the key has all of it.
+pub type ChangedRow = (u8, [[u8; 32]; 2]);
+
 /// The rows that applied commands wrote or deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangedRows {
     /// Any row may have changed, as after a snapshot.
     All,
-    /// The table and the next 32 bytes of each key, padded with zeros. Often they are a chat's id.
-    Some(Arc<[(u8, [u8; 32])]>),
+    /// In order of key.
+    Some(Arc<[ChangedRow]>),
 }
 
 impl ChangedRows {
@@ -71,8 +76,9 @@ impl ChangedRows {
         for (table, rest) in sorted_keys.into_iter().filter_map(|key| key.split_first()) {
             let (mut id, len) = ([0; 32], rest.len().min(32));
             id[..len].copy_from_slice(&rest[..len]);
-            if rows.last() != Some(&(*table, id)) {
-                rows.push((*table, id));
+            let second = rest[len..].first_chunk::<32>().copied().unwrap_or_default();
+            if rows.last() != Some(&(*table, [id, second])) {
+                rows.push((*table, [id, second]));
             }
         }
         Self::Some(rows.into())
