@@ -149,14 +149,11 @@ fn chats_and_messages_from_the_beginning() {
     );
     s.ok(&["message", "send", &chat, "black", "--reply-to", "1"]);
     s.ok(&["message", "edit", &chat, "3", "green"]);
-    let sent = s.json(&["message", "get", &chat, "1"]);
-    let account = sent["account"].as_str().unwrap();
     assert_eq!(
         s.ok(&["message", "history", &chat]),
-        "     1  2023-11-14 22:13:20Z  account ID: green or black?
-     2  2023-11-14 22:13:20Z  Mo, imported by account ID: [grew_wings]
-     3  2023-11-14 22:13:20Z  account ID: green (edited, revision 1)"
-            .replace("ID", &account[..20])
+        "     1  2023-11-14 22:13:20Z  you: green or black?
+     2  2023-11-14 22:13:20Z  [imported by you on 2023-11-14] Mo: [grew_wings]
+     3  2023-11-14 22:13:20Z  you: green (edited, revision 1)"
     );
     assert_eq!(s.ok(&["message", "history", &chat, "--limit", "1"]).lines().count(), 1);
     let edited = s.json(&["message", "get", &chat, "3"]);
@@ -226,7 +223,7 @@ fn mistakes_are_told_with_the_way_out() {
         assert_eq!((got, out.as_str(), err.as_str()), (code, "", says), "{args:?}");
     }
     for args in [
-        vec!["chat", "show", "xyz"],
+        vec!["chat", "list", "--after", "xyz"],
         vec!["message", "send", &none],
         vec!["frobnicate"],
         vec!["import", "telegram"],
@@ -262,7 +259,7 @@ fn a_missing_quorum_names_who_and_what_would_suffice() {
 #[test]
 fn deployments_that_are_not_there() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
+    let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 2);
     assert!(
         err.contains(
@@ -274,14 +271,14 @@ fn deployments_that_are_not_there() {
     // A listener that never accepts still completes TCP handshakes; a closed port refuses them.
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     s.home.deployment(dir.path(), &[format!("https://{closed}")]);
-    let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
+    let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 0, "the second node answers: {err}");
     let toml = format!(
         "endpoints = [\"https://{closed}\"]\nca = \"ca.pem\"\nhome = \"ae\"\ndeployment = \"{}\"\n",
         "00".repeat(16)
     );
     std::fs::write(dir.path().join("client.toml"), toml).unwrap();
-    let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
+    let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 3, "{err}");
     assert!(
         err.starts_with(&format!("error: no node can be reached: {closed}: Connection refused")),
@@ -297,7 +294,7 @@ fn deployments_that_are_not_there() {
     );
     std::fs::write(dir.path().join("client.toml"), toml).unwrap();
     let before = s.home.shared.requests.load(Ordering::SeqCst);
-    let (code, _, err) = quorate(dir.path(), &["chat", "list"]);
+    let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 3);
     assert!(err.contains("TLS: invalid peer certificate"), "{err}");
     assert!(err.contains("this machine's clock"), "{err}");

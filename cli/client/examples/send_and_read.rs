@@ -7,9 +7,9 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "shows the result")]
 
-use quorate_client::api::{Content, NewMessage};
+use quorate_client::api::NewMessage;
 use quorate_client::{Deployment, Failure, Keystore, KeystoreChoice, NewChat};
-use quorate_client::{idempotency_key, location};
+use quorate_client::{content, idempotency_key, location};
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
@@ -19,9 +19,9 @@ async fn main() -> Result<(), Failure> {
     let signer = deployment.signer(&Keystore::load(&keystore)?)?;
     let client = deployment.client(Some(signer))?;
 
-    let profile = Content::from_iter([("title".to_owned(), "Greetings".into())]);
+    let profile = content::profile("Greetings");
     let chat = client.create_chat(&NewChat::new(idempotency_key(), profile)).await?;
-    let content = Content::from_iter([("text".to_owned(), "Hello".into())]);
+    let content = content::text_message("Hello");
     let message = NewMessage { idempotency_key: idempotency_key(), content };
     let written = client.append(&chat.id, vec![message]).await?.messages;
 

@@ -7,7 +7,7 @@
 //! ```
 #![expect(clippy::print_stdout, reason = "shows the result")]
 
-use quorate_client::api::Content;
+use quorate_client::content;
 use quorate_client::objects::{self, Source};
 use quorate_client::{Deployment, Failure, Keystore, KeystoreChoice, NewChat, location};
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ async fn main() -> Result<(), Failure> {
 
     // The file's idempotency key names the chat as well, so a second run finds both.
     let source = Source::of(&path, &deployment.secret()?)?;
-    let profile = Content::from_iter([("title".to_owned(), "Files".into())]);
+    let profile = content::profile("Files");
     let new = NewChat { keep: true, ..NewChat::new(source.key.clone(), profile) };
     let chat = client.create_chat(&new).await?;
     let object = objects::put(&client, &chat.id, &source, &|_| {}).await?;

@@ -41,6 +41,9 @@ pub struct ClientFile {
     /// Directory with the descriptors of the home and of every custodian, and policy.toml.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<PathBuf>,
+    /// The account that gets reports of messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moderators: Option<AccountId>,
     /// `https://HOST:PORT` of each audit plane, by custodian.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub audit: BTreeMap<String, Vec<String>>,
@@ -81,6 +84,7 @@ impl ClientFile {
             (!at.is_empty()).then(|| (c.name.clone(), at))
         };
         Self {
+            moderators: None,
             deployment: layout.deployment.to_string(),
             endpoints: layout.client_endpoints().iter().map(https).collect(),
             ca: layout.home().ca.clone(),

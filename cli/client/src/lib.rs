@@ -3,16 +3,16 @@
 //! A [`Deployment`] says where the home is, a [`Keystore`] who you are. Together they make a [`Client`]:
 //!
 //! ```no_run
-//! use quorate_client::{Deployment, Failure, Keystore, KeystoreChoice, NewChat, api, idempotency_key, location};
+//! use quorate_client::{Deployment, Failure, Keystore, KeystoreChoice, NewChat, api, content, idempotency_key, location};
 //!
 //! # async fn example() -> Result<(), Failure> {
 //! let deployment = Deployment::find(None)?;
 //! let keystore = Keystore::load(&location::find(&KeystoreChoice::default(), Some(&deployment))?)?;
 //! let client = deployment.client(Some(deployment.signer(&keystore)?))?;
 //!
-//! let title = api::Content::from_iter([("title".into(), "Greetings".into())]);
+//! let title = content::profile("Greetings");
 //! let chat = client.create_chat(&NewChat::new(idempotency_key(), title)).await?;
-//! let content = api::Content::from_iter([("text".into(), "Hello".into())]);
+//! let content = content::text_message("Hello");
 //! let message = api::NewMessage { idempotency_key: idempotency_key(), content };
 //! client.append(&chat.id, vec![message]).await?;
 //! # Ok(())
@@ -36,7 +36,10 @@ pub mod accounts;
 pub mod client;
 pub mod deployment;
 pub mod directory;
+pub mod encrypted;
 pub mod exit;
+pub mod forward;
+pub mod names;
 pub mod objects;
 pub mod private_file;
 pub mod small_file;
@@ -50,6 +53,7 @@ pub use deployment::Deployment;
 pub use exit::Failure;
 pub use quorate_authz::deletion::DeletionScope;
 pub use quorate_authz::membership::{ChatChange, ChatKind};
+pub use quorate_core::types::content;
 pub use quorate_net::layout;
 pub use quorate_protocol::{api, operation};
 

@@ -8,9 +8,14 @@ use crate::directory::{self, Directory, PartialFile, escape};
 use crate::exit::{Exit, Failure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate_core::types::Secret;
+use quorate_core::crypto::blob::{BlobKey, Layout};
+use quorate_core::crypto::device_file::{self, PIECE_BYTES, PLAIN_BYTES};
+use quorate_core::types::content::FILES;
+use quorate_core::types::{BlobId, Secret};
+use quorate_protocol::api::Content;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, NAME_CHARS_MAX, Object};
 use quorate_protocol::code::ErrorCode;
+use serde_json::json;
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -68,6 +73,11 @@ impl Source {
             media_type: media_type(path).map(str::to_owned),
             seen_ttl_s: None,
         }
+    }
+
+    pub(crate) fn open(&self) -> Result<OpenFile, Failure> {
+        let file = File::open(&self.path).and_then(OpenFile::new);
+        file.map_err(|e| Failure::file("read", &self.path, &e))
     }
 }
 
@@ -138,9 +148,7 @@ pub async fn put(
     source: &Source,
     progress: Progress<'_>,
 ) -> Result<Object, Failure> {
-    let file = File::open(&source.path).and_then(OpenFile::new);
-    let file = file.map_err(|e| Failure::file("read", &source.path, &e))?;
-    put_open(client, chat, source, file, progress).await
+    put_open(client, chat, source, source.open()?, progress).await
 }
 
 /// Like [`put`], but reads `file` and uses the source's path only in errors.
@@ -151,6 +159,18 @@ pub async fn put_open(
     file: OpenFile,
     progress: Progress<'_>,
 ) -> Result<Object, Failure> {
+    upload(client, chat, source, file, None, progress).await
+}
+
+/// Uploads a file. With `key`, each chunk is a piece of a [`device_file`].
+pub(crate) async fn upload(
+    client: &Client,
+    chat: &str,
+    source: &Source,
+    file: OpenFile,
+    key: Option<&BlobKey>,
+    progress: Progress<'_>,
+) -> Result<Object, Failure> {
     let unreadable = |e: io::Error| Failure::file("read", &source.path, &e);
     let about = &file.about;
     if !about.is_file() {
@@ -159,8 +179,8 @@ pub async fn put_open(
     }
     let mut request = BeginUpload {
         idempotency_key: source.key.clone(),
-        length: about.len(),
-        chunk_bytes: None,
+        length: key.map_or(about.len(), |_| device_file::sealed_length(about.len())),
+        chunk_bytes: key.map(|_| PIECE_BYTES as u32),
         name: source.name.clone(),
         media_type: source.media_type.clone(),
         seen_ttl_s: source.seen_ttl_s,
@@ -181,7 +201,10 @@ pub async fn put_open(
         progress((0..upload.chunks).filter(there).map(length).sum());
         let (file, id, length) = (&file, &upload.id, &length);
         let send = |index: u32| async move {
-            let bytes = read_at(file.clone(), u64::from(index) * chunk, length(index)).await;
+            let bytes = match key {
+                Some(key) => seal_piece(file.clone(), key, &source.key, index).await,
+                None => read_at(file.clone(), u64::from(index) * chunk, length(index)).await,
+            };
             client.put_chunk(chat, id, index, bytes.map_err(unreadable)?).await.map_err(ended)?;
             progress(length(index));
             Ok::<_, Failure>(())
@@ -198,6 +221,71 @@ pub async fn put_open(
         sent?;
     }
     client.complete_upload(chat, &upload.id).await.map_err(ended)
+}
+
+/// Reads and seals one piece. Its place comes from the file, because the home is not trusted.
+async fn seal_piece(
+    file: Arc<OpenFile>,
+    key: &BlobKey,
+    idempotency_key: &str,
+    index: u32,
+) -> io::Result<Bytes> {
+    let at = u64::from(index) * PLAIN_BYTES as u64;
+    let left = file.about.len().saturating_sub(at);
+    let last = left <= PLAIN_BYTES as u64;
+    let plain = read_at(file, at, left.min(PLAIN_BYTES as u64)).await?;
+    let mut id = BlobId::default();
+    id.0.copy_from_slice(&blake3::hash(idempotency_key.as_bytes()).as_bytes()[..BlobId::LEN]);
+    Ok(device_file::seal_piece(key, &id, index, last, rand::random(), &plain).into())
+}
+
+/// Copies an object of the chat `from` to the chat `to`, without writing it to a disk.
+///
+/// Repeating the idempotency key `key` continues the copy.
+pub async fn copy(
+    client: &Client,
+    from: &str,
+    object: &Object,
+    to: &str,
+    key: String,
+) -> Result<Object, Failure> {
+    let request = BeginUpload {
+        idempotency_key: key,
+        length: object.length,
+        chunk_bytes: None,
+        name: object.name.clone(),
+        media_type: object.media_type.clone(),
+        seen_ttl_s: None,
+    };
+    let upload = client.begin_upload(to, &request).await?;
+    let layout = Layout::new(object.length, upload.chunk_bytes).map_err(Failure::bad_answer)?;
+    let id = &upload.id;
+    let send = |index: u32| async move {
+        let at = u64::from(index) * u64::from(layout.chunk_bytes());
+        let bytes = match layout.chunk_len(index).unwrap_or(0) as u64 {
+            0 => Bytes::new(),
+            length => client.object_bytes(from, &object.id, (at, at + length)).await?,
+        };
+        client.put_chunk(to, id, index, bytes).await.map_err(ended)
+    };
+    let missing = (0..layout.chunks()).filter(|index| !upload.complete && !upload.has(*index));
+    let sends: Vec<_> = missing.map(send).collect();
+    stream::iter(sends).buffer_unordered(CHUNKS_AT_ONCE).try_collect::<()>().await?;
+    client.complete_upload(to, id).await.map_err(ended)
+}
+
+/// Makes the fields with which a new message refers to an uploaded object.
+pub fn describe(object: &Object) -> Content {
+    let (id, size, name) = (&object.id, object.length, object.name.as_deref().unwrap_or("file"));
+    // The id in the path keeps two files with the same name apart.
+    let (photo, file) = (format!("photos/{id:.8}/{name}"), format!("files/{id:.8}/{name}"));
+    let media_type = object.media_type.as_deref().filter(|t| !t.is_empty());
+    let fields = if media_type.is_some_and(|t| t.starts_with("image/")) {
+        json!({"photo": photo, "photo_file_size": size, FILES: {"photo": id}})
+    } else {
+        json!({"file": file, "file_size": size, "file_name": name, "mime_type": media_type, FILES: {"file": id}})
+    };
+    fields.as_object().cloned().into_iter().flatten().filter(|(_, v)| !v.is_null()).collect()
 }
 
 /// Explains the failure of an upload that has begun. Its id came from the home, so it was right.
@@ -233,6 +321,16 @@ pub async fn get(
 ) -> Result<(), Failure> {
     let (dir, name) = Directory::containing(out)?;
     let partial = download(client, chat, object, &dir, progress).await?;
+    finish(&partial, name, out, force)
+}
+
+/// Gives a complete download its `name`, which is the last part of `out`.
+pub(crate) fn finish(
+    partial: &PartialFile<'_>,
+    name: &Path,
+    out: &Path,
+    force: bool,
+) -> Result<(), Failure> {
     partial.finish(name, force).map_err(|e| {
         partial.discard();
         if e.kind() != io::ErrorKind::AlreadyExists {
@@ -287,18 +385,15 @@ pub async fn write_rest(
     }
     let mut pieces = stream::iter(fetches).buffered(RANGES_AT_ONCE);
     while let Some(piece) = pieces.try_next().await.map_err(Failure::from)? {
-        out.write_all(&piece).map_err(|e| {
-            let what = format!("cannot write object {}: {e}", object.id);
-            Failure::new(
-                Exit::Failed,
-                ErrorCode::File,
-                what,
-                "free disk space, and run the command again",
-            )
-        })?;
+        out.write_all(&piece).map_err(|e| unwritable(object, &e))?;
         progress(piece.len() as u64);
     }
     Ok(())
+}
+
+pub(crate) fn unwritable(object: &Object, error: &io::Error) -> Failure {
+    let what = format!("cannot write object {}: {error}", object.id);
+    Failure::new(Exit::Failed, ErrorCode::File, what, "free disk space, and run the command again")
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use quorate_client::accounts::{Keystore, TrustedCustodians};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
+use quorate_core::crypto::sign::SigningKey;
 
 use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, policy, status, trust};
@@ -37,6 +38,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use officers::{decide, officer, order};
 use serde::Serialize;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use transfer::{export, import, object};
 
 /// Cloud chats whose keys are split among independent custodians.
@@ -309,11 +311,13 @@ impl TryingCommand {
 pub struct Context {
     pub global: Global,
     pub output: Output,
+    /// The device's key, once a passphrase has decrypted it. A pipe gives a passphrase only once.
+    opened_key: Arc<OnceLock<SigningKey>>,
 }
 
 impl Context {
     pub fn new(global: Global) -> Self {
-        Self { output: Output { json: global.json }, global }
+        Self { output: Output { json: global.json }, global, opened_key: Arc::default() }
     }
 
     fn deployment(&self) -> Result<Deployment, Failure> {
@@ -337,9 +341,12 @@ impl Context {
     /// The keystore in use. Asks for its passphrase if it has one.
     fn keystore(&self, deployment: &Deployment) -> Result<Keystore, Failure> {
         let mut keystore = Keystore::load(&location::find(&self.choice(), Some(deployment))?)?;
-        if keystore.is_sealed() {
+        if let Some(key) = self.opened_key.get() {
+            keystore.open_with_key(key);
+        } else if keystore.is_sealed() {
             let fd = self.global.keystore_passphrase_fd;
             keystore.open(&secrets::keystore_passphrase(fd, false)?)?;
+            let _ = self.opened_key.set(keystore.key()?);
         }
         Ok(keystore)
     }

@@ -4,16 +4,14 @@
 //! [`Context::chat_to_delete`] or [`Context::account`]. It prints with [`Context::names`].
 
 use super::Context;
-use crate::output::time;
+use crate::output::{remark, time};
+use quorate_client::Client;
 use quorate_client::accounts::{Keystore, location};
 use quorate_client::exit::Failure;
+use quorate_client::names::{NameBook, clean, forget_chat, short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId};
-use quorate_protocol::api::{Message, sender_label};
-use std::collections::BTreeMap;
-
-/// Hex digits of an id in a line. With far fewer, an attacker could search for a similar id.
-const SHORT_ID_CHARS: usize = 20;
+use quorate_protocol::api::Message;
 
 /// A chat on the command line: its id, a prefix of it, its title, or a contact's name.
 #[derive(Clone, Debug)]
@@ -45,77 +43,156 @@ impl std::fmt::Display for AccountArg {
 impl Context {
     /// Finds the chat that an argument names. A full id needs no request.
     pub(crate) async fn chat(&self, given: &ChatArg) -> Result<ChatId, Failure> {
-        given.0.parse().map_err(|e| Failure::usage(e, "see `quorate chat list`"))
+        match given.0.parse() {
+            Ok(id) => Ok(id),
+            Err(_) => Ok(Box::pin(self.find_chat(&given.0)).await?.0),
+        }
     }
 
     /// Like [`Self::chat`], but tells the user which chat a name stands for.
     pub(crate) async fn chat_to_delete(&self, given: &ChatArg) -> Result<ChatId, Failure> {
-        self.chat(given).await
+        if let Ok(id) = given.0.parse() {
+            return Ok(id);
+        }
+        let (chat, label) = Box::pin(self.find_chat(&given.0)).await?;
+        remark(match self.global.json {
+            true => serde_json::json!({"event": "found", "chat": chat, "label": label}).to_string(),
+            false => format!("Found {label} (chat {chat})"),
+        });
+        Ok(chat)
+    }
+
+    async fn find_chat(&self, name: &str) -> Result<(ChatId, String), Failure> {
+        let mut book = NameBook::open(&self.client()?).await?;
+        let chat = book.find_chat(name).await?;
+        Ok((chat, book.label(&chat)))
     }
 
     /// Finds the account that an argument names. A full id needs no request.
     pub(crate) async fn account(&self, given: &AccountArg) -> Result<AccountId, Failure> {
-        if let Ok(id) = given.0.parse() {
-            return Ok(id);
-        }
-        let dir = location::of_name(&Default::default(), Some(&self.deployment()?), &given.0)?;
-        Ok(Keystore::load(&dir)?.account)
+        Box::pin(self.find_account(&given.0, None)).await
     }
 
     /// Like [`Self::account`], but a prefix can also name a member of `chat`.
     pub(crate) async fn account_in(
         &self,
-        _chat: ChatId,
+        chat: ChatId,
         given: &AccountArg,
     ) -> Result<AccountId, Failure> {
-        self.account(given).await
+        Box::pin(self.find_account(&given.0, Some(chat))).await
+    }
+
+    async fn find_account(&self, name: &str, chat: Option<ChatId>) -> Result<AccountId, Failure> {
+        if let Ok(id) = name.parse() {
+            return Ok(id);
+        }
+        // On a local deployment, the name of a user who is logged in stands for their account.
+        if let Some(all) = location::keystores(&self.deployment()?)
+            && location::check_name(name).is_ok()
+            && Keystore::exists(&all.join(name))
+        {
+            return Ok(Keystore::load(&all.join(name))?.account);
+        }
+        NameBook::open(&self.client()?).await?.find_account(name, chat).await
     }
 
     /// Loads the contacts' names. With `--json`, or after a failure, there are only ids.
     pub(crate) async fn names(&self) -> Names {
-        Names::default()
+        let client = if self.global.json { None } else { self.client().ok() };
+        let Some(client) = client else { return Names::default() };
+        let book = Box::pin(NameBook::open(&client)).await.ok();
+        let own = client.signer().map(|signer| signer.account());
+        Names { book, own }
     }
 }
 
 /// Formats people, chats and messages for one line of text.
 #[derive(Default)]
 pub(crate) struct Names {
-    contacts: BTreeMap<AccountId, String>,
-    titles: BTreeMap<ChatId, String>,
+    book: Option<NameBook>,
+    own: Option<AccountId>,
 }
 
 impl Names {
     /// Loads the titles that [`Self::chat`] shows. Cached titles need no key.
     pub(crate) async fn load_titles(&mut self, chats: &[ChatId]) {
-        self.titles.retain(|chat, _| !chats.contains(chat));
+        if let Some(book) = &mut self.book {
+            load_titles(book, chats).await;
+        }
     }
 
     /// Returns a contact's name.
     pub(crate) fn contact(&self, account: &AccountId) -> Option<String> {
-        self.contacts.get(account).cloned()
+        Some(self.book.as_ref()?.contact(account)?.to_owned())
     }
 
-    /// Returns a contact's name, or else a short id.
+    /// Returns `you`, a contact's name, or else a short id.
     pub(crate) fn person(&self, account: &AccountId) -> String {
-        let short = || format!("account {:.SHORT_ID_CHARS$}", account.to_string());
-        self.contacts.get(account).cloned().unwrap_or_else(short)
+        match self.own == Some(*account) {
+            true => "you".to_owned(),
+            false => {
+                self.contact(account).unwrap_or_else(|| format!("account {}", short_id(account)))
+            }
+        }
     }
 
     /// Returns a chat's title, the other person of a dialogue, or else a short id.
     pub(crate) fn chat(&self, chat: &ChatId) -> String {
-        let short = || format!("chat {:.SHORT_ID_CHARS$}", chat.to_string());
-        self.titles.get(chat).cloned().unwrap_or_else(short)
+        self.book.as_ref().map_or_else(|| format!("chat {}", short_id(chat)), |b| b.label(chat))
     }
 
     /// Returns a message's id, date and sender, as they begin a line of the history.
+    ///
+    /// Any member can claim an imported sender or date. So the real ones come before the name.
     pub(crate) fn heading(&self, message: &Message) -> String {
-        let from = sender_label(&message.account.to_string()[..SHORT_ID_CHARS], &message.content);
-        format!("{:>6}  {}  {from}", message.id, time(message.sent_ms))
+        let view = ContentView::new(&message.content);
+        let (person, sent) = (self.person(&message.account), time(message.sent_ms));
+        let (date, from) = match (view.original_ms(), view.sender()) {
+            (None, None) => (sent, person),
+            (original_ms, name) => {
+                let date = time(original_ms.unwrap_or(u64::MAX).min(message.sent_ms));
+                let name = clean(name.unwrap_or("unknown"));
+                (date, format!("[imported by {person} on {sent:.10}] {name}"))
+            }
+        };
+        format!("{:>6}  {date}  {from}", message.id)
     }
 
     /// Formats a message on one line.
     pub(crate) fn line(&self, message: &Message) -> String {
-        let summary = ContentView::new(&message.content).summary();
-        format!("{}: {summary}", self.heading(message))
+        let (view, mut text) = (ContentView::new(&message.content), String::new());
+        if let Some(report) = view.report() {
+            let (id, chat, account) = (report.message, report.chat, report.account);
+            let reason = report.reason;
+            text +=
+                &format!("[reports message {id} of chat {chat} by account {account}: {reason}] ");
+        }
+        if let Some(name) = view.forwarded_from() {
+            let quoted = || format!("\"{}\"", clean(name.unwrap_or("unknown")));
+            let origin = view.forwarded_account().map_or_else(quoted, |a| self.person(&a));
+            text += &format!("[forwarded from {origin}] ");
+        }
+        text += &view.summary();
+        // A line break would let the content imitate another member's message.
+        let text = text.replace(['\n', '\u{2028}', '\u{2029}'], " ");
+        let edited = match message.revision {
+            0 => String::new(),
+            revision => format!(" (edited, revision {revision})"),
+        };
+        format!("{}: {text}{edited}", self.heading(message))
+    }
+}
+
+/// Removes a chat's title from this device, because it is gone.
+pub(crate) fn forget_title(client: &Client, chat: ChatId) {
+    if let Some(signer) = client.signer() {
+        forget_chat(signer, &chat);
+    }
+}
+
+/// Loads titles for a list, and tells the user if some are missing.
+pub(crate) async fn load_titles(book: &mut NameBook, chats: &[ChatId]) {
+    if let Err(e) = book.load_titles(chats).await {
+        remark(format!("Some titles are missing: {}", e.what));
     }
 }

@@ -5,11 +5,9 @@
 
 use super::files::FILES;
 use quorate_client::{Client, Failure};
+use quorate_core::types::content::RESERVED_PREFIX;
 use quorate_protocol::api::{Content, Message, sender_label};
 use serde_json::Value;
-
-/// The export expands keys with this prefix into other keys and values.
-const RESERVED: &str = "quorate:";
 
 /// Whether the exporting account wrote a record.
 pub(super) fn is_own(client: &Client, record: &Message) -> bool {
@@ -22,7 +20,7 @@ pub(super) async fn read_profile(client: &Client, chat: &str) -> Result<Content,
     if !is_own(client, &profile) {
         let lists = ["messages", "chats", "left_chats", "root"];
         profile.content.retain(|key, _| {
-            key == FILES || !(key.starts_with(RESERVED) || lists.contains(&&**key))
+            key == FILES || !(key.starts_with(RESERVED_PREFIX) || lists.contains(&&**key))
         });
     }
     Ok(profile.content)
@@ -34,7 +32,7 @@ pub(super) fn attribute(message: &mut Value, account: &str) {
         Value::Object(fields) => fields,
         other => Content::from_iter([("text".to_owned(), other)]),
     };
-    fields.retain(|key, _| !key.starts_with(RESERVED));
+    fields.retain(|key, _| !key.starts_with(RESERVED_PREFIX));
     let label = sender_label(account, &fields);
     for (name, id) in [("from", "from_id"), ("actor", "actor_id")] {
         if name == "from" || fields.contains_key(name) || fields.contains_key(id) {

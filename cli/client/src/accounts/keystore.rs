@@ -239,6 +239,11 @@ impl Keystore {
         Ok(())
     }
 
+    /// Takes the device's key from an earlier [`Self::open`] of the same keystore.
+    pub fn open_with_key(&mut self, key: &SigningKey) {
+        self.key = Some(SigningKey::from_seed(&key.seed()));
+    }
+
     /// Returns a copy of the device's key. Fails while it is encrypted.
     pub fn key(&self) -> Result<SigningKey, Failure> {
         let what = format!("the keystore in {} is encrypted", self.dir.display());

@@ -18,10 +18,11 @@ use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
 };
+use quorate_core::crypto::blob::BlobKey;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey,
+    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, Secret,
 };
 use quorate_net::pki::files;
 use quorate_protocol::api::{DeletionTarget, PendingDeletion};
@@ -106,6 +107,17 @@ impl Signer {
     pub(super) fn keeping(self: Arc<Self>, dir: PathBuf) -> Arc<Self> {
         let _ = self.geneses_dir.set(dir);
         self
+    }
+
+    /// The directory of the keystore that this signer came from.
+    pub(crate) fn keystore_dir(&self) -> Option<&Path> {
+        self.geneses_dir.get()?.parent()
+    }
+
+    /// Derives the key of the name cache, which a keystore's passphrase thereby protects too.
+    pub(crate) fn cache_key(&self) -> BlobKey {
+        let mut key = blake3::derive_key("quorate 2026 name cache", self.key.seed().expose());
+        BlobKey(Secret::take(&mut key))
     }
 
     /// Makes grants expire after so many seconds, at most [`GRANT_LIFE_S`].

@@ -15,7 +15,7 @@ use quorate_client::accounts::{Acceptance, AccountCard, Keystore, RegistryClient
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::small_file;
+use quorate_client::{names, small_file};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::StatementHash;
 use quorate_protocol::api::{AccountChain, ChainQuery, GetAccountChain, StatementAcks};
@@ -302,6 +302,13 @@ impl<'a> Session<'a> {
         let tip = (s.number, StatementHash(statement.hash()));
         let acceptance = trusted.judge(ChainId::Account(s.account), tip, &answer.acks);
         acceptance.require_done(s.change.name(), !s.change.restricts())?;
+        let ends_device = match s.change {
+            AccountChange::Revoke { device } => self.keystore.device().is_ok_and(|d| d == device),
+            _ => s.change == AccountChange::Close,
+        };
+        if ends_device {
+            names::forget_all(&self.keystore.dir);
+        }
         self.keystore.keep(s.number, statement);
         self.keystore.save()?;
         Ok(Sent::Done { acceptance, bypassed_home: answer.bypassed_home })

@@ -6,24 +6,24 @@ use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
-use crate::commands::names::{AccountArg, ChatArg};
-use crate::output::{more, table, time};
+use crate::commands::names::{AccountArg, ChatArg, load_titles};
+use crate::output::{more, remark, table, time};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::idempotency_key;
+use quorate_client::names::{NameBook, clean};
 use quorate_core::types::ChatId;
-use quorate_core::types::content::TITLE;
+use quorate_core::types::content::{ContentView, TITLE};
 use quorate_protocol::api::{Chat, ChatList, Content};
-use serde_json::Value;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ChatCommand {
     /// Create a chat
     Create {
         /// Title
-        #[arg(required_unless_present = "profile")]
+        #[arg(required_unless_present_any = ["profile", "with"])]
         title: Option<String>,
         /// Whole profile: a JSON object, @FILE, or - for standard input
         #[arg(long, value_name = "JSON")]
@@ -41,15 +41,18 @@ pub enum ChatCommand {
         #[arg(long)]
         public: bool,
     },
-    /// List your chats in order of id
+    /// List your chats with their titles: those that you accepted first, and the latest first
     List {
         /// Maximum number of chats
         #[arg(long, default_value_t = 100)]
         limit: usize,
-        /// Begin after this chat
+        /// List all chats in order of id, which needs no key; --json, --after and --profile do so too
+        #[arg(long)]
+        by_id: bool,
+        /// Begin after the chat with this id
         #[arg(long, value_name = "CHAT")]
         after: Option<ChatId>,
-        /// Show titles, too; needs a quorum of custodians for chats whose key the home does not hold
+        /// Fetch whole profiles; needs a quorum of custodians for chats whose key the home does not hold
         #[arg(long)]
         profile: bool,
     },
@@ -124,7 +127,14 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         ChatCommand::Members(command) => members::run(command, context).await,
         ChatCommand::Bans(command) => bans::run(command, context).await,
         ChatCommand::Timers(command) => timers::run(command, context).await,
-        ChatCommand::List { limit, after, profile } => list(limit, after, profile, context).await,
+        ChatCommand::List { limit, by_id: false, after: None, profile: false }
+            if !context.global.json =>
+        {
+            list(limit, context).await
+        }
+        ChatCommand::List { limit, after, profile, .. } => {
+            list_by_id(limit, after, profile, context).await
+        }
         ChatCommand::Show { chat, no_profile } => {
             let chat = context.chat(&chat).await?;
             let chat = context.client()?.chat(&chat.to_string(), !no_profile).await?;
@@ -142,7 +152,26 @@ pub(crate) fn with_key(mut failure: Failure, key: &str) -> Failure {
     failure
 }
 
-async fn list(
+async fn list(limit: usize, context: &Context) -> CommandResult {
+    let mut book = NameBook::open(&context.client()?).await?;
+    let chats = Vec::from_iter(book.chats().iter().take(limit).map(|row| row.chat));
+    load_titles(&mut book, &chats).await;
+    let all = book.chats();
+    let rows = all.iter().take(limit).map(|row| {
+        let new = if row.mark.is_none() { ", not accepted" } else { "" };
+        let kind = format!("{}{new}", row.kind);
+        [book.label(&row.chat), kind, time(row.last_ms), row.chat.to_string()]
+    });
+    context.done(&chats, || table(["chat", "kind", "last message", "id"], rows))?;
+    if all.len() > limit {
+        remark(format!("Left out {} more chats; --limit shows more.", all.len() - limit));
+    } else if book.has_more() {
+        remark("You have more chats than an inbox holds; --by-id lists all.");
+    }
+    Ok(Exit::Ok)
+}
+
+async fn list_by_id(
     limit: usize,
     after: Option<ChatId>,
     profile: bool,
@@ -164,12 +193,9 @@ async fn list(
         let rows = all.chats.iter().map(|c| {
             let state = if c.under_replicated { "under-replicated" } else { "" };
             let state = c.pending_until_ms.map_or(state, |_| "deletion pending");
-            let title = c.profile.as_ref().and_then(|p| p.get("name")).and_then(Value::as_str);
+            let title = c.profile.as_ref().and_then(|profile| ContentView::new(profile).title());
             let (messages, epochs) =
                 (c.messages.saturating_sub(c.deleted).to_string(), c.epochs.to_string());
-            // The table pads every row to the longest title, and a stranger can choose one.
-            let title =
-                title.unwrap_or_default().chars().take(80).collect::<String>().replace('\n', " ");
             [
                 c.id.clone(),
                 c.kind.to_string(),
@@ -177,7 +203,7 @@ async fn list(
                 messages,
                 epochs,
                 state.into(),
-                title,
+                clean(title.unwrap_or_default()),
             ]
         });
         let header = ["chat", "kind", "created", "messages", "epochs", "", "title"];

@@ -6,7 +6,7 @@
 
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
-use crate::commands::names::{AccountArg, ChatArg};
+use crate::commands::names::{AccountArg, ChatArg, forget_title};
 use crate::output::{list, more, remark, table, time};
 use crate::progress::Progress;
 use quorate_authz::chain::ChainId;
@@ -392,6 +392,7 @@ impl<'a> MemberEditor<'a> {
                     ));
                 }
             }
+            ChatChange::Leave => forget_title(&self.client, chat),
             ChatChange::Remove { .. } => {
                 let shown = self.client.chat(&chat.to_string(), false).await;
                 if shown.is_ok_and(|chat| chat.public) {

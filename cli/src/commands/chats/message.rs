@@ -4,17 +4,17 @@ use super::chat::with_key;
 use super::content;
 use super::deletion::messages::{self, DeleteMessagesArgs};
 use super::deletion::{DeleteArgs, Tracker, explain_missing};
+use super::forward::{self, ForwardArgs, ReportArgs};
 use super::watch::watch;
 use crate::commands::Context;
-use crate::commands::names::ChatArg;
+use crate::commands::names::{ChatArg, forget_title};
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
-use crate::telegram::files;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::objects::Source;
+use quorate_client::objects::{self, Source};
 use quorate_client::{Client, Replacement, idempotency_key};
 use quorate_core::types::ChatId;
-use quorate_core::types::content::{REPLY_TO, set_text};
+use quorate_core::types::content::{REPLY_TO, profile, set_text};
 use quorate_protocol::api::{
     Content, DeletionLevel, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written,
 };
@@ -58,7 +58,7 @@ pub enum MessageCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Replace your message and delete its former content; admins can replace the profile, message 0
+    /// Replace your message and delete its former content; editing message 0 renames the chat
     Edit {
         /// The chat
         chat: ChatArg,
@@ -72,6 +72,10 @@ pub enum MessageCommand {
         #[command(flatten)]
         former: DeleteArgs,
     },
+    /// Send a copy of a message and its files to another chat
+    Forward(ForwardArgs),
+    /// Send a copy of a message to the moderators; they get nothing else of the chat
+    Report(ReportArgs),
     /// Show a range of messages
     History {
         /// The chat
@@ -114,6 +118,8 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             history(&context.chat(&chat).await?.to_string(), from, limit, context).await
         }
         MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
+        MessageCommand::Forward(args) => forward::run(args, context).await,
+        MessageCommand::Report(args) => forward::report(args, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id } => {
             let (chat, client) = (context.chat(&chat).await?, context.client()?);
@@ -146,8 +152,8 @@ async fn send(
     let mut uploaded = None;
     if let Some(file) = &file {
         let source = Source::of(file, &context.deployment()?.secret()?)?;
-        let stored = object::put(chat, &source, false, context).await?;
-        message.extend(files::describe(&stored));
+        let stored = object::put(chat, &source, None, false, context).await?;
+        message.extend(objects::describe(&stored));
         uploaded = Some(stored.id);
     }
     let key = body.key.unwrap_or_else(idempotency_key);
@@ -183,7 +189,10 @@ async fn edit(
             (message, revision.unwrap_or(now.revision))
         }
     };
-    body.add_text_to(&mut message);
+    match &body.text {
+        Some(title) if id == 0 => message.extend(profile(title)),
+        _ => body.add_text_to(&mut message),
+    }
     let key = body.key.unwrap_or_else(idempotency_key);
     let tracker = Tracker::new(&client, chat, former.until, context)?;
     let new = Replacement {
@@ -195,6 +204,9 @@ async fn edit(
     };
     let (written, mut deletion) =
         client.replace(chat, &new).await.map_err(|e| with_key(e.into(), &key))?;
+    if id == 0 {
+        forget_title(&client, chat);
+    }
     show("Edited", &written, context)?;
     if former.until.wait == DeletionLevel::Hidden {
         return Ok(Exit::Ok);

@@ -3,6 +3,7 @@
 pub(crate) mod bans;
 pub(crate) mod chat;
 pub(crate) mod deletion;
+mod forward;
 pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod search;

@@ -4,20 +4,23 @@ use crate::commands::Context;
 use crate::commands::chats::deletion::{DeleteArgs, delete};
 use crate::commands::chats::timers::parse_seconds;
 use crate::commands::names::ChatArg;
-use crate::output::{StdoutWriter, more, table, time, until_reader_leaves};
+use crate::output::{StdoutWriter, more, remark, table, time, until_reader_leaves};
 use crate::progress::Progress;
 use quorate_authz::deletion::DeletionScope;
 use quorate_client::directory::{is_plain, safe_name};
+use quorate_client::encrypted::{self, FileKey};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
+use quorate_client::private_file;
 use quorate_core::types::{BlobId, ChatId};
+use quorate_net::pki::files;
 use quorate_protocol::api::DeletionTarget;
 use quorate_protocol::api::objects::{
     AbandonUpload, ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,
 };
 use quorate_protocol::api::timers::SEEN_TTL_S_MAX;
 use quorate_protocol::operation::PageLimit;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectCommand {
@@ -39,6 +42,12 @@ pub enum ObjectCommand {
         /// In a dialogue: delete the object this long after the other person has downloaded it, 1s to 1h
         #[arg(long, value_name = "TIME", value_parser = parse_seconds::<SEEN_TTL_S_MAX>)]
         seen_ttl: Option<u32>,
+        /// Encrypt it on this device with the key in this file, which is created if it is missing
+        ///
+        /// No server gets the key. Use a chat of the kind own for identity documents, and a dialogue with a timer for media of
+        /// secret chats. The object has no name, unless you give --name.
+        #[arg(long, value_name = "KEY_FILE", conflicts_with = "media_type")]
+        encrypt: Option<PathBuf>,
         /// Show no progress
         #[arg(long)]
         quiet: bool,
@@ -55,6 +64,9 @@ pub enum ObjectCommand {
         /// Replace the file that --out names
         #[arg(long, requires = "out")]
         force: bool,
+        /// Decrypt it with the key that `put --encrypt` used
+        #[arg(long, value_name = "KEY_FILE")]
+        decrypt: Option<PathBuf>,
         /// Show no progress
         #[arg(long)]
         quiet: bool,
@@ -91,29 +103,41 @@ pub enum ObjectCommand {
 
 pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
     match command {
-        ObjectCommand::Put { chat, file, name, media_type, key, seen_ttl, quiet } => {
+        ObjectCommand::Put { chat, file, name, media_type, key, seen_ttl, encrypt, quiet } => {
             let chat = context.chat(&chat).await?;
             let mut source = Source::of(&file, &context.deployment()?.secret()?)?;
-            source.name = name.or(source.name);
+            source.name = name.or(source.name.filter(|_| encrypt.is_none()));
             source.media_type = media_type.or(source.media_type);
             source.seen_ttl_s = seen_ttl;
             source.is_key_derived = key.is_none();
             source.key = key.unwrap_or(source.key);
-            let object = put(&chat.to_string(), &source, quiet, context).await?;
+            let file_key = encrypt.as_deref().map(read_or_create_key).transpose()?;
+            let object = put(&chat.to_string(), &source, file_key.as_ref(), quiet, context).await?;
             context.done(&object, || object.id.clone())
         }
-        ObjectCommand::Get { chat, id, out, force, quiet } => {
+        ObjectCommand::Get { chat, id, out, force, decrypt, quiet } => {
+            let key = decrypt.as_deref().map(read_key).transpose()?;
             let chat = context.chat(&chat).await?;
             let (client, chat_id, chat) = (context.client()?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
+            if key.is_none() && object.media_type.as_deref() == Some(encrypted::MEDIA_TYPE) {
+                remark("Its sender encrypted this file; --decrypt KEY_FILE makes it readable.");
+            }
             let mark_seen = async {
                 let Some(_) = object.seen_ttl_s else { return Ok(None) };
                 client.mark_seen(chat_id, id).await
             };
             if out.as_ref().is_some_and(|o| o.as_os_str() == "-") {
                 let stream = async {
-                    objects::write_rest(&client, &chat, &object, 0, &mut StdoutWriter, &|_| {})
-                        .await?;
+                    let out = &mut StdoutWriter;
+                    match &key {
+                        Some(key) => {
+                            encrypted::write(&client, &chat, &object, key, out, &|_| {}).await?
+                        }
+                        None => {
+                            objects::write_rest(&client, &chat, &object, 0, out, &|_| {}).await?
+                        }
+                    }
                     Ok(Exit::Ok)
                 };
                 let exit = until_reader_leaves(stream).await?;
@@ -124,7 +148,12 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             let progress = Progress::of_bytes("download", context.output, quiet);
             progress.begin(0, object.length);
             let report = |bytes| progress.advance(0, bytes);
-            let downloaded = objects::get(&client, &chat, &object, &out, force, &report).await;
+            let downloaded = match &key {
+                Some(key) => {
+                    encrypted::get(&client, &chat, &object, key, &out, force, &report).await
+                }
+                None => objects::get(&client, &chat, &object, &out, force, &report).await,
+            };
             progress.end();
             downloaded?;
             let mut value = serde_json::json!(object);
@@ -153,17 +182,39 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
     }
 }
 
-/// Uploads a file and shows progress.
+fn read_key(path: &Path) -> Result<FileKey, Failure> {
+    let text = private_file::read(path, "read the key in")?;
+    let key = private_file::parse_seed(std::str::from_utf8(&text).unwrap_or_default().trim());
+    let next = "name a file that `quorate object put --encrypt` created";
+    key.map(FileKey).map_err(|why| Failure::usage(format!("{}: {why}", path.display()), next))
+}
+
+/// The key is on the disk before the upload begins, so that a crash cannot lose it.
+fn read_or_create_key(path: &Path) -> Result<FileKey, Failure> {
+    if !path.exists() {
+        files::create_secret32(path, &FileKey::generate(&mut rand::rng()).0)?;
+        files::sync_parent(path).map_err(|e| Failure::file("sync", path, &e))?;
+        remark(format!("Created {}. Without it, nobody can read the file.", path.display()));
+    }
+    read_key(path)
+}
+
+/// Uploads a file and shows progress. With `key`, it encrypts the file first.
 pub(crate) async fn put(
     chat: &str,
     source: &Source,
+    key: Option<&FileKey>,
     quiet: bool,
     context: &Context,
 ) -> Result<Object, Failure> {
     let progress = Progress::of_bytes("upload", context.output, quiet);
     progress.begin(0, std::fs::metadata(&source.path).map_or(0, |m| m.len()));
     let report = |bytes| progress.advance(0, bytes);
-    let object = objects::put(&context.client()?, chat, source, &report).await;
+    let client = context.client()?;
+    let object = match key {
+        Some(key) => encrypted::put(&client, chat, source, key, &report).await,
+        None => objects::put(&client, chat, source, &report).await,
+    };
     progress.end();
     object
 }

@@ -6,11 +6,10 @@
 pub mod download;
 pub mod upload;
 
-use quorate_core::types::BlobId;
-use serde_json::{Map, Value, json};
+pub(super) use quorate_core::types::content::FILES;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(super) const FILES: &str = "quorate:files";
 /// Fields that hold a path, or a notice such as "(File not included.)".
 const PATH_FIELDS: [&str; 4] = ["photo", "file", "thumbnail", "contact_vcard"];
 /// Fields of stories and custom emoji, which can hold an id instead of a path.
@@ -73,29 +72,10 @@ fn is_path(key: &str, text: &str) -> bool {
         && !(text.is_empty() || (text.starts_with('(') && text.ends_with(')')))
 }
 
-/// Returns the objects that a stored message refers to.
-pub fn attached(content: &Map<String, Value>) -> impl Iterator<Item = BlobId> {
-    let ids = content.get(FILES).and_then(Value::as_object).into_iter().flat_map(Map::values);
-    ids.filter_map(|id| id.as_str()?.parse().ok())
-}
-
-/// Makes the fields with which a new message refers to an uploaded object.
-pub fn describe(object: &quorate_protocol::api::objects::Object) -> Map<String, Value> {
-    let (id, size, name) = (&object.id, object.length, object.name.as_deref().unwrap_or("file"));
-    // The id in the path keeps two files with the same name apart.
-    let (photo, file) = (format!("photos/{id:.8}/{name}"), format!("files/{id:.8}/{name}"));
-    let media_type = object.media_type.as_deref().filter(|t| !t.is_empty());
-    let fields = if media_type.is_some_and(|t| t.starts_with("image/")) {
-        json!({"photo": photo, "photo_file_size": size, FILES: {"photo": id}})
-    } else {
-        json!({"file": file, "file_size": size, "file_name": name, "mime_type": media_type, FILES: {"file": id}})
-    };
-    fields.as_object().cloned().into_iter().flatten().filter(|(_, v)| !v.is_null()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_message_names_its_files_by_field() {

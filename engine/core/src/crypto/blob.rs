@@ -86,7 +86,7 @@ pub fn unwrap_key(keys: &Subkeys, b: &BlobBinding, wrapped: &[u8]) -> Result<Blo
     key.map(BlobKey).map_err(|_| BlobError::Key)
 }
 
-fn chunk_associated_data(blob: &BlobId, index: u32, last: bool) -> Vec<u8> {
+pub(super) fn chunk_associated_data(blob: &BlobId, index: u32, last: bool) -> Vec<u8> {
     Fields::new(labels::BLOB_CHUNK)
         .add(&blob.0)
         .add(&index.to_le_bytes())

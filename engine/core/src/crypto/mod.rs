@@ -17,6 +17,7 @@
 pub mod account_secret;
 pub mod aead;
 pub mod blob;
+pub mod device_file;
 pub mod disclosure;
 pub(crate) mod fields;
 pub mod keyslot;

@@ -4,8 +4,8 @@
 //! borrows it, so unknown fields are preserved. Accessors return `None` for unexpected shapes.
 //! [`SearchFields`] reads a few fields straight from the JSON text.
 
-use super::BlobId;
-use serde::Deserialize;
+use super::{AccountId, BlobId, ChatId};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -16,6 +16,40 @@ pub const TITLE: &str = "name";
 pub const REPLY_TO: &str = "reply_to_message_id";
 /// Key of the object that maps fields with a path to the ids of uploaded objects.
 pub const FILES: &str = "quorate:files";
+/// Key of a [`Report`].
+pub const REPORT: &str = "quorate:report";
+/// Prefix of the keys that Quorate adds to Telegram's format.
+pub const RESERVED_PREFIX: &str = "quorate:";
+/// Prefix of an account's id in `forwarded_from_id`.
+const ACCOUNT_PREFIX: &str = "account";
+/// Fields that describe a message's place in its own chat.
+const NOT_FORWARDED: [&str; 12] = [
+    "id",
+    "date",
+    "date_unixtime",
+    "edited",
+    "edited_unixtime",
+    "from",
+    "from_id",
+    "actor",
+    "actor_id",
+    "reactions",
+    REPLY_TO,
+    "reply_to_peer_id",
+];
+
+/// What a reporter says about the message that they forward to moderators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The chat of the reported message.
+    pub chat: ChatId,
+    /// Its id.
+    pub message: u64,
+    /// The account that wrote it.
+    pub account: AccountId,
+    /// Why it is reported.
+    pub reason: String,
+}
 
 /// Makes the profile of a chat.
 pub fn profile(title: &str) -> Map<String, Value> {
@@ -33,6 +67,29 @@ pub fn text_message(text: &str) -> Map<String, Value> {
 pub fn set_text(content: &mut Map<String, Value>, text: &str) {
     content.insert("text".into(), text.into());
     content.insert("text_entities".into(), json!([{"type": "plain", "text": text}]));
+}
+
+/// Makes the forwarded copy of a message that `account` wrote at `sent_ms`, without [`FILES`].
+///
+/// A message that was forwarded before keeps its first origin.
+pub fn forwarded(
+    original: &Map<String, Value>,
+    account: &AccountId,
+    sent_ms: u64,
+) -> Map<String, Value> {
+    let (view, mut copy) = (ContentView::new(original), original.clone());
+    copy.retain(|key, _| !key.starts_with(RESERVED_PREFIX) && !NOT_FORWARDED.contains(&&**key));
+    if view.forwarded_from().is_none() {
+        let (name, id) = match view.sender() {
+            Some(name) => (name.to_owned(), view.sender_id()),
+            None => (format!("account {account}"), Some(format!("{ACCOUNT_PREFIX}{account}"))),
+        };
+        let seconds = view.original_ms().unwrap_or(sent_ms) / 1_000;
+        copy.insert("forwarded_from".into(), name.into());
+        copy.insert("forwarded_from_id".into(), json!(id));
+        copy.insert("forwarded_date_unixtime".into(), seconds.to_string().into());
+    }
+    copy
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,6 +213,14 @@ impl<'a> ContentView<'a> {
     /// Returns a forwarded message's author, or `Some(None)` if the author is unknown.
     pub fn forwarded_from(&self) -> Option<Option<&'a str>> {
         self.raw.get("forwarded_from").map(Value::as_str)
+    }
+    /// Returns the account that a forwarded message names as its author. It is only a claim.
+    pub fn forwarded_account(&self) -> Option<AccountId> {
+        self.str("forwarded_from_id")?.strip_prefix(ACCOUNT_PREFIX)?.parse().ok()
+    }
+    /// Returns the report, if the message is one. It is only a claim.
+    pub fn report(&self) -> Option<Report> {
+        Report::deserialize(self.raw.get(REPORT)?).ok()
     }
 
     /// Returns the text without formatting.
@@ -464,6 +529,25 @@ mod tests {
         }
         assert!(matches!(SearchFields::parse(br#"{"text":"a"}"#).text, Cow::Borrowed("a")));
         assert_eq!(SearchFields::parse(b"{\"text\":"), SearchFields::default());
+    }
+
+    #[test]
+    fn a_forwarded_copy_names_its_first_origin_and_nothing_of_its_chat() {
+        let (anna, boris) = (AccountId([1; 32]), AccountId([2; 32]));
+        let original = map(json!({"text": "t", REPLY_TO: 1, REPORT: {}, FILES: {"file": "f"}}));
+        let copy = forwarded(&original, &anna, 5_000);
+        let expected = json!({
+            "text": "t", "forwarded_from": format!("account {anna}"),
+            "forwarded_from_id": format!("account{anna}"), "forwarded_date_unixtime": "5",
+        });
+        assert_eq!(copy, map(expected));
+        assert_eq!(ContentView::new(&copy).forwarded_account(), Some(anna));
+        assert_eq!(forwarded(&copy, &boris, 9_000), copy);
+        let imported = map(json!({"from": "mez", "from_id": "user1", "date_unixtime": "3"}));
+        let expected = json!({
+            "forwarded_from": "mez", "forwarded_from_id": "user1", "forwarded_date_unixtime": "3",
+        });
+        assert_eq!(forwarded(&imported, &anna, 5_000), map(expected));
     }
 
     #[test]

@@ -226,7 +226,7 @@ fn timers_end_on_time_despite_wrong_clocks_and_the_home_forgets_within_a_year() 
 
     restart_shifted(world, &[HOME], 49);
     assert_eq!(history(world, 49, timed), ["before!", "after"]);
-    poll(world, (TESTER, 49), &["chat", "show", timed], |v| v["profile"]["text"] == "title");
+    poll(world, (TESTER, 49), &["chat", "show", timed], |v| v["profile"]["name"] == "title");
     poll(world, (TESTER, 49), &["object", "list", timed], |v| v["objects"] == json!([]));
     assert!(removed(world, 49, group).is_empty());
     let shown = poll(world, ("bo", 49), &["deletion", "show", group, deletion], |v| {

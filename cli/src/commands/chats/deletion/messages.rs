@@ -4,10 +4,10 @@ use super::{DeleteArgs, check, delete};
 use crate::commands::Context;
 use crate::commands::names::ChatArg;
 use crate::output::{list, remark};
-use crate::telegram::files;
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
+use quorate_core::types::content::ContentView;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_protocol::api::{DeletionTarget, Message};
 use quorate_protocol::code::ErrorCode;
@@ -137,7 +137,7 @@ impl Selection {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
                 self.visible.insert(message.id);
-                for id in files::attached(&message.content) {
+                for (_, id) in ContentView::new(&message.content).files() {
                     named.entry(id).or_default().insert(message.account.to_string());
                 }
             };

@@ -7,7 +7,7 @@ mod text;
 pub(crate) use pending::explain_missing;
 
 use crate::commands::Context;
-use crate::commands::names::ChatArg;
+use crate::commands::names::{ChatArg, forget_title};
 use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
@@ -416,5 +416,9 @@ pub(crate) async fn whole_chat(
         );
         return Err(Failure::usage(what, "run it again with --yes"));
     }
-    delete(&context.client()?, chat, &[DeletionTarget::new(what, &[])], how, context).await
+    let client = context.client()?;
+    if what == DeletionScope::Chat {
+        forget_title(&client, chat);
+    }
+    delete(&client, chat, &[DeletionTarget::new(what, &[])], how, context).await
 }

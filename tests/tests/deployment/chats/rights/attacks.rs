@@ -90,7 +90,8 @@ impl Scene {
         });
         self.json(MALLORY, &format!("message send CHAT --content {forged}"));
         let line = self.run(ANNA, "message history CHAT --limit 1").unwrap();
-        assert!(line.contains(&format!("Anna, imported by account {account:.20}: ")), "{line}");
+        assert!(line.contains(&format!("Z  [imported by account {account:.20} on ")), "{line}");
+        assert!(line.contains("] Anna:"), "{line}");
         assert_eq!(line.lines().count(), 1, "{line}");
         let assert_attributed = |who| {
             let text = self.run(who, "export telegram CHAT --out -").unwrap();
@@ -139,6 +140,7 @@ impl Scene {
         let length = |line| self.run(ANNA, line).unwrap().len();
         assert!((10_000..100_000).contains(&length("--json chat list --profile")));
         assert!(length("chat list --profile") < 10_000);
+        assert!(length("chat list") < 10_000);
     }
 
     fn is_removed_and_stays_out(&self) {

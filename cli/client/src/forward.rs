@@ -1,0 +1,159 @@
+//! Forwards a message to another chat, or reports it to moderators.
+//!
+//! The device reads the message and writes a copy. It uploads the files again, because a shared
+//! key would survive the deletion of either message.
+
+use crate::accounts::TrustedCustodians;
+use crate::client::{Client, ClientError, NewChat};
+use crate::exit::Failure;
+use crate::objects;
+use quorate_authz::chain::ChainId;
+use quorate_authz::membership::ChatKind;
+use quorate_core::types::content::{self, ContentView, FILES, REPORT, Report};
+use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_protocol::api::{Content, Message, NewMessage, Written};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most files that are copied with one message.
+const FILES_MAX: usize = 64;
+/// The timer of a new dialogue with moderators: 30 days.
+pub const REPORT_TTL_S: u32 = 30 * 24 * 60 * 60;
+
+/// The copy of a message.
+#[derive(Clone, Debug, Serialize)]
+pub struct Forwarded {
+    /// The chat that has it.
+    pub chat: ChatId,
+    /// Its id there.
+    #[serde(flatten)]
+    pub written: Written,
+    /// Files of the original that were not copied, each with the reason.
+    pub left_out: BTreeMap<BlobId, &'static str>,
+}
+
+/// Copies message `id` of the chat `from`, with its files, to the chat `to`.
+///
+/// Repeating the idempotency key `key` continues the uploads, and writes no second copy.
+pub async fn forward(
+    client: &Client,
+    from: ChatId,
+    id: u64,
+    to: ChatId,
+    key: &str,
+) -> Result<Forwarded, Failure> {
+    let message = read(client, from, id).await?;
+    write(client, from, &message, to, content_of(&message), key).await
+}
+
+/// Forwards a message to a dialogue with the account `moderators` that has a timer.
+///
+/// It creates that dialogue if there is none. `key` is as in [`forward`].
+pub async fn report(
+    client: &Client,
+    trusted: &TrustedCustodians,
+    (chat, id): (ChatId, u64),
+    moderators: AccountId,
+    reason: &str,
+    key: &str,
+) -> Result<Forwarded, Failure> {
+    let message = read(client, chat, id).await?;
+    let report = Report { chat, message: id, account: message.account, reason: reason.to_owned() };
+    let mut copy = content_of(&message);
+    copy.insert(REPORT.into(), json!(report));
+    let dialogue = dialogue_with_timer(client, trusted, moderators, key).await?;
+    write(client, chat, &message, dialogue, copy, key).await
+}
+
+async fn read(client: &Client, chat: ChatId, id: u64) -> Result<Message, Failure> {
+    if id == 0 {
+        let next = "choose a message from `quorate message history`";
+        return Err(Failure::usage("message 0 is the chat's profile", next));
+    }
+    let message = client.message(&chat.to_string(), id).await?;
+    if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {
+        let what = format!("message {id} is empty, or only a part of an imported message");
+        return Err(Failure::usage(what, "choose another message"));
+    }
+    Ok(message)
+}
+
+fn content_of(message: &Message) -> Content {
+    content::forwarded(&message.content, &message.account, message.sent_ms)
+}
+
+/// Copies the files of `original`, and appends `copy` with their new ids.
+async fn write(
+    client: &Client,
+    from: ChatId,
+    original: &Message,
+    to: ChatId,
+    mut copy: Content,
+    key: &str,
+) -> Result<Forwarded, Failure> {
+    let (source, target) = (from.to_string(), to.to_string());
+    let view = ContentView::new(&original.content);
+    let (mut copies, mut left_out) = (BTreeMap::new(), BTreeMap::new());
+    for (count, id) in BTreeSet::from_iter(view.files().map(|(_, id)| id)).into_iter().enumerate() {
+        if count >= FILES_MAX {
+            left_out.insert(id, "the message has too many files");
+            continue;
+        }
+        let reason = match client.object(&source, &id.to_string()).await {
+            // A member could name files that they cannot read, to get them from the forwarder.
+            Ok(object) if object.account != original.account.to_string() => {
+                "the message's sender did not upload it"
+            }
+            Ok(object) if object.seen_ttl_s.is_some() => "it expires after it was seen",
+            Ok(object) => {
+                let key = derive_key(&format!("{key} {from} {id}"));
+                copies.insert(id, objects::copy(client, &source, &object, &target, key).await?.id);
+                continue;
+            }
+            Err(ClientError::Problem(p)) if matches!(p.status, 403 | 404 | 410) => {
+                "it was deleted, or you may not read it"
+            }
+            Err(e) => return Err(e.into()),
+        };
+        left_out.insert(id, reason);
+    }
+    let files: Content = view
+        .files()
+        .filter_map(|(field, id)| Some((field.to_owned(), json!(copies.get(&id)?))))
+        .collect();
+    if !files.is_empty() {
+        copy.insert(FILES.into(), files.into());
+    }
+    let new = NewMessage { idempotency_key: key.to_owned(), content: copy };
+    let written = client.append(&target, vec![new]).await?.messages.pop();
+    let written = written.ok_or_else(|| Failure::bad_answer("the home named no message id"))?;
+    Ok(Forwarded { chat: to, written, left_out })
+}
+
+fn derive_key(what: &str) -> String {
+    blake3::hash(what.as_bytes()).to_hex()[..32].to_owned()
+}
+
+async fn dialogue_with_timer(
+    client: &Client,
+    trusted: &TrustedCustodians,
+    with: AccountId,
+    key: &str,
+) -> Result<ChatId, Failure> {
+    let inbox = client.inbox().await?;
+    let dialogues = inbox.rows().filter(|row| row.partner == Some(with));
+    // A repetition must choose the same one, whatever was written since.
+    for chat in BTreeSet::from_iter(dialogues.map(|row| row.chat)) {
+        let found = client.chat(&chat.to_string(), false).await?;
+        if found.ttl_s.is_some() && found.pending_until_ms.is_none() {
+            return Ok(chat);
+        }
+    }
+    let new = NewChat::new(derive_key(&format!("{key} {with}")), content::profile("Reports"));
+    let new = NewChat { kind: ChatKind::Dialogue { with }, keep: true, ..new };
+    let chat = client.create_chat(&new).await?.id.parse().map_err(Failure::bad_answer)?;
+    let (tip, acks) = client.set_timer(chat, Some(REPORT_TTL_S)).await?;
+    trusted.judge(ChainId::Chat(chat), tip, &acks).require_done("the timer for reports", true)?;
+    Ok(chat)
+}

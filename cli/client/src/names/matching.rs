@@ -1,0 +1,320 @@
+//! Decides which chat or account a name stands for. It does no I/O.
+
+use super::cache::NameCache;
+use super::text::{SHORT_ID_CHARS, clean, fold, short_id};
+use crate::exit::{Exit, Failure};
+use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::sync::InboxRow;
+use quorate_protocol::code::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Fewest digits of a prefix.
+const PREFIX_CHARS_MIN: usize = 4;
+/// Fewest digits for a chat that is not accepted. Its id must not catch a word such as `cafe`.
+const UNACCEPTED_PREFIX_CHARS_MIN: usize = 8;
+/// Most matches that an error lists.
+pub(super) const LISTED_MAX: usize = 20;
+
+/// The chats, titles and contacts that a device knows.
+#[derive(Default)]
+pub(super) struct KnownNames {
+    pub(super) rows: BTreeMap<ChatId, InboxRow>,
+    pub(super) cache: NameCache,
+}
+
+/// Returns `name` in lower case, if it can be the start of an id.
+pub(super) fn as_prefix(name: &str) -> Option<String> {
+    // Some outputs end a short id with an ellipsis.
+    let digits = name.trim().trim_end_matches('…');
+    let fits = (PREFIX_CHARS_MIN..=2 * ChatId::LEN).contains(&digits.len());
+    (fits && digits.bytes().all(|b| b.is_ascii_hexdigit())).then(|| digits.to_ascii_lowercase())
+}
+
+fn ambiguous(name: &str, matches: &[String]) -> Failure {
+    let mut what = format!("\"{}\" has {} matches:", clean(name), matches.len());
+    what.extend(matches.iter().take(LISTED_MAX).map(|line| format!("\n  {line}")));
+    if matches.len() > LISTED_MAX {
+        what += &format!("\n  and {} more", matches.len() - LISTED_MAX);
+    }
+    Failure::new(Exit::Conflict, "name_ambiguous", what, "give the id of the one that you mean")
+}
+
+impl KnownNames {
+    pub(super) fn title(&self, chat: &ChatId) -> Option<&str> {
+        self.cache.titles.get(chat).map(|title| title.text.as_str()).filter(|t| !t.is_empty())
+    }
+
+    pub(super) fn person(&self, account: &AccountId) -> String {
+        let short = || format!("account {}", short_id(account));
+        self.cache.contacts.get(account).cloned().unwrap_or_else(short)
+    }
+
+    /// A title is in quotes, so that it cannot pass for a contact.
+    pub(super) fn label(&self, chat: &ChatId) -> String {
+        let partner = self.rows.get(chat).and_then(|row| row.partner);
+        match (partner.map(|account| self.person(&account)), self.title(chat)) {
+            (Some(person), Some(title)) => format!("{person} \"{title}\""),
+            (Some(person), None) => person,
+            (None, Some(title)) => format!("\"{title}\""),
+            (None, None) => format!("chat {}", short_id(chat)),
+        }
+    }
+
+    fn describe(&self, row: &InboxRow) -> String {
+        format!("{}  {} {}", short_id(&row.chat), row.kind, self.label(&row.chat))
+    }
+
+    /// Returns the rows of the chats that a name can stand for.
+    pub(super) fn chats(&self) -> impl Iterator<Item = &InboxRow> {
+        self.rows.values()
+    }
+
+    pub(super) fn chats_with_prefix(&self, name: &str) -> Vec<ChatId> {
+        let Some(prefix) = as_prefix(name) else { return Vec::new() };
+        let counts = |row: &InboxRow| {
+            (row.mark.is_some() || prefix.len() >= UNACCEPTED_PREFIX_CHARS_MIN)
+                && row.chat.to_string().starts_with(&prefix)
+        };
+        self.chats().filter(|row| counts(row)).map(|row| row.chat).collect()
+    }
+
+    fn chats_with_title(&self, folded: &str) -> Vec<ChatId> {
+        let fits = |title: &str| !folded.is_empty() && fold(title) == folded;
+        let accepted = self.chats().filter(|row| row.mark.is_some()).map(|row| row.chat);
+        accepted.filter(|chat| self.title(chat).is_some_and(fits)).collect()
+    }
+
+    fn contacts_named(&self, folded: &str) -> Vec<AccountId> {
+        let named = self.cache.contacts.iter().filter(|(_, name)| fold(name) == folded);
+        named.map(|(account, _)| *account).collect()
+    }
+
+    /// Returns the accepted dialogues with `account`, or else those that they began.
+    fn dialogues(&self, account: AccountId) -> Vec<ChatId> {
+        let all = self.chats().filter(|row| row.partner == Some(account));
+        let (accepted, others): (Vec<&InboxRow>, Vec<&InboxRow>) =
+            all.partition(|row| row.mark.is_some());
+        let chosen = if accepted.is_empty() { others } else { accepted };
+        chosen.iter().map(|row| row.chat).collect()
+    }
+
+    /// Chooses the one chat that `name` stands for, and remembers that.
+    ///
+    /// `unchecked` says why some titles or the contacts are missing.
+    pub(super) fn choose_chat(
+        &mut self,
+        name: &str,
+        unchecked: Option<&Failure>,
+    ) -> Result<ChatId, Failure> {
+        let (folded, by_prefix) = (fold(name), self.chats_with_prefix(name));
+        let (mut found, mut without_dialogue) = (BTreeSet::new(), Vec::new());
+        found.extend(by_prefix.iter().copied());
+        for account in self.contacts_named(&folded) {
+            let dialogues = self.dialogues(account);
+            without_dialogue.extend(dialogues.is_empty().then_some(account));
+            found.extend(dialogues);
+        }
+        let is_by_title = found.is_empty();
+        found.extend(self.chats_with_title(&folded));
+
+        let chat = match (&Vec::from_iter(found)[..], &without_dialogue[..]) {
+            ([chat], []) => *chat,
+            ([], []) => return Err(no_chat(name, unchecked)),
+            ([], [account]) => {
+                let what = format!("you have no dialogue with {}", self.person(account));
+                let next = format!("begin one with `quorate chat create --with {account}`");
+                return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
+            }
+            (chats, accounts) => {
+                let contact = |a: &AccountId| format!("{}, without a dialogue", self.person(a));
+                let chats = chats.iter().map(|chat| self.describe(&self.rows[chat]));
+                let all = Vec::from_iter(chats.chain(accounts.iter().map(contact)));
+                return Err(ambiguous(name, &all));
+            }
+        };
+        if is_by_title {
+            self.check_title(chat, &folded, unchecked)?;
+        }
+        self.settle(chat, by_prefix.is_empty().then_some(folded));
+        Ok(chat)
+    }
+
+    /// Records that the user means `chat` by a folded name, or else by its title.
+    pub(super) fn settle(&mut self, chat: ChatId, folded: Option<String>) {
+        // A look at a chat that copies a title must not hand that title to it.
+        let is_unique = |title: &String| self.chats_with_title(title) == [chat];
+        if let Some(name) = folded.or_else(|| self.title(&chat).map(fold).filter(is_unique)) {
+            self.cache.used_as.retain(|_, used| *used != name);
+            self.cache.used_as.insert(chat, name);
+        }
+    }
+
+    /// Refuses a title that somebody else wrote, if the user may mean another chat.
+    fn check_title(
+        &self,
+        chat: ChatId,
+        folded: &str,
+        unchecked: Option<&Failure>,
+    ) -> Result<(), Failure> {
+        let former = self.cache.used_as.iter().find(|(_, used)| used.as_str() == folded);
+        let former = former.and_then(|(chat, _)| self.rows.get(chat));
+        if self.cache.titles[&chat].is_own || former.is_some_and(|row| row.chat == chat) {
+            return Ok(());
+        }
+        let found = self.describe(&self.rows[&chat]);
+        let next = format!("if you mean this chat, name it as {}", short_id(&chat));
+        match (former, unchecked) {
+            (Some(former), _) => {
+                let former = self.describe(former);
+                let what = format!(
+                    "this name stood for another chat last time\n  then: {former}\n  now:  {found}"
+                );
+                Err(Failure::new(Exit::Conflict, "name_moved", what, next + " once"))
+            }
+            (None, Some(e)) => {
+                let what = format!("found {found}, but cannot read all other names: {}", e.what);
+                Err(Failure { what, next, ..e.clone() })
+            }
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Returns the contacts and the partners in dialogues that `name` can stand for.
+    pub(super) fn accounts(&self, name: &str, own: AccountId) -> BTreeSet<AccountId> {
+        let mut found = BTreeSet::from_iter(self.contacts_named(&fold(name)));
+        if let Some(prefix) = as_prefix(name) {
+            // A stranger can make an account whose id begins like a friend's.
+            let rows = self.chats().filter(|r| r.mark.is_some() || prefix.len() >= SHORT_ID_CHARS);
+            let known = rows.filter_map(|row| row.partner).chain([own]);
+            let known = known.chain(self.cache.contacts.keys().copied());
+            found.extend(known.filter(|account| account.to_string().starts_with(&prefix)));
+        }
+        found
+    }
+
+    pub(super) fn choose_account(
+        &self,
+        name: &str,
+        found: BTreeSet<AccountId>,
+    ) -> Result<AccountId, Failure> {
+        match &Vec::from_iter(found)[..] {
+            [account] => Ok(*account),
+            [] => {
+                let what = format!("\"{}\" is not a contact or a known account", clean(name));
+                let next = "see `quorate contact list`, or give the 64 hex characters that `quorate login` showed them";
+                Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next))
+            }
+            many => {
+                let line = |account: &AccountId| format!("{account}  {}", self.person(account));
+                Err(ambiguous(name, &Vec::from_iter(many.iter().map(line))))
+            }
+        }
+    }
+}
+
+fn no_chat(name: &str, unchecked: Option<&Failure>) -> Failure {
+    let name = clean(name);
+    if let Some(e) = unchecked {
+        let what = format!("cannot read all names to look for \"{name}\": {}", e.what);
+        return Failure { what, next: format!("give the chat's id; {}", e.next), ..e.clone() };
+    }
+    let what = format!(
+        "\"{name}\" is not the title of a chat that you accepted, a contact, or the start of a chat's id"
+    );
+    Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "see `quorate chat list`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cache::Title;
+    use super::*;
+    use quorate_protocol::api::ChatKindName;
+    use quorate_protocol::api::sync::InboxRole;
+
+    const ANNA: AccountId = AccountId([0xaa; 32]);
+
+    impl KnownNames {
+        /// Adds or renames the chat whose id repeats the byte `id`. Somebody else wrote its title.
+        fn put(&mut self, id: u8, title: &str, is_accepted: bool, partner: Option<AccountId>) {
+            let chat = ChatId([id; 32]);
+            let row = InboxRow {
+                chat,
+                kind: partner.map_or(ChatKindName::Group, |_| ChatKindName::Dialogue),
+                partner,
+                role: InboxRole::Member,
+                banned: false,
+                takedown: None,
+                position: String::new(),
+                profile_revision: 0,
+                mark: is_accepted.then_some(0),
+                partner_mark: 0,
+                first: 0,
+                last: 0,
+                last_ms: 0,
+            };
+            self.rows.insert(chat, row);
+            self.cache
+                .titles
+                .insert(chat, Title { revision: 0, text: clean(title), is_own: false });
+        }
+
+        /// Returns the first byte of the chosen chat in hex, or the error's code.
+        fn find(&mut self, name: &str) -> String {
+            let chosen = self.choose_chat(name, None);
+            chosen.map_or_else(|e| e.code.to_string(), |chat| format!("{:02x}", chat.0[0]))
+        }
+    }
+
+    #[test]
+    fn a_chat_that_is_not_accepted_catches_no_name() {
+        let mut known = KnownNames::default();
+        known.put(0x11, "Café  Noir", true, None);
+        known.put(0x22, "cafe noir", false, None);
+        known.put(0x33, "Anna", false, Some(AccountId([0xbb; 32])));
+        known.put(0x44, "\u{200d}", true, None);
+        assert_eq!(["CAFE NOIR", "1111", "22222222"].map(|n| known.find(n)), ["11", "11", "22"]);
+        for name in ["Anna", "2222", "111", "cafe", ""] {
+            assert_eq!(known.find(name), "not_found", "{name}");
+        }
+        assert!(known.accounts("bbbbbbbb", ANNA).is_empty());
+        assert_eq!(known.accounts(&"b".repeat(SHORT_ID_CHARS), ANNA).len(), 1);
+    }
+
+    #[test]
+    fn a_title_never_wins_over_a_prefix_a_contact_or_a_title() {
+        let mut known = KnownNames::default();
+        known.cache.contacts.insert(ANNA, "Anna".into());
+        known.put(0x11, "Family", true, None);
+        for title in ["1111", "anna", "Fami\u{200b}ly\u{202e}", "Ｆamily\n"] {
+            known.put(0x22, title, true, None);
+            assert_eq!(known.find(title), "name_ambiguous", "{title:?}");
+        }
+        // This title has a Cyrillic letter.
+        known.put(0x22, "F\u{430}mily", true, None);
+        assert_eq!(known.find("Family"), "11");
+        assert_eq!(known.find("Anna"), "not_found");
+        known.put(0x33, "", false, Some(ANNA));
+        assert_eq!(known.find("Anna"), "33");
+        known.put(0x44, "", true, Some(ANNA));
+        assert_eq!(known.find("Anna"), "44");
+        known.put(0x55, "x\" Anna \"", true, None);
+        assert_eq!(known.label(&ChatId([0x55; 32])), "\"x' Anna '\"");
+    }
+
+    #[test]
+    fn a_title_does_not_move_to_another_chat_unnoticed() {
+        let mut known = KnownNames::default();
+        known.put(0x11, "Family", true, None);
+        let frozen = Failure::new(Exit::NoQuorum, "frozen", "", "");
+        assert!(known.choose_chat("Family", Some(&frozen)).is_err());
+        assert_eq!(known.choose_chat("Other", Some(&frozen)).unwrap_err().exit, Exit::NoQuorum);
+        assert_eq!(known.find("Family"), "11");
+        assert!(known.choose_chat("Family", Some(&frozen)).is_ok());
+
+        known.put(0x22, "Family", true, None);
+        assert_eq!(known.find("2222"), "22");
+        known.put(0x11, "Family 2027", true, None);
+        let found = ["Family", "Family", "2222", "Family"].map(|name| known.find(name));
+        assert_eq!(found, ["name_moved", "name_moved", "22", "22"]);
+    }
+}
