@@ -200,6 +200,22 @@ pub struct Misdeed {
     pub due_ms: u64,
 }
 
+/// A block, a ban or a takedown.
+#[derive(Clone, Default)]
+pub struct Restriction {
+    pub name: String,
+    /// The user who imposed it, or `None` for the home's operator.
+    pub by: Option<UserNo>,
+    pub target: UserNo,
+    /// Commands of `target` that must fail.
+    pub forbidden: Vec<String>,
+    /// The command of `by` that ends it.
+    pub lift: String,
+    /// Whether it was acknowledged, and nothing can have ended it.
+    pub is_in_force: bool,
+    pub since_ms: u64,
+}
+
 #[derive(Default)]
 pub struct Model {
     pub users: Vec<User>,
@@ -208,6 +224,7 @@ pub struct Model {
     /// Freezes that were confirmed, and that nobody has tried to end. `None` means all chats.
     pub freezes: BTreeSet<(&'static str, Option<ChatNo>)>,
     pub orders: Vec<Order>,
+    pub restrictions: Vec<Restriction>,
     /// The directories that `order execute` wrote.
     pub order_results: Vec<String>,
     pub replacement: Option<Replacement>,

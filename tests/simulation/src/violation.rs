@@ -14,6 +14,8 @@ pub enum Invariant {
     Permission,
     /// A search finds what its user can read and nothing else, and its keys serve no read.
     Search,
+    /// An acknowledged block, ban or takedown holds until it is lifted.
+    Moderation,
     /// Every share that leaves a custodian has an entry in its log.
     Logging,
     /// Once faults end, nodes become ready, and restores, moves and renewals end.

@@ -52,9 +52,15 @@ const VISIBLE_FAILURE: Planted = failpoint(
     "worker::fetch-trust=return;workers::problems=return",
     "pass-weeks 1, pass-weeks 1",
 );
+const MODERATION: Planted = failpoint(
+    "moderation",
+    "home::check_takedown=return",
+    "add-bot 1, block 1, ban 1, take-down 1, lift-restriction 1",
+);
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 
-const ALL_PLANTED: [Planted; 14] = [
+const ALL_PLANTED: [Planted; 15] = [
+    MODERATION,
     DURABILITY,
     DELETION,
     PERMISSION,
@@ -170,6 +176,7 @@ finds_planted_fault! {
     an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
     a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
     a_panic_is_found: NO_CRASH,
+    an_ignored_takedown_is_found: MODERATION,
 }
 
 #[test]

@@ -432,6 +432,7 @@ fn script() -> Vec<Command> {
         exemption: None,
     };
     let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
+    let (by, account) = (genesis.account, AccountId([7; 32]));
     let retired = RetiredKeyId { chat, epoch: KeyEpoch::Content(0), covers: 0, key_id: key.key_id };
     vec![
         Command::SetPolicy(SetPolicy {
@@ -440,7 +441,13 @@ fn script() -> Vec<Command> {
         }),
         Command::CreateChat(genesis),
         Command::ChatStatement(opened),
+        Command::Moderation(ModerationStep::TakeDown { chat, reason: "r".into(), by: "1".into() }),
+        Command::Moderation(ModerationStep::LiftTakedown { chat }),
         Command::UndoStatement(undo),
+        Command::Moderation(ModerationStep::Block { by, account }),
+        Command::Moderation(ModerationStep::Unblock { by: account, account: by }),
+        Command::Moderation(ModerationStep::Ban { chat, by, account }),
+        Command::Moderation(ModerationStep::Unban { chat, by, account: AccountId([8; 32]) }),
         Command::Service(ServiceChange::Enrol { key: service, by: "1".into() }),
         Command::Service(ServiceChange::End { service: ended }),
         Command::SealSessions(vec![

@@ -121,6 +121,7 @@ pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
 
 /// Fails with the operator's reason if the chat is taken down. Admit the caller first.
 pub fn require_no_takedown(cx: &Context, chat: &ChatId) -> Result<()> {
+    quorate_net::failpoint!("home::check_takedown", |_| Ok(()));
     match cx.shard(chat).view(|kv| moderation::takedown(kv, chat))? {
         Some(takedown) => Err(HomeError::TakenDown { reason: takedown.reason }.into()),
         None => Ok(()),

@@ -475,6 +475,7 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
         }
     }
     w.model.home_rolled_back_ms = Some(now_ms());
+    w.model.restrictions.iter_mut().for_each(|r| r.is_in_force = false);
     w.model.incidents.insert("the home got old disks");
     // These follow from the lost state and the old policy file, and report no misdeed.
     w.model.expected_findings.extend(["release_without_receipt", "margin_lost"]);

@@ -5,6 +5,7 @@ mod faults;
 mod hostile;
 mod large_chats;
 mod members;
+mod moderation;
 mod officers;
 mod operators;
 mod repair;
@@ -87,6 +88,14 @@ pub static FEATURES: &[&[Action]] = &[
         action("subscriber-sends", 2, large_chats::subscriber_sends),
         action("make-private", 1, large_chats::make_private),
         action("add-many", 4, large_chats::add_many),
+    ],
+    // Moderation
+    &[
+        action("block", 3, moderation::block),
+        action("ban", 3, moderation::ban),
+        action("take-down", 3, moderation::take_down),
+        action("lift-restriction", 4, moderation::lift),
+        action("add-bot", 3, moderation::add_bot),
     ],
     // Accounts
     &[

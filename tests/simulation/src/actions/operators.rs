@@ -106,6 +106,7 @@ pub fn restore(w: &mut World) -> Option<()> {
         );
         return None;
     }
+    w.model.restrictions.iter_mut().for_each(|r| r.is_in_force &= r.since_ms < backup_ms);
     for chat in &mut w.model.chats {
         chat.incidents.insert("a restore");
         chat.rewind_to(backup_ms);

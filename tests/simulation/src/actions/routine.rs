@@ -54,6 +54,7 @@ fn pass_a_day(w: &mut World) {
 fn inspect(w: &mut World) -> bool {
     repair(w);
     w.check_chats();
+    super::moderation::check(w);
     if w.live_chats().into_iter().any(|chat| !w.model.chats[chat].deleters.is_empty()) {
         // After a day, the home can replace a key only while a member's read has leased it.
         w.deployment.run_for(5 * SECOND_MS);

@@ -7,6 +7,7 @@ pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
 mod large;
+mod moderation;
 pub(crate) mod objects;
 mod rights;
 mod search_command;

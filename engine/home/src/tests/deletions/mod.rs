@@ -4,6 +4,7 @@ mod backups;
 mod bounds;
 mod closing;
 mod keys;
+mod moderation;
 mod moves;
 mod pending;
 mod scene;

@@ -29,6 +29,8 @@ use strum::VariantNames;
 const NOT_ABOUT_A_CHAT: &[&str] = &[
     "account_chain",
     "account_statement",
+    "block",
+    "blocks",
     "create_chat",
     "deployment",
     "key_releases",
@@ -36,6 +38,7 @@ const NOT_ABOUT_A_CHAT: &[&str] = &[
     "renew",
     "serve",
     "status",
+    "unblock",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         "allow_subscribers" if is_admin => "statement_not_public",
         "add" | "add_many" | "remove" | "set_role" | "invite" | "revoke_invite" | "set_public"
         | "allow_subscribers" => only_if(is_admin, "statement_role"),
+        "add_bot" => only_if(is_admin, "statement_role"),
         "head" | "list_chats" => only_if(is_member, "not_found"),
         // These ask for a deletion that the creator signed.
         "deletions" | "deletion" | "deletion_proof" | "retry_deletion" => {
@@ -88,6 +92,10 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
             only_if(is_admin || kind != "channel", "read_only")
         }
         "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
+        "ban" if is_admin => {
+            only_if(matches!(kind, "group" | "channel"), "statement_fixed_members")
+        }
+        "ban" | "unban" | "bans" => only_if(is_admin, "not_admin"),
         "ttl" => OK,
         "search" => OK,
         "removed" => only_if(is_admin, "not_admin"),
@@ -249,6 +257,9 @@ impl Scene {
             "head" => outcome(client.call(&GetChatTip { chat, query: Default::default() }).await),
             "members" => outcome(client.members(id, None, 9).await),
             "invites" => outcome(client.call(&ListInvites { chat }).await),
+            "bans" => outcome(client.bans(chat).await),
+            "ban" => outcome(client.ban(chat, AccountId([7; 32])).await),
+            "unban" => outcome(client.unban(chat, AccountId([7; 32])).await),
             "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),
             "ttl" => outcome(client.call(&GetChatTimer { chat }).await),
             "removed" => {
@@ -403,6 +414,7 @@ impl Scene {
         let account = self.guest.or(self.kind.partner()).unwrap_or(creator.account);
         let change = match case {
             "add" => added,
+            "add_bot" => ChatChange::AddBot { account: new_account },
             "add_many" => ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0 },
             "allow_subscribers" => ChatChange::AllowSubscribers,
             "remove" => ChatChange::Remove { account },

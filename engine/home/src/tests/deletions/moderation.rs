@@ -1,0 +1,182 @@
+//! Blocks, bans, takedowns and bots, and what becomes of them when a chat or an account ends.
+
+use super::scene::Scene;
+use crate::command::ModerationStep::{self, Ban, Block, LiftTakedown, TakeDown, Unban, Unblock};
+use crate::command::{Command, DeletionStep, Reply};
+use crate::deletion::read::has_garbage;
+use crate::limits::BANS_MAX;
+use crate::rows::table;
+use crate::tests::fixtures::{account, public, says};
+use crate::{moderation, read};
+use quorate_authz::deletion::DeletionScope;
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement, NO_EPOCH};
+use quorate_authz::standing::Role;
+use quorate_core::types::AccountId;
+use quorate_protocol::api::moderation::BLOCKS_MAX;
+
+const JOIN: ChatChange = ChatChange::Join { invite: None, from_epoch: 0 };
+
+fn outcome(reply: Reply) -> String {
+    match reply {
+        Reply::Done | Reply::Chained { .. } | Reply::Written(_) => "ok".into(),
+        Reply::Forbidden(why) => why.code().into(),
+        Reply::Refused(why) => why.code.to_string(),
+        Reply::Invalid { .. } => "invalid".into(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn step(s: &mut Scene, step: ModerationStep) -> String {
+    outcome(s.apply(Command::Moderation(step)))
+}
+
+fn sign(s: &mut Scene, by: u8, change: ChatChange) -> String {
+    let tip = s.row().summary.tip;
+    let statement = ChatPayload::Statement(ChatStatement {
+        chat: s.chat,
+        number: tip.number + 1,
+        previous: tip.hash,
+        at_ms: s.now,
+        account: account(by),
+        device: device_id(&public(by)),
+        change,
+    });
+    outcome(s.apply(Command::ChatStatement(says(by, &statement))))
+}
+
+fn write(s: &mut Scene, by: u8) -> String {
+    let command = s.write_command(by, &s.shard.index.to_string());
+    outcome(s.apply(command))
+}
+
+/// A public group of the accounts 1 and 2.
+fn public_group() -> Scene {
+    let mut s = Scene::new(ChatKind::Group);
+    assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: true }), "ok");
+    assert_eq!(sign(&mut s, 2, JOIN), "ok");
+    s
+}
+
+/// Drops all garbage, and counts the rows of blocks and bans.
+fn rows(s: &mut Scene) -> usize {
+    while has_garbage(&s.shard.kv).unwrap() {
+        s.step(DeletionStep::DropGarbage);
+    }
+    let tables = table::BAN.id.number..=table::BLOCKED_BY.id.number;
+    s.shard.kv.0.keys().filter(|key| tables.contains(&key[0])).count()
+}
+
+#[test]
+fn a_block_stops_either_person_of_a_dialogue_but_not_their_deleting_or_leaving() {
+    for (blocker, blocked) in [(1, 2), (2, 1)] {
+        let (mut s, by, other) = (Scene::dialogue(), account(blocker), account(blocked));
+        let id = s.write(blocked, "earlier");
+        assert_eq!(step(&mut s, Block { by, account: other }), "ok");
+        assert_eq!([write(&mut s, blocked), write(&mut s, blocker)], ["blocked", "ok"]);
+        let timer = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 1 };
+        assert_eq!(sign(&mut s, blocked, timer), "blocked");
+        s.delete(blocked, DeletionScope::Anyone, &[id]);
+        assert_eq!(sign(&mut s.clone(), blocked, ChatChange::Leave), "ok");
+        assert_eq!(step(&mut s, Unblock { by, account: other }), "ok");
+        assert_eq!((write(&mut s, blocked), rows(&mut s)), ("ok".into(), 0));
+    }
+}
+
+#[test]
+fn nobody_is_added_by_an_account_that_they_have_blocked() {
+    let mut s = public_group();
+    step(&mut s, Block { by: account(3), account: account(1) });
+    let many = ChatChange::AddMany { accounts: vec![account(4), account(3)], from_epoch: 0 };
+    let add = ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 };
+    for change in [add, many.clone(), ChatChange::AddBot { account: account(3) }] {
+        assert_eq!(sign(&mut s, 1, change), "blocked");
+    }
+    assert_eq!([sign(&mut s, 3, JOIN), sign(&mut s, 1, many)], ["ok"; 2]);
+    assert_eq!(sign(&mut s, 1, ChatChange::Remove { account: account(3) }), "ok");
+}
+
+#[test]
+fn a_ban_survives_leaving_and_promotion_and_only_another_admin_lifts_it() {
+    let mut s = public_group();
+    let (chat, admin, member) = (s.chat, account(1), account(2));
+    assert_eq!(step(&mut s, Ban { chat, by: member, account: account(3) }), "not_admin");
+    assert_eq!(step(&mut s, Ban { chat, by: admin, account: admin }), "ban_of_admin");
+    assert_eq!(step(&mut s, Ban { chat, by: admin, account: member }), "ok");
+    assert_eq!(write(&mut s, 2), "banned");
+    assert_eq!([sign(&mut s, 2, ChatChange::Leave), sign(&mut s, 2, JOIN)], ["ok", "banned"]);
+    let promote = ChatChange::Add { account: member, role: Role::Admin, from_epoch: 0 };
+    assert_eq!(sign(&mut s, 1, promote), "ok");
+    assert_eq!(step(&mut s, Unban { chat, by: member, account: member }), "banned");
+    assert_eq!(step(&mut s, Unban { chat, by: admin, account: member }), "ok");
+    assert_eq!((write(&mut s, 2), rows(&mut s)), ("ok".into(), 0));
+}
+
+#[test]
+fn blocks_and_bans_are_limited_and_end_with_either_side() {
+    let mut s = public_group();
+    let (chat, by) = (s.chat, account(1));
+    let numbered = |n: usize| AccountId(*blake3::hash(&n.to_be_bytes()).as_bytes());
+    let mut full = s.clone();
+    for n in 0..BLOCKS_MAX {
+        table::BLOCK.insert(&mut full.shard.kv, (by, numbered(n))).unwrap();
+    }
+    table::BAN_COUNT.put(&mut full.shard.kv, chat, &BANS_MAX).unwrap();
+    assert_eq!(step(&mut full, Block { by, account: numbered(0) }), "ok");
+    assert_eq!(step(&mut full, Block { by, account: account(2) }), "invalid");
+    assert_eq!(step(&mut full, Ban { chat, by, account: account(2) }), "invalid");
+
+    // More rows than a closing drops at once.
+    for other in (0..40).map(numbered) {
+        step(&mut s, Block { by: other, account: account(2) });
+        step(&mut s, Block { by: account(2), account: other });
+    }
+    for account in [account(2), account(3), account(3)] {
+        step(&mut s, Ban { chat, by, account });
+    }
+    assert_eq!(rows(&mut s), 165);
+    s.apply(Command::CloseAccount(account(2)));
+    step(&mut s, Block { by, account: account(2) });
+    step(&mut s, Ban { chat, by, account: account(2) });
+    assert_eq!((rows(&mut s), table::BAN_COUNT.get(&s.shard.kv, chat).unwrap()), (3, Some(1)));
+    s.delete(1, DeletionScope::Chat, &[]);
+    assert_eq!(rows(&mut s), 0);
+}
+
+#[test]
+fn a_takedown_outlasts_privacy_is_counted_once_and_stops_no_deletion() {
+    let mut s = public_group();
+    let (chat, id) = (s.chat, s.write(1, "text"));
+    let take_down = |reason: &str| TakeDown { chat, reason: reason.into(), by: "1".into() };
+    assert_eq!(step(&mut s, take_down("two\nlines")), "invalid");
+    assert_eq!(step(&mut s, take_down("first")), "ok");
+    assert_eq!([write(&mut s, 1), sign(&mut s, 3, JOIN)], ["taken_down"; 2]);
+    assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: false }), "ok");
+    assert_eq!([write(&mut s, 1), step(&mut s, take_down("second"))], ["taken_down", "ok"]);
+    assert_eq!(moderation::takedown(&s.shard.kv, &chat).unwrap().unwrap().reason, "second");
+
+    let mut lifted = s.clone();
+    assert_eq!([step(&mut lifted, LiftTakedown { chat }), write(&mut lifted, 1)], ["ok"; 2]);
+    assert_eq!(step(&mut lifted, take_down("of a private chat")), "invalid");
+
+    s.delete(1, DeletionScope::Anyone, &[id]);
+    s.finish();
+    assert!(!s.exposed().contains("text"));
+    s.delete(1, DeletionScope::Chat, &[]);
+    s.finish();
+    assert_eq!(moderation::takedown(&s.shard.kv, &chat).unwrap(), None);
+    assert_eq!(moderation::takedown_counts(&s.shard.kv).unwrap(), [(0, 1)].into());
+}
+
+#[test]
+fn a_bot_neither_inherits_a_chat_nor_keeps_it_from_ending() {
+    let mut s = Scene::new(ChatKind::Group);
+    s.write(1, "note");
+    let unnamed = ChatChange::Add { account: account(2), role: Role::Member, from_epoch: NO_EPOCH };
+    assert_eq!(sign(&mut s, 1, unnamed), "wrong_kind");
+    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(2) }), "ok");
+    assert!(read::member(&s.shard.kv, &s.chat, &account(2)).unwrap().unwrap().is_bot());
+    s.apply(Command::CloseAccount(account(1)));
+    s.finish();
+    assert!(!s.exposed().contains("note"));
+}
