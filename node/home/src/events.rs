@@ -14,6 +14,7 @@ use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, DeviceId, NodeId, WallMs};
 use quorate_home::events::{Cursor, Watcher, latest};
+use quorate_home::moderation::takedown;
 use quorate_home::rows::{ChatEvent, table};
 use quorate_http::home_api::{Caller, HomeError, Notification};
 use quorate_net::workers::{
@@ -32,8 +33,8 @@ use tokio::sync::broadcast::{self, error::TryRecvError};
 pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 /// A stream is closed if its events stay unread for this long.
 pub const UNREAD_MS_MAX: u64 = 30_000;
-/// The tables that [`latest`] reads. Their keys begin with a chat's id.
-const CHAT_TABLES: [TableId; 2] = [table::CHAT.id, table::EDIT_COUNT.id];
+/// The tables that [`check_chat`] reads. Their keys begin with a chat's id.
+const CHAT_TABLES: [TableId; 3] = [table::CHAT.id, table::EDIT_COUNT.id, table::TAKEDOWN.id];
 /// Pause between two checks whether this node is cut off, while it has streams.
 const CUT_OFF_MS: u64 = 250;
 /// How often a stream's device is looked up again. Equals the feeds' grace period.
@@ -266,7 +267,12 @@ impl StreamWaker {
 /// Wakes a chat's streams if it differs from what they were last woken for.
 fn check_chat(events: &Events, chat: &ChatId) -> Result<()> {
     let cx = &events.cx;
-    let now = (cx.shard(chat).view(|kv| latest(kv, chat))?, is_frozen(cx, chat));
+    // Like a deleted chat, one that is taken down has no position.
+    let position = cx.shard(chat).view(|kv| match takedown(kv, chat)? {
+        Some(_) => Ok(None),
+        None => latest(kv, chat),
+    });
+    let now = (position?, is_frozen(cx, chat));
     let mut table = events.table.lock();
     if let Some(watched) = table.chats.get_mut(chat).filter(|w| (w.seen, w.frozen) != now) {
         (watched.seen, watched.frozen) = now;
@@ -419,6 +425,11 @@ impl Stream {
                 return Some(end_denied(GrantRefusal::NotMember, detail));
             }
             state.member = member;
+            if let Err(OperationError::Home(why)) = access::require_no_takedown(cx, chat) {
+                let next_step = "open a new stream with a grant that does not name this chat".into();
+                let detail = format!("chat {chat}: {why}");
+                return Some(Event::End { code: ErrorCode::TakenDown, detail, next_step });
+            }
         }
         if cx.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
             self.checked = cx.clock.mono();
