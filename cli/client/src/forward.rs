@@ -1,24 +1,25 @@
-//! Forwards a message to another chat, or reports it to moderators.
+//! Forwards a message to another chat or to a bot, or reports it to moderators.
 //!
 //! The device reads the message and writes a copy. It uploads the files again, because a shared
 //! key would survive the deletion of either message.
 
 use crate::accounts::TrustedCustodians;
 use crate::client::{Client, ClientError, NewChat};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::objects;
 use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
-use quorate_core::types::content::{self, ContentView, FILES, REPORT, Report};
+use quorate_core::types::content::{self, COMMAND, ContentView, FILES, REPORT, Report};
 use quorate_core::types::{AccountId, BlobId, ChatId};
 use quorate_protocol::api::{Content, Message, NewMessage, Written};
+use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most files that are copied with one message.
 const FILES_MAX: usize = 64;
-/// The timer of a new dialogue with moderators: 30 days.
+/// The timer of a new dialogue with moderators or a bot: 30 days.
 pub const REPORT_TTL_S: u32 = 30 * 24 * 60 * 60;
 
 /// The copy of a message.
@@ -62,7 +63,35 @@ pub async fn report(
     let report = Report { chat, message: id, account: message.account, reason: reason.to_owned() };
     let mut copy = content_of(&message);
     copy.insert(REPORT.into(), json!(report));
-    let dialogue = dialogue_with_timer(client, trusted, moderators, key).await?;
+    let dialogue = dialogue_with_timer(client, trusted, (moderators, "Reports"), key).await?;
+    write(client, chat, &message, dialogue, copy, key).await
+}
+
+/// Sends a command to a chat, and forwards it to a dialogue with one of the chat's bots.
+///
+/// The copy names the original under [`COMMAND`]. The dialogue and `key` are as in [`report`].
+pub async fn ask_bot(
+    client: &Client,
+    trusted: &TrustedCustodians,
+    (chat, bot): (ChatId, AccountId),
+    command: Content,
+    key: &str,
+) -> Result<Forwarded, Failure> {
+    let (source, name) = (chat.to_string(), bot.to_string());
+    // Members are listed in order of id, so this page starts just before the bot.
+    let page = client.members(&source, Some(&format!("{name:.32}{:032}", 0)), 8).await?;
+    if !page.members.iter().any(|member| member.bot && member.account == name) {
+        let what = format!("account {bot} is not a bot of chat {chat}");
+        let next = "ask an admin to run `quorate bot add`";
+        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
+    }
+    let dialogue = dialogue_with_timer(client, trusted, (bot, "Commands"), key).await?;
+    let new = NewMessage { idempotency_key: key.to_owned(), content: command };
+    let sent = client.append(&source, vec![new]).await?.messages.pop();
+    let sent = sent.ok_or_else(|| Failure::bad_answer("the home named no message id"))?;
+    let message = read(client, chat, sent.id).await?;
+    let mut copy = content_of(&message);
+    copy.insert(COMMAND.into(), json!({"chat": chat, "message": sent.id}));
     write(client, chat, &message, dialogue, copy, key).await
 }
 
@@ -138,7 +167,7 @@ fn derive_key(what: &str) -> String {
 async fn dialogue_with_timer(
     client: &Client,
     trusted: &TrustedCustodians,
-    with: AccountId,
+    (with, title): (AccountId, &str),
     key: &str,
 ) -> Result<ChatId, Failure> {
     let inbox = client.inbox().await?;
@@ -150,10 +179,12 @@ async fn dialogue_with_timer(
             return Ok(chat);
         }
     }
-    let new = NewChat::new(derive_key(&format!("{key} {with}")), content::profile("Reports"));
+    let new = NewChat::new(derive_key(&format!("{key} {with}")), content::profile(title));
     let new = NewChat { kind: ChatKind::Dialogue { with }, keep: true, ..new };
     let chat = client.create_chat(&new).await?.id.parse().map_err(Failure::bad_answer)?;
     let (tip, acks) = client.set_timer(chat, Some(REPORT_TTL_S)).await?;
-    trusted.judge(ChainId::Chat(chat), tip, &acks).require_done("the timer for reports", true)?;
+    trusted
+        .judge(ChainId::Chat(chat), tip, &acks)
+        .require_done("the timer of the dialogue", true)?;
     Ok(chat)
 }

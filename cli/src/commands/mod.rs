@@ -154,6 +154,9 @@ pub enum ChattingCommand {
     /// Follow your deletions, and verify their proofs
     #[command(subcommand)]
     Deletion(deletion::DeletionCommand),
+    /// Add bots to chats, send them commands, and post their answers
+    #[command(subcommand)]
+    Bot(chats::bot::BotCommand),
     /// Import chats from other services
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -174,6 +177,7 @@ impl ChattingCommand {
             Self::Search(args) => chats::search::run(args, context).await,
             Self::Object(command) => object::run(command, context).await,
             Self::Deletion(command) => deletion::run(command, context).await,
+            Self::Bot(command) => chats::bot::run(command, context).await,
             Self::Import(command) => import::run(command, context).await,
             Self::Export(command) => export::run(command, context).await,
         }

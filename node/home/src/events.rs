@@ -426,7 +426,8 @@ impl Stream {
             }
             state.member = member;
             if let Err(OperationError::Home(why)) = access::require_no_takedown(cx, chat) {
-                let next_step = "open a new stream with a grant that does not name this chat".into();
+                let next_step =
+                    "open a new stream with a grant that does not name this chat".into();
                 let detail = format!("chat {chat}: {why}");
                 return Some(Event::End { code: ErrorCode::TakenDown, detail, next_step });
             }

@@ -1,6 +1,7 @@
 //! Chats, their members and their messages.
 
 pub(crate) mod bans;
+pub(crate) mod bot;
 pub(crate) mod chat;
 pub(crate) mod deletion;
 mod forward;

@@ -18,6 +18,8 @@ pub const REPLY_TO: &str = "reply_to_message_id";
 pub const FILES: &str = "quorate:files";
 /// Key of a [`Report`].
 pub const REPORT: &str = "quorate:report";
+/// Key of the `chat` and `message` from which a command was forwarded to a bot.
+pub const COMMAND: &str = "quorate:command";
 /// Prefix of the keys that Quorate adds to Telegram's format.
 pub const RESERVED_PREFIX: &str = "quorate:";
 /// Prefix of an account's id in `forwarded_from_id`.
