@@ -1,6 +1,7 @@
 //! Standard output: readable text, or one JSON value per line. Also dates and tables.
 
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_protocol::code::ErrorCode;
 pub use quorate_review::time;
 use serde::Serialize;
 use std::fmt::Display;
@@ -38,7 +39,7 @@ impl Output {
         StdoutWriter.write_all(format!("{text}\n").as_bytes()).map_err(|e| {
             let what = format!("cannot write to standard output: {e}");
             let next = "check the pipe or file that it is redirected to";
-            Failure::new(Exit::Failed, "stdout", what, next)
+            Failure::new(Exit::Failed, ErrorCode::Stdout, what, next)
         })
     }
 }

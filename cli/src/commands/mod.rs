@@ -34,6 +34,7 @@ use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, policy, status, trust};
 use audit::{log, receipt};
 use chats::{chat, deletion, message};
+use chats::{contact, draft, inbox, watch_all};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use officers::{decide, officer, order};
 use serde::Serialize;
@@ -137,6 +138,16 @@ pub enum ChattingCommand {
     /// device of the account can stop it. If the account has a secret, that must sign, too.
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
+    /// Show your chats with their unread messages, the latest first; mark them as read
+    Inbox(inbox::InboxArgs),
+    /// Print the messages of all your chats as they arrive, until interrupted
+    Watch,
+    /// Manage the address book that your devices share
+    #[command(subcommand)]
+    Contact(contact::ContactCommand),
+    /// Save unsent messages for all your devices, and send them
+    #[command(subcommand)]
+    Draft(draft::DraftCommand),
     /// Manage chats and their members
     #[command(subcommand)]
     Chat(chat::ChatCommand),
@@ -172,6 +183,10 @@ impl ChattingCommand {
             Self::Account(command) => account::run(command, context).await,
             Self::Device(command) => device::run(command, context).await,
             Self::Recover(command) => recover::run(command, context).await,
+            Self::Inbox(args) => inbox::run(args, context).await,
+            Self::Watch => watch_all::run(context).await,
+            Self::Contact(command) => contact::run(command, context).await,
+            Self::Draft(command) => draft::run(command, context).await,
             Self::Chat(command) => chat::run(command, context).await,
             Self::Message(command) => message::run(command, context).await,
             Self::Search(args) => chats::search::run(args, context).await,

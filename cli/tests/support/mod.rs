@@ -335,6 +335,12 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
         (&Method::GET, ["chats", chat, "messages"]) => {
             let number = |key: &str, or: u64| query(key).map_or(or, |v| v.parse().unwrap());
             let (from, mut limit) = (number("from", 1), number("limit", 256));
+            if let Some(before) = query("before").map(|id| id.parse::<u64>().unwrap()) {
+                let from = before.saturating_sub(limit).max(1);
+                let next = (from > 1).then_some(from);
+                let last = |room: &Room| Page { next, ..page(room, from, before - from) };
+                return Ok(with_room(shared, chat, |_, room| Ok(json!(last(room)))));
+            }
             let most = shared.faults.page_max.load(Ordering::SeqCst);
             if most > 0 {
                 limit = limit.min(most);

@@ -155,6 +155,7 @@ quorate_core::open_enum! {
 
         // Failures that a client finds itself.
         File = "file",
+        Stdout = "stdout",
         LevelNotReached = "level_not_reached",
         Chain = "chain",
         Bundle = "bundle",

@@ -19,6 +19,7 @@ use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, PublicKey};
 use quorate_net::pki::files::make_dir;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
+use quorate_protocol::api::sync::MARKED_CHATS_MAX;
 use quorate_protocol::api::{ChainQuery, Chat, ChatKindName, GetAccountChain, Member};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
@@ -159,6 +160,8 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     }
     progress.end();
     write_custodians(&client, account, &dir, &mut skipped).await?;
+    let written = write_inbox(&client, &dir, &mut contacts, &mut skipped).await;
+    note_failure(written, "read marks, drafts and contacts", &mut skipped)?;
     save_json(&dir, "memberships.json", &json!(memberships))?;
     save_json(&dir, "contacts.json", &json!(contacts))?;
     save_json(&dir, "blocks.json", &json!(client.blocks().await?))?;
@@ -263,6 +266,24 @@ async fn write_objects(
         }
         after = next;
     }
+}
+
+/// Writes the read marks and the drafts, and adds the address book to `contacts`.
+async fn write_inbox(
+    client: &Client,
+    dir: &Directory,
+    contacts: &mut Vec<Value>,
+    skipped: &mut Vec<String>,
+) -> Result<(), Failure> {
+    let inbox = client.inbox().await?;
+    let marks = inbox.accepted().map(|r| json!({"chat": r.chat, "role": r.role, "mark": r.mark}));
+    save_json(dir, "marks.json", &marks.collect::<Value>())?;
+    if inbox.accepted().count() + inbox.settings_rows().count() >= MARKED_CHATS_MAX {
+        skipped.push(format!("read marks: an inbox has only the first {MARKED_CHATS_MAX}"));
+    }
+    let settings = client.settings(&inbox).await?;
+    contacts.extend(settings.contacts().iter().map(|contact| json!(contact)));
+    save_json(dir, "drafts.json", &json!(settings.drafts()))
 }
 
 /// Writes what each custodian stores about the account.

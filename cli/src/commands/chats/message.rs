@@ -5,6 +5,7 @@ use super::content;
 use super::deletion::messages::{self, DeleteMessagesArgs};
 use super::deletion::{DeleteArgs, Tracker, explain_missing};
 use super::forward::{self, ForwardArgs, ReportArgs};
+use super::history::{self, HistoryArgs};
 use super::watch::watch;
 use crate::commands::Context;
 use crate::commands::names::{ChatArg, forget_title};
@@ -12,14 +13,11 @@ use crate::commands::transfer::object;
 use crate::output::{remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
-use quorate_client::{Client, Replacement, idempotency_key};
+use quorate_client::{Replacement, idempotency_key};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, profile, set_text};
-use quorate_protocol::api::{
-    Content, DeletionLevel, MESSAGES_PER_CALL_MAX, Message, NewMessage, Written,
-};
+use quorate_protocol::api::{Content, DeletionLevel, NewMessage, Written};
 use serde_json::Value;
-use std::collections::VecDeque;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
@@ -77,16 +75,7 @@ pub enum MessageCommand {
     /// Send a copy of a message to the moderators; they get nothing else of the chat
     Report(ReportArgs),
     /// Show a range of messages
-    History {
-        /// The chat
-        chat: ChatArg,
-        /// First message [default: such that the newest ones are shown]
-        #[arg(long, value_name = "ID")]
-        from: Option<u64>,
-        /// Maximum number of messages
-        #[arg(long, default_value_t = 50)]
-        limit: usize,
-    },
+    History(HistoryArgs),
     /// Print messages as they arrive, until interrupted
     Watch {
         /// The chat
@@ -114,9 +103,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
         MessageCommand::Edit { chat, id, body, revision, former } => {
             edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await
         }
-        MessageCommand::History { chat, from, limit } => {
-            history(&context.chat(&chat).await?.to_string(), from, limit, context).await
-        }
+        MessageCommand::History(args) => history::run(args, context).await,
         MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
         MessageCommand::Forward(args) => forward::run(args, context).await,
         MessageCommand::Report(args) => forward::report(args, context).await,
@@ -220,7 +207,7 @@ async fn edit(
     tracker.follow(deletion).await
 }
 
-fn show(verb: &str, written: &Written, context: &Context) -> CommandResult {
+pub(super) fn show(verb: &str, written: &Written, context: &Context) -> CommandResult {
     context.done(written, || {
         let repeated = match written {
             Written { deleted: true, .. } => " (it was there already, and has been deleted)",
@@ -230,57 +217,4 @@ fn show(verb: &str, written: &Written, context: &Context) -> CommandResult {
         let at = time(written.at_ms);
         format!("{verb} message {} revision {} at {at}{repeated}", written.id, written.revision)
     })
-}
-
-/// Reads the last `limit` messages up to id `last`. Also counts those from before the membership.
-async fn newest(
-    client: &Client,
-    chat: &str,
-    mut last: u64,
-    limit: usize,
-) -> Result<(VecDeque<Message>, u64), Failure> {
-    let (mut found, mut skipped, mut span) = (VecDeque::new(), 0, limit as u64);
-    // Deleted messages leave gaps, so the search goes back in growing steps.
-    while found.len() < limit && last > 0 && skipped == 0 {
-        let (first, mut older) = (last.saturating_sub(span) + 1, VecDeque::new());
-        let keep = |message| {
-            older.push_back(message);
-            if older.len() + found.len() > limit {
-                older.pop_front();
-            }
-        };
-        skipped = client.each_message(chat, first..=last, keep).await?;
-        older.append(&mut found);
-        (found, last, span) = (older, first - 1, span.saturating_mul(2));
-    }
-    Ok((found, skipped))
-}
-
-async fn history(chat: &str, from: Option<u64>, limit: usize, context: &Context) -> CommandResult {
-    let (client, names) = (context.client()?, context.names().await);
-    let (mut next, mut left, mut skipped) = (from.unwrap_or(1), limit, 0);
-    if from.is_none()
-        && let last = client.chat(chat, false).await?.messages
-        && last > limit as u64
-    {
-        let (messages, before_membership) = newest(&client, chat, last, limit).await?;
-        messages.iter().try_for_each(|message| context.show(message, || names.line(message)))?;
-        (left, skipped) = (0, before_membership);
-    }
-    while left > 0 {
-        let page = client.page(chat, next, left.min(MESSAGES_PER_CALL_MAX)).await?;
-        for message in &page.messages {
-            context.show(message, || names.line(message))?;
-        }
-        skipped += page.skipped;
-        left = left.saturating_sub(page.messages.len());
-        match page.next {
-            Some(n) if n > next => next = n,
-            _ => break,
-        }
-    }
-    if skipped > 0 {
-        remark(format!("Left out {skipped} messages from before you joined."));
-    }
-    Ok(Exit::Ok)
 }

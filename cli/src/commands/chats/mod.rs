@@ -3,13 +3,18 @@
 pub(crate) mod bans;
 pub(crate) mod bot;
 pub(crate) mod chat;
+pub(crate) mod contact;
 pub(crate) mod deletion;
+pub(crate) mod draft;
 mod forward;
+pub(crate) mod history;
+pub(crate) mod inbox;
 pub(crate) mod members;
 pub(crate) mod message;
 pub(crate) mod search;
 pub(crate) mod timers;
 pub(crate) mod watch;
+pub(crate) mod watch_all;
 use quorate_client::exit::Failure;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
 use std::io::Read;

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Wait before reading messages again that could not be read.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+pub(super) const RESTORED: &str =
+    "The home was restored from a backup, and may have lost messages above.";
 
 /// Prints new messages of `chat` until it is interrupted or nobody reads them.
 pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
@@ -24,6 +26,7 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
     let mut events = client.watch(vec![chat]);
     let names = context.names().await;
     let mut reader = Watcher { client, chat: id, shown, behind: false, names, context };
+    let mut last_restored_ms = None;
     loop {
         // The timeout for retrying a read must not cancel an attempt to open the stream.
         let event = match reader.behind && events.is_open() {
@@ -37,33 +40,22 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
             },
         };
         match event {
-            // No event of this stream covers messages written before it was opened.
-            Event::Opened { .. } | Event::Message { revision: 0, .. } => reader.catch_up().await?,
-            Event::Message { id, .. } => reader.edited(id).await?,
-            Event::Deleted { ref messages, .. } if messages.is_empty() => {}
-            Event::Deleted { ref messages, .. } => context.show(&event, || {
-                let line = |(first, last): &(u64, u64)| match first == last {
-                    true => format!("{first:>6}  was deleted"),
-                    false => format!("{first:>6}  to {last} were deleted"),
-                };
-                messages.iter().map(line).collect::<Vec<_>>().join("\n")
-            })?,
-            Event::DeletionPending { ref account, until_ms, .. } => context.show(&event, || {
-                let at = time(until_ms);
-                format!(
-                    "A deletion by {account} destroys content at {at}, unless an admin cancels it."
-                )
-            })?,
-            Event::DeletionCancelled { ref account, .. } => context.show(&event, || {
-                format!(
-                    "{account} cancelled a deletion; `quorate message history` shows the messages."
-                )
-            })?,
-            Event::Missed { .. } => {
-                remark(
-                    "Missed some edits or deletions; `quorate message history` shows the current texts.",
-                );
+            Event::Opened { restored_ms, .. } => {
+                if last_restored_ms.replace(restored_ms).is_some_and(|ms| ms != restored_ms) {
+                    remark(RESTORED);
+                    reader.shown = reader.client.chat(&reader.chat, false).await?.messages;
+                }
+                // No event of this stream covers messages written before it was opened.
+                reader.catch_up().await?;
             }
+            Event::Message { revision: 0, .. } => reader.catch_up().await?,
+            Event::Message { id, .. } => reader.edited(id).await?,
+            Event::Deleted { .. }
+            | Event::DeletionPending { .. }
+            | Event::DeletionCancelled { .. } => {
+                describe(&event).map_or(Ok(()), |text| context.show(&event, || text))?;
+            }
+            Event::Missed { .. } => remark(describe(&event).unwrap_or_default()),
             Event::Members { .. } => remark("The members changed."),
             Event::Unavailable { unavailable: true, .. } => {
                 remark("Custodians froze the chat: new messages cannot be read.");
@@ -74,6 +66,31 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
             }
         }
     }
+}
+
+/// Describes an event that takes messages away or brings them back.
+pub(super) fn describe(event: &Event) -> Option<String> {
+    Some(match event {
+        Event::Deleted { messages, .. } if !messages.is_empty() => {
+            let line = |(first, last): &(u64, u64)| match first == last {
+                true => format!("{first:>6}  was deleted"),
+                false => format!("{first:>6}  to {last} were deleted"),
+            };
+            messages.iter().map(line).collect::<Vec<_>>().join("\n")
+        }
+        Event::DeletionPending { account, until_ms, .. } => {
+            let at = time(*until_ms);
+            format!("A deletion by {account} destroys content at {at}, unless an admin cancels it.")
+        }
+        Event::DeletionCancelled { account, .. } => {
+            format!("{account} cancelled a deletion; `quorate message history` shows the messages.")
+        }
+        Event::Missed { .. } => {
+            "Missed some edits or deletions; `quorate message history` shows the current texts."
+                .into()
+        }
+        _ => return None,
+    })
 }
 
 struct Watcher<'a> {

@@ -1,0 +1,88 @@
+//! `quorate contact`: the address book that all devices of an account share.
+
+use crate::commands::Context;
+use crate::commands::names::AccountArg;
+use crate::output::table;
+use quorate_client::Contact;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::names::NameBook;
+use quorate_protocol::code::ErrorCode;
+use serde_json::json;
+
+const NAME_CHARS_MAX: usize = 64;
+/// ITU-T E.164 allows no longer number.
+const PHONE_DIGITS_MAX: usize = 15;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ContactCommand {
+    /// Add a contact, or replace its name and phone number
+    Add {
+        /// The person's account
+        account: AccountArg,
+        /// The name that commands show and accept for this account
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Phone number, such as "+41 44 555 01 23"
+        #[arg(long, value_name = "NUMBER", value_parser = parse_phone)]
+        phone: Option<String>,
+    },
+    /// List your contacts in order of name
+    List,
+    /// Delete a contact on all your devices
+    Delete {
+        /// The contact's name or account
+        account: AccountArg,
+    },
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    match (1..=NAME_CHARS_MAX).contains(&name.chars().count()) && !name.contains(char::is_control) {
+        true => Ok(name.to_owned()),
+        false => Err(format!("write 1 to {NAME_CHARS_MAX} printable characters")),
+    }
+}
+
+/// Removes spaces, brackets and hyphens.
+fn parse_phone(text: &str) -> Result<String, String> {
+    let phone = text.replace([' ', '(', ')', '-'], "");
+    let digits = phone.strip_prefix('+').unwrap_or(&phone);
+    let fits = (1..=PHONE_DIGITS_MAX).contains(&digits.len());
+    match fits && digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => Ok(phone),
+        false => Err(format!("write up to {PHONE_DIGITS_MAX} digits, with or without a leading +")),
+    }
+}
+
+pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
+    let client = context.client()?;
+    let mut settings = client.settings(&client.inbox().await?).await?;
+    match command {
+        ContactCommand::Add { account, name, phone } => {
+            let contact = Contact { account: context.account(&account).await?, name, phone };
+            settings.save_contact(contact.clone()).await?;
+            let Contact { account, name, .. } = &contact;
+            context.done(&contact, || format!("Saved account {account} as {name}"))
+        }
+        ContactCommand::List => {
+            let contacts = settings.contacts();
+            context.done(&json!({"contacts": contacts}), || {
+                let row = |c: Contact| [c.name, c.phone.unwrap_or_default(), c.account.to_string()];
+                table(["name", "phone", "account"], contacts.iter().cloned().map(row))
+            })
+        }
+        ContactCommand::Delete { account } => {
+            let account = context.account(&account).await?;
+            let Some(contact) = settings.contacts().into_iter().find(|c| c.account == account)
+            else {
+                let what = format!("account {account} is not one of your contacts");
+                let next = "see `quorate contact list`";
+                return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
+            };
+            settings.delete_contact(account).await?;
+            // This removes the name from the device's cache. After a failure, the next command does.
+            let _ = NameBook::open(&client).await;
+            context.done(&contact, || format!("Deleted contact {} ({account})", contact.name))
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `quorate message history`: pages of messages, forwards and backwards.
+
+use crate::commands::Context;
+use crate::commands::names::ChatArg;
+use crate::output::remark;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_protocol::api::{MESSAGES_PER_CALL_MAX, Page};
+
+#[derive(Debug, clap::Args)]
+pub struct HistoryArgs {
+    /// The chat
+    chat: ChatArg,
+    /// First message [default: such that the newest ones are shown]
+    #[arg(long, value_name = "ID")]
+    from: Option<u64>,
+    /// Go back: show the last messages before this one
+    #[arg(long, value_name = "ID", conflicts_with = "from")]
+    before: Option<u64>,
+    /// Maximum number of messages
+    #[arg(long, default_value_t = 50)]
+    limit: usize,
+    /// Mark the chat as read up to the last message that is shown
+    #[arg(long)]
+    mark_read: bool,
+}
+
+pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
+    let id = context.chat(&args.chat).await?;
+    let (chat, client, names) = (id.to_string(), context.client()?, context.names().await);
+    let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
+    let mut print = |page: &Page| {
+        for message in &page.messages {
+            let views =
+                message.views.map(|n| format!(" ({n} view{})", if n == 1 { "" } else { "s" }));
+            context.show(message, || names.line(message) + &views.unwrap_or_default())?;
+            last = message.id;
+        }
+        skipped += page.skipped;
+        Ok::<(), Failure>(())
+    };
+    let mut before = args.before;
+    if args.from.is_none() && before.is_none() {
+        let newest = client.chat(&chat, false).await?.messages;
+        before = (newest > args.limit as u64).then(|| newest.saturating_add(1));
+    }
+    let mut next = before.is_none().then(|| args.from.unwrap_or(1));
+    let mut pages = Vec::new();
+    while let Some(end) = before.filter(|_| left > 0) {
+        let page = client.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
+        left = left.saturating_sub(page.messages.len());
+        // Earlier pages are from before the membership, too.
+        before = page.next.filter(|next| *next < end && page.skipped == 0);
+        pages.push(page);
+    }
+    pages.iter().rev().try_for_each(&mut print)?;
+    while let Some(from) = next.filter(|_| left > 0) {
+        let page = client.page(&chat, from, left.min(MESSAGES_PER_CALL_MAX)).await?;
+        left = left.saturating_sub(page.messages.len());
+        next = page.next.filter(|next| *next > from);
+        print(&page)?;
+    }
+    if skipped > 0 {
+        remark(format!("Left out {skipped} messages from before you joined."));
+    }
+    if let Some(end) = before.filter(|_| !context.output.json) {
+        remark(format!("Show earlier messages with --before {end}."));
+    }
+    if args.mark_read {
+        client.mark_read(id, last).await?;
+    }
+    Ok(Exit::Ok)
+}

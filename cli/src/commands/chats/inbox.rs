@@ -1,0 +1,143 @@
+//! `quorate inbox`: all chats with their unread counts, and read marks.
+
+use crate::commands::Context;
+use crate::commands::names::{ChatArg, load_titles};
+use crate::output::{table, time};
+use quorate_client::exit::CommandResult;
+use quorate_client::names::{NameBook, clean, short_id};
+use quorate_protocol::api::sync::{InboxRole, InboxRow};
+use serde::Serialize;
+use serde_json::json;
+
+/// Each title can cost a key, and strangers choose how many requests there are.
+const REQUESTS_SHOWN_MAX: usize = 10;
+
+#[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct InboxArgs {
+    #[command(subcommand)]
+    command: Option<InboxCommand>,
+    /// Maximum number of chats
+    #[arg(long, default_value_t = 30)]
+    limit: usize,
+    /// Show only chats with unread messages
+    #[arg(long)]
+    unread: bool,
+    /// Show only requests: chats that others have added you to, and that you have not accepted
+    #[arg(long)]
+    requests: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum InboxCommand {
+    /// Mark a chat as read on all your devices; this also accepts it
+    Read {
+        /// The chat
+        chat: ChatArg,
+        /// The last message that you have read [default: the newest]
+        #[arg(long, value_name = "ID")]
+        until: Option<u64>,
+    },
+    /// Accept a request, and leave its messages unread; `chat leave` declines it
+    Accept {
+        /// The id that `quorate inbox` shows
+        chat: ChatArg,
+    },
+}
+
+#[derive(Serialize)]
+struct ShownRow<'a> {
+    #[serde(flatten)]
+    row: &'a InboxRow,
+    title: Option<&'a str>,
+    unread: u64,
+}
+
+pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
+    let (chat, until) = match &args.command {
+        None => return list(&args, context).await,
+        Some(InboxCommand::Read { chat, until }) => (chat, *until),
+        Some(InboxCommand::Accept { chat }) => (chat, Some(0)),
+    };
+    let (chat, client) = (context.chat(chat).await?, context.client()?);
+    let id = match until {
+        Some(id) => id,
+        None => client.chat(&chat.to_string(), false).await?.messages,
+    };
+    let mark = client.mark_read(chat, id).await?;
+    context.done(&json!({"chat": chat, "mark": mark}), || match id {
+        0 => format!("Accepted chat {}", short_id(&chat)),
+        _ => format!("Marked chat {} as read up to message {mark}", short_id(&chat)),
+    })
+}
+
+async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
+    let mut book = NameBook::open(&context.client()?).await?;
+    let wanted = book.chats().into_iter().filter(|row| !args.unread || row.unread() > 0);
+    let (mut chats, mut requests): (Vec<_>, Vec<_>) =
+        wanted.cloned().partition(|row| row.mark.is_some());
+    chats.retain(|_| !args.requests);
+    let (chat_count, request_count) = (chats.len(), requests.len());
+    chats.truncate(args.limit);
+    requests.truncate(if args.requests { args.limit } else { args.limit.min(REQUESTS_SHOWN_MAX) });
+    let ids = Vec::from_iter(chats.iter().chain(&requests).map(|row| row.chat));
+    load_titles(&mut book, &ids).await;
+    let value = json!({
+        "chats": with_titles(&chats, &book),
+        "requests": with_titles(&requests, &book),
+        "chat_count": chat_count,
+        "request_count": request_count,
+        "more": book.has_more(),
+    });
+    context.done(&value, || {
+        let mut parts = Vec::new();
+        if chat_count > 0 {
+            parts.push(section(&chats, chat_count, "--limit", &book));
+        }
+        if request_count > 0 {
+            let heading =
+                "Requests: answer with `quorate inbox accept ID` or `quorate chat leave ID`";
+            let rows = section(&requests, request_count, "--requests --limit", &book);
+            parts.push(format!("{heading}\n{rows}"));
+        }
+        if book.has_more() {
+            parts.push("You have more chats than an inbox holds; see `quorate chat list`.".into());
+        }
+        match parts.is_empty() {
+            true if args.unread || args.requests => "There are no such chats.".into(),
+            true => "You have no chats. Begin one with `quorate chat create TITLE`.".into(),
+            false => parts.join("\n\n"),
+        }
+    })
+}
+
+fn with_titles<'a>(rows: &'a [InboxRow], book: &'a NameBook) -> Vec<ShownRow<'a>> {
+    let show =
+        |row: &'a InboxRow| ShownRow { row, title: book.title(&row.chat), unread: row.unread() };
+    rows.iter().map(show).collect()
+}
+
+/// Formats the first `rows` of `count`. The `option` shows more of them.
+fn section(rows: &[InboxRow], count: usize, option: &str, book: &NameBook) -> String {
+    let cells = |row: &InboxRow| {
+        let unread = if row.unread() > 0 { row.unread().to_string() } else { String::new() };
+        [book.label(&row.chat), unread, time(row.last_ms), short_id(&row.chat), state(row)]
+    };
+    let text = table(["chat", "unread", "latest", "id", ""], rows.iter().map(cells));
+    match count - rows.len() {
+        0 => text,
+        rest => format!("{text}\n{rest} more with {option} {count}"),
+    }
+}
+
+fn state(row: &InboxRow) -> String {
+    match &row.takedown {
+        Some(reason) => format!("taken down: {}", clean(reason)),
+        None if row.banned => "you are banned".into(),
+        None if row.role == InboxRole::Subscriber => "subscribed".into(),
+        None if row.last > 0 && row.partner_mark >= row.last && row.unread() == 0 => {
+            "both have read it".into()
+        }
+        None => String::new(),
+    }
+}

@@ -1,0 +1,262 @@
+//! `quorate watch`: prints the messages of all chats as they arrive.
+//!
+//! The sync stream says which chats have changed. This command then reads what is new in them.
+
+use super::watch::{RESTORED, describe};
+use crate::commands::Context;
+use crate::commands::names::Names;
+use crate::output::{remark, until_reader_leaves};
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::names::{NameBook, short_id};
+use quorate_client::{Client, Inbox, InboxChange};
+use quorate_core::types::ChatId;
+use quorate_protocol::api::events::Event;
+use quorate_protocol::api::sync::InboxRow;
+use quorate_protocol::api::{ChatKindName, MESSAGES_PER_CALL_MAX, Message};
+use quorate_protocol::code::ErrorCode;
+use serde::Serialize;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Wait before reading chats again that could not be read.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// Of a chat that is new in the inbox, at most this many earlier messages are printed.
+const NEW_CHAT_MESSAGES_MAX: u64 = 20;
+/// Titles and messages of requests in one hour. Each can cost a key, and strangers send them.
+const REQUEST_READS_MAX: usize = 100;
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// How far a chat has been printed.
+struct Progress {
+    /// The last message that was printed, or existed before.
+    shown: u64,
+    /// The position up to which edits and deletions were printed.
+    position: String,
+    is_failing: bool,
+}
+
+impl Progress {
+    fn at(row: &InboxRow, shown: u64) -> Self {
+        Self { shown, position: row.position.clone(), is_failing: false }
+    }
+}
+
+struct InboxWatcher<'a> {
+    client: Client,
+    book: NameBook,
+    names: Names,
+    chats: BTreeMap<ChatId, Progress>,
+    /// Chats that may have more to print.
+    behind: BTreeSet<ChatId>,
+    /// What is left of [`REQUEST_READS_MAX`], and when its hour began.
+    request_reads: (usize, Instant),
+    restored_ms: u64,
+    context: &'a Context,
+}
+
+/// Prints what happens in all chats, until it is interrupted or nobody reads it.
+pub async fn run(context: &Context) -> CommandResult {
+    until_reader_leaves(print_changes(context)).await
+}
+
+async fn print_changes(context: &Context) -> CommandResult {
+    let client = context.client()?;
+    let mut stream = client.sync(client.inbox().await?);
+    let mut watcher = InboxWatcher {
+        book: NameBook::open(&client).await?,
+        client,
+        names: context.names().await,
+        chats: BTreeMap::new(),
+        behind: BTreeSet::new(),
+        request_reads: (REQUEST_READS_MAX, Instant::now()),
+        restored_ms: 0,
+        context,
+    };
+    watcher.begin(stream.inbox())?;
+    let mut retry_at = Instant::now();
+    loop {
+        // The timeout for retrying a read must not cancel an attempt to open the stream.
+        let change = match !watcher.behind.is_empty() && stream.is_open() {
+            true => tokio::time::timeout_at(retry_at, stream.next()).await.ok().transpose()?,
+            false => Some(stream.next().await?),
+        };
+        match change {
+            Some(InboxChange::Restored) => {
+                context.show(&json!({"event": "restored"}), || RESTORED.to_owned())?;
+                stream.until_synced().await?;
+                watcher.book.update(stream.inbox()).await;
+                watcher.names = context.names().await;
+                watcher.begin(stream.inbox())?;
+            }
+            Some(InboxChange::Chat(row)) => watcher.changed(&row, stream.inbox()).await?,
+            Some(InboxChange::Left(row)) => watcher.left(&row, stream.inbox()).await?,
+            Some(InboxChange::Synced) | None => {}
+        }
+        if Instant::now() >= retry_at {
+            for chat in std::mem::take(&mut watcher.behind) {
+                if let Some(row) = stream.inbox().row(&chat) {
+                    watcher.catch_up(row).await?;
+                }
+            }
+            retry_at = Instant::now() + RETRY_AFTER;
+        }
+    }
+}
+
+impl InboxWatcher<'_> {
+    /// Forgets what was printed, and continues after the present rows.
+    fn begin(&mut self, inbox: &Inbox) -> Result<(), Failure> {
+        self.chats = inbox.rows().map(|row| (row.chat, Progress::at(row, row.last))).collect();
+        self.behind.clear();
+        self.restored_ms = inbox.restored_ms();
+        let count = self.chats.len();
+        self.context.show(&json!({"event": "watching", "chats": count}), || {
+            format!("Watching {count} chats, and all new ones.")
+        })
+    }
+
+    async fn changed(&mut self, row: &InboxRow, inbox: &Inbox) -> Result<(), Failure> {
+        self.book.update(inbox).await;
+        if row.kind == ChatKindName::Settings {
+            self.names = self.context.names().await;
+            return Ok(());
+        }
+        if !self.chats.contains_key(&row.chat) {
+            self.load_title(row).await;
+            let value = json!({"event": "joined", "row": row, "title": self.book.title(&row.chat)});
+            self.print(row, &value, || format!("new in your inbox as {}", short_id(&row.chat)))?;
+            let shown = row.last.saturating_sub(NEW_CHAT_MESSAGES_MAX);
+            if shown >= row.first.max(1) {
+                remark(format!("`quorate message history` shows its messages up to {shown}."));
+            }
+            self.chats.insert(row.chat, Progress::at(row, shown));
+        }
+        match self.behind.contains(&row.chat) {
+            true => Ok(()),
+            false => self.catch_up(row).await,
+        }
+    }
+
+    async fn left(&mut self, row: &InboxRow, inbox: &Inbox) -> Result<(), Failure> {
+        if self.chats.remove(&row.chat).is_some() {
+            let value = json!({"event": "left", "chat": row.chat});
+            self.print(row, &value, || "no longer in your inbox".to_owned())?;
+        }
+        self.behind.remove(&row.chat);
+        self.book.update(inbox).await;
+        Ok(())
+    }
+
+    /// Prints what is new in a chat. If it cannot be read now, it stays in [`Self::behind`].
+    async fn catch_up(&mut self, row: &InboxRow) -> Result<(), Failure> {
+        let Some(mut progress) = self.chats.remove(&row.chat) else { return Ok(()) };
+        let result = self.print_news(row, &mut progress).await;
+        let was_failing = std::mem::replace(&mut progress.is_failing, result.is_err());
+        self.chats.insert(row.chat, progress);
+        match result {
+            Err(e) if e.code == ErrorCode::Stdout => return Err(e),
+            Err(e) if !was_failing => {
+                remark(format!("{} cannot be read now: {}", self.book.label(&row.chat), e.what));
+            }
+            Err(_) => {}
+            Ok(()) => return Ok(()),
+        }
+        // The end of a takedown changes the row.
+        self.behind.extend(row.takedown.is_none().then_some(row.chat));
+        Ok(())
+    }
+
+    async fn print_news(&mut self, row: &InboxRow, progress: &mut Progress) -> Result<(), Failure> {
+        if progress.position != row.position {
+            let changes = self.client.chat_events(row.chat, &progress.position).await?;
+            // The stream reports the restore soon.
+            if changes.restored_ms != self.restored_ms {
+                return Ok(());
+            }
+            let edited = changes.events.iter().filter_map(|event| match event {
+                Event::Message { id, .. } => Some(*id),
+                _ => None,
+            });
+            // Messages that were not printed yet are printed as they are then.
+            let edited = BTreeSet::from_iter(edited.filter(|id| (1..=progress.shown).contains(id)));
+            if !changes.events.is_empty() {
+                self.load_title(row).await;
+            }
+            for event in &changes.events {
+                describe(event).map_or(Ok(()), |text| self.print(row, event, || text))?;
+            }
+            progress.position = changes.position;
+            self.print_edits(row, edited).await?;
+        }
+        while progress.shown < row.last {
+            self.load_title(row).await;
+            let wanted = (row.last - progress.shown).min(MESSAGES_PER_CALL_MAX as u64);
+            let limit = self.take_reads(row, wanted as usize);
+            if limit == 0 {
+                progress.shown = row.last;
+                let value = json!({"event": "unread", "row": row});
+                return self
+                    .print(row, &value, || "has new messages; accept it to see them here".into());
+            }
+            let page = self.client.page(&row.chat.to_string(), progress.shown + 1, limit).await?;
+            page.messages.iter().try_for_each(|message| self.print_message(row, message))?;
+            let last = page.messages.last().map_or(0, |message| message.id);
+            let passed = page.next.map_or(row.last, |next| next.saturating_sub(1));
+            progress.shown = passed.max(last).max(progress.shown + 1);
+        }
+        Ok(())
+    }
+
+    async fn print_edits(&mut self, row: &InboxRow, ids: BTreeSet<u64>) -> Result<(), Failure> {
+        let count = self.take_reads(row, ids.len());
+        for id in ids.into_iter().take(count) {
+            match self.client.message(&row.chat.to_string(), id).await {
+                Ok(message) => self.print_message(row, &message)?,
+                Err(e) => remark(format!("Message {id} was edited and cannot be read now: {e}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many of the `wanted` reads a chat gets.
+    fn take_reads(&mut self, row: &InboxRow, wanted: usize) -> usize {
+        if row.mark.is_some() {
+            return wanted;
+        }
+        if self.request_reads.1.elapsed() >= HOUR {
+            self.request_reads = (REQUEST_READS_MAX, Instant::now());
+        }
+        let taken = wanted.min(self.request_reads.0);
+        self.request_reads.0 -= taken;
+        taken
+    }
+
+    async fn load_title(&mut self, row: &InboxRow) {
+        if self.book.title(&row.chat).is_none() && self.take_reads(row, 1) > 0 {
+            // The label then has the chat's id.
+            let _ = self.book.load_titles(&[row.chat]).await;
+        }
+    }
+
+    fn print_message(&self, row: &InboxRow, message: &Message) -> Result<(), Failure> {
+        let value = json!({"event": "message", "chat": row.chat, "message": message});
+        self.print(row, &value, || self.names.line(message))
+    }
+
+    /// Prints `text` behind the chat's name. A request is marked, because a stranger named it.
+    fn print(
+        &self,
+        row: &InboxRow,
+        value: &impl Serialize,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), Failure> {
+        self.context.show(value, || {
+            let request = if row.mark.is_none() { "request " } else { "" };
+            let label = self.book.label(&row.chat);
+            let line = |line: &str| format!("[{request}{label}] {}", line.trim_start());
+            Vec::from_iter(text().lines().map(line)).join("\n")
+        })
+    }
+}
