@@ -8,6 +8,7 @@ pub(crate) mod events;
 pub(crate) mod files;
 mod large;
 mod moderation;
+mod names;
 pub(crate) mod objects;
 mod rights;
 mod search_command;

@@ -3,5 +3,5 @@
 mod commands;
 mod crashes;
 mod old_images;
-mod pending;
+pub(crate) mod pending;
 mod timers;

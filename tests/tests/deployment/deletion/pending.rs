@@ -41,7 +41,7 @@ fn as_thief(tester: User<'_>, line: &str) -> String {
     listed["id"].as_str().unwrap().to_owned()
 }
 
-fn lose_and_restore_home(world: &World, backup: &str) {
+pub(crate) fn lose_and_restore_home(world: &World, backup: &str) {
     sleep(A_WHILE);
     simulated::kill(&node(HOME, 1));
     let config = &world.d.layout.home().nodes[0].config;
