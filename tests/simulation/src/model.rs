@@ -73,6 +73,7 @@ pub struct PendingDeletion {
 #[derive(Default)]
 pub struct Chat {
     pub id: String,
+    pub title: String,
     /// Never leaves and hides nothing, and so must be able to read everything.
     pub creator: UserNo,
     pub is_group: bool,

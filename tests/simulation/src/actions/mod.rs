@@ -6,6 +6,7 @@ mod hostile;
 mod large_chats;
 mod members;
 mod moderation;
+mod names;
 mod officers;
 mod operators;
 mod repair;
@@ -97,6 +98,8 @@ pub static FEATURES: &[&[Action]] = &[
         action("lift-restriction", 4, moderation::lift),
         action("add-bot", 3, moderation::add_bot),
     ],
+    // Names and forwarding
+    &[action("send-by-title", 6, names::send_by_title), action("forward", 4, names::forward)],
     // Accounts
     &[
         action("sign-up", 2, users::sign_up),

@@ -58,7 +58,9 @@ pub(super) fn create_with(
 ) -> Option<()> {
     let with = partner.map(|user| format!("--with {}", w.model.users[user].account));
     let with = with.or(is_public.then(|| "--public".into()));
-    let reply = w.as_user(creator, format!("chat create title {}", with.unwrap_or_default()));
+    // A command that fails may still create its chat, so no title is used twice.
+    let title = format!("title-{}", now_ms());
+    let reply = w.as_user(creator, format!("chat create {title} {}", with.unwrap_or_default()));
     let kind = partner.map_or("a group".into(), |user| format!("a dialogue with {}", w.name(user)));
     w.tell_result(
         format!("{} creates chat {}, {kind}", w.name(creator), w.model.chats.len()),
@@ -67,6 +69,7 @@ pub(super) fn create_with(
     let id = reply.field("id").filter(|id| w.model.chats.iter().all(|chat| chat.id != *id))?;
     w.model.chats.push(Chat {
         id,
+        title,
         creator,
         is_group: partner.is_none(),
         is_public,
@@ -80,7 +83,13 @@ pub(super) fn create_with(
 }
 
 /// Records an attempt to write `text`. `id` is what the home answered.
-fn record(w: &mut World, chat: ChatNo, author: UserNo, text: String, id: Option<String>) {
+pub(super) fn record(
+    w: &mut World,
+    chat: ChatNo,
+    author: UserNo,
+    text: String,
+    id: Option<String>,
+) {
     let chat = &mut w.model.chats[chat];
     let is_promised = id.is_some() && !chat.may_be_cleared && !chat.is_forfeit;
     let ttls_ms = [chat.shortest_ttl_ms, chat.ttl_ms.filter(|_| id.is_some())];
@@ -108,7 +117,7 @@ pub(super) fn send_as(w: &mut World, chat: ChatNo, user: UserNo) -> Option<()> {
     w.tell_result(format!("{} sends {text} to chat {chat}", w.name(user)), &reply)
 }
 
-fn file_content(name: &str) -> String {
+pub(super) fn file_content(name: &str) -> String {
     name.repeat(5_000)
 }
 
