@@ -66,16 +66,17 @@ part_upgrade() (
     "$old/nightly/quorate-jepsen" run --workload deletion --topology tiny --nemesis downgrade --time 120
 )
 part_speed() (
-    if ! command -v etcd >/dev/null || ! command -v jq >/dev/null || [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
+    if ! command -v etcd >/dev/null || ! command -v nats-server >/dev/null || ! command -v jq >/dev/null || [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
         apt-get update -q
-        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server postgresql-15 jq
+        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server nats-server postgresql-15 jq
     fi
-    cargo build --locked --release -p quorate -p quorate-node -p quorate-jepsen -p quorate-tests --bins --example etcd_load
+    cargo build --locked --release -p quorate -p quorate-node -p quorate-jepsen -p quorate-tests --bins --example etcd_load --example sync_load
     source tests/bench/common.sh
     data=$(mktemp -d -p /var/tmp)
     chmod 755 "$data"
     { tests/bench/compare.sh "$data/compare" 3 2 && tests/bench/scale.sh "$data/scale" 100000; } | mark_regressions
     tests/bench/search.sh "$data/search" 3 | mark_regressions
+    tests/bench/sync.sh "$data/sync" 1 | mark_regressions
     rm -r "$data"
 )
 part_package() { .ci/package; }
