@@ -485,6 +485,8 @@ fn script() -> Vec<Command> {
             revision: 0,
             sealed: vec![5; 60],
         }),
+        Command::SetMarks(vec![NewMark { chat, account: AccountId([6; 32]), id: 2 }]),
+        Command::Unsubscribe { chat, account: AccountId([6; 32]) },
         Command::Journal(vec![receipt(&mut rng)]),
         Command::Abandon(key),
         Command::AbandonAcks(vec![(name("ch"), key.key_id)]),

@@ -282,3 +282,16 @@ pub(crate) fn search_request() -> Target {
         true
     })
 }
+
+/// A sync cursor or a chat's position is accepted only in the form in which it is written.
+pub(crate) fn sync_cursors() -> Target {
+    use quorate_home::events::Cursor;
+    use quorate_protocol::api::sync::SyncCursor;
+    let corpus = [SyncCursor::default().to_string(), "12.3.4.000000ab".into()];
+    target(Kind::Text, corpus.map(String::into_bytes).into(), 20_000, |bytes| {
+        let text = String::from_utf8_lossy(bytes);
+        let cursor = text.parse::<SyncCursor>().map(|cursor| cursor.to_string());
+        let written = cursor.or_else(|_| text.parse::<Cursor>().map(|at| at.to_string()));
+        written.inspect(|written| assert_eq!(*written, text)).is_ok()
+    })
+}

@@ -63,6 +63,7 @@ targets! {
     backup_index: lifecycle::backup_index();
     client_bodies: files::client_bodies();
     search_request: files::search_request();
+    sync_cursors: files::sync_cursors();
     grant: grants::grant();
     log_entry: audit::log_entry();
     log_proofs: audit::log_proofs();

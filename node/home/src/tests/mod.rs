@@ -14,6 +14,7 @@ mod limits;
 mod orders;
 mod search;
 mod services;
+mod sync;
 pub mod world;
 
 use accounts::ANNA;

@@ -132,3 +132,18 @@ async fn events_are_a_stream_for_headers_and_cookies_alike() {
     let by_cookie = bench.call_with("POST", "/v1/events/1.ab/grant", "", &with);
     by_cookie.await.problem(401, "grant_missing");
 }
+
+#[tokio::test]
+async fn sync_takes_a_cursor_of_the_right_length_or_none() {
+    let bench = Bench::new().await;
+    // The fake home says `more` if the cursor describes any row.
+    for (query, more) in [(String::new(), false), (format!("?cursor={}", "A".repeat(1366)), true)] {
+        let answer = bench.call("GET", &format!("/v1/sync{query}"), "").await;
+        let expected = format!("event: synced\ndata: {{\"event\":\"synced\",\"more\":{more}}}\n\n");
+        assert_eq!(String::from_utf8_lossy(&answer.body), expected);
+    }
+    bench.call("GET", "/v1/sync?cursor=AAAA", "").await.problem(400, "query_invalid");
+    let cookie = format!("{SESSION_COOKIE}=1.ab");
+    let with = [("cookie", cookie.as_str())];
+    bench.call_with("GET", "/v1/sync", "", &with).await.problem(401, "grant_missing");
+}

@@ -3,6 +3,7 @@
 mod backups;
 mod bounds;
 mod closing;
+mod inbox;
 mod keys;
 mod moderation;
 mod moves;

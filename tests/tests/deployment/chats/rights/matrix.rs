@@ -15,6 +15,7 @@ use quorate_core::types::{AccountId, BlobId, ChatId, PublicKey, StatementHash};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, ListObjects};
 use quorate_protocol::api::registry::Statement;
+use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
@@ -77,6 +78,8 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         | "allow_subscribers" => only_if(is_admin, "statement_role"),
         "add_bot" => only_if(is_admin, "statement_role"),
         "head" | "list_chats" => only_if(is_member, "not_found"),
+        "sync" | "set_mark" => only_if(is_member, "not_found"),
+        "delete_mark" => OK,
         // These ask for a deletion that the creator signed.
         "deletions" | "deletion" | "deletion_proof" | "retry_deletion" => {
             only_if(is_creator, "not_found")
@@ -96,7 +99,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
             only_if(matches!(kind, "group" | "channel"), "statement_fixed_members")
         }
         "ban" | "unban" | "bans" => only_if(is_admin, "not_admin"),
-        "ttl" => OK,
+        "chat_events" | "ttl" => OK,
         "search" => OK,
         "removed" => only_if(is_admin, "not_admin"),
         "seen" => "statement_no_timer",
@@ -253,6 +256,13 @@ impl Scene {
                 Ok(Event::End { code, .. }) => code.to_string(),
                 other => outcome(other),
             },
+            "sync" => match client.inbox().await {
+                Ok(inbox) if inbox.row(&chat).is_none() => "not_found".into(),
+                other => outcome(other),
+            },
+            "set_mark" => outcome(client.mark_read(chat, 1).await),
+            "delete_mark" => outcome(client.call(&DeleteMark { chat }).await),
+            "chat_events" => outcome(client.chat_events(chat, "0.0.0.00000000").await),
             "show_chat" => outcome(client.chat(id, true).await),
             "head" => outcome(client.call(&GetChatTip { chat, query: Default::default() }).await),
             "members" => outcome(client.members(id, None, 9).await),
