@@ -2,6 +2,7 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
+use quorate_client::Inbox;
 use quorate_core::types::{KeyId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +63,18 @@ impl Item {
     }
 }
 
+/// One value of a draft or a contact.
+#[derive(Clone)]
+pub struct Setting {
+    pub user: UserNo,
+    /// The draft's chat, or the contact's account.
+    pub key: String,
+    /// The draft's text, or the contact's name. No other value contains it.
+    pub value: String,
+    pub written_ms: u64,
+    pub fate: Fate,
+}
+
 /// An acknowledged `chat clear` or `chat delete` that an admin may still be able to cancel.
 pub struct PendingDeletion {
     pub id: String,
@@ -85,6 +98,8 @@ pub struct Chat {
     /// The users who may be members, with the creator.
     pub possible_members: BTreeSet<UserNo>,
     pub admins: BTreeSet<UserNo>,
+    /// Users whose membership may have ended since their inbox was last synced as a member.
+    pub may_have_lost_mark: BTreeSet<UserNo>,
     /// It was created as a public group, and nobody has tried to make it private.
     pub is_public: bool,
     /// Whether it certainly allows subscribers.
@@ -222,6 +237,9 @@ pub struct Model {
     pub users: Vec<User>,
     pub lost_devices: Vec<LostDevice>,
     pub chats: Vec<Chat>,
+    /// The rows that one device of a user keeps between syncs.
+    pub inboxes: BTreeMap<UserNo, Inbox>,
+    pub settings: Vec<Setting>,
     /// Freezes that were confirmed, and that nobody has tried to end. `None` means all chats.
     pub freezes: BTreeSet<(&'static str, Option<ChatNo>)>,
     pub orders: Vec<Order>,
@@ -254,4 +272,12 @@ pub struct Model {
     pub certificates_renewed_ms: u64,
     pub statement_keys_renewed_ms: u64,
     pub auditor_admitted_ms: u64,
+}
+
+impl Model {
+    /// Withdraws the promise that drafts and contacts from after `state_ms` are still there.
+    pub fn doubt_settings(&mut self, state_ms: u64) {
+        let is_affected = |s: &&mut Setting| s.fate == Fate::Kept && s.written_ms > state_ms;
+        self.settings.iter_mut().filter(is_affected).for_each(|s| s.fate = Fate::Unsure);
+    }
 }

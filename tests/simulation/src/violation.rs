@@ -16,6 +16,8 @@ pub enum Invariant {
     Search,
     /// An acknowledged block, ban or takedown holds until it is lifted.
     Moderation,
+    /// All devices agree on inbox, drafts and contacts, and only a restore lowers a read mark.
+    Sync,
     /// Every share that leaves a custodian has an entry in its log.
     Logging,
     /// Once faults end, nodes become ready, and restores, moves and renewals end.

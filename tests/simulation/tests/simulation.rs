@@ -41,6 +41,12 @@ const SKIPPED_EPOCH: Planted =
     planted("search", "search-skips-epoch", "send 1, pass-weeks 1, send 2, search 1");
 const SEARCH_LEASE: Planted =
     planted("search", "search-lease-reads", "send 1, pass-hours 1, search 1");
+const MISSED_CHANGE: Planted = planted("sync", "sync-misses-wakeup", "follow-channel 1");
+const LOWERED_MARK: Planted = planted(
+    "sync",
+    "mark-goes-back",
+    "save-contact 1, save-draft 1, end-setting 1, mark-read 1, follow-channel 2",
+);
 const PROGRESS: Planted =
     failpoint("progress", "home::restore_compare=return", "back-up 1, restore 1");
 const HONEST_AUDIT: Planted =
@@ -59,7 +65,9 @@ const MODERATION: Planted = failpoint(
 );
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 
-const ALL_PLANTED: [Planted; 15] = [
+const ALL_PLANTED: [Planted; 17] = [
+    MISSED_CHANGE,
+    LOWERED_MARK,
     MODERATION,
     DURABILITY,
     DELETION,
@@ -171,6 +179,8 @@ finds_planted_fault! {
     a_hit_that_was_deleted_is_found: FOUND_DELETED,
     an_epoch_that_a_search_skips_is_found: SKIPPED_EPOCH,
     a_read_under_a_search_lease_is_found: SEARCH_LEASE,
+    a_change_that_a_stream_misses_is_found: MISSED_CHANGE,
+    a_read_mark_that_goes_back_is_found: LOWERED_MARK,
     a_restore_that_never_ends_is_found: PROGRESS,
     an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
     an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,

@@ -22,6 +22,7 @@ pub(super) fn record_entry(w: &mut World, chat: ChatNo, user: UserNo, is_done: b
 fn record_exit(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
     let chat = &mut w.model.chats[chat];
     chat.members.remove(&user);
+    chat.may_have_lost_mark.insert(user);
     chat.admins.remove(&user);
     chat.possible_members.retain(|member| *member != user || !is_done);
 }

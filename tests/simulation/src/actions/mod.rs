@@ -3,6 +3,7 @@
 mod drill;
 mod faults;
 mod hostile;
+mod inbox;
 mod large_chats;
 mod members;
 mod moderation;
@@ -12,6 +13,7 @@ mod operators;
 mod repair;
 mod routine;
 mod search;
+mod settings;
 mod users;
 
 pub use routine::{end_of_life, set_up};
@@ -100,6 +102,15 @@ pub static FEATURES: &[&[Action]] = &[
     ],
     // Names and forwarding
     &[action("send-by-title", 6, names::send_by_title), action("forward", 4, names::forward)],
+    // Inboxes
+    &[
+        action("open-inbox", 4, inbox::open_inbox),
+        action("mark-read", 6, inbox::mark_read),
+        action("follow-channel", 2, inbox::follow_channel),
+        action("save-contact", 3, settings::save_contact),
+        action("save-draft", 4, settings::save_draft),
+        action("end-setting", 4, settings::end_setting),
+    ],
     // Accounts
     &[
         action("sign-up", 2, users::sign_up),

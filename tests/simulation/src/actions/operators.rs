@@ -116,6 +116,8 @@ pub fn restore(w: &mut World) -> Option<()> {
             chat.doubt(|_| true);
         }
     }
+    let has_loss = reply.json_lines().any(|line| line["loss"]["destroyed"].as_u64() > Some(0));
+    w.model.doubt_settings(if has_loss { 0 } else { backup_ms });
     w.insist(|w| w.quorate("home backup backups"));
     w.model.backup_ms = Some(now_ms());
     Some(())

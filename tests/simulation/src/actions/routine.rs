@@ -3,7 +3,7 @@
 use super::faults::copy_disks_of;
 use super::operators::{self, AUDITOR};
 use super::repair::{jump, let_hours_pass, repair, start_nodes, wait_until_ready};
-use super::{AUTHORITIES, SECOND_HOME, members, officers, users};
+use super::{AUTHORITIES, SECOND_HOME, inbox, members, officers, settings, users};
 use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
@@ -55,7 +55,10 @@ fn inspect(w: &mut World) -> bool {
     repair(w);
     w.check_chats();
     super::moderation::check(w);
-    if w.live_chats().into_iter().any(|chat| !w.model.chats[chat].deleters.is_empty()) {
+    inbox::check_inboxes(w);
+    settings::check_settings(w);
+    let has_deleters = |chat: usize| !w.model.chats[chat].deleters.is_empty();
+    if w.live_chats().into_iter().any(has_deleters) || !w.model.settings.is_empty() {
         // After a day, the home can replace a key only while a member's read has leased it.
         w.deployment.run_for(5 * SECOND_MS);
     }
