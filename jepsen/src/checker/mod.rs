@@ -115,6 +115,7 @@ pub(crate) fn for_workload(name: &str) -> Vec<Checker> {
     let own: &[Checker] = match name {
         "register" => &[linearizable::REGISTER],
         "members" => &[linearizable::MEMBERS],
+        "sync" => &[consistency::inboxes::CHECKER],
         "custody" => &[linearizable::CUSTODY],
         "deletion" => &[consistency::deletions::CHECKER],
         "moves" => &[consistency::deletions::CHECKER, keys::grants::CHECKER, keys::moves::CHECKER],

@@ -75,6 +75,8 @@ const PLANTED: &[Planted] = &[
     planted("lease-survives-switch", &["unreadable"], "deletion", "none", (20, 20)),
     planted("edit-keeps-former", &["unreadable"], "deletion", "none", (30, 30)),
     planted("timer-by-one-clock", &["deletions"], "deletion", "clock-month", (40, 20)),
+    planted("sync-misses-wakeup", &["inboxes"], "sync", "none", (20, 20)),
+    planted("mark-goes-back", &["inboxes"], "sync", "none", (20, 20)),
     planted("old-share-kept", &["moves"], "moves", "none", (20, 20)),
     planted("part-not-verified", &["refusals", "recovery"], "moves", "none", (20, 20)),
     planted("destroyed-too-early", &["moves"], "moves", "none", (20, 20)),

@@ -41,6 +41,7 @@ const NIGHTLY: &[Line] = &[
         "clustered",
         300,
     ),
+    ("sync", &["kill", "pause", "partition", "power"], "small", 180),
     ("moves", &["custodian-lost", "kill", "partition", "power"], "tiny", 180),
     ("moves", &["freeze", "liar", "rotate", "power-all", "kill"], "clustered", 180),
 ];

@@ -57,6 +57,7 @@ pub fn liveness(workload: &str) -> Value {
         // Its other operations mostly wait for external programs.
         "custody" => &["release"],
         "log" => &["add"],
+        "sync" => &["send"],
         "moves" => &["add", "read"],
         _ => &[],
     };

@@ -16,6 +16,7 @@ mod orders;
 pub mod planted;
 mod register;
 mod set;
+mod sync;
 
 pub use keys::Keys;
 
@@ -132,6 +133,7 @@ pub const WORKLOADS: &[(&str, &str)] = &[
     ("register", "read, write and compare-and-set one message per chat: must be linearizable"),
     ("append", "append numbers to chats and read the chats, like Jepsen's list-append"),
     ("members", "add and remove members, who try to read: must be linearizable"),
+    ("sync", "send, mark as read, and sync inboxes: no row may be stale, and no change missed"),
     ("custody", "write messages, shred their keys, and read: shredded keys must stay gone"),
     ("deletion", "write, edit and delete, with timers: removed texts must become unreadable"),
     (
@@ -150,6 +152,7 @@ pub fn find(name: &str, env: Environment) -> anyhow::Result<Box<dyn Workload>> {
         "register" => Box::new(register::Register::new(env.accounts)),
         "append" => Box::new(append::Append::new(env.accounts)),
         "members" => Box::new(members::Members::new(env)),
+        "sync" => Box::new(sync::Inboxes::new(env)),
         "custody" => Box::new(custody::Custody::new(env)?),
         "deletion" => Box::new(deletion::Deletions::new(env.accounts)),
         "moves" => Box::new(moves::Moves::new(env)),

@@ -15,7 +15,7 @@ use serde::Deserialize;
 const STALL_MS: u64 = 1_000;
 
 /// Returns the intervals in which the harness stalled, in nanoseconds since the start.
-fn stalls(test: &TestRecord) -> Vec<(u64, u64)> {
+pub(super) fn stalls(test: &TestRecord) -> Vec<(u64, u64)> {
     let text = std::fs::read(test.dir.join("seen.json")).unwrap_or_default();
     let seen: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
     let stalls = Vec::<(u64, u64)>::deserialize(&seen["stalls"]["stalls"]).unwrap_or_default();

@@ -14,7 +14,7 @@ use crate::checker::health::responses::UNEXPECTED;
 use bytes::Bytes;
 use quorate_client::client::transport::tls_config;
 use quorate_client::operation::{Operation, PageLimit};
-use quorate_client::{ClientError, ClientOptions, Deployment, Keystore};
+use quorate_client::{ClientError, ClientOptions, Deployment, Inbox, InboxStream, Keystore};
 use quorate_protocol::api::{self, ListMessages, PageQuery};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -169,6 +169,16 @@ impl Client {
                 None => return Ok(all),
             }
         }
+    }
+
+    /// Follows the inbox of the device's account. Unlike requests, the stream reconnects.
+    pub fn sync(&self, access: &ChatAccess, kept: Inbox) -> InboxStream {
+        self.0.with_signer(access.signer.clone()).sync(kept)
+    }
+
+    /// Sets a read mark, and returns the stored one.
+    pub async fn mark_read(&mut self, access: &ChatAccess, id: u64) -> Result<u64, Failure> {
+        Ok(self.0.with_signer(access.signer.clone()).mark_read(access.id, id).await?)
     }
 
     pub async fn get(&mut self, path: &str, token: Option<&str>) -> Result<Bytes, Failure> {
