@@ -13,6 +13,7 @@ use quorate_protocol::api::{Content, SEARCH_HITS_DEFAULT, SearchHit, SearchReque
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::ops::Range;
 use std::time::Duration;
@@ -82,8 +83,9 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         SearchRequest { words, sender, sender_name, since_ms, until_ms, ..Default::default() };
     let options = SearchOptions { filter, limit: args.limit as usize, exhaustive: args.all };
     let mut search = client.search(&chats, options);
-    let (names, with_chat) = (None, args.chat.is_none());
-    let mut printer = HitPrinter { context, client, query, names, with_chat, shown: 0, unread: 0 };
+    let all = args.chat.is_none().then_some(&inbox);
+    let mut printer =
+        HitPrinter { context, client, query, names: None, inbox: all, shown: 0, unread: 0 };
     let mut reported = Instant::now();
     let end = loop {
         printer.print(search.step().await?).await?;
@@ -176,7 +178,8 @@ struct HitPrinter<'a> {
     query: Query,
     /// Loaded for the first hit.
     names: Option<Names>,
-    with_chat: bool,
+    /// Present in a search of all chats, where each line names its chat.
+    inbox: Option<&'a Inbox>,
     shown: usize,
     /// Hits whose message could not be read.
     unread: usize,
@@ -192,9 +195,8 @@ impl HitPrinter<'_> {
             Some(names) => names,
             none => none.insert(context.names().await),
         };
-        if self.with_chat {
-            let chats = std::collections::BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
-            names.load_titles(&Vec::from_iter(chats)).await;
+        if let Some(inbox) = self.inbox {
+            names.load_titles(&affordable_titles(&hits, inbox)).await;
         }
         let mut reads = Vec::new();
         for (chat, hit) in hits {
@@ -202,7 +204,7 @@ impl HitPrinter<'_> {
         }
         let mut reads = futures::stream::iter(reads).buffered(READS_MAX);
         while let Some((chat, read, hit)) = reads.next().await {
-            let place = if self.with_chat { format!("{}  ", names.chat(&chat)) } else { "".into() };
+            let place = self.inbox.map(|_| format!("{}  ", names.chat(&chat))).unwrap_or_default();
             let mut value = json!({"event": "hit", "chat": chat, "id": hit.id, "at_ms": hit.at_ms});
             let line = match read {
                 Ok(message) => {
@@ -233,6 +235,19 @@ impl HitPrinter<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the chats whose titles can be fetched without using more keys than there are hits.
+fn affordable_titles(hits: &[(ChatId, SearchHit)], inbox: &Inbox) -> Vec<ChatId> {
+    let keys = BTreeSet::from_iter(hits.iter().map(|(chat, hit)| (*chat, hit.epoch)));
+    // A profile that was never edited has the key of the first epoch.
+    let is_free = |chat: &ChatId| {
+        keys.contains(&(*chat, 0)) && inbox.row(chat).is_some_and(|row| row.profile_revision == 0)
+    };
+    let chats = BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
+    let (mut free, others): (Vec<_>, Vec<_>) = chats.into_iter().partition(is_free);
+    free.extend(others.into_iter().take(hits.len() - keys.len()));
+    free
 }
 
 fn searched_text(content: &Content) -> String {

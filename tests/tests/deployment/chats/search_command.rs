@@ -57,6 +57,7 @@ fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
         let out = world.quorate_ok(&["search", words]);
         assert!(out.contains(line) && out.contains("Found 1 message."), "{out}");
         assert!(out.contains("to the beginning"), "{out}");
+        assert!(out.starts_with("\"travel\"") || out.starts_with("\"work\""), "{out}");
     }
 
     // The import came last, but its messages have their own dates.
@@ -126,7 +127,7 @@ fn spend_search_budget(world: &World) {
 fn a_search_reads_only_its_hits_and_reading_works_after_its_budget_is_spent() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let chat = world.chat("diary");
-    for text in ["needle", "hay", "hay", "hay"] {
+    for text in ["hay", "needle", "hay", "hay"] {
         world.quorate_ok(&["message", "send", &chat, text]);
         simulated::skip(EIGHT_DAYS);
     }
