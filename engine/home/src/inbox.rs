@@ -3,8 +3,8 @@
 //! A row has a [`ChatPart`], which a node reads once for all accounts, and an [`AccountPart`],
 //! which a new message does not change.
 
-use crate::deletion::read::{last_shown, page_for};
-use crate::deletion::withheld::{hidden_range, shown_page};
+use crate::deletion::read::{WALKED_RANGES_MAX, last_shown};
+use crate::deletion::withheld::{hidden_range, withheld_range};
 use crate::events::{Cursor, position};
 use crate::marks::mark;
 use crate::rows::{ChatRow, KvResult, records, table};
@@ -230,25 +230,32 @@ fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
 }
 
 /// Finds the ends of the messages from `from` on that `account`, or any account, gets.
+///
+/// Behind many hidden ranges, an end is only a bound. One chat must not delay all streams of a node.
 fn span(
     kv: &dyn KvRead,
     row: &ChatRow,
     account: Option<&AccountId>,
     from: MessageId,
 ) -> KvResult<Span> {
-    let (chat, ids) = (&row.summary.chat, from..row.next);
-    let first = match account {
-        Some(account) => page_for(kv, chat, account, ids.clone(), 1, read::headers)?,
-        None => shown_page(kv, chat, None, ids.clone(), 1, read::headers)?,
-    };
-    let Some(&(first, header)) = first.first() else {
-        return Ok(Span { first: 0, last: 0, last_ms: row.created_ms });
-    };
-    Ok(match last_shown(kv, chat, account, first..ids.end, 1)? {
-        (found, _) if !found.is_empty() => {
-            Span { first, last: found[0].0, last_ms: found[0].1.sent_ms }
+    let (chat, mut first) = (&row.summary.chat, from);
+    let none = Span { first: 0, last: 0, last_ms: row.created_ms };
+    for _ in 0..WALKED_RANGES_MAX {
+        let Some((id, _)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
+            return Ok(none);
+        };
+        let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, id))?;
+        let ranges = own.into_iter().chain(withheld_range(kv, chat, id)?);
+        let hidden_until = ranges.filter(|range| range.0 <= id).map(|range| range.1).max();
+        first = hidden_until.map_or(id, |last| last.saturating_add(1));
+        if hidden_until.is_none() {
+            break;
         }
-        // The search gave up, so no later message is shown.
-        (_, end) => Span { first, last: end.saturating_sub(1).max(first), last_ms: header.sent_ms },
+    }
+    let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
+    Ok(match found.first() {
+        Some((last, header)) => Span { first, last: *last, last_ms: header.sent_ms },
+        None if end > first => Span { first, last: end - 1, ..none },
+        None => none,
     })
 }

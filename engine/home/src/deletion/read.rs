@@ -61,6 +61,9 @@ pub fn page_for<T>(
     shown_page(kv, chat, Some(account), ids, limit, read)
 }
 
+/// Hidden ranges that one walk over a chat's messages passes.
+pub(crate) const WALKED_RANGES_MAX: usize = 64;
+
 /// Walks backwards over the messages in `ids` that `account`, or any account, gets.
 ///
 /// Returns up to `limit` headers, the newest first, and the id before which it has not looked. That
@@ -72,12 +75,10 @@ pub fn last_shown(
     ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<(Vec<(MessageId, RecordHeader)>, MessageId)> {
-    /// Hidden ranges that one call passes.
-    const RANGES_MAX: usize = 64;
     let first_kept = read::cleared(kv, chat)?.map_or(1, |row| row.next);
     let floor = ids.start.max(first_kept).max(first_shown(kv, chat)?);
     let (mut found, mut end, mut ranges) = (Vec::new(), ids.end, 0);
-    while end > floor && found.len() < limit && ranges < RANGES_MAX {
+    while end > floor && found.len() < limit && ranges < WALKED_RANGES_MAX {
         let hidden = last_hidden(kv, chat, account, end)?;
         let start = hidden.map_or(floor, |(_, last)| last.saturating_add(1).clamp(floor, end));
         let large = table::LARGE_RECORD.between((chat, start), (chat, end)).reverse().first(kv)?;

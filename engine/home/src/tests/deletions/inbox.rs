@@ -246,3 +246,18 @@ fn edits_after_a_position_are_listed_or_reported_as_missed() {
     table::EDIT_COUNT.put(&mut s.shard.kv, s.chat, &(EDITS_KEPT + 1)).unwrap();
     assert_eq!(list(&s, 1, start), ["missed"]);
 }
+
+#[test]
+fn a_walk_over_many_hidden_ranges_ends_early_and_loses_no_message() {
+    let mut s = Scene::dialogue();
+    (1..=301).for_each(|id| _ = s.write(1, &id.to_string()));
+    let others = |rest: u64| Vec::from_iter((1..=301u64).filter(|id| id % 2 == rest && *id != 151));
+    s.delete(1, Own, &others(0));
+    s.delete(2, Me, &others(1));
+    let ends = row(&s, 2).map(|row| (row.first, row.last)).unwrap();
+    assert!((2..151).contains(&ends.0) && (152..301).contains(&ends.1), "{ends:?}");
+    let walk = |end| last_shown(&s.shard.kv, &s.chat, Some(&account(2)), 1..end, 1).unwrap();
+    let (found, end) = walk(u64::MAX);
+    assert!(found.is_empty());
+    assert_eq!(Vec::from_iter(walk(end).0.iter().map(|(id, _)| *id)), [151]);
+}
