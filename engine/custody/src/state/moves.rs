@@ -72,6 +72,21 @@ pub(crate) fn homes_that_left(
     Ok(later.flat_map(|(_, approval)| approval.used_by).collect())
 }
 
+/// Returns whether a home has moved keys from `policy` to another one that is approved here.
+///
+/// The officers have entrusted all keys of `policy` to the custodians of the new one. A move
+/// approves its new policy again, so the newest policy is never superseded.
+pub fn is_superseded(kv: &dyn KvRead, policy: &PolicyId) -> Result<bool, KvError> {
+    let approved_in = view::approved_policy(kv, policy)?.map_or(0, |row| row.entry);
+    for ((_, to), approval) in tables::MOVE.under(policy).rows(kv, view::LIST_MAX)? {
+        let is_used = approval.entry > approved_in && !approval.used_by.is_empty();
+        if is_used && tables::POLICY.contains(kv, to)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Whether the officers approved a move that takes this share's key away from `custodian`.
 ///
 /// The approval may have ended, because a hold or an outage can keep an old share for longer.

@@ -468,11 +468,20 @@ impl Exchange {
     }
 
     /// Returns whether a set of peers `decides` every policy here, or one whose keys move here.
+    ///
+    /// A superseded policy does not count. Homes no longer wait for its custodians, so a statement
+    /// can take effect without a blocking set of it.
     pub(super) fn can_vouch(&self, decides: impl Fn(&Policy) -> bool) -> Result<bool, KvError> {
-        let (policies, sources) = (self.trust.parsed_policies()?, self.sources.lock().clone());
+        let sources = self.sources.lock().clone();
         for (id, _) in sources.iter().filter(|(_, policy)| decides(policy)) {
             if self.replica.view(|kv| quorate_custody::is_source(kv, id, self.replica.now()))? {
                 return Ok(true);
+            }
+        }
+        let mut policies = Vec::new();
+        for policy in self.trust.parsed_policies()? {
+            if !self.replica.view(|kv| quorate_custody::is_superseded(kv, &policy.id()))? {
+                policies.push(policy);
             }
         }
         Ok(!policies.is_empty() && policies.iter().all(decides))

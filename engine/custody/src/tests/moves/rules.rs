@@ -163,6 +163,22 @@ fn after_a_move_no_new_share_is_stored_under_the_old_policy_until_it_is_approved
 }
 
 #[test]
+fn a_completed_batch_supersedes_the_old_policy_only_at_custodians_of_the_new_one() {
+    let mut s = Scene::new();
+    let superseded = |s: &mut Scene| {
+        // One custodian stays, and the other leaves.
+        ['a', 'e']
+            .map(|name| crate::is_superseded(&s.at(name).bench.kv, &any(3, OLD).id()).unwrap())
+    };
+    let confirmations = s.stored(OLD, NEW);
+    assert_eq!(superseded(&mut s), [false, false]);
+    s.retire(OLD, &confirmations, false).unwrap();
+    assert_eq!(superseded(&mut s), [true, false]);
+    OLD.chars().for_each(|name| s.at(name).decide(kit::approve_policy(&any(3, OLD))));
+    assert_eq!(superseded(&mut s), [false, false]);
+}
+
+#[test]
 fn a_custodian_that_left_can_return_but_old_messages_cannot() {
     let mut s = Scene::new();
     let (first, checked) = (s.batch.clone(), s.checked(OLD, NEW));
