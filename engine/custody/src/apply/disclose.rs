@@ -60,7 +60,8 @@ impl Permission for ValidOrder {
         row: &ShareRow,
         _: bool,
     ) -> Result<(), Denial> {
-        let scoped = view::scoped_epoch(kv, &row.chat, (row.epoch, id), &self.order.scope)?;
+        let scoped =
+            view::scoped_epoch(kv, (&row.home, &row.chat), (row.epoch, id), &self.order.scope)?;
         let covered = scoped.is_some_and(|e| e.closed);
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }

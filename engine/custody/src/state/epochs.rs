@@ -12,6 +12,7 @@ use crate::state::tables;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// About 2 MiB, so that the newest period stays in the store's cache.
@@ -75,40 +76,8 @@ pub(crate) fn scan(
     limit: usize,
     reverse: bool,
 ) -> Result<Vec<StoredEpoch>, KvError> {
-    merge(kv, chat, periods(kv)?.map(|period| (period, home)), epochs, limit, reverse)
-}
-
-/// Like [`scan`], for the keys of all homes together.
-pub(crate) fn scan_all_homes(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    epochs: RangeInclusive<KeyEpoch>,
-    limit: usize,
-    reverse: bool,
-) -> Result<Vec<StoredEpoch>, KvError> {
-    let mut places = Vec::new();
-    for period in periods(kv)? {
-        let mut rest = tables::CHAT_EPOCH.under::<(u32, ChatId)>((period, chat)).reverse();
-        while let Some(((_, _, home, ..), _)) = rest.first(kv)? {
-            rest = rest.before((period, chat, &home));
-            places.push((period, home));
-        }
-    }
-    places.sort();
-    merge(kv, chat, places.iter().map(|(period, home)| (*period, home)), epochs, limit, reverse)
-}
-
-/// Reads the chat's keys in each pair of a period and a home.
-fn merge<'a>(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    places: impl Iterator<Item = (u32, &'a HomeId)>,
-    epochs: RangeInclusive<KeyEpoch>,
-    limit: usize,
-    reverse: bool,
-) -> Result<Vec<StoredEpoch>, KvError> {
     let mut found = Vec::new();
-    for (period, home) in places.filter(|_| !epochs.is_empty()) {
+    for period in periods(kv)?.filter(|_| !epochs.is_empty()) {
         let [start, end] = [epochs.start(), epochs.end()].map(|epoch| (period, chat, home, epoch));
         let range = tables::CHAT_EPOCH.all().from(start).through(end);
         let range = if reverse { range.reverse() } else { range };
@@ -122,6 +91,19 @@ fn merge<'a>(
         found.truncate(limit);
     }
     Ok(found)
+}
+
+/// Returns the homes that have stored keys under a chat's id.
+pub(crate) fn homes(kv: &dyn KvRead, chat: &ChatId) -> Result<BTreeSet<HomeId>, KvError> {
+    let mut homes = BTreeSet::new();
+    for period in periods(kv)? {
+        let mut rest = tables::CHAT_EPOCH.under::<(u32, ChatId)>((period, chat)).reverse();
+        while let Some(((_, _, home, ..), _)) = rest.first(kv)? {
+            rest = rest.before((period, chat, &home));
+            homes.insert(home);
+        }
+    }
+    Ok(homes)
 }
 
 #[cfg(test)]
@@ -159,11 +141,7 @@ mod tests {
         assert_eq!(epochs(&kv, 0, 9, false), [0, 2, 3, 5, 9]);
         assert_eq!(epochs(&kv, 1, 2, false), [2, 3]);
         assert_eq!(epochs(&kv, 0, 3, true), [9, 5, 3]);
-        let all = scan_all_homes(&kv, &chat, content_from(0), 9, false).unwrap();
-        assert_eq!(
-            Vec::from_iter(all.iter().map(|e| e.epoch.ignoring_purpose())),
-            [0, 1, 2, 3, 5, 9]
-        );
+        assert_eq!(homes(&kv, &chat).unwrap(), [home.clone(), other].into());
         remove(&mut kv, (&home, &chat), KeyEpoch::Content(2), &key).unwrap();
         assert_eq!(epochs(&kv, 0, 2, false), [0, 3]);
     }

@@ -1,6 +1,6 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
-use super::rows::EpochKey;
+use super::rows::{EpochKey, HomeChat};
 use crate::command::{FREEZES_MAX, KeyKind, VOTERS_MAX};
 use crate::state::epochs;
 use crate::state::memberships::ORDER_CHATS_MAX;
@@ -275,25 +275,24 @@ pub fn orders(kv: &dyn KvRead) -> Result<Vec<OrderState>, KvError> {
 
 /// Returns when the first key of `epoch`, or else of the next known epoch, was stored.
 ///
-/// Every deletion adds a key to an epoch, and the rows of destroyed keys stay.
+/// Every deletion adds a key to an epoch, and the rows of destroyed keys stay. Only one home's keys
+/// count, because any approved home can store keys under any chat's id.
 fn first_store_ms(
     kv: &dyn KvRead,
-    chat: &ChatId,
+    chat: HomeChat<'_>,
     epoch: EpochNo,
 ) -> Result<Option<WallMs>, KvError> {
-    let Some(first) =
-        epochs::scan_all_homes(kv, chat, epochs::content_from(epoch), 1, false)?.pop()
-    else {
+    let Some(first) = epochs::scan(kv, chat, epochs::content_from(epoch), 1, false)?.pop() else {
         return Ok(None);
     };
-    let keys = epochs::scan_all_homes(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
+    let keys = epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
     Ok(keys.iter().map(|e| e.stored_ms).min())
 }
 
 /// Returns the period of a key's epoch, if it overlaps the dates of `scope`.
 pub(crate) fn scoped_epoch(
     kv: &dyn KvRead,
-    chat: &ChatId,
+    chat: HomeChat<'_>,
     (epoch, key): (KeyEpoch, KeyId),
     scope: &OrderScope,
 ) -> Result<Option<ScopedEpoch>, KvError> {
@@ -357,37 +356,51 @@ pub fn order_scope(
     chats.extend(&scope.chats);
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
-        // Newest first, because most orders ask for recent messages.
-        let mut found =
-            epochs::scan_all_homes(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
-        found.reverse();
-        let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
-        // Looking up each epoch again would cost a seek in every period of the index.
-        let first_ms = |at: usize| {
-            let later = &found[at..];
-            later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()
-        };
-        for stored in found.iter().rev() {
-            // Only old epochs can be ruled out here: a share may arrive long after its epoch.
-            if stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms {
-                continue;
-            }
-            if epochs.len() == EPOCHS_LISTED_MAX {
-                more = true;
-                break;
-            }
-            if matches!(share(kv, &stored.key)?, Held::Share(_)) {
-                let own = found.partition_point(|e| e.epoch < stored.epoch);
-                let next = found.partition_point(|e| e.epoch <= stored.epoch);
-                let stored_ms = first_ms(own).unwrap_or(stored.stored_ms);
-                let first = StoredEpoch { stored_ms, ..*stored };
-                epochs.extend(in_scope(&first, first_ms(next), scope));
-            }
+        let (mut epochs, mut more) = (Vec::new(), false);
+        for home in epochs::homes(kv, chat)? {
+            let (of_home, is_truncated) = epochs_in_scope(kv, (&home, chat), scope)?;
+            epochs.extend(of_home);
+            more |= is_truncated;
         }
-        epochs.reverse();
         out.push(ChatEpochs { chat: *chat, named: scope.chats.contains(chat), epochs, more });
     }
     Ok(out)
+}
+
+/// Lists one home's held keys that overlap the dates of `scope`, and says if there are more.
+fn epochs_in_scope(
+    kv: &dyn KvRead,
+    chat: HomeChat<'_>,
+    scope: &OrderScope,
+) -> Result<(Vec<ScopedEpoch>, bool), KvError> {
+    // Newest first, because most orders ask for recent messages.
+    let mut found = epochs::scan(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
+    found.reverse();
+    let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
+    // Looking up each epoch again would cost a seek in every period of the index.
+    let first_ms = |at: usize| {
+        let later = &found[at..];
+        later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()
+    };
+    for stored in found.iter().rev() {
+        // Only old epochs can be ruled out here: a share may arrive long after its epoch.
+        if stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms {
+            continue;
+        }
+        if epochs.len() == EPOCHS_LISTED_MAX {
+            more = true;
+            break;
+        }
+        if matches!(share(kv, &stored.key)?, Held::Share(_)) {
+            let own = found.partition_point(|e| e.epoch < stored.epoch);
+            let next = found.partition_point(|e| e.epoch <= stored.epoch);
+            let stored_ms = first_ms(own).unwrap_or(stored.stored_ms);
+            let first = StoredEpoch { stored_ms, ..*stored };
+            epochs.extend(in_scope(&first, first_ms(next), scope));
+        }
+    }
+    epochs.reverse();
+    Ok((epochs, more))
 }
 
 pub fn overview(kv: &dyn KvRead) -> Result<Overview, KvError> {

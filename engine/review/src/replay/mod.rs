@@ -411,6 +411,7 @@ impl Replay {
             if let Some(chat) = chat {
                 let stored = StoredKey {
                     key: line.key,
+                    home,
                     epoch,
                     at_ms: line
                         .stored_ms

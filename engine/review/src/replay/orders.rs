@@ -100,6 +100,8 @@ impl OrderState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredKey {
     pub(super) key: KeyId,
+    /// The home's number in the replay.
+    pub(super) home: u16,
     pub(super) epoch: KeyEpoch,
     pub(super) at_ms: WallMs,
     /// The home abandoned the key before its epoch opened.
@@ -116,19 +118,42 @@ pub(super) enum DateMatch {
 }
 
 /// Compares the epoch of `key` with an order's dates. `stored` lists the chat's shares.
+///
+/// As at a custodian, only keys of the same home date an epoch.
 pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> DateMatch {
+    let Some(&StoredKey { key, home, epoch, .. }) = stored.iter().find(|s| s.key == *key) else {
+        return DateMatch::Outside;
+    };
     let first_store_ms = |from: EpochNo| {
-        let later = stored.iter().filter(|s| !s.abandoned && s.epoch.content() >= Some(from));
+        let of_home = stored.iter().filter(|s| s.home == home && !s.abandoned);
+        let later = of_home.filter(|s| s.epoch.content() >= Some(from));
         later.map(|s| (s.epoch, s.at_ms)).min().map(|(_, at_ms)| at_ms)
     };
-    let scoped =
-        stored.iter().find(|s| s.key == *key).and_then(|&StoredKey { key, epoch, .. }| {
-            let number = epoch.content()?;
-            let own = StoredEpoch { epoch, stored_ms: first_store_ms(number)?, key };
-            in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope)
-                .filter(|e| e.closed)
-        });
+    let scoped = epoch.content().and_then(|number| {
+        let own = StoredEpoch { epoch, stored_ms: first_store_ms(number)?, key };
+        in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope).filter(|e| e.closed)
+    });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_key_of_the_same_home_ends_an_epoch() {
+        let stored = |number: u8, home| StoredKey {
+            key: KeyId([number; 16]),
+            home,
+            epoch: KeyEpoch::Content(number.into()),
+            at_ms: number.into(),
+            abandoned: false,
+        };
+        let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
+        let with_next = |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), &scope);
+        assert_eq!(with_next(0), DateMatch::Overlaps { beyond: false });
+        assert_eq!(with_next(1), DateMatch::Outside);
+    }
 }

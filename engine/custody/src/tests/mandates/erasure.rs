@@ -180,6 +180,12 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
 #[test]
 fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     let mut b = Bench::ready();
+    // Another home stores keys for the chat's future epochs.
+    b.effect(register_home("zz", "Other LLC", CA));
+    let items =
+        (1..3).map(|k| StoreItem { epoch: Content(EPOCH + u32::from(k)), ..item(1, 210 + k, k) });
+    let junk = StoreShares { home: home("zz"), ca: CA, version: 1, items: items.collect() };
+    assert_eq!(b.effect(Command::StoreShares(junk)), Effect::Stored(vec![StoreOutcome::Stored; 2]));
     let of_epoch = |epoch, k| store(1, vec![StoreItem { epoch, ..item(1, k, k) }]);
     b.effect(of_epoch(Content(EPOCH), 200));
     b.clock += DAY;
@@ -190,7 +196,7 @@ fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     assert_eq!(kept(&mut b, erase(&good(), 200, Some(0))), None);
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
     let dates = |epoch, k| {
-        let scoped = scoped_epoch(&b.kv, &chat(1), (epoch, key(k)), &scope).unwrap();
+        let scoped = scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (epoch, key(k)), &scope).unwrap();
         scoped.map(|e| (e.from_ms, e.to_ms, e.closed))
     };
     assert_eq!(dates(Content(EPOCH), 0), Some((T0, T0 + DAY, true)));

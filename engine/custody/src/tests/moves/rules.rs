@@ -96,7 +96,8 @@ fn a_new_custodian_inherits_dates_and_attestations_name_all_policies() {
     let confirmations = s.store(NEW, &(dealt, checks)).unwrap();
     let all = crate::state::epochs::content_from(0);
     let indexed =
-        crate::state::epochs::scan_all_homes(&s.at('x').bench.kv, &chat(1), all, 9, false).unwrap();
+        crate::state::epochs::scan(&s.at('x').bench.kv, (&home("ae"), &chat(1)), all, 9, false)
+            .unwrap();
     assert_eq!((indexed[0].epoch, indexed[0].stored_ms), (KeyEpoch::Content(EPOCH), T0));
     let abandoned = s.at('x').bench.effect(abandon(vec![key_ref(1, 1)]));
     assert_eq!(abandoned, Effect::Abandoned(vec![AbandonOutcome::Refused]));
