@@ -64,7 +64,15 @@ pub fn shred(w: &mut World) -> Option<()> {
     let custodian = w.model.damaged_custodian.or_else(|| w.pick_custodian())?;
     w.model.replacement.is_none().then_some(())?;
     repair(w);
-    let (key, row) = w.pick(w.stored_shares(custodian))?;
+    let shares = w.stored_shares(custodian);
+    let (key, row) = w.pick(shares.clone())?;
+    // The key may be about to replace the other one, whose share then has no successor here.
+    if shares
+        .iter()
+        .any(|(id, other)| *id != key && (other.chat, other.epoch) == (row.chat, row.epoch))
+    {
+        w.model.expected_findings.insert("destroyed_without_successor");
+    }
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a shred");
     w.model.expected_findings.insert("margin_lost");
