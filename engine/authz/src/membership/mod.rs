@@ -75,9 +75,9 @@ impl Member {
         Self { role, from_epoch, invite: None, since: 0 }
     }
 
-    /// Whether the member was added as a bot, which may read no epoch.
+    /// Whether the member may read no epoch. Only `add_bot` makes such a member.
     pub fn is_bot(&self) -> bool {
-        self.from_epoch == NO_EPOCH
+        self.from_epoch >= NO_EPOCH
     }
 }
 

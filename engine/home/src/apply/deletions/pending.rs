@@ -300,8 +300,9 @@ pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) ->
     if s.change != ChatChange::Leave || !is_recent {
         return Ok(false);
     }
-    for (account, member) in read::members(cx.kv, &s.chat, None, MEMBERS_READ_MAX)? {
-        if account != s.account && !member.is_bot() && !CLOSURES.is_closed(cx.kv, &account)? {
+    // Bots have no rank, and closed accounts lose theirs, so neither can fill this page.
+    for (.., account) in table::MEMBER_RANK.under(s.chat).keys(cx.kv, MEMBERS_READ_MAX)? {
+        if account != s.account && !CLOSURES.is_closed(cx.kv, &account)? {
             return Ok(false);
         }
     }

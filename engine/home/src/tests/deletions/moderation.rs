@@ -10,7 +10,9 @@ use crate::tests::fixtures::{account, public, says};
 use crate::{moderation, read};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement, NO_EPOCH};
+use quorate_authz::membership::{
+    ChatChange, ChatKind, ChatPayload, ChatStatement, Member, NO_EPOCH,
+};
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
 use quorate_protocol::api::moderation::BLOCKS_MAX;
@@ -172,11 +174,29 @@ fn a_takedown_outlasts_privacy_is_counted_once_and_stops_no_deletion() {
 fn a_bot_neither_inherits_a_chat_nor_keeps_it_from_ending() {
     let mut s = Scene::new(ChatKind::Group);
     s.write(1, "note");
-    let unnamed = ChatChange::Add { account: account(2), role: Role::Member, from_epoch: NO_EPOCH };
-    assert_eq!(sign(&mut s, 1, unnamed), "wrong_kind");
+    for from_epoch in [NO_EPOCH, NO_EPOCH + 1] {
+        let unnamed = ChatChange::Add { account: account(2), role: Role::Member, from_epoch };
+        assert_eq!(sign(&mut s, 1, unnamed), "wrong_kind");
+    }
     assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(2) }), "ok");
     assert!(read::member(&s.shard.kv, &s.chat, &account(2)).unwrap().unwrap().is_bot());
     s.apply(Command::CloseAccount(account(1)));
     s.finish();
     assert!(!s.exposed().contains("note"));
+}
+
+#[test]
+fn bots_keep_nobody_from_leaving_and_do_not_count_as_remaining_members() {
+    let mut s = public_group();
+    for n in 0..1_100_u16 {
+        let mut id = [0; 32];
+        id[30..].copy_from_slice(&n.to_be_bytes());
+        let (bot, id) = (Member::new(Role::Member, NO_EPOCH), AccountId(id));
+        table::CLOSURES.set_member(&mut s.shard.kv, (&s.chat, &id), Some(&bot)).unwrap();
+    }
+    let promote = ChatChange::SetRole { account: account(4), role: Role::Admin };
+    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(4) }), "ok");
+    assert_eq!([sign(&mut s, 1, promote), sign(&mut s, 3, JOIN)], ["ok"; 2]);
+    assert_eq!(sign(&mut s, 1, ChatChange::Remove { account: account(3) }), "ok");
+    assert_eq!([2, 1].map(|by| sign(&mut s, by, ChatChange::Leave)), ["ok", "last_member"]);
 }

@@ -4,7 +4,7 @@ use super::person::{OK, Person};
 use crate::custody::orders::fill;
 use crate::world::{TESTER, World, sleep, topology};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatChange, ChatPayload, Invite};
+use quorate_authz::membership::{ChatChange, ChatPayload, Invite, NO_EPOCH};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::now_ms;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -152,7 +152,7 @@ impl Scene {
 
         let (account, role) = (AccountId([1; 32]), Role::Member);
         let tip = world.wait(mallory.tip(*chat));
-        let change = ChatChange::Add { account, role, from_epoch: u32::MAX };
+        let change = ChatChange::Add { account, role, from_epoch: NO_EPOCH - 1 };
         let honest = mallory.signer.chat_statement(*chat, tip, change, None);
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
         for (shift_ms, expected) in [(-50 * 60_000, "statement_bad_date"), (119_000, OK)] {
