@@ -9,10 +9,12 @@ use quorate_custody::{Held, SEARCH_BUDGET};
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, Reason};
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Ends all epochs and leases.
 const EIGHT_DAYS: Duration = Duration::from_secs(8 * 86_400);
+const LEASES_END: Duration = Duration::from_secs(15 * 60);
 
 /// Returns the exit code, the excerpts and the summary.
 fn search(world: &World, args: &[&str]) -> (Option<i32>, Vec<String>, Value) {
@@ -32,8 +34,10 @@ fn found(world: &World, args: &[&str]) -> Vec<String> {
 
 #[test]
 fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
-    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
-    let (travel, work) = (world.chat("travel"), world.chat("work"));
+    // The importer uses threads, so it needs real processes.
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let create = |title| world.quorate_ok(&["chat", "create", title]).trim().to_owned();
+    let (travel, work) = (create("travel"), create("work"));
     let texts = ["Lunch at the Café?", "Ёлка уже стоит", "أين الْكِتَابُ", "我们在北京见面"];
     world.send(&travel, &texts.map(String::from));
     world.send(&work, &["no\x1b[2J\nlunch today".into()]);
@@ -102,41 +106,48 @@ fn released(world: &World, reason: &str) -> usize {
     CUSTODIANS.map(at).into_iter().max().unwrap()
 }
 
-/// Asks each custodian for one key, again and again, as a hostile home can.
+/// Asks each custodian for the same keys until it refuses, as a hostile home can.
 fn spend_search_budget(world: &World) {
+    // A request names each key once, so more keys need fewer requests.
+    for _ in 0..29 {
+        world.chat("empty");
+    }
     let stored = |kv: &dyn quorate_core::types::kv::KvRead| {
-        quorate_custody::stored_after(kv, None, 1).unwrap().0.remove(0)
+        quorate_custody::stored_after(kv, None, KEYS_PER_REQUEST_MAX).unwrap().0
     };
-    let (key_id, Held::Share(row)) = simulated::custodian_state("ch", stored) else {
-        panic!("the first key is not held")
-    };
-    let claims = world.person().claims(&Access::search(vec![row.chat]));
+    let held = simulated::custodian_state("ch", stored).into_iter();
+    let keys = Vec::from_iter(held.filter_map(|(key_id, held)| match held {
+        Held::Share(row) => Some(KeyRef { chat: row.chat, key_id }),
+        _ => None,
+    }));
+    let chats = BTreeSet::from_iter(keys.iter().map(|key| key.chat));
+    let claims = world.person().claims(&Access::search(Vec::from_iter(chats)));
     let token = world.person().sign_token(Claims { ceiling: u32::MAX, ..claims }).unwrap();
     let home = HomeNode::of(&world.d.layout).unwrap();
-    let keys = vec![KeyRef { chat: row.chat, key_id }; KEYS_PER_REQUEST_MAX];
-    let requests = SEARCH_BUDGET.capacity as usize / keys.len();
-    for n in 0..=requests {
-        for custodian in CUSTODIANS.map(|name| name.parse().unwrap()) {
-            let asked = home.release(&custodian, Reason::Search, token.grant(), keys.clone());
-            assert_eq!(world.wait(asked).is_ok(), n < requests, "request {n}");
-        }
-    }
+    let is_released = |name: &str| {
+        let custodian = name.parse().unwrap();
+        world.wait(home.release(&custodian, Reason::Search, token.grant(), keys.clone())).is_ok()
+    };
+    // The budget refills meanwhile, so a few more requests can succeed.
+    let expected = SEARCH_BUDGET.capacity as usize / keys.len();
+    let rounds = (0..2 * expected).position(|_| !CUSTODIANS.map(&is_released).contains(&true));
+    assert!(rounds.is_some_and(|rounds| rounds >= expected), "{rounds:?} of {expected} rounds");
 }
 
 #[test]
 fn a_search_reads_only_its_hits_and_reading_works_after_its_budget_is_spent() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let chat = world.chat("diary");
-    for text in ["hay", "needle", "hay", "hay"] {
+    for text in ["hay", "needle", "hay"] {
         world.quorate_ok(&["message", "send", &chat, text]);
         simulated::skip(EIGHT_DAYS);
     }
     assert!(found(&world, &["absent"]).is_empty());
-    assert_eq!((released(&world, "search"), released(&world, "read")), (4, 0));
+    assert_eq!((released(&world, "search"), released(&world, "read")), (3, 0));
     assert!(world.quorate_ok(&["search", "needle"]).contains("«needle»"));
     assert_eq!(released(&world, "read"), 1);
 
-    simulated::skip(EIGHT_DAYS);
+    simulated::skip(LEASES_END);
     spend_search_budget(&world);
     let (code, excerpts, summary) = search(&world, &["needle"]);
     assert_eq!((code, excerpts.len(), &summary["end"]), (Some(6), 0, &json!("account_budget")));
