@@ -174,7 +174,7 @@ async fn dialogue_with_timer(
     let dialogues = inbox.rows().filter(|row| row.partner == Some(with));
     // A repetition must choose the same one, whatever was written since.
     for chat in BTreeSet::from_iter(dialogues.map(|row| row.chat)) {
-        let found = client.chat(&chat.to_string(), false).await?;
+        let found = client.with_key_ceiling(chat, 1)?.chat(&chat.to_string(), false).await?;
         if found.ttl_s.is_some() && found.pending_until_ms.is_none() {
             return Ok(chat);
         }

@@ -33,7 +33,8 @@ use crate::accounts::signer::Signer;
 use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
-use quorate_core::types::{Outcome, RequestId};
+use quorate_authz::grant::Claims;
+use quorate_core::types::{ChatId, Outcome, RequestId};
 use quorate_protocol::api::Problem;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::{Access, Operation};
@@ -186,6 +187,16 @@ impl Client {
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
         Self { credentials: Credentials::Token(token.into()), ..self.clone() }
+    }
+
+    /// The same client with one new grant, which opens at most `ceiling` keys of `chat`.
+    ///
+    /// It signs no other grant. Use it for a chat that the home has named, and not the user.
+    pub fn with_key_ceiling(&self, chat: ChatId, ceiling: u32) -> Result<Self, ClientError> {
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let claims = Claims { ceiling, ..signer.claims(&Access::read(vec![chat])) };
+        let token = signer.sign_token(claims).map_err(|e| ClientError::Grant(e.to_string()))?;
+        Ok(self.with_token(token.expose()))
     }
 
     /// Calls an operation of [`quorate_protocol::api`], under a grant if it needs one.

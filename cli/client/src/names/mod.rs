@@ -11,7 +11,7 @@ pub use cache::{forget_all, forget_chat};
 pub use text::{SHORT_ID_CHARS, clean, short_id};
 
 use crate::accounts::Signer;
-use crate::client::{CHATS_PER_PAGE, Client, ClientError, Inbox};
+use crate::client::{Client, ClientError, Inbox};
 use crate::exit::{Exit, Failure};
 use cache::{NameCache, Title};
 use futures::future::join_all;
@@ -19,8 +19,8 @@ use matching::{KnownNames, LISTED_MAX, as_prefix};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::sync::InboxRow;
-use quorate_protocol::api::{GetMessage, ListMembers, MembersQuery};
-use quorate_protocol::operation::{Access, PageLimit};
+use quorate_protocol::api::{GetMessage, ListMembers, MembersQuery, Message};
+use quorate_protocol::operation::PageLimit;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,8 @@ const SEARCHED_CHATS_MAX: usize = 256;
 const REQUESTS_AT_ONCE: usize = 24;
 /// Longest wait for the contacts. Cached titles and ids work without them.
 const CONTACTS_WAIT: Duration = Duration::from_secs(10);
-
-const _: () = assert!(REQUESTS_AT_ONCE <= CHATS_PER_PAGE, "one grant names them all");
+/// The ceiling of a grant for one title. The second key allows for a retry of the home.
+const TITLE_KEYS_MAX: u32 = 2;
 
 /// The titles and contacts of an account, with a cache in its keystore.
 pub struct NameBook {
@@ -137,10 +137,8 @@ impl NameBook {
             missing.truncate(FETCHED_TITLES_MAX);
         }
         for batch in missing.chunks(REQUESTS_AT_ONCE) {
-            let (client, access) = (&self.client, &Access::read(batch.to_vec()));
-            let fetch = |chat: ChatId| async move {
-                (chat, client.call_under(&GetMessage { chat, id: 0 }, Some(access.clone())).await)
-            };
+            let client = &self.client;
+            let fetch = |chat: ChatId| async move { (chat, read_profile(client, chat).await) };
             let mut failed = 0;
             for (chat, profile) in join_all(Vec::from_iter(batch.iter().copied().map(fetch))).await
             {
@@ -250,13 +248,19 @@ impl NameBook {
     ) -> Result<Vec<AccountId>, ClientError> {
         let after = format!("{prefix:0<64}").parse().ok();
         let query = MembersQuery { after, limit: PageLimit(LISTED_MAX) };
-        let members = match self.client.call(&ListMembers { chat, query }).await {
-            Err(e) if is_refusal(&e) => Vec::new(),
-            page => page?.members,
-        };
+        let members =
+            match self.client.with_key_ceiling(chat, 1)?.call(&ListMembers { chat, query }).await {
+                Err(e) if is_refusal(&e) => Vec::new(),
+                page => page?.members,
+            };
         let matching = members.iter().filter(|member| member.account.starts_with(prefix));
         Ok(matching.filter_map(|member| member.account.parse().ok()).collect())
     }
+}
+
+/// The home can claim that any title has changed, so it must get no grant for a whole history.
+async fn read_profile(client: &Client, chat: ChatId) -> Result<Message, ClientError> {
+    client.with_key_ceiling(chat, TITLE_KEYS_MAX)?.call(&GetMessage { chat, id: 0 }).await
 }
 
 /// Whether the home says that this is gone, taken down, or not for this account.

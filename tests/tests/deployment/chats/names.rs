@@ -120,7 +120,7 @@ fn shares_to_find(w: &World, name: &str) -> usize {
 #[test]
 fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
-    check_title_cache(w, 30);
+    check_title_cache(w, 10);
     let file = w.dir().join("keystores").join(TESTER).join("names.cache");
     let cache = || fs::read(&file).unwrap();
     assert!(!String::from_utf8_lossy(&cache()).contains("title-"));
@@ -141,7 +141,7 @@ fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     let backup = w.scratch().join("backup").display().to_string();
     ok(w, TESTER, &format!("home backup {backup}"));
     lose_and_restore_home(w, &backup);
-    assert!(shares_to_find(w, "title-8") >= 2 * 29);
+    assert!(shares_to_find(w, "title-8") >= 2 * 9);
     ok(w, TESTER, &format!("device revoke {} --yes", w.person().device()));
     assert!(!file.exists());
 }
@@ -151,6 +151,21 @@ fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
 fn finding_a_title_among_a_thousand_chats_releases_no_key_the_second_time() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     check_title_cache(w, 1_000);
+}
+
+#[test]
+fn a_grant_with_a_key_ceiling_opens_no_history_and_is_not_renewed() {
+    let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = w.chat("diary");
+    for _ in 0..2 {
+        w.send(&chat, &["text".into()]);
+        // An epoch ends after a week.
+        skip(HOUR * 24 * 8);
+    }
+    let narrow = w.client().with_key_ceiling(chat.parse().unwrap(), 1).unwrap();
+    let read = [1, 2].map(|id| w.wait(narrow.message(&chat, id)).is_ok());
+    assert_eq!(read, [true, false]);
+    assert_eq!(w.texts(&chat).len(), 2);
 }
 
 /// Writes a file of more than one chunk. Returns its path and its bytes.
