@@ -4,6 +4,7 @@
 
 use super::{Deletion, MandateContext, MandateRefusal};
 use crate::envelope::Envelope;
+use crate::membership::ChatSummary;
 use crate::standing::Role;
 use quorate_core::crypto::labels::SIGN_CANCELLATION;
 use quorate_core::crypto::sign::SigningKey;
@@ -17,12 +18,13 @@ pub const PENDING_MS: u64 = 24 * 60 * 60 * 1000;
 /// Other people's messages and objects that a chat's admins together delete at once in a day.
 pub const FOREIGN_PER_DAY_MAX: usize = 100;
 
-/// Whether a chat has several members, or had them during the last day.
+/// Whether a chat has several members or allows subscribers, or did during the last day.
 ///
 /// `departed_ms` is when the last departure was *recorded*, because a thief can remove all other
-/// members first, and can backdate those statements.
-pub fn is_shared(members: u32, departed_ms: Option<WallMs>, now_ms: WallMs) -> bool {
-    members > 1 || departed_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(PENDING_MS))
+/// members first, and can backdate those statements. The end of subscribers counts as a departure.
+pub fn is_shared(chat: Option<&ChatSummary>, departed_ms: Option<WallMs>, now_ms: WallMs) -> bool {
+    chat.is_some_and(|chat| chat.members > 1 || chat.subscribers_from.is_some())
+        || departed_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(PENDING_MS))
 }
 
 /// Whether an account may cancel a deletion that is dated `signed_ms`.

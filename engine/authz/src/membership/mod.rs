@@ -118,6 +118,11 @@ impl ChatSummary {
     pub fn ttl_s(&self) -> Option<u32> {
         self.timer.and_then(|timer| timer.ttl_s)
     }
+
+    /// Whether the subscribers lose their access when the chat becomes `next`.
+    pub fn loses_subscribers(&self, next: &Self) -> bool {
+        self.subscribers_from.is_some() && next.subscribers_from.is_none()
+    }
 }
 
 /// The rows that one statement changes.

@@ -150,8 +150,8 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         }
     }
     if deserts_too_soon(cx, &statement)? {
-        let why = "the last member cannot leave for 24 hours after a removal, because that ends \
-                   the chat; try again then, or use `quorate chat delete`";
+        let why = "the last member cannot leave a chat with subscribers, or for 24 hours after \
+                   they or a member lost access, because that ends it; use `quorate chat delete`";
         return Ok(Reply::refused(StatementCode::LastMember, why, None));
     }
     if !take_turn(cx, &statement)? {

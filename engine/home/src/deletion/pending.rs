@@ -86,10 +86,10 @@ pub fn oldest_signed_ms(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<WallM
     Ok(pending_deletion(kv, chat, hash)?.map(|(mandate, _)| mandate.deletion().at_ms))
 }
 
-/// Whether a chat has other members, or had them during the last day.
+/// Whether a chat has other members or subscribers, or had them during the last day.
 pub(crate) fn is_shared(kv: &dyn KvRead, chat: &ChatId, now_ms: WallMs) -> KvResult<bool> {
-    let members = read::chat(kv, chat)?.map_or(0, |row| row.summary.members);
-    Ok(pending::is_shared(members, table::DEPARTED.get(kv, chat)?, now_ms))
+    let summary = read::chat(kv, chat)?.map(|row| row.summary);
+    Ok(pending::is_shared(summary.as_ref(), table::DEPARTED.get(kv, chat)?, now_ms))
 }
 
 /// Whether a deletion has to be pending.

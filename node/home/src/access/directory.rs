@@ -194,14 +194,17 @@ impl Directory {
 
     /// Invalidates the answers that a statement of `chain` can make wrong.
     ///
-    /// Refusals are not cached, so a statement that only gives rights affects only those it adds.
+    /// Most chat statements change only the rights of the accounts that they name. So repeating
+    /// one, which anybody can do in a public chat, costs the other readers nothing.
     pub fn forget_affected(&self, chain: &ChainId, statement: &Envelope) {
         match (chain, statement.read("chat statement")) {
-            (ChainId::Chat(chat), Ok(ChatPayload::Statement(s))) if !s.change.restricts() => {
-                let joins = matches!(s.change, ChatChange::Join { .. });
-                let added = s.change.added().iter().chain(joins.then_some(&s.account));
-                let added = BTreeSet::from_iter(added);
-                self.slots.retain(|who| who.chat != Some(*chat) || !added.contains(&who.account));
+            (ChainId::Chat(chat), Ok(ChatPayload::Statement(s)))
+                if s.change != (ChatChange::SetPublic { public: false }) =>
+            {
+                let is_own = matches!(s.change, ChatChange::Join { .. } | ChatChange::Leave);
+                let named = s.change.added().iter().copied().chain(s.change.subject());
+                let named = BTreeSet::from_iter(named.chain(is_own.then_some(s.account)));
+                self.slots.retain(|who| who.chat != Some(*chat) || !named.contains(&who.account));
             }
             _ => self.forget(chain),
         }

@@ -47,6 +47,10 @@ impl Deleters {
 
     /// Removes and returns the chat's wanted keys that `who` may get.
     pub fn take_wanted(&self, chat: ChatId, who: &AuthorizedCaller) -> Vec<(EpochNo, KeyId)> {
+        // Anybody is a subscriber, and could take each key first with a grant that releases nothing.
+        if who.require_member().is_err() {
+            return Vec::new();
+        }
         let (mut wanted, all) = (self.wanted.lock(), (chat, 0)..=(chat, EpochNo::MAX));
         let allowed = wanted.extract_if(all, |(_, epoch), _| who.may(&chat, *epoch).is_ok());
         allowed.map(|((_, epoch), key_id)| (epoch, key_id)).collect()

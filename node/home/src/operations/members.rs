@@ -130,6 +130,13 @@ pub fn require_visible_tip(leader: &Leader, statement: &ChatStatement) -> Result
     }))
 }
 
+/// Refuses a statement whose signer is not a member now.
+pub fn require_member(leader: &Leader, statement: &ChatStatement) -> Result<()> {
+    let (chat, account) = (&statement.chat, statement.account);
+    let member = leader.shard.view(|kv| read::member(kv, chat, &account))?;
+    member.map(drop).ok_or_else(|| refused(&MembershipRefusal::NotAMember(account)))
+}
+
 fn refused(why: &MembershipRefusal) -> OperationError {
     StatementRefused { code: why.code().into(), reason: why.to_string(), have: None }.into()
 }

@@ -7,7 +7,7 @@ use crate::access;
 use crate::access::directory::reserve_signer;
 use crate::error::{Result, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::members::{require_visible_tip, reserve_inviter};
+use crate::operations::members::{require_member, require_visible_tip, reserve_inviter};
 use crate::relay::{broadcast, conclude, confirm_or_undo_tip};
 use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
 use quorate_authz::envelope::Envelope;
@@ -72,8 +72,13 @@ impl LeaderOperation for SubmitChatStatement {
             })
         };
         // A later number is checked after the tip is confirmed, because that can undo the tip.
-        if s.number <= visible_tip()?.number {
+        let newest = visible_tip()?.number;
+        if s.number <= newest {
             check_locally(leader, &chat, &command(who.public)).await?;
+        }
+        // No admin could stop a former member from repeating its old statements in a public chat.
+        if s.number < newest {
+            require_member(leader, &s)?;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;

@@ -3,10 +3,12 @@
 use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
 use super::fixtures::{content, id, until, wall};
+use super::grants::{next, say};
 use super::world::{Mode, World, append, caller};
 use crate::access;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
 use quorate_authz::grant::GrantAction;
+use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_custody::Held;
 use quorate_home::deletion::read::rekey;
@@ -255,4 +257,20 @@ async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
         tokio::join!(w.homes[0].delete(caller(), chat, request), edit, release);
     assert!(deleted.is_ok() && matches!(edited, Err(HomeError::NotFound { .. })), "{edited:?}");
     assert_eq!(parts.cx.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscriber_cannot_take_the_key_that_a_deletion_waits_for() {
+    let (w, chat) = written().await;
+    for change in [ChatChange::SetPublic { public: true }, ChatChange::AllowSubscribers] {
+        say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
+    }
+    let parts = &w.home().parts;
+    let deleters = &parts.data_keys.deleters;
+    deleters.want(chat, 0, parts.cx.current_key(chat, 0).unwrap().key_id);
+    for (person, taken) in [(BORIS, 0), (ANNA, 1)] {
+        let caller = person.calls(&[chat]);
+        let who = access::admit(&parts.access, &caller, GrantAction::Read, Some(chat)).await;
+        assert_eq!(deleters.take_wanted(chat, &who.unwrap()).len(), taken);
+    }
 }

@@ -106,9 +106,14 @@ fn racing_joins_and_bulk_additions_are_fast_with_distant_custodians() {
 
     let (readers, other) = (&people[..4], &people[4]);
     lookups_to_read(&world, readers, &id);
-    world.wait(other.change(chat, ChatChange::Leave));
+    let tip = world.wait(other.tip(chat));
+    let left = other.signer.chat_statement(chat, tip, ChatChange::Leave, None);
+    assert_eq!(world.wait(other.submit(chat, &left)), OK);
     assert!(lookups_to_read(&world, readers, &id) >= 4, "the control");
-    world.wait(other.client.join(chat)).unwrap();
+    // Neither a repetition nor a join costs the readers anything.
+    assert_eq!(world.wait(other.submit(chat, &left)), OK);
+    world.wait(Person::log_in(&world, "late").client.join(chat)).unwrap();
+    assert_eq!(world.wait(other.submit(chat, &left)), "statement_not_a_member");
     assert_eq!(lookups_to_read(&world, readers, &id), 0);
 }
 

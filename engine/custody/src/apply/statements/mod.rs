@@ -198,6 +198,9 @@ impl Run<'_> {
         delta: &MembershipDelta,
     ) -> Result<(), KvError> {
         let chat = delta.summary.chat;
+        if chains::chat(self.kv, &chat)?.is_some_and(|old| old.loses_subscribers(&delta.summary)) {
+            memberships::record_departure(self.kv, &chat, draft.time_ms())?;
+        }
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
             tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;

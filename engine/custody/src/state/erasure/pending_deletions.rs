@@ -31,9 +31,9 @@ pub(crate) fn obstacle(
     }
     let key = PeriodKey { chat: d.chat, statement: mandate.id() };
     let Some(period) = tables::PENDING_PERIOD.get(kv, key)? else {
-        let members = chains::chat(kv, &d.chat)?.map_or(0, |summary| summary.members);
+        let summary = chains::chat(kv, &d.chat)?;
         let departed_ms = tables::DEPARTED.get(kv, d.chat)?;
-        let must_wait = d.pending || is_shared(members, departed_ms, now_ms);
+        let must_wait = d.pending || is_shared(summary.as_ref(), departed_ms, now_ms);
         return Ok(must_wait.then_some(KeptReason::Pending { until_ms: None }));
     };
     let until_ms = period.since_ms.saturating_add(PENDING_MS);

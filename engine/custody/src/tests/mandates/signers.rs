@@ -235,6 +235,22 @@ fn a_shared_chat_keeps_its_keys_for_a_day_after_the_custodian_got_the_statement(
 }
 
 #[test]
+fn subscribers_make_a_chat_shared_until_a_day_after_it_became_private() {
+    for (private_for_ms, is_pending) in [(None, true), (Some(0), true), (Some(PENDING_MS), false)] {
+        let mut s = Scene::new(ChatKind::Channel);
+        s.change(ChatChange::SetPublic { public: true });
+        s.change(ChatChange::AllowSubscribers);
+        let old = s.new_key();
+        if let Some(ms) = private_for_ms {
+            s.change(ChatChange::SetPublic { public: false });
+            s.w.b.clock += ms;
+        }
+        let (statement, pending) = (s.sign(1, Chat), KeptReason::Pending { until_ms: None });
+        assert_eq!(s.ask(&statement, old), is_pending.then_some(pending));
+    }
+}
+
+#[test]
 fn only_an_admins_device_cancels_and_then_the_statement_destroys_nothing() {
     for (role, is_removed) in [(Role::Member, false), (Role::Admin, false), (Role::Admin, true)] {
         let mut s = Scene::new(ChatKind::Group);

@@ -269,6 +269,11 @@ pub(in crate::apply) fn end(
 /// Notes who leaves a chat or stops being an admin. Call it before storing `delta`.
 pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelta) -> KvResult<()> {
     let chat = &delta.summary.chat;
+    // Ending the subscribers' access is like removing them.
+    if read::chat(cx.kv, chat)?.is_some_and(|row| row.summary.loses_subscribers(&delta.summary)) {
+        table::DEPARTED.put(cx.kv, chat, &cx.now)?;
+        table::LAST_REMOVAL.put(cx.kv, chat, &cx.now)?;
+    }
     for (account, next) in &delta.members {
         let role = read::member(cx.kv, chat, account)?.map(|member| member.role);
         if role >= Some(Role::Admin) && next.as_ref().map(|member| member.role) < role {
@@ -291,13 +296,15 @@ pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) ->
     }
 }
 
-/// Whether the last member leaves within a day after a removal.
+/// Whether the last member leaves subscribers behind, or within a day after a removal.
 ///
 /// Nobody can join or read such a chat again, so this would end it without a pending day.
 pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) -> KvResult<bool> {
     let removed_ms = table::LAST_REMOVAL.get(cx.kv, s.chat)?;
     let is_recent = removed_ms.is_some_and(|at_ms| cx.now < at_ms.saturating_add(PENDING_MS));
-    if s.change != ChatChange::Leave || !is_recent {
+    let has_subscribers =
+        read::chat(cx.kv, &s.chat)?.is_some_and(|row| row.summary.subscribers_from.is_some());
+    if s.change != ChatChange::Leave || !(is_recent || has_subscribers) {
         return Ok(false);
     }
     // Bots have no rank, and closed accounts lose theirs, so neither can fill this page.

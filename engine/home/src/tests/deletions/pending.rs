@@ -266,6 +266,25 @@ fn the_last_member_cannot_leave_for_a_day_after_a_removal() {
 }
 
 #[test]
+fn a_chat_with_subscribers_does_not_end_at_once_although_it_has_one_member() {
+    for (private_for_ms, is_kept) in
+        [(None, true), (Some(PENDING_MS - 1), true), (Some(PENDING_MS), false)]
+    {
+        let mut s = Scene::new(ChatKind::Channel);
+        change_members(&mut s, ChatChange::SetPublic { public: true });
+        change_members(&mut s, ChatChange::AllowSubscribers);
+        if let Some(ms) = private_for_ms {
+            change_members(&mut s, ChatChange::SetPublic { public: false });
+            s.now += ms;
+            s.apply(Command::Sweep);
+        }
+        assert_eq!(s.planned(s.statement(1, Chat, &[])).pending, is_kept);
+        change_members(&mut s, ChatChange::Leave);
+        assert_eq!(read::member(&s.shard.kv, &s.chat, &account(1)).unwrap().is_some(), is_kept);
+    }
+}
+
+#[test]
 fn a_deletion_is_pending_only_if_it_must_be_and_hides_something_and_has_room() {
     let last = PENDING_MAX as u64 + 1;
     let mut s = group(last);
