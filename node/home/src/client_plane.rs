@@ -231,7 +231,7 @@ impl HomeApi for Home {
             (grant, _) => grant?,
         };
         let account = grant.claims().account;
-        if access::check_claims(cx, &grant, GrantAction::Read).is_ok() {
+        if access::check_claims(cx, &grant, GrantAction::Search).is_ok() {
             if access::has_known_signer(access, &grant) {
                 return Ok(account.0);
             }

@@ -35,7 +35,8 @@ impl LeaderOperation for Identify {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         use GrantRefusal::{ChatForked, ChatNotGranted, ChatUnknown, NotMember, ServiceCredential};
-        let who = match leader.despite_takedown(GrantAction::Read, self.0).await {
+        // Every grant allows the least action.
+        let who = match leader.despite_takedown(GrantAction::Search, self.0).await {
             Err(OperationError::Home(HomeError::Denied { why: ServiceCredential, .. })) => {
                 leader.cx.require_checked_clock().await?;
                 let id = access::identify_service(&leader.cx, &leader.shard, &leader.caller)?.0;
@@ -45,7 +46,7 @@ impl LeaderOperation for Identify {
             Err(OperationError::Home(HomeError::Denied {
                 why: ChatNotGranted | ChatUnknown | ChatForked | NotMember,
                 ..
-            })) => admit(&leader.access, &leader.caller, GrantAction::Read, None).await?,
+            })) => admit(&leader.access, &leader.caller, GrantAction::Search, None).await?,
             other => other?,
         };
         Ok((leader.index, Identified { id: who.account().0, public: Some(who.public) }))

@@ -118,7 +118,11 @@ impl Leader {
     ) -> Result<AuthorizedCaller> {
         let who = access::admit_despite_takedown(&self.access, &self.caller, action, Some(chat));
         let reason = if action == GrantAction::Write { Reason::Write } else { Reason::Read };
-        who.await.inspect(|who| self.data_keys.fetch_for_deletions(chat, who, reason))
+        let who = who.await?;
+        if who.grant.allows(GrantAction::Read) {
+            self.data_keys.fetch_for_deletions(chat, &who, reason);
+        }
+        Ok(who)
     }
 }
 
