@@ -92,6 +92,8 @@ pub struct ChatPart {
     /// The two accounts of a dialogue, even if one has left.
     pub pair: Option<[AccountId; 2]>,
     takedown: Option<String>,
+    /// The payload of a settings chat's genesis.
+    genesis: Option<String>,
     position: Cursor,
     profile_revision: Revision,
     span: Span,
@@ -129,9 +131,24 @@ impl ChatPart {
             ChatKind::Dialogue { with } => creator(kv, chat)?.map(|creator| [creator, with]),
             _ => None,
         };
+        let genesis = match row.summary.kind {
+            ChatKind::Settings => {
+                table::STATEMENT.get(kv, (chat, 0u64))?.map(|first| first.payload)
+            }
+            _ => None,
+        };
         let takedown = moderation::takedown(kv, chat)?.map(|takedown| takedown.reason);
         let departed_ms = table::DEPARTED.get(kv, chat)?.unwrap_or(0);
-        Ok(Some(Self { row, pair, takedown, position, profile_revision, span, departed_ms }))
+        Ok(Some(Self {
+            row,
+            pair,
+            takedown,
+            genesis,
+            position,
+            profile_revision,
+            span,
+            departed_ms,
+        }))
     }
 
     /// Reads an account's part, and returns it with the row. Only readers of the chat have a row.
@@ -208,6 +225,7 @@ impl ChatPart {
             profile_revision: self.profile_revision,
             mark: own.mark,
             partner_mark: own.partner_mark,
+            genesis: self.genesis.clone(),
             first: span.first,
             last: span.last,
             last_ms: span.last_ms,

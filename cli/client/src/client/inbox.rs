@@ -4,7 +4,11 @@
 
 use super::connection::Connection;
 use super::{Client, ClientError};
-use quorate_core::types::{ChatId, Outcome};
+use crate::Signer;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::{ChatRange, Claims};
+use quorate_authz::membership::{ChatKind, ChatPayload, NO_EPOCH, chat_id};
+use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_protocol::api::sync::{
     DeleteMark, InboxRole, InboxRow, MARKED_CHATS_MAX, ReadMark, SYNC_PATH, SetMark, SyncCursor,
     SyncEvent, UNMARKED_CHATS_MAX, slice_of,
@@ -153,10 +157,15 @@ impl Client {
 
     /// Deletes the mark of a chat that has ended its subscriptions. It would use a place for ever.
     async fn end_subscription(self, chat: ChatId) {
+        let claims = self.signer().map(|signer| (signer, keyless_claims(signer, chat)));
+        let Some(Ok(token)) = claims.map(|(signer, claims)| signer.sign_token(claims)) else {
+            return;
+        };
+        let client = self.with_token(token.expose());
         // If the chat can be read, another device may have subscribed again.
-        let read = self.chat(&chat.to_string(), false).await;
+        let read = client.chat(&chat.to_string(), false).await;
         if matches!(read, Err(ClientError::Problem(p)) if p.code == ErrorCode::NotMember)
-            && let Err(error) = self.call(&DeleteMark { chat }).await
+            && let Err(error) = client.call(&DeleteMark { chat }).await
         {
             tracing::debug!(%error, "cannot delete the mark of an ended subscription");
         }
@@ -207,6 +216,8 @@ impl InboxStream {
             let can_continue = self.connection.end(&code);
             return if can_continue { Ok(()) } else { Err(refusal(code, detail, next_step)) };
         }
+        let account = self.connection.client.signer().map(|signer| signer.account());
+        check_settings_rows(&event, account)?;
         if matches!(event, SyncEvent::Synced { .. }) {
             self.connection.confirm(None);
         }
@@ -221,6 +232,39 @@ impl InboxStream {
             false => Ok(()),
         }
     }
+}
+
+/// Makes the claims of a grant that names a chat which the home has chosen, but opens no key.
+fn keyless_claims(signer: &Signer, chat: ChatId) -> Claims {
+    let chats = vec![ChatRange { chat, from: NO_EPOCH, to: None }];
+    Claims { chats, ceiling: 1, ..signer.claims(&Access::read(Vec::new())) }
+}
+
+/// Refuses a row that claims the kind `settings` without the genesis of such a chat of `account`.
+///
+/// The device signs grants and deletions for these chats without asking, so a hostile home must
+/// not choose them. A chat's id is the hash of its genesis, so that needs no signature.
+fn check_settings_rows(event: &SyncEvent, account: Option<AccountId>) -> Result<(), ClientError> {
+    let rows = match event {
+        SyncEvent::Slice { rows, .. } => rows.as_slice(),
+        SyncEvent::Chat { row } => std::slice::from_ref(row),
+        _ => &[],
+    };
+    for row in rows.iter().filter(|row| row.kind == ChatKindName::Settings) {
+        let payload = row.genesis.clone().unwrap_or_default();
+        let envelope = Envelope { payload, signatures: Vec::new() };
+        let is_own_settings = match serde_json::from_str(&envelope.payload) {
+            Ok(ChatPayload::Genesis(genesis)) => {
+                genesis.kind == ChatKind::Settings && account.is_none_or(|a| a == genesis.creator)
+            }
+            _ => false,
+        };
+        if !is_own_settings || chat_id(&envelope) != row.chat {
+            let why = format!("chat {} is not a settings chat of this account", row.chat);
+            return Err(ClientError::malformed(SYNC_PATH, why));
+        }
+    }
+    Ok(())
 }
 
 /// Returns `None` for an event of a later version. Skipping a known one would leave wrong rows.
@@ -258,6 +302,10 @@ fn refusal(code: ErrorCode, detail: String, next_step: String) -> ClientError {
 mod tests {
     use super::*;
     use InboxChange::{Chat, Left, Restored};
+    use quorate_authz::grant::{Grant, decide_key};
+    use quorate_authz::standing::{MemberStanding, Role};
+    use quorate_core::crypto::sign::SigningKey;
+    use quorate_core::types::{DeploymentId, HomeId, KeyEpoch, Secret};
 
     fn row(first_byte: u8, kind: ChatKindName, mark: Option<u64>) -> InboxRow {
         InboxRow {
@@ -271,6 +319,7 @@ mod tests {
             profile_revision: 0,
             mark,
             partner_mark: 0,
+            genesis: None,
             first: 0,
             last: 0,
             last_ms: first_byte.into(),
@@ -300,6 +349,57 @@ mod tests {
             inbox.apply(SyncEvent::Opened { ends_ms: 0, restored_ms }) == [Restored]
         };
         assert_eq!([5, 5, 9, 9, 0].map(&mut open), [false, false, true, false, true]);
+    }
+
+    fn signer(account: u8) -> std::sync::Arc<Signer> {
+        let key = SigningKey::from_seed(&Secret::take(&mut [account; 32]));
+        let home = HomeId::new("ae").unwrap();
+        Signer::new(AccountId([account; 32]), key, DeploymentId([2; 16]), home)
+    }
+
+    #[test]
+    fn a_home_cannot_pass_another_chat_off_as_the_settings_chat() {
+        let (anna, eve) = (signer(1), signer(2));
+        let genesis = |of: &Signer, kind| of.genesis_for("key", kind, false, false).unwrap();
+        let (real, real_genesis) = genesis(&anna, ChatKind::Settings);
+        let (notes, notes_genesis) = genesis(&anna, ChatKind::Own);
+        let (foreign, foreign_genesis) = genesis(&eve, ChatKind::Settings);
+        let nowhere = rustls::ClientConfig::builder_with_provider(
+            rustls::crypto::aws_lc_rs::default_provider().into(),
+        );
+        let nowhere = nowhere.with_safe_default_protocol_versions().unwrap();
+        let tls = nowhere.with_root_certificates(rustls::RootCertStore::empty());
+        let (nodes, tls) = (["https://home:1".to_owned()], tls.with_no_client_auth());
+        let client = Client::with_tls(&nodes, tls.into(), Default::default()).unwrap();
+        let client = client.with_signer(anna);
+        for (chat, genesis, is_accepted) in [
+            (real, Some(&real_genesis), true),
+            (notes, None, false),
+            (notes, Some(&notes_genesis), false),
+            (notes, Some(&real_genesis), false),
+            (foreign, Some(&foreign_genesis), false),
+        ] {
+            let genesis = genesis.map(|genesis| genesis.payload.clone());
+            let row = InboxRow { chat, genesis, ..row(0, ChatKindName::Settings, Some(0)) };
+            let slice = SyncEvent::Slice { slice: slice_of(&chat), rows: vec![row.clone()] };
+            for event in [slice, SyncEvent::Chat { row }] {
+                let mut stream = client.sync(Inbox::default());
+                let received = stream.receive(&serde_json::to_string(&event).unwrap());
+                assert_eq!(received.is_ok(), is_accepted);
+                assert_eq!(stream.inbox().row(&chat).is_some(), is_accepted);
+            }
+        }
+    }
+
+    #[test]
+    fn the_grant_that_ends_a_subscription_opens_no_key() {
+        let (anna, chat) = (signer(1), ChatId([3; 32]));
+        let token = anna.sign_token(keyless_claims(&anna, chat)).unwrap();
+        let grant = Grant::parse(token.grant()).unwrap();
+        let admin = || MemberStanding::Member { role: Role::Admin, from_epoch: 0 };
+        for epoch in [0, 1, NO_EPOCH - 1] {
+            assert!(decide_key(&grant, admin(), &chat, KeyEpoch::Content(epoch)).is_err());
+        }
     }
 
     #[test]

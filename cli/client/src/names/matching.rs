@@ -248,6 +248,7 @@ mod tests {
                 profile_revision: 0,
                 mark: is_accepted.then_some(0),
                 partner_mark: 0,
+                genesis: None,
                 first: 0,
                 last: 0,
                 last_ms: 0,

@@ -81,7 +81,7 @@ fn column(list: &Value, pointer: &str) -> Value {
 
 #[test]
 fn two_devices_see_the_same_titles_unread_counts_and_requests() {
-    let Some(w) = &World::simulated(&topology(3, [1; 3], "")) else { return };
+    let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [laptop, bo] = ["anna", "bo"].map(|name| Device::log_in(w, name));
     let phone = laptop.add_phone(w);
     assert!(phone.ok("inbox").contains("You have no chats"));

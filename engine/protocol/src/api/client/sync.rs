@@ -56,6 +56,9 @@ pub struct InboxRow {
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
     pub last_ms: u64,
+    /// Only for the kind `settings`: the payload of the chat's genesis. Check it against the id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub genesis: Option<String>,
 }
 
 quorate_core::open_enum! {
@@ -251,6 +254,7 @@ mod tests {
             profile_revision: 0,
             mark: None,
             partner_mark: 0,
+            genesis: None,
             first: last.min(5),
             last,
             last_ms: 0,
