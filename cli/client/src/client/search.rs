@@ -247,7 +247,9 @@ impl SearchState {
 
     fn record(&mut self, n: usize, horizon_ms: Option<u64>, page: SearchPage) {
         let chat = &mut self.chats[n];
-        let reached_ms = page.reached_ms.map_or(chat.reached_ms, |ms| ms.min(chat.reached_ms));
+        // The home counts only whole epochs. The last hit shows how far it got within one.
+        let passed = page.reached_ms.into_iter().chain(page.hits.last().map(|hit| hit.stored_ms));
+        let reached_ms = passed.fold(chat.reached_ms, u64::min);
         let is_further =
             reached_ms < chat.reached_ms || chat.after.is_none_or(|after| page.next < Some(after));
         chat.stalls = if is_further || page.stopped.is_some() { 0 } else { chat.stalls + 1 };
