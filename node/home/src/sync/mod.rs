@@ -33,8 +33,9 @@ pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 const PAUSE_MS: u64 = 250;
 /// Changed chats that the worker reads in one step.
 const READ_AT_ONCE_MAX: usize = 256;
-/// Chats in all open inboxes, of about 100 bytes each, beyond which only small inboxes are served.
+/// Chats in all open inboxes, of about 100 bytes each, beyond which large ones displace each other.
 const WATCHED_CHATS_MAX: usize = 2 << 20;
+/// An inbox of this size is always served.
 const SMALL_INBOX_CHATS_MAX: usize = 512;
 
 type StreamNumber = u32;
@@ -72,6 +73,8 @@ struct Mailbox {
     turn: ChatId,
     /// Whether the inbox may consist of other chats now.
     needs_listing: bool,
+    /// The number of its chats, or 0 once it was displaced.
+    chats: usize,
     ending: Option<Ending>,
     wake: Arc<Notify>,
 }
@@ -119,6 +122,39 @@ impl Table {
         }
         self.due.extend(is_new.then_some(chat));
         is_new
+    }
+
+    /// Returns whether a stream may grow to `total` chats, if all streams may have `limit`.
+    ///
+    /// Beyond the limit, it ends streams of the account that watches most, unless that is unfair.
+    fn make_room(&mut self, number: StreamNumber, total: usize, limit: usize) -> bool {
+        let chats_of = |number: &StreamNumber| self.mailboxes.get(number).map_or(0, |m| m.chats);
+        let mut needed = total.saturating_sub(chats_of(&number));
+        if total <= SMALL_INBOX_CHATS_MAX || needed == 0 || self.by_chat.len() + needed <= limit {
+            return true;
+        }
+        let (mut watched, mut own) = (BTreeMap::<AccountId, usize>::new(), AccountId::default());
+        for (account, stream) in &self.by_account {
+            *watched.entry(*account).or_default() += chats_of(stream);
+            own = if *stream == number { *account } else { own };
+        }
+        let own_chats = watched.get(&own).copied().unwrap_or(0) + needed;
+        let Some((greedy, most)) = watched.into_iter().max_by_key(|(_, chats)| *chats) else {
+            return false;
+        };
+        // A displaced stream keeps its memory until its connection reads or is closed.
+        if most < own_chats + needed || self.by_chat.len() >= 2 * limit {
+            return false;
+        }
+        for stream in streams_of(&self.by_account, greedy) {
+            if let Some(mailbox) = self.mailboxes.get_mut(&stream).filter(|_| needed > 0) {
+                needed = needed.saturating_sub(std::mem::take(&mut mailbox.chats));
+                let why = "this node is full, and the account watches the most chats";
+                mailbox.ending = Some((ErrorCode::Unavailable, why.into()));
+                mailbox.wake.notify_one();
+            }
+        }
+        true
     }
 
     /// Begins a step: returns the changed chats whose pause is over, and pauses them again.
@@ -259,10 +295,12 @@ impl Inboxes {
         (added, removed): (&[ChatId], &[ChatId]),
         total: usize,
     ) -> Result<()> {
-        let by_chat = &mut self.table.lock().by_chat;
-        if total > SMALL_INBOX_CHATS_MAX && by_chat.len() + added.len() > WATCHED_CHATS_MAX {
+        let mut table = self.table.lock();
+        if !table.make_room(number, total, WATCHED_CHATS_MAX) {
             return Err(unavailable("this node has no room for another large inbox"));
         }
+        table.mailboxes.entry(number).and_modify(|mailbox| mailbox.chats = total);
+        let by_chat = &mut table.by_chat;
         for chat in removed {
             by_chat.remove(&(short_id(chat), number));
         }
@@ -315,4 +353,31 @@ async fn read_changed_chats(inboxes: Arc<Inboxes>) -> WorkResult {
         // Nothing signals that the node is cut off.
         None => Next::poll_if(!table.mailboxes.is_empty(), PAUSE_MS),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_node_displaces_the_account_that_watches_most() {
+        let mut table = Table::default();
+        let mut open = |account: u8, chats: usize| {
+            table.last_number += 1;
+            let number = table.last_number;
+            table.by_account.insert((AccountId([account; 32]), number));
+            table.mailboxes.insert(number, Mailbox::default());
+            let is_served = table.make_room(number, chats, 5_000);
+            if is_served {
+                table.mailboxes.insert(number, Mailbox { chats, ..Mailbox::default() });
+                table.by_chat.extend((0..chats as u64).map(|n| (n.to_be_bytes(), number)));
+            }
+            (is_served, table.mailboxes.values().filter(|m| m.ending.is_some()).count())
+        };
+        assert_eq!([1; 5].map(|account| open(account, 1_000)), [(true, 0); 5]);
+        assert_eq!(open(1, 1_000), (false, 0), "it has the most itself");
+        assert_eq!(open(2, SMALL_INBOX_CHATS_MAX), (true, 0));
+        assert_eq!(open(3, 1_500), (true, 2));
+        assert_eq!(open(4, 2_000), (false, 2), "it would have more than the displaced account");
+    }
 }
