@@ -95,7 +95,8 @@ async fn the_document_describes_every_operation_and_every_reference_resolves() {
                 assert_eq!(schema["$ref"], "#/components/schemas/Problem", "{route} {status}");
             }
             let parameters = operation["parameters"].as_array().into_iter().flatten();
-            let named: Vec<_> = parameters.map(|p| p["name"].as_str().unwrap()).collect();
+            let in_path = parameters.filter(|p| p["in"] != "query");
+            let named: Vec<_> = in_path.map(|p| p["name"].as_str().unwrap()).collect();
             let wanted: Vec<_> = path.split(['{', '}']).skip(1).step_by(2).collect();
             assert_eq!(named, wanted, "{route}");
             assert_eq!(operation["requestBody"].is_object(), replies["413"].is_object(), "{route}");
