@@ -219,9 +219,14 @@ async fn files_go_when_the_state_can_name_them_no_more_and_not_before() {
     let shard = cx.shard(&chat);
     let sweep = async |ahead_ms: u64| {
         let now = cx.clock.wall() + ahead_ms;
-        shard.propose_at(now, Command::Sweep).await.unwrap();
-        repair(&w, 1, chat).await;
-        files(&w, 2).len()
+        loop {
+            shard.propose_at(now, Command::Sweep).await.unwrap();
+            repair(&w, 1, chat).await;
+            // A worker notices that the shard's time is ahead, and may set it back before the round.
+            if shard.view(read::meta).unwrap().sweep_ms >= now {
+                return files(&w, 2).len();
+            }
+        }
     };
     assert_eq!(sweep(0).await, 5, "the former sealing might yet be recorded");
     assert_eq!(sweep(CHUNK_RECORD_MS_MAX + 1_000).await, 4);
