@@ -50,7 +50,7 @@ pub async fn forward(
 
 /// Forwards a message to a dialogue with the account `moderators` that has a timer.
 ///
-/// It creates that dialogue if there is none. `key` is as in [`forward`].
+/// It creates that dialogue if there is none, or if they have left it. `key` is as in [`forward`].
 pub async fn report(
     client: &Client,
     trusted: &TrustedCustodians,
@@ -171,15 +171,19 @@ async fn dialogue_with_timer(
     key: &str,
 ) -> Result<ChatId, Failure> {
     let inbox = client.inbox().await?;
-    let dialogues = inbox.rows().filter(|row| row.partner == Some(with));
+    let dialogues = Vec::from_iter(inbox.rows().filter(|row| row.partner == Some(with)));
+    let live = BTreeSet::from_iter(dialogues.iter().filter(|r| !r.partner_left).map(|r| r.chat));
+    let left = dialogues.len() - live.len();
     // A repetition must choose the same one, whatever was written since.
-    for chat in BTreeSet::from_iter(dialogues.map(|row| row.chat)) {
+    for chat in live {
         let found = client.with_key_ceiling(chat, 1)?.chat(&chat.to_string(), false).await?;
         if found.ttl_s.is_some() && found.pending_until_ms.is_none() {
             return Ok(chat);
         }
     }
-    let new = NewChat::new(derive_key(&format!("{key} {with}")), content::profile(title));
+    // With the count, a repeated key does not return a dialogue that the partner has left since.
+    let key = derive_key(&format!("{key} {with} {left}"));
+    let new = NewChat::new(key, content::profile(title));
     let new = NewChat { kind: ChatKind::Dialogue { with }, keep: true, ..new };
     let chat = client.create_chat(&new).await?.id.parse().map_err(Failure::bad_answer)?;
     let (tip, acks) = client.set_timer(chat, Some(REPORT_TTL_S)).await?;

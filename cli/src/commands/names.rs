@@ -49,12 +49,23 @@ impl Context {
         }
     }
 
+    /// Like [`Self::chat`], but refuses a name for a dialogue that the partner has left.
+    pub(crate) async fn chat_to_send(&self, given: &ChatArg) -> Result<ChatId, Failure> {
+        if let Ok(id) = given.0.parse() {
+            return Ok(id);
+        }
+        let (chat, book) = Box::pin(self.find_chat(&given.0)).await?;
+        book.require_partner(&chat)?;
+        Ok(chat)
+    }
+
     /// Like [`Self::chat`], but tells the user which chat a name stands for.
     pub(crate) async fn chat_to_delete(&self, given: &ChatArg) -> Result<ChatId, Failure> {
         if let Ok(id) = given.0.parse() {
             return Ok(id);
         }
-        let (chat, label) = Box::pin(self.find_chat(&given.0)).await?;
+        let (chat, book) = Box::pin(self.find_chat(&given.0)).await?;
+        let label = book.label(&chat);
         remark(match self.global.json {
             true => serde_json::json!({"event": "found", "chat": chat, "label": label}).to_string(),
             false => format!("Found {label} (chat {chat})"),
@@ -62,10 +73,10 @@ impl Context {
         Ok(chat)
     }
 
-    async fn find_chat(&self, name: &str) -> Result<(ChatId, String), Failure> {
+    async fn find_chat(&self, name: &str) -> Result<(ChatId, NameBook), Failure> {
         let mut book = NameBook::open(&self.client()?).await?;
         let chat = book.find_chat(name).await?;
-        Ok((chat, book.label(&chat)))
+        Ok((chat, book))
     }
 
     /// Finds the account that an argument names. A full id needs no request.

@@ -218,6 +218,7 @@ impl ChatPart {
             chat: self.row.summary.chat,
             kind: self.row.summary.kind.name().into(),
             partner: self.partner(account),
+            partner_left: self.pair.is_some() && self.row.summary.members < 2,
             role,
             banned: own.is_banned,
             takedown: self.takedown.clone(),

@@ -312,6 +312,7 @@ mod tests {
             chat: ChatId([first_byte; 32]),
             kind,
             partner: None,
+            partner_left: false,
             role: InboxRole::Member,
             banned: false,
             takedown: None,

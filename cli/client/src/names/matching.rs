@@ -61,7 +61,16 @@ impl KnownNames {
     }
 
     fn describe(&self, row: &InboxRow) -> String {
-        format!("{}  {} {}", short_id(&row.chat), row.kind, self.label(&row.chat))
+        let state = if row.partner_left { " (the partner has left)" } else { "" };
+        format!("{}  {} {}{state}", short_id(&row.chat), row.kind, self.label(&row.chat))
+    }
+
+    pub(super) fn require_partner(&self, chat: &ChatId) -> Result<(), Failure> {
+        let left = self.rows.get(chat).filter(|row| row.partner_left);
+        let Some(account) = left.and_then(|row| row.partner) else { return Ok(()) };
+        let what = format!("{} has left this dialogue, and cannot return", self.person(&account));
+        let next = format!("begin a new one with `quorate chat create --with {account}`");
+        Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next))
     }
 
     /// Returns the rows of the chats that a name can stand for.
@@ -90,12 +99,13 @@ impl KnownNames {
     }
 
     /// Returns the accepted dialogues with `account`, or else those that they began.
+    ///
+    /// Dialogues that they have left count only if there is no other.
     fn dialogues(&self, account: AccountId) -> Vec<ChatId> {
-        let all = self.chats().filter(|row| row.partner == Some(account));
-        let (accepted, others): (Vec<&InboxRow>, Vec<&InboxRow>) =
-            all.partition(|row| row.mark.is_some());
-        let chosen = if accepted.is_empty() { others } else { accepted };
-        chosen.iter().map(|row| row.chat).collect()
+        let all = Vec::from_iter(self.chats().filter(|row| row.partner == Some(account)));
+        let rank = |row: &InboxRow| (row.partner_left, row.mark.is_none());
+        let best = all.iter().copied().map(rank).min();
+        all.into_iter().filter(|row| Some(rank(row)) == best).map(|row| row.chat).collect()
     }
 
     /// Chooses the one chat that `name` stands for, and remembers that.
@@ -241,6 +251,7 @@ mod tests {
                 chat,
                 kind: partner.map_or(ChatKindName::Group, |_| ChatKindName::Dialogue),
                 partner,
+                partner_left: false,
                 role: InboxRole::Member,
                 banned: false,
                 takedown: None,
@@ -300,6 +311,19 @@ mod tests {
         assert_eq!(known.find("Anna"), "44");
         known.put(0x55, "x\" Anna \"", true, None);
         assert_eq!(known.label(&ChatId([0x55; 32])), "\"x' Anna '\"");
+    }
+
+    #[test]
+    fn a_contact_names_a_dialogue_that_they_have_left_only_if_there_is_no_other() {
+        let (mut known, left) = (KnownNames::default(), ChatId([0x11; 32]));
+        known.cache.contacts.insert(ANNA, "Anna".into());
+        known.put(0x11, "", true, Some(ANNA));
+        assert!(known.require_partner(&left).is_ok());
+        known.rows.get_mut(&left).unwrap().partner_left = true;
+        assert_eq!(known.find("Anna"), "11");
+        assert!(known.require_partner(&left).is_err());
+        known.put(0x22, "", false, Some(ANNA));
+        assert_eq!(known.find("Anna"), "22");
     }
 
     #[test]

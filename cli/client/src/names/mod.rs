@@ -199,6 +199,11 @@ impl NameBook {
         chat
     }
 
+    /// Fails if `chat` is a dialogue that the partner has left.
+    pub fn require_partner(&self, chat: &ChatId) -> Result<(), Failure> {
+        self.known.require_partner(chat)
+    }
+
     /// Finds the one account with this contact's name, or this start of an id.
     ///
     /// Any prefix finds contacts, partners in accepted dialogues, and the members of `chat`.

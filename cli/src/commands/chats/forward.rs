@@ -42,7 +42,7 @@ pub struct ReportArgs {
 
 pub(super) async fn run(args: ForwardArgs, context: &Context) -> CommandResult {
     let Original { chat, id, key } = args.original;
-    let (from, to) = (context.chat(&chat).await?, context.chat(&args.to).await?);
+    let (from, to) = (context.chat(&chat).await?, context.chat_to_send(&args.to).await?);
     let key = key.unwrap_or_else(idempotency_key);
     let copy = forward::forward(&context.client()?, from, id, to, &key).await;
     show(&format!("Forwarded message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)

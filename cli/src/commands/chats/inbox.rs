@@ -133,6 +133,7 @@ fn section(rows: &[InboxRow], count: usize, option: &str, book: &NameBook) -> St
 fn state(row: &InboxRow) -> String {
     match &row.takedown {
         Some(reason) => format!("taken down: {}", clean(reason)),
+        None if row.partner_left => "the partner has left".into(),
         None if row.banned => "you are banned".into(),
         None if row.role == InboxRole::Subscriber => "subscribed".into(),
         None if row.last > 0 && row.partner_mark >= row.last && row.unread() == 0 => {

@@ -98,7 +98,8 @@ pub enum MessageCommand {
 pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
     match command {
         MessageCommand::Send { chat, body, reply_to, file } => {
-            send(&context.chat(&chat).await?.to_string(), body, reply_to, file, context).await
+            let chat = context.chat_to_send(&chat).await?;
+            send(&chat.to_string(), body, reply_to, file, context).await
         }
         MessageCommand::Edit { chat, id, body, revision, former } => {
             edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await

@@ -104,7 +104,7 @@ pub enum ObjectCommand {
 pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
     match command {
         ObjectCommand::Put { chat, file, name, media_type, key, seen_ttl, encrypt, quiet } => {
-            let chat = context.chat(&chat).await?;
+            let chat = context.chat_to_send(&chat).await?;
             let mut source = Source::of(&file, &context.deployment()?.secret()?)?;
             source.name = name.or(source.name.filter(|_| encrypt.is_none()));
             source.media_type = media_type.or(source.media_type);

@@ -211,6 +211,11 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
     assert_eq!(json(w, "staff", &format!("object list {dialogue}"))["objects"], json!([]));
     assert_eq!(json(w, "staff", &format!("chat ttl {dialogue}"))["ttl_s"], 30 * 86_400);
     run(w, "staff", 7, &format!("message get {work} 2"));
+    ok(w, "staff", &format!("chat leave {dialogue}"));
+    assert_has(&ok(w, "anna", "inbox"), &["the partner has left"]);
+    run(w, "anna", 5, "message send Reports hello");
+    let third = serde_json::from_str::<Value>(&run(w, "anna", 6, report).out).unwrap();
+    assert_ne!(third["chat"], first["chat"], "the moderators have left the first dialogue");
 
     ok(w, "anna", "message delete Work 1 --with-files --now --wait unreadable");
     run(w, "anna", 5, &format!("object get Work {} --out -", files["file"].as_str().unwrap()));

@@ -105,6 +105,12 @@ fn each_side_of_a_dialogue_sees_the_other_and_its_mark() {
     set(&mut s, 2, 1);
     assert_eq!(of(&s), [Some((second, Some(2), 1)), Some((first, Some(1), 2))]);
     assert_eq!(rows_of(&s, table::VIEWS.id), 0, "only channels count views");
+
+    let before = s.clone();
+    change_members(&mut s, ChatChange::Leave);
+    let partner = |s: &Scene| row(s, 2).map(|row| (row.partner, row.partner_left));
+    assert_eq!([partner(&before), partner(&s)], [Some((first, false)), Some((first, true))]);
+    assert!(changes(&before.shard.kv, &s.shard.kv).contains(&Change::Chat));
 }
 
 /// Classifies the keys whose rows differ, as a node does with the report of a batch.

@@ -36,6 +36,8 @@ pub struct InboxRow {
     /// The other account of a dialogue.
     #[schema(value_type = Option<String>)]
     pub partner: Option<AccountId>,
+    /// Whether the partner has left the dialogue. Nobody can return to one.
+    pub partner_left: bool,
     /// `creator`, `admin`, `member` or `subscriber`.
     #[schema(value_type = String)]
     pub role: InboxRole,
@@ -247,6 +249,7 @@ mod tests {
             chat: ChatId([first_byte; 32]),
             kind: ChatKindName::Group,
             partner: None,
+            partner_left: false,
             role: InboxRole::Member,
             banned: false,
             takedown: None,
