@@ -71,7 +71,8 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         Some(chat) => (vec![context.chat(chat).await?], Inbox::default()),
         None => {
             let inbox = client.inbox().await?;
-            (inbox.accepted().filter(|row| row.last > 0).map(|row| row.chat).collect(), inbox)
+            let searched = inbox.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
+            (searched.map(|row| row.chat).collect(), inbox)
         }
     };
     let (sender, sender_name) = match &args.from {
@@ -112,6 +113,7 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         unreadable_hits: printer.unread,
         chats: chats.len(),
         unopened_chats: inbox.rows().filter(|row| row.mark.is_none() && row.last > 0).count(),
+        taken_down_chats: inbox.accepted().filter(|row| row.takedown.is_some()).count(),
         more_chats: inbox.has_more(),
         keys_fetched: search.keys_fetched(),
         reached_ms: search.reached_ms(),
@@ -310,6 +312,7 @@ struct Summary {
     unreadable_hits: usize,
     chats: usize,
     unopened_chats: usize,
+    taken_down_chats: usize,
     /// Whether the account has more chats than an inbox holds.
     more_chats: bool,
     keys_fetched: usize,
@@ -367,6 +370,10 @@ impl Summary {
         if self.unopened_chats > 0 {
             let chats = count(self.unopened_chats, "chat");
             text += &format!("\nLeft out {chats} that you have not opened; --chat searches one.");
+        }
+        if self.taken_down_chats > 0 {
+            let chats = count(self.taken_down_chats, "chat");
+            text += &format!("\nLeft out {chats} that the operator took down; `inbox` says why.");
         }
         if self.more_chats {
             text += "\nYou have more chats than an inbox holds; --chat searches one of the others.";

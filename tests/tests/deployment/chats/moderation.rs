@@ -172,6 +172,7 @@ fn a_takedown_stops_every_read_and_write_destroys_nothing_and_is_reported() {
         let text = s.refused(ANNA, &line, "taken_down");
         assert!(text.contains("ruling-17"), "{line}: {text}");
     }
+    assert_eq!(s.ok(ANNA, "search kept")["taken_down_chats"], 1);
     let query = serde_json::from_value(json!({"after": "0.0.0.0"})).unwrap();
     for result in [
         outcome(world.wait(bo.put_chunk(&id, &upload, 0, Bytes::from("x")))),

@@ -82,8 +82,11 @@ impl InboxRow {
 
     /// Counts the ids after the mark, from the first message to the last.
     ///
-    /// Deleted messages between unread ones count too.
+    /// Deleted messages between unread ones count too. A chat that is taken down has none.
     pub fn unread(&self) -> u64 {
+        if self.takedown.is_some() {
+            return 0;
+        }
         self.last.saturating_sub(self.mark.unwrap_or(0).max(self.first.saturating_sub(1)))
     }
 }
@@ -288,5 +291,7 @@ mod tests {
         let unread = |mark, last| InboxRow { mark, ..row(1, last) }.unread();
         assert_eq!([None, Some(2), Some(7), Some(12)].map(|mark| unread(mark, 9)), [5, 5, 2, 0]);
         assert_eq!(unread(None, 0), 0);
+        let taken_down = InboxRow { takedown: Some("ruling".into()), ..row(1, 9) };
+        assert_eq!(taken_down.unread(), 0);
     }
 }
