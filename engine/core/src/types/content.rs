@@ -5,7 +5,7 @@
 //! [`SearchFields`] reads a few fields straight from the JSON text.
 
 use super::{AccountId, BlobId, ChatId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
@@ -83,11 +83,13 @@ pub fn forwarded(
     copy.retain(|key, _| !key.starts_with(RESERVED_PREFIX) && !NOT_FORWARDED.contains(&&**key));
     if view.forwarded_from().is_none() {
         let (name, id) = match view.sender() {
-            Some(name) => (name.to_owned(), view.sender_id()),
-            None => (format!("account {account}"), Some(format!("{ACCOUNT_PREFIX}{account}"))),
+            None if !view.has_nameless_sender() => {
+                (Some(format!("account {account}")), Some(format!("{ACCOUNT_PREFIX}{account}")))
+            }
+            name => (name.map(str::to_owned), view.sender_id()),
         };
         let seconds = view.original_ms().unwrap_or(sent_ms) / 1_000;
-        copy.insert("forwarded_from".into(), name.into());
+        copy.insert("forwarded_from".into(), json!(name));
         copy.insert("forwarded_from_id".into(), json!(id));
         copy.insert("forwarded_date_unixtime".into(), seconds.to_string().into());
     }
@@ -200,6 +202,11 @@ impl<'a> ContentView<'a> {
     /// Returns the name of an imported message's own sender. It is only a claim.
     pub fn sender(&self) -> Option<&'a str> {
         self.str("from").or_else(|| self.str("actor"))
+    }
+    /// Whether the imported sender is null, as Telegram exports a deleted account.
+    pub fn has_nameless_sender(&self) -> bool {
+        let is_null = |key: &str| self.raw.get(key).is_some_and(Value::is_null);
+        self.sender().is_none() && (is_null("from") || is_null("actor"))
     }
     /// Returns the sender's id. A bare number in old exports becomes `user…`.
     pub fn sender_id(&self) -> Option<String> {
@@ -360,7 +367,7 @@ pub struct SearchFields<'a> {
     pub text: Cow<'a, str>,
     /// The name of the attached file.
     pub file_name: Option<Cow<'a, str>>,
-    /// The name of an imported message's own sender.
+    /// The name of an imported message's own sender. It is empty for a nameless one.
     pub sender: Option<Cow<'a, str>>,
     /// An imported message's own date, in Unix milliseconds.
     pub original_ms: Option<u64>,
@@ -375,7 +382,9 @@ impl<'a> SearchFields<'a> {
             text: Option<&'a RawValue>,
             text_entities: Option<&'a RawValue>,
             file_name: Option<&'a RawValue>,
+            #[serde(default, borrow, deserialize_with = "raw_with_null")]
             from: Option<&'a RawValue>,
+            #[serde(default, borrow, deserialize_with = "raw_with_null")]
             actor: Option<&'a RawValue>,
             date: Option<&'a RawValue>,
             date_unixtime: Option<&'a RawValue>,
@@ -386,13 +395,20 @@ impl<'a> SearchFields<'a> {
             spans.into_iter().flatten().filter_map(raw_span_text).collect::<String>().into()
         };
         let unix = raw_string(fields.date_unixtime);
+        let name = raw_string(fields.from).or_else(|| raw_string(fields.actor));
+        let has_null = [fields.from, fields.actor].into_iter().flatten().any(|v| v.get() == "null");
         Self {
             text: raw_string(fields.text).unwrap_or_else(formatted),
             file_name: raw_string(fields.file_name),
-            sender: raw_string(fields.from).or_else(|| raw_string(fields.actor)),
+            sender: name.or(has_null.then_some(Cow::Borrowed(""))),
             original_ms: original_ms(unix.as_deref(), || raw_string(fields.date)),
         }
     }
+}
+
+/// Keeps a null, which a plain `Option` would read as an absent field.
+fn raw_with_null<'de, D: Deserializer<'de>>(json: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&'de RawValue as Deserialize<'de>>::deserialize(json).map(Some)
 }
 
 fn raw_string(value: Option<&RawValue>) -> Option<Cow<'_, str>> {
@@ -524,12 +540,14 @@ mod tests {
             let expected = SearchFields {
                 text: view.text().into(),
                 file_name: a.as_str().map(Cow::from),
-                sender: view.sender().map(Cow::from),
+                sender: view.sender().or(view.has_nameless_sender().then_some("")).map(Cow::from),
                 original_ms: view.original_ms(),
             };
             assert_eq!(SearchFields::parse(&json), expected, "{raw:?}");
         }
         assert!(matches!(SearchFields::parse(br#"{"text":"a"}"#).text, Cow::Borrowed("a")));
+        assert_eq!(SearchFields::parse(br#"{"from": null}"#).sender.as_deref(), Some(""));
+        assert_eq!(SearchFields::parse(b"{}").sender, None);
         assert_eq!(SearchFields::parse(b"{\"text\":"), SearchFields::default());
     }
 
@@ -550,6 +568,10 @@ mod tests {
             "forwarded_from": "mez", "forwarded_from_id": "user1", "forwarded_date_unixtime": "3",
         });
         assert_eq!(forwarded(&imported, &anna, 5_000), map(expected));
+        let nameless = map(json!({"from": null, "from_id": "user1", "date_unixtime": "3"}));
+        let copy = forwarded(&nameless, &anna, 5_000);
+        let view = ContentView::new(&copy);
+        assert_eq!((view.forwarded_from(), view.forwarded_account()), (Some(None), None));
     }
 
     #[test]
