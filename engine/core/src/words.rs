@@ -189,9 +189,7 @@ fn fold_common(c: char) -> Option<char> {
     match c {
         '\0'..='\x7f' => Some(c.to_ascii_lowercase()),
         '\u{410}'..='\u{42f}' => char::from_u32(u32::from(c) + 0x20),
-        '\u{430}'..='\u{44f}' | '\u{627}'..='\u{63a}' | '\u{641}'..='\u{64a}' => {
-            Some(unify_arabic(c))
-        }
+        '\u{430}'..='\u{44f}' | '\u{627}'..='\u{63a}' | '\u{641}'..='\u{64a}' => Some(unify(c)),
         '\u{4e00}'..='\u{9fff}' => Some(c),
         _ => None,
     }
@@ -212,12 +210,22 @@ fn push_cluster(cluster: &str, out: &mut String) {
     let kept = cluster.nfkd().filter(|c| !is_ignored(*c) || (is_cyrillic && *c == '\u{306}'));
     // Upper case unites the two forms of sigma, and the sharp s with "ss".
     let upper = kept.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
-    out.extend(upper.flat_map(char::to_lowercase).map(unify_arabic).nfc());
+    out.extend(upper.flat_map(char::to_lowercase).map(unify).nfc());
 }
 
-/// Unites the letters that writers and keyboards exchange.
-fn unify_arabic(c: char) -> char {
+/// Unites the characters that writers and keyboards exchange. It expects lower case.
+fn unify(c: char) -> char {
     match c {
+        '\u{2018}' | '\u{2019}' | '\u{2bc}' => '\'',
+        // Unicode does not decompose letters with a stroke.
+        'ł' => 'l',
+        'ø' => 'o',
+        'đ' => 'd',
+        'ħ' => 'h',
+        // Arabic and Persian digits. The lowest four bits are the value.
+        '\u{660}'..='\u{669}' | '\u{6f0}'..='\u{6f9}' => {
+            char::from_digit(u32::from(c) & 0xf, 10).unwrap_or(c)
+        }
         // Alef wasla, and teh marbuta.
         '\u{671}' => '\u{627}',
         '\u{629}' => '\u{647}',
@@ -236,6 +244,8 @@ fn is_ignored(c: char) -> bool {
         '\u{590}'..='\u{6ff}' => is_combining_mark(c),
         // Invisible: the soft hyphen, joiners, marks of direction, and variation selectors.
         '\u{ad}' | '\u{200c}'..='\u{200f}' | '\u{fe00}'..='\u{fe0f}' => true,
+        // Also invisible: spaces without width, operators, and controls of direction.
+        '\u{200b}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}' => true,
         _ => false,
     }
 }
@@ -267,6 +277,10 @@ mod tests {
             ("مدرسه علي", "على مدرسة", &["على", "مدرسة"]),
             ("שלום", "שָׁלוֹם", &["שָׁלוֹם"]),
             ("北京 iphone", "我在北京买iPhone", &["北京", "iPhone"]),
+            ("don't", "Don\u{2019}t, don\u{2bc}t", &["Don\u{2019}t", "don\u{2bc}t"]),
+            ("lodz oy da hal", "Łódź Øy Đa Ħal", &["Łódź", "Øy", "Đa", "Ħal"]),
+            ("19", "\u{661}\u{669} \u{6f1}\u{6f9}", &["\u{661}\u{669}", "\u{6f1}\u{6f9}"]),
+            ("abc", "\u{feff}a\u{200b}b\u{2060}\u{202a}c", &["a\u{200b}b\u{2060}\u{202a}c"]),
             ("a-a", "ba-a-a", &["a-a"]),
             ("ab abc", "abcd", &["abc"]),
         ] {
@@ -279,6 +293,7 @@ mod tests {
         for (words, text) in [
             ("unch", "lunch"),
             ("23", "123"),
+            ("\u{662}", "\u{661}\u{662}"),
             ("вет", "привет"),
             ("мои", "мой"),
             ("か", "が"),

@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn an_excerpt_is_one_short_line_that_cannot_control_a_terminal() {
-        assert_eq!(marked("lunch", "a\x1b[2J\nLunch\u{202e}"), "a\u{fffd}[2J <Lunch>\u{fffd}");
+        assert_eq!(marked("lunch", "a\x1b[2J\nLunch\u{202e}"), "a\u{fffd}[2J <Lunch\u{fffd}>");
         assert_eq!(marked("a\x1b", "a\x1bc"), "<a\u{fffd}>c");
         assert_eq!(marked("absent", "text"), "text");
         let long = format!("{}北京{}北京北京", "我".repeat(100), "们".repeat(77));
