@@ -24,6 +24,8 @@ pub(super) struct NameCache {
     pub(super) contacts: BTreeMap<AccountId, String>,
     pub(super) titles: BTreeMap<ChatId, Title>,
     /// The folded name by which the user last found each chat.
+    ///
+    /// Fold it again to compare it, because another release may have had other rules.
     pub(super) used_as: BTreeMap<ChatId, String>,
 }
 

@@ -154,7 +154,8 @@ impl KnownNames {
         // A look at a chat that copies a title must not hand that title to it.
         let is_unique = |title: &String| self.chats_with_title(title) == [chat];
         if let Some(name) = folded.or_else(|| self.title(&chat).map(fold).filter(is_unique)) {
-            self.cache.used_as.retain(|_, used| *used != name);
+            let refolded = fold(&name);
+            self.cache.used_as.retain(|_, used| fold(used) != refolded);
             self.cache.used_as.insert(chat, name);
         }
     }
@@ -166,7 +167,8 @@ impl KnownNames {
         folded: &str,
         unchecked: Option<&Failure>,
     ) -> Result<(), Failure> {
-        let former = self.cache.used_as.iter().find(|(_, used)| used.as_str() == folded);
+        let refolded = fold(folded);
+        let former = self.cache.used_as.iter().find(|(_, used)| fold(used) == refolded);
         let former = former.and_then(|(chat, _)| self.rows.get(chat));
         if self.cache.titles[&chat].is_own || former.is_some_and(|row| row.chat == chat) {
             return Ok(());
@@ -324,6 +326,15 @@ mod tests {
         assert!(known.require_partner(&left).is_err());
         known.put(0x22, "", false, Some(ANNA));
         assert_eq!(known.find("Anna"), "22");
+    }
+
+    #[test]
+    fn a_name_that_was_folded_by_other_rules_still_counts() {
+        let mut known = KnownNames::default();
+        known.put(0x11, "Trip", true, None);
+        known.put(0x22, "Łódź", true, None);
+        known.cache.used_as.insert(ChatId([0x11; 32]), "łodz".into());
+        assert_eq!(["Lodz", "2222", "Lodz"].map(|n| known.find(n)), ["name_moved", "22", "22"]);
     }
 
     #[test]
