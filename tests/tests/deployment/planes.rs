@@ -225,6 +225,9 @@ async fn ask(at: SocketAddr, credential: &Credential, method: &str, path: &str) 
         drop(sender);
         let reply = reply.await.ok()?;
         let status = reply.status().as_u16();
+        if reply.headers().get("content-type").is_some_and(|kind| kind == "text/event-stream") {
+            return Some((status, bytes::Bytes::new()));
+        }
         let body = reply.into_body().collect().await.ok()?.to_bytes();
         Some((status, body))
     };
@@ -253,6 +256,8 @@ pub(crate) fn body(path: &str) -> &'static str {
         Some("1") => {
             r#"{"idempotency_key":"k","content":{},"former":{"payload":"{}","signatures":[]}}"#
         }
+        Some("mark") => r#"{"id":0}"#,
+        Some("search") => r#"{"words":"kept"}"#,
         Some("plan") => r#"{"what":"chat"}"#,
         Some("statements" | "deletions" | "retry" | "cancel" | "seen") => STATEMENT,
         Some("uploads") => r#"{"idempotency_key":"k","length":2}"#,
@@ -370,7 +375,10 @@ pub(crate) fn auditors(world: &World) -> [(&'static str, String); 4] {
 }
 
 pub(crate) fn filled(path: &str) -> String {
-    path.replace("{chat}", &"0".repeat(64))
+    let needs_position = path.starts_with("/v1/chats/") && path.ends_with("/events");
+    let query = if needs_position { "?after=0.0.0.0" } else { "" };
+    format!("{path}{query}")
+        .replace("{chat}", &"0".repeat(64))
         .replace("{account}", &"0".repeat(64))
         .replace("{proposal}", &"0".repeat(64))
         .replace("{order}", &"0".repeat(64))

@@ -36,6 +36,7 @@ fn found(world: &World, args: &[&str]) -> Vec<String> {
 fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
     // The importer uses threads, so it needs real processes.
     let world = World::start(&topology(1, [1, 1, 1], ""));
+    let me = world.person().account().to_string();
     let create = |title| world.quorate_ok(&["chat", "create", title]).trim().to_owned();
     let (travel, work) = (create("travel"), create("work"));
     let texts = ["Lunch at the Café?", "Ёлка уже стоит", "أين الْكِتَابُ", "我们在北京见面"];
@@ -67,7 +68,6 @@ fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
 
     // The import came last, but its messages have their own dates.
     let all = ["no\x1b[2J\nlunch today", texts[0], "lunch with Bao", "lunch with Ana"];
-    let me = world.person().account().to_string();
     assert_eq!(found(&world, &["lunch"]), all);
     assert_eq!(found(&world, &["lunch", "--chat", &travel]), all[1..2]);
     assert_eq!(found(&world, &["lunch", "--chat", "old"]), all[2..]);

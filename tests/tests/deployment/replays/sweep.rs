@@ -28,6 +28,15 @@ const NO_STATEMENT: &str = r#"{"payload":"{}","signatures":[]}"#;
 const REPEATING_ROUTES: [&str; 3] =
     ["POST /v1/accounts", "POST /v1/accounts/{account}/statements", "POST /revocations"];
 
+/// The routes that name a chat or an account, but reach only the caller's own rows about it.
+const OWN_ROWS_ROUTES: [&str; 4] = [
+    // A former member may still follow its deletions.
+    "GET /v1/chats/{chat}/deletions",
+    "DELETE /v1/chats/{chat}/mark",
+    "PUT /v1/blocks/{account}",
+    "DELETE /v1/blocks/{account}",
+];
+
 pub struct Party {
     pub name: &'static str,
     /// The cluster that this party runs.
@@ -173,10 +182,9 @@ pub async fn over_http(world: &World, party: &Party, target: &Target) -> (BTreeS
             let own = Some(("authorization", &*format!("Bearer {}", party.own_token)));
             let as_itself = attempt(&path, own, plain).await;
             let is_about_target = route.contains("{chat}") || route.contains("{account}");
-            // This lists only the caller's own deletions, which a former member may still follow.
-            let is_own_list = method == "GET" && route == "/v1/chats/{chat}/deletions";
+            let is_own = OWN_ROWS_ROUTES.contains(&&*format!("{method} {route}"));
             // An authority's certificate shows it the devices of the accounts that rely on it.
-            let is_entitled = is_own_list || (plane == "registry" && method == "GET");
+            let is_entitled = is_own || (plane == "registry" && method == "GET");
             judge("own token", as_itself, !is_about_target || is_entitled);
             // A route that accepts the request without a statement does not read one.
             if method == "GET" || as_itself.0 {
