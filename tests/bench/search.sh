@@ -5,6 +5,8 @@
 # Needs python3. Before: cargo build --release -p quorate -p quorate-node -p quorate-jepsen
 source "$(dirname "$0")/common.sh"
 absent=zugzwangs common=ubuntu
+# A chat that is active for 90 days has this many epochs.
+epochs=13
 
 # The chaos harness runs this script as a harmless fault, between machines that are far apart.
 case ${1:-} in
@@ -14,12 +16,21 @@ inject)
     [ ! -e "$SEARCH_DIR/keystore" ] || exit 0
     "${as[@]}" login --name searcher >&2
     "${as[@]}" import telegram "$SEARCH_DIR/many.json" --quiet >&2
+    "${as[@]}" chat list --limit 10000 | jq -r '.chats[].id' >"$SEARCH_DIR/ids"
+    # The first message after a timer was set or removed opens an epoch.
+    timers=(365d off)
+    for ((n = 0; n < epochs - 1; n++)); do
+        xargs -a "$SEARCH_DIR/ids" -P 24 -I CHAT "${as[@]}" chat ttl CHAT "${timers[n % 2]}" >/dev/null
+        xargs -a "$SEARCH_DIR/ids" -P 24 -I CHAT "${as[@]}" message send CHAT "week $n" >/dev/null
+    done
+    keys=$(($(wc -l <"$SEARCH_DIR/ids") * epochs))
     for _ in $(seq "$SEARCH_ROUNDS"); do
         # Leases last five seconds there.
         sleep 7
         started=$EPOCHREALTIME
-        "${as[@]}" search $absent | tail -1 >"$SEARCH_DIR/cold.json"
-        jq --argjson started "$started" 'select(.complete) | now - $started' "$SEARCH_DIR/cold.json" >>"$SEARCH_DIR/cold"
+        "${as[@]}" search $absent --all | tail -1 >"$SEARCH_DIR/cold.json"
+        jq --argjson started "$started" --argjson keys "$keys" 'select(.complete and .keys_fetched >= $keys) | now - $started' \
+            "$SEARCH_DIR/cold.json" >>"$SEARCH_DIR/cold"
     done
     exit 0
     ;;
@@ -115,12 +126,16 @@ part_chat() {
 
 # The fastest quorum of the topology `small` is 115 ms away, there and back.
 part_distances() {
+    # All rounds must fit into one search budget. The import adds one chat, its archive.
+    local affordable=$((8192 / ((chats + 1) * epochs)))
+    local rounds=$((rounds < affordable ? rounds : affordable))
+    ((rounds > 0)) || fail "One search budget does not cover $chats chats. Name fewer."
     jq -n --argjson chats "$chats" '{chats: {list: [range($chats) | {name: "chat \(.)", type: "private_group", id: (. + 1),
         messages: [range(50) | {id: (. + 1), type: "message", text: "message number \(.)"}]}]}}' >"$dir/many.json"
     : >"$dir/cold"
     BIN=$bin SEARCH_DIR=$dir SEARCH_ROUNDS=$rounds env -C "$dir" -u QUORATE_DEPLOYMENT "$bin/quorate-jepsen" run \
         --topology small --distances --workload set --rate 1 --time 30 --nemesis "script:$here/search.sh" >>"$dir/logs/bench" 2>&1
-    (($(wc -l <"$dir/cold") == rounds)) || fail "Not every search of all chats was complete. See $dir/logs/bench."
+    (($(wc -l <"$dir/cold") == rounds)) || fail "Not every search of all chats was cold and complete. See $dir/logs/bench."
     while read -r seconds; do record cold echo "$seconds"; done <"$dir/cold"
 }
 
@@ -136,5 +151,5 @@ compare "an absent word in $messages messages, against an index" absent "FTS5, a
 compare "20 hits of a common word in $messages messages, ms" common "" ≤ 30
 compare "20 hits of a common word in $messages messages, against an index" common FTS5
 compare "the first search of $messages messages, ms" first "FTS5 builds its index" ≤ 1.5
-compare "seconds to search $chats cold chats of one epoch" cold "" ≤ 2
+compare "seconds to search $chats cold chats of $epochs epochs" cold "" ≤ 2
 for case in writes pages; do compare "$case a second while 8 clients search" $case "$case, idle" ≥ 0.5; done
