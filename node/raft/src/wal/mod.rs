@@ -100,7 +100,7 @@ pub struct Stats {
 struct Queue {
     ops: VecDeque<Op>,
     bytes: usize,
-    /// Whether the writer waits without a timeout.
+    /// Whether the writer waits for longer than [`COMMITTED_DELAY_MAX`].
     asleep: bool,
     closed: bool,
     failed: Option<String>,
@@ -199,6 +199,8 @@ impl Shared {
     }
 
     /// Waits for operations and takes a batch of them. `None` once closed and empty.
+    ///
+    /// The batch is empty if nothing came for a third of [`WalOptions::hung_after`].
     fn next_batch(&self) -> Option<Vec<Op>> {
         let mut q = self.queue.lock();
         if !q.closed && q.ops.iter().all(|op| op.kind == Kind::Committed) {
@@ -209,8 +211,11 @@ impl Shared {
                 return None;
             }
             q.asleep = true;
-            self.wake.wait(&mut q);
+            let waited = self.wake.wait_for(&mut q, self.options.hung_after / 3);
             q.asleep = false;
+            if waited.timed_out() {
+                break;
+            }
         }
         Some(self.take_batch(q))
     }

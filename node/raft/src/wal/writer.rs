@@ -155,9 +155,16 @@ impl Writer {
     }
 
     /// Writes one batch. After an error, the log and everything in its queue have failed.
+    ///
+    /// An empty batch tests the disk by syncing the ledger. A hung write to another file can block
+    /// the threads that feed this log, and the watcher sees only this log's writes.
     fn turn(&mut self, mut batch: Vec<Op>) -> Result<(), WalError> {
         self.shared.turns.fetch_add(1, Ordering::AcqRel);
-        if let Err(e) = self.batch(&mut batch).and_then(|()| self.after_batch()) {
+        let written = match batch.is_empty() {
+            true => self.write_ledger(true),
+            false => self.batch(&mut batch).and_then(|()| self.after_batch()),
+        };
+        if let Err(e) = written {
             self.shared.fail(&e);
             for done in batch.into_iter().chain(self.shared.drain()).filter_map(|op| op.done) {
                 done(Err(e.clone()));

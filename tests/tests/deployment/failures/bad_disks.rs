@@ -16,8 +16,8 @@ const IMAGE_MIB: u64 = 256;
 const HUNG_MAX: Duration = Duration::from_secs(90);
 /// Whoever needs a custodian that does not answer has another one, or is told, within.
 const HELD_UP_MAX: Duration = Duration::from_secs(20);
-/// The client gives up after six attempts of 30 s.
-const RETRIES_MAX: Duration = Duration::from_secs(200);
+/// The client gives up after six attempts of 30 s, with pauses between them.
+const RETRIES_MAX: Duration = Duration::from_secs(240);
 
 /// Thaws a file system even if the test fails: a process that waits for it cannot be killed.
 struct FrozenDisk<'a>(&'a str);

@@ -374,19 +374,34 @@ fn a_failed_sync_reports_once_and_acknowledges_nothing() {
     assert!(why[0].contains("injected EIO"), "{why:?}");
 }
 
-#[test]
-fn a_disk_that_hangs_is_reported_and_acknowledges_nothing() {
-    let disk = TestDisk::default();
+/// Opens a log that notices a hung disk soon, and returns it with the reasons that it reports.
+fn open_watched(disk: &TestDisk) -> (Wal, mpsc::Receiver<String>) {
     let (sender, why) = mpsc::channel();
     let sender = Mutex::new(sender);
     let fatal = Fatal::new(move |r| sender.lock().send(r.to_owned()).unwrap());
     let options =
-        WalOptions { fatal, hung_after: Duration::from_millis(300), ..options(&disk, 1 << 20) };
-    let wal = Wal::open(Path::new(DIR), options).unwrap();
+        WalOptions { fatal, hung_after: Duration::from_millis(900), ..options(disk, 1 << 20) };
+    (Wal::open(Path::new(DIR), options).unwrap(), why)
+}
+
+#[test]
+fn a_disk_that_hangs_is_reported_although_nothing_is_appended() {
+    let disk = TestDisk::default();
+    let (_wal, why) = open_watched(&disk);
+    // A long idle period on a working disk is not a stall.
+    assert!(why.recv_timeout(Duration::from_millis(1_800)).is_err());
+    disk.hang(true);
+    let why = why.recv_timeout(Duration::from_secs(20));
+    disk.hang(false);
+    assert!(why.as_ref().unwrap().contains("the disk has not answered for"), "{why:?}");
+}
+
+#[test]
+fn a_disk_that_hangs_is_reported_and_acknowledges_nothing() {
+    let disk = TestDisk::default();
+    let (wal, why) = open_watched(&disk);
     let g = wal.group(0);
     append(&g, vec![entry(1, 1, b"a")]);
-    // A long idle period is not a stall, because no write is pending.
-    assert!(why.recv_timeout(Duration::from_millis(600)).is_err());
     disk.hang(true);
     let (done, rx) = waiting();
     g.append(vec![entry(1, 2, b"b")], done).unwrap();
