@@ -108,9 +108,9 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     world.d.stop(&late).unwrap();
     let chats: Vec<String> =
         (0..4).map(|i| world.chat(&format!("{i} {}", hex::encode(canary)))).collect();
-    let texts: Vec<String> = (0..MESSAGES / chats.len())
-        .map(|i| format!("{} number {i}", hex::encode(canary)))
-        .collect();
+    // The number is no word of its own, because the random canary can begin with its digits.
+    let texts: Vec<String> =
+        (0..MESSAGES / chats.len()).map(|i| format!("{} number{i}", hex::encode(canary))).collect();
     for chat in &chats {
         world.send(chat, &texts);
     }
@@ -138,7 +138,7 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     world.wait_ready();
     // The canary is also a search's word. That must reach no log, metric or file.
     let word = hex::encode(canary);
-    let found = world.quorate_ok(&["search", &word, "number", "14", "--chat", &chats[0]]);
+    let found = world.quorate_ok(&["search", &word, "number14", "--chat", &chats[0]]);
     assert!(found.contains("Found 1 message."), "{found}");
     assert!(world.d.names().iter().all(|name| !world.metrics(name).contains(&word)));
     for chat in &chats {

@@ -24,6 +24,7 @@ use quorate_protocol::peer::{FreezeScope, KeyRef};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
 /// Each word of a query, the spellings that it must find, and one that it must not.
 const WORDS: [(&str, [&str; 2], &str); 4] = [
@@ -42,9 +43,25 @@ fn claims(who: Person, chat: ChatId) -> Claims {
 }
 
 /// Sends one request as Anna, through the node that does not lead.
-async fn search_under(w: &World, claims: Claims, body: SearchRequest) -> SearchPage {
-    let chat = claims.chats[0].chat;
-    w.homes[1].perform(ANNA.shows(claims), SearchMessages { chat, body }).await.unwrap().value
+///
+/// On a loaded machine, a request can end because it took too long. Only that one is continued.
+async fn search_under(w: &World, claims: Claims, mut body: SearchRequest) -> SearchPage {
+    let (chat, caller, mut all) = (claims.chats[0].chat, ANNA.shows(claims), SearchPage::default());
+    let limit = body.limit.unwrap_or(20);
+    loop {
+        let (began, request) = (Instant::now(), SearchMessages { chat, body: body.clone() });
+        let mut page = w.homes[1].perform(caller.clone(), request).await.unwrap().value;
+        page.hits = [all.hits, page.hits].concat();
+        page.skipped = [all.skipped, page.skipped].concat();
+        page.keys_fetched += all.keys_fetched;
+        all = page;
+        // The node's shortest limit is a second, and it rounds its times.
+        let was_slow = began.elapsed() >= Duration::from_millis(900);
+        if !was_slow || all.next.is_none() || all.stopped.is_some() || all.hits.len() >= limit {
+            return all;
+        }
+        (body.after, body.limit) = (all.next, Some(limit - all.hits.len()));
+    }
 }
 
 async fn search(w: &World, chat: ChatId, body: SearchRequest) -> SearchPage {
@@ -170,7 +187,8 @@ async fn hits_equal_a_simple_filter_in_four_languages_with_any_cache() {
     assert_eq!(compare(&w, ANNA, chat, 100).await + compare(&w, BORIS, chat, 100).await, 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// With one thread, a request queues all its keys before the first batch is sent.
+#[tokio::test]
 async fn a_search_fetches_few_keys_from_its_own_budget_and_they_serve_no_read() {
     let w = World::new().await;
     w.disable_hedging();

@@ -7,6 +7,7 @@ use crate::sync::STREAMS_OF_ACCOUNT_MAX;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::BoxStream;
+use quorate_authz::grant::GrantRefusal;
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::ChatId;
 use quorate_home::rows::table;
@@ -126,9 +127,11 @@ async fn a_device_gets_only_what_differs_and_then_each_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_chat_has_four_events_a_second_and_an_idle_reader_gets_only_the_last() {
     let (w, chat) = ready().await;
+    // The first pause can begin as soon as a stream is open.
+    let began = Instant::now();
     let mut reading = Device::synced(&w, ANNA, Rows::new()).await;
     let mut idle = Device::synced(&w, ANNA, Rows::new()).await;
-    let (began, before) = (Instant::now(), reading.events.len());
+    let before = reading.events.len();
     let write = async {
         for n in 0..40 {
             w.home().append(caller(), chat, append(&[n.to_string().as_str()])).await.unwrap();
@@ -183,10 +186,16 @@ async fn streams_are_limited_and_end_with_a_snapshot_a_revocation_and_their_gran
         assert_eq!(device.end_code().await, "unavailable");
     }
 
-    let revoked = open().await;
-    let mut claims = BORIS.claims(&[]);
-    claims.expires_s = super::fixtures::wall() / 1000 + 5;
-    let stream = w.homes[1].sync(BORIS.shows(claims), SyncCursor::default()).await.unwrap();
+    let (revoked, mut life_s) = (open().await, 2);
+    let stream = loop {
+        let mut claims = BORIS.claims(&[]);
+        claims.expires_s = super::fixtures::wall() / 1000 + life_s;
+        match w.homes[1].sync(BORIS.shows(claims), SyncCursor::default()).await {
+            // A loaded machine needs longer to open the stream.
+            Err(HomeError::Denied { why: GrantRefusal::Expired, .. }) => life_s *= 2,
+            opened => break opened.unwrap(),
+        }
+    };
     for custodian in w.net.all() {
         custodian.submit_account_statement(ANNA.revocation()).await;
     }
@@ -195,7 +204,8 @@ async fn streams_are_limited_and_end_with_a_snapshot_a_revocation_and_their_gran
     assert_eq!(revoked.end_code().await, "device_revoked");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// With one thread, all marks are queued before the first command is applied.
+#[tokio::test]
 async fn marks_share_commands_and_those_that_change_nothing_need_none() {
     let (w, chat) = ready().await;
     let texts = Vec::from_iter((2..=40).map(|n: u64| n.to_string()));

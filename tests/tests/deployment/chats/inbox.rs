@@ -173,7 +173,7 @@ fn racing_devices_lose_no_draft_or_contact_and_no_stranger_plants_one() {
     phone.ok("draft save Tea unsent-4");
     assert!(laptop.ok("draft list").contains("unsent-4"));
     assert_eq!(laptop.json("inbox")["chat_count"], 1);
-    assert!(!laptop.ok("search unsent").contains("unsent-4"));
+    assert!(laptop.ok("search unsent").starts_with("Found 0 messages."));
 
     let planted = json!({"contact": {"account": eve.account(), "name": "Mum"}});
     let trap = eve.ok(r#"chat create --with anna --profile {"purpose":"settings"}"#);
@@ -270,7 +270,8 @@ fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
     let club = bo.ok("chat create Club");
     bo.ok("chat add Club anna");
     bo.ok("message send Club word-1");
-    watch.wait_for("Boris: word-1");
+    // The contact can be in another shard, and so arrive later than this message.
+    watch.wait_for(": word-1");
     laptop.ok(&format!("inbox accept {club}"));
     // One of these nodes serves the stream.
     for id in 1..=3 {
@@ -283,7 +284,7 @@ fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
         w.wait_ready();
     }
     bo.ok("message edit Club 1 word-5");
-    watch.wait_for("word-5 (edited, revision 1)");
+    watch.wait_for("Boris: word-5 (edited, revision 1)");
     bo.ok("message delete Club 1");
     watch.wait_for("[\"Club\"] 1  was deleted");
     bo.ok("chat remove Club anna");

@@ -76,7 +76,7 @@ fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
     assert_eq!(found(&world, &["lunch", "--since=2006-01-01", "--until=2009-01-01"]), all[2..3]);
     let (_, newest, summary) = search(&world, &["lunch", "--limit", "1"]);
     assert_eq!((&newest[..], &summary["end"]), (&[all[0].to_owned()][..], &json!("limit")));
-    assert!(summary["reached_ms"].as_u64() < Some(imported_ms), "{summary}");
+    assert!(summary["reached_ms"].as_u64().is_some_and(|ms| ms < imported_ms), "{summary}");
     assert_eq!(world.quorate(&["search", " "]).code, Some(2));
 
     // A stranger's chat is searched only when it is named.
