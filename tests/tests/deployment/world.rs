@@ -116,6 +116,31 @@ pub fn run_within(limit: Duration, name: &str, args: &[&str]) -> Ran {
     }
 }
 
+/// Returns the path of libfaketime, or `None` after skipping `test` because it is missing.
+pub fn libfaketime(test: &str) -> Option<String> {
+    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    if !Path::new(&path).exists() {
+        quorate_tests::shared::skip(test, "libfaketime is not installed");
+        return None;
+    }
+    Some(path)
+}
+
+/// Returns a command that runs `quorate` with its wall clock moved by `offset`, such as `+2h`.
+///
+/// It avoids the program `faketime`, which fails if a killed process with the same pid has left
+/// its semaphore in /dev/shm.
+///
+/// # Panics
+/// If [`libfaketime`] is missing.
+pub fn quorate_shifted(offset: &str) -> Command {
+    let preload = format!("LD_PRELOAD={}", libfaketime("a shifted clock").unwrap());
+    let mut command = Command::new("timeout");
+    command.args(["300", "env", &preload, &format!("FAKETIME={offset}")]);
+    command.arg("FAKETIME_DONT_FAKE_MONOTONIC=1").arg(binary("quorate").unwrap());
+    command
+}
+
 /// Runs `quorate-node --config FILE`, which is expected to end by itself.
 pub fn run_node(config: &Path) -> Ran {
     run("quorate-node", &["--config", config.to_str().unwrap()])

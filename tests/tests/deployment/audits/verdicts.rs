@@ -93,15 +93,11 @@ pub(crate) fn could_not_tell(ran: Ran, check: &str, words: &str) -> Value {
     audit
 }
 
-/// Runs `quorate` with its clock moved by `offset`. Returns `None` if `faketime` is missing.
+/// Runs `quorate` with its clock moved by `offset`. Returns `None` if libfaketime is missing.
 pub(crate) fn with_clock(world: &World, offset: &str, args: &[&str]) -> Option<Ran> {
-    let mut command = std::process::Command::new("faketime");
-    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").args(["-m", "-f", offset]);
-    command.arg(quorate_tests::deployment::binary("quorate").unwrap());
-    let Ok(output) = command.args(["--deployment", text(world.dir())]).args(args).output() else {
-        quorate_tests::shared::skip("an auditor with another clock", "faketime is not installed");
-        return None;
-    };
+    crate::world::libfaketime("an auditor with another clock")?;
+    let mut command = crate::world::quorate_shifted(offset);
+    let output = command.args(["--deployment", text(world.dir())]).args(args).output().unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|b| String::from_utf8(b).unwrap());
     Some(Ran { code: output.status.code(), out, err })
 }

@@ -135,8 +135,8 @@ fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged
     let Some(file) = quorate_tests::shared::data("old images", "ubuntu-irc/small.json") else {
         return;
     };
-    if std::process::Command::new("faketime").output().is_err() {
-        return quorate_tests::shared::skip("old images", "faketime is not installed");
+    if crate::world::libfaketime("old images").is_none() {
+        return;
     }
     let original = std::fs::read(&file).unwrap();
     let mut expected: Value = serde_json::from_slice(&original).unwrap();

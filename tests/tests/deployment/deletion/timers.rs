@@ -1,13 +1,11 @@
 //! Timers, the admin list and the home's metadata, over a year of shifted and wrong clocks.
 
 use crate::audits::audit::text;
-use crate::world::{HOME, TESTER, World, eventually, node, offline, topology};
+use crate::world::{HOME, TESTER, World, eventually, node, offline, quorate_shifted, topology};
 use anyhow::{Context, ensure};
 use quorate_core::types::kv::Row;
 use quorate_home::rows::table;
-use quorate_tests::deployment::binary;
 use serde_json::{Value, json};
-use std::process::Command;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -30,9 +28,8 @@ pub(crate) fn poll(
     wanted: impl Fn(&Value) -> bool,
 ) -> Value {
     let attempt = || {
-        let mut command = Command::new("faketime");
-        command.args(["-m", "--exclude-monotonic", "-f", &format!("{hours:+}h")]);
-        command.arg(binary("quorate")?).arg("--deployment").arg(world.dir());
+        let mut command = quorate_shifted(&format!("{hours:+}h"));
+        command.arg("--deployment").arg(world.dir());
         let output = command.args(["--identity", name, "--json"]).args(args).output()?;
         let mut lines =
             serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().flatten();
@@ -196,8 +193,8 @@ fn check_metadata_after_a_year(world: &mut World, chat: &str, deletion: &str) {
 
 #[test]
 fn timers_end_on_time_despite_wrong_clocks_and_the_home_forgets_within_a_year() {
-    if Command::new("faketime").output().is_err() {
-        return quorate_tests::shared::skip("timers", "faketime is not installed");
+    if crate::world::libfaketime("timers").is_none() {
+        return;
     }
     let world = &mut World::start(&topology(1, [1; 3], ""));
     world.wait(world.d.log_in("bo")).unwrap();

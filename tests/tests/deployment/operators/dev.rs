@@ -1,11 +1,10 @@
 //! `quorate dev` starts after a long pause in a moved directory, and commands end with their reader.
 
-use crate::world::{Slot, eventually, run_node, topology_text};
+use crate::world::{Slot, eventually, quorate_shifted, run_node, topology_text};
 use anyhow::Context;
-use quorate_tests::deployment::binary;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -14,9 +13,8 @@ const LONG_AGO: &str = "-400d";
 const NOW: &str = "+0d";
 
 fn start(clock: &str, dir: &Path, args: &[&str]) -> Child {
-    let mut command = Command::new("timeout");
-    command.args(["300", "faketime", "-m", "--exclude-monotonic", "-f", clock]);
-    command.arg(binary("quorate").unwrap()).arg("--deployment").arg(dir).args(args);
+    let mut command = quorate_shifted(clock);
+    command.arg("--deployment").arg(dir).args(args);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
@@ -48,8 +46,8 @@ fn stop_reading(mut child: Child) -> String {
 
 #[test]
 fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
-    if Command::new("faketime").output().is_err() {
-        return quorate_tests::shared::skip("an old dev deployment", "faketime is not installed");
+    if crate::world::libfaketime("an old dev deployment").is_none() {
+        return;
     }
     let (slot, tmp) = (Slot::acquire(), tempfile::tempdir().unwrap());
     let [file, old, new] = ["topology.toml", "old", "new"].map(|name| tmp.path().join(name));
