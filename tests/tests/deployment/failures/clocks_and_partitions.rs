@@ -104,11 +104,7 @@ fn wait_refusing(world: &World, name: &NodeName, chat: &str) {
 
 #[test]
 fn wrong_clocks_cause_no_refusals_and_no_wrong_dates() {
-    let arch = std::env::consts::ARCH;
-    let library = format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");
-    if !Path::new(&library).exists() {
-        return quorate_tests::shared::skip("wrong clocks", "libfaketime is not installed");
-    }
+    let Some(library) = crate::world::libfaketime("wrong clocks") else { return };
     let mut world = World::lay_out(&topology(3, [3, 1, 1], ""));
     let (home, custodian) = (node(HOME, 1), node("ch", 1));
     start_shifted(&mut world, &library, &home, 0);

@@ -259,11 +259,7 @@ fn open(archive: &Path, libfaketime: &str) {
 
 #[test]
 fn recordings_of_released_versions_still_open() {
-    let library =
-        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    if !Path::new(&library).exists() {
-        return quorate_tests::shared::skip("recorded data", "libfaketime is not installed");
-    }
+    let Some(library) = crate::world::libfaketime("recorded data") else { return };
     let lock = || Ok(TcpListener::bind(("127.0.0.1", LOCK_PORT))?);
     let _lock = eventually(Duration::from_secs(600), lock).unwrap();
     if std::env::var_os("QUORATE_RECORD").is_some() {
