@@ -51,7 +51,7 @@ impl std::fmt::Debug for Query {
 }
 
 impl Query {
-    /// Normalises `text` and splits it at white space.
+    /// Normalises `text` and splits it into words, without the punctuation around them.
     pub fn parse(text: &str) -> Result<Self, QueryError> {
         if text.len() > QUERY_BYTES_MAX {
             return Err(QueryError::TooLong);
@@ -60,7 +60,13 @@ impl Query {
             finder: Finder::new(word).into_owned(),
             is_prefix: word.starts_with(is_word_char),
         };
-        let mut words: Vec<Word> = normalize(text).split_whitespace().map(word).collect();
+        let text = normalize(text);
+        let bare = text.split_whitespace().map(|word| word.trim_matches(is_sentence_punctuation));
+        let mut words: Vec<Word> = bare.filter(|word| !word.is_empty()).map(word).collect();
+        if words.is_empty() {
+            // The user looks for the punctuation itself, such as ":)".
+            words = text.split_whitespace().map(word).collect();
+        }
         words.sort_by_key(|word| std::cmp::Reverse(word.finder.needle().len()));
         match words.len() {
             0 => Err(QueryError::Empty),
@@ -129,6 +135,13 @@ impl Word {
             from = at + 1 + text[at..].iter().take_while(|b| b.is_ascii_alphanumeric()).count();
         }
     }
+}
+
+/// Whether `c` is a quote, a bracket or a wildcard, or ends a clause.
+///
+/// Other signs belong to their word, as in "c++" and "#rust".
+fn is_sentence_punctuation(c: char) -> bool {
+    "\"'`“”„«»‹›「」『』《》()[]*.,:;!?¡¿。、،؛؟".contains(c)
 }
 
 fn last_char(text: &[u8]) -> Option<char> {
@@ -282,6 +295,10 @@ mod tests {
             ("19", "\u{661}\u{669} \u{6f1}\u{6f9}", &["\u{661}\u{669}", "\u{6f1}\u{6f9}"]),
             ("abc", "\u{feff}a\u{200b}b\u{2060}\u{202a}c", &["a\u{200b}b\u{2060}\u{202a}c"]),
             ("a-a", "ba-a-a", &["a-a"]),
+            ("\"lunch monday\"", "Monday: lunch", &["Monday", "lunch"]),
+            ("« обед », (lun*) 「北京」？", "обед lunch 北京", &["обед", "lun", "北京"]),
+            ("c++, 2.6?", "c or c++ in 2.6", &["c++", "2.6"]),
+            (":)", "fine :)", &[":)"]),
             ("ab abc", "abcd", &["abc"]),
         ] {
             assert_eq!(marked(words, text).as_deref(), Some(marks), "{words} in {text}");

@@ -6,7 +6,7 @@ use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
 use futures::StreamExt;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError, Inbox, Search, SearchEnd, SearchGap, SearchOptions};
-use quorate_core::types::content::ContentView;
+use quorate_core::types::content::SearchFields;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_core::words::{Query, normalize};
 use quorate_protocol::api::{Content, SEARCH_HITS_DEFAULT, SearchHit, SearchRequest};
@@ -253,11 +253,8 @@ fn affordable_titles(hits: &[(ChatId, SearchHit)], inbox: &Inbox) -> Vec<ChatId>
 }
 
 fn searched_text(content: &Content) -> String {
-    let text = ContentView::new(content).text();
-    match content.get("file_name").and_then(|name| name.as_str()) {
-        Some(name) => format!("[{name}] {text}"),
-        None => text,
-    }
+    let json = serde_json::to_vec(content).unwrap_or_default();
+    SearchFields::parse(&json).searched_text().into_owned()
 }
 
 /// Returns what precedes and follows a marked word.

@@ -365,8 +365,8 @@ fn entity(value: &Value) -> Option<Entity<'_>> {
 pub struct SearchFields<'a> {
     /// The text without formatting.
     pub text: Cow<'a, str>,
-    /// The name of the attached file.
-    pub file_name: Option<Cow<'a, str>>,
+    /// The texts of what is attached: a file's name, a song, a place, a poll or a to-do list.
+    pub attached: Vec<Cow<'a, str>>,
     /// The name of an imported message's own sender. It is empty for a nameless one.
     pub sender: Option<Cow<'a, str>>,
     /// An imported message's own date, in Unix milliseconds.
@@ -382,6 +382,12 @@ impl<'a> SearchFields<'a> {
             text: Option<&'a RawValue>,
             text_entities: Option<&'a RawValue>,
             file_name: Option<&'a RawValue>,
+            performer: Option<&'a RawValue>,
+            title: Option<&'a RawValue>,
+            place_name: Option<&'a RawValue>,
+            address: Option<&'a RawValue>,
+            poll: Option<&'a RawValue>,
+            todo_list: Option<&'a RawValue>,
             #[serde(default, borrow, deserialize_with = "raw_with_null")]
             from: Option<&'a RawValue>,
             #[serde(default, borrow, deserialize_with = "raw_with_null")]
@@ -389,7 +395,12 @@ impl<'a> SearchFields<'a> {
             date: Option<&'a RawValue>,
             date_unixtime: Option<&'a RawValue>,
         }
-        let fields: Fields<'a> = serde_json::from_slice(json).unwrap_or_default();
+        // One check of the whole text is faster than one for each key and value.
+        let json = std::str::from_utf8(json).unwrap_or_default();
+        let fields: Fields<'a> = serde_json::from_str(json).unwrap_or_default();
+        let names =
+            [fields.file_name, fields.performer, fields.title, fields.place_name, fields.address];
+        let lists = [fields.poll, fields.todo_list].into_iter().flatten().flat_map(raw_list_texts);
         let formatted = || {
             let spans = raw_spans(fields.text_entities).or_else(|| raw_spans(fields.text));
             spans.into_iter().flatten().filter_map(raw_span_text).collect::<String>().into()
@@ -399,9 +410,17 @@ impl<'a> SearchFields<'a> {
         let has_null = [fields.from, fields.actor].into_iter().flatten().any(|v| v.get() == "null");
         Self {
             text: raw_string(fields.text).unwrap_or_else(formatted),
-            file_name: raw_string(fields.file_name),
+            attached: names.into_iter().filter_map(raw_string).chain(lists).collect(),
             sender: name.or(has_null.then_some(Cow::Borrowed(""))),
             original_ms: original_ms(unix.as_deref(), || raw_string(fields.date)),
+        }
+    }
+
+    /// Returns all that a search compares: the attached texts in brackets, and then the text.
+    pub fn searched_text(&self) -> Cow<'_, str> {
+        match self.attached.is_empty() {
+            true => Cow::Borrowed(&self.text),
+            false => format!("[{}] {}", self.attached.join(" | "), self.text).into(),
         }
     }
 }
@@ -434,6 +453,19 @@ fn raw_span_text(span: &RawValue) -> Option<Cow<'_, str>> {
         true => raw_string(serde_json::from_str::<Span<'_>>(span.get()).ok()?.text),
         false => raw_string(Some(span)),
     }
+}
+
+/// Returns the heading and the items of a poll or a to-do list.
+fn raw_list_texts(list: &RawValue) -> Vec<Cow<'_, str>> {
+    #[derive(Default, Deserialize)]
+    struct List<'a> {
+        #[serde(borrow, alias = "title")]
+        question: Option<&'a RawValue>,
+        answers: Option<&'a RawValue>,
+    }
+    let List { question, answers } = serde_json::from_str(list.get()).unwrap_or_default();
+    let items = raw_spans(answers).into_iter().flatten().filter_map(raw_span_text);
+    raw_string(question).into_iter().chain(items).collect()
 }
 
 /// Old exports have only `date`, a local time without a zone. It is taken as UTC.
@@ -539,7 +571,7 @@ mod tests {
             let (view, json) = (ContentView::new(&raw), serde_json::to_vec(&raw).unwrap());
             let expected = SearchFields {
                 text: view.text().into(),
-                file_name: a.as_str().map(Cow::from),
+                attached: Vec::from_iter(a.as_str().map(Cow::from)),
                 sender: view.sender().or(view.has_nameless_sender().then_some("")).map(Cow::from),
                 original_ms: view.original_ms(),
             };
@@ -549,6 +581,20 @@ mod tests {
         assert_eq!(SearchFields::parse(br#"{"from": null}"#).sender.as_deref(), Some(""));
         assert_eq!(SearchFields::parse(b"{}").sender, None);
         assert_eq!(SearchFields::parse(b"{\"text\":"), SearchFields::default());
+    }
+
+    #[test]
+    fn a_search_sees_the_texts_of_attachments() {
+        let answers = json!([{"text": "b", "voters": 1}, 7, {"text": "c"}]);
+        for content in [
+            json!({"poll": {"question": "a", "answers": answers}}),
+            json!({"todo_list": {"title": "a", "answers": answers}}),
+            json!({"file_name": "a", "performer": "b", "title": "c", "poll": 7}),
+            json!({"title": "a", "place_name": "b", "address": "c"}),
+        ] {
+            let json = content.to_string();
+            assert_eq!(SearchFields::parse(json.as_bytes()).attached, ["a", "b", "c"], "{json}");
+        }
     }
 
     #[test]

@@ -76,16 +76,13 @@ struct Builder {
 
 impl Builder {
     fn add(&mut self, id: MessageId, row: &RecordRow, json: &[u8]) {
-        let SearchFields { text, file_name, sender, original_ms } = SearchFields::parse(json);
-        if text.is_empty() && file_name.is_none() {
+        let fields = SearchFields::parse(json);
+        let start = self.texts.len();
+        push_normalized(&fields.searched_text(), &mut self.texts);
+        if self.texts.len() == start {
             return;
         }
-        let start = self.texts.len();
-        push_normalized(&text, &mut self.texts);
-        if let Some(name) = file_name {
-            self.texts.push(' ');
-            push_normalized(&name, &mut self.texts);
-        }
+        let SearchFields { sender, original_ms, .. } = fields;
         if self.texts[start..].contains('\n') {
             let lines = self.texts.split_off(start);
             self.texts.push_str(&lines.replace('\n', " "));
