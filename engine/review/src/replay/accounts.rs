@@ -20,6 +20,8 @@ pub(super) struct Accounts {
     members: BTreeSet<(ChatId, AccountId)>,
     /// Members that left or were removed. A settlement can discard that statement.
     former: BTreeSet<(ChatId, AccountId)>,
+    /// Accounts that were added as bots, and whether they still are. They are not in `members`.
+    bots: BTreeMap<(ChatId, AccountId), bool>,
     /// Chats that have allowed subscribers, and whether they still do.
     subscribers: BTreeMap<ChatId, bool>,
     /// Chats of which officers chose a branch, so that numbers can repeat.
@@ -124,8 +126,12 @@ impl Accounts {
     }
 
     /// Returns `false` if the log proves that a member of the chat has an open account.
+    ///
+    /// The log does not say which statements a settlement discarded, so it proves no membership then.
     pub(super) fn is_orphaned(&self, chat: &ChatId) -> bool {
-        self.gaps || self.members_of(*chat).all(|account| self.closed.contains(account))
+        self.gaps
+            || self.settled.contains(chat)
+            || self.members_of(*chat).all(|account| self.closed.contains(account))
     }
 
     fn members_of(&self, chat: ChatId) -> impl Iterator<Item = &AccountId> {
@@ -163,7 +169,11 @@ impl Accounts {
         };
         let gives_access = matches!(
             change,
-            LoggedName::Add | LoggedName::AddMany | LoggedName::Join | LoggedName::AllowSubscribers
+            LoggedName::Add
+                | LoggedName::AddMany
+                | LoggedName::AddBot
+                | LoggedName::Join
+                | LoggedName::AllowSubscribers
         );
         let may_replace = self.settled.contains(&chat) && gives_access;
         if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
@@ -175,8 +185,7 @@ impl Accounts {
             self.gaps |= fields.is_incomplete();
         }
         if *change == LoggedName::AddBot {
-            // Like a former member, a bot can have signed a deletion, and must get no key.
-            self.former.extend(fields.account(1).map(|bot| (chat, bot)));
+            self.bots.extend(fields.account(1).map(|bot| ((chat, bot), true)));
             self.gaps |= fields.is_incomplete();
         }
         let (who, comes) = match change {
@@ -185,7 +194,12 @@ impl Accounts {
             LoggedName::Add => (fields.account(1), true),
             LoggedName::Remove => (fields.account(1), false),
             LoggedName::AddMany => {
-                self.members.extend(fields.accounts().skip(1).flatten().map(|who| (chat, who)));
+                for who in fields.accounts().skip(1).flatten() {
+                    // It skips the accounts that are in the chat, so a bot stays a bot.
+                    if !self.is_bot(&chat, &who) {
+                        self.members.insert((chat, who));
+                    }
+                }
                 self.gaps |= fields.is_incomplete();
                 return true;
             }
@@ -203,7 +217,10 @@ impl Accounts {
         match (who, comes) {
             (None, _) => self.gaps = true,
             (Some(who), true) => drop(self.members.insert((chat, who))),
-            (Some(who), false) => self.former.extend(self.members.take(&(chat, who))),
+            (Some(who), false) => {
+                self.bots.entry((chat, who)).and_modify(|is_bot| *is_bot = false);
+                self.former.extend(self.members.take(&(chat, who)));
+            }
         }
         true
     }
@@ -221,13 +238,22 @@ impl Accounts {
 
     /// Whether a device may have had the right to sign a deletion. The log lacks that one's date.
     pub(super) fn could_sign(&self, account: &AccountId, device: &DeviceId, chat: &ChatId) -> bool {
-        let member = !self.is_non_member(chat, account) || self.former.contains(&(*chat, *account));
+        let member = !self.is_non_member(chat, account)
+            || self.former.contains(&(*chat, *account))
+            || self.bots.contains_key(&(*chat, *account));
         member && (self.gaps || self.devices.contains_key(&(*account, *device)))
     }
 
-    /// Whether every account may read a chat under a grant.
-    pub(super) fn allows_subscribers(&self, chat: &ChatId) -> bool {
-        self.subscribers.get(chat) == Some(&true) && self.members_of(*chat).next().is_some()
+    /// Whether the log proves that an account is a bot of a chat.
+    fn is_bot(&self, chat: &ChatId, account: &AccountId) -> bool {
+        self.bots.get(&(*chat, *account)) == Some(&true) && !self.settled.contains(chat)
+    }
+
+    /// Whether an account may read a chat under a grant, without being a member.
+    pub(super) fn may_subscribe(&self, chat: &ChatId, account: &AccountId) -> bool {
+        self.subscribers.get(chat) == Some(&true)
+            && !self.is_bot(chat, account)
+            && self.members_of(*chat).next().is_some()
     }
 
     /// Whether the log proves that an account is not a member of a chat.

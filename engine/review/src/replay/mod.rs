@@ -613,7 +613,7 @@ impl Replay {
         }
         let chats: BTreeSet<_> = lines.iter().filter_map(|l| self.chat_of(l, fields)).collect();
         // A subscriber only reads, so its deletion statements release nothing.
-        let is_open = |chat: &ChatId| !mandate && self.accounts.allows_subscribers(chat);
+        let is_open = |chat: &ChatId| !mandate && self.accounts.may_subscribe(chat, &account);
         if chats.iter().any(|c| self.accounts.is_non_member(c, &account) && !is_open(c)) {
             let what = "shares were released to an account that was not a member of the chat";
             self.find(Code::ReleaseToStranger, entry, what);

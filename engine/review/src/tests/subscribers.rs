@@ -19,6 +19,8 @@ fn findings(changes: &[&str], kind: EntryKind) -> Vec<&'static str> {
             l.person(signer, DeviceId([1; 32]));
             if change == "add_many" {
                 l.open(DisclosedKind::Account, [2; 32]);
+            }
+            if matches!(change, "add_many" | "add_bot" | "remove") {
                 l.open(DisclosedKind::Account, ANNA.0);
             }
         });
@@ -32,7 +34,7 @@ fn findings(changes: &[&str], kind: EntryKind) -> Vec<&'static str> {
 #[test]
 fn a_release_to_a_non_member_is_found_unless_the_chat_allows_subscribers() {
     let (public, allow) = ("set_public", "allow_subscribers");
-    let cases: [(&[&str], bool); 7] = [
+    let cases: [(&[&str], bool); 11] = [
         (&[public], false),
         (&[public, allow], true),
         (&[public, allow, public], false),
@@ -40,6 +42,10 @@ fn a_release_to_a_non_member_is_found_unless_the_chat_allows_subscribers() {
         (&[public, allow, public, public, allow], true),
         (&[public, allow, "leave"], false),
         (&["add_many"], true),
+        (&["add_bot"], false),
+        (&["add_bot", "add_many"], false),
+        (&["add_bot", public, allow], false),
+        (&["add_bot", "remove", "add_many"], true),
     ];
     for (changes, is_allowed) in cases {
         let expected: &[&str] = if is_allowed { &[] } else { &["release_to_stranger"] };
