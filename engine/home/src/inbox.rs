@@ -16,6 +16,16 @@ use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, Revision, WallMs};
 use quorate_protocol::api::sync::{InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX};
 
+/// Requests of blocked accounts that one listing of a shard passes over.
+const BLOCKED_REQUESTS_MAX: usize = 4_096;
+
+/// Returns the blocking and the blocked account, if a written or deleted key is that of a block.
+///
+/// It changes the [`Selection`] of the first, and the second's [`AccountPart`] of their dialogues.
+pub fn changed_block(number: u8, ids: [[u8; 32]; 2]) -> Option<[AccountId; 2]> {
+    (number == table::BLOCK.id.number).then(|| ids.map(AccountId))
+}
+
 /// Which parts of a chat's rows a written or deleted key may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -61,10 +71,15 @@ impl Selection {
         self.has_more |= marked.len() > room;
         marked.truncate(room);
         let room = UNMARKED_CHATS_MAX - self.unmarked.len();
-        let mut unmarked = table::ACCOUNT.under(account).keys(kv, marked.len() + room + 1)?;
-        unmarked.retain(|key| marked.binary_search(key).is_err());
+        let blocked = moderation::blocks(kv, account)?;
+        let limit = marked.len() + room + if blocked.is_empty() { 0 } else { BLOCKED_REQUESTS_MAX };
+        let mut unmarked = table::ACCOUNT.under(account).rows(kv, limit + 1)?;
+        self.has_more |= unmarked.len() > limit;
+        unmarked.retain(|(key, added_by)| {
+            marked.binary_search(key).is_err() && blocked.binary_search(added_by).is_err()
+        });
         self.has_more |= unmarked.len() > room;
-        self.unmarked.extend(unmarked.into_iter().take(room).map(|(_, chat)| chat));
+        self.unmarked.extend(unmarked.into_iter().take(room).map(|((_, chat), _)| chat));
         self.marked.extend(marked.into_iter().map(|(_, chat)| chat));
         Ok(())
     }
@@ -92,7 +107,7 @@ pub struct ChatPart {
     /// The two accounts of a dialogue, even if one has left.
     pub pair: Option<[AccountId; 2]>,
     takedown: Option<String>,
-    /// The payload of a settings chat's genesis.
+    /// The payload of the genesis of a settings chat or a dialogue.
     genesis: Option<String>,
     position: Cursor,
     profile_revision: Revision,
@@ -106,6 +121,8 @@ pub struct ChatPart {
 pub struct AccountPart {
     mark: Option<MessageId>,
     partner_mark: MessageId,
+    /// The first byte of the partner's id. It narrows down the dialogues that a block changes.
+    pub partner_prefix: Option<u8>,
     /// `None` for an account that is not a member.
     role: Option<Role>,
     is_banned: bool,
@@ -127,16 +144,19 @@ impl ChatPart {
             let profile = records::record_header(kv, chat, 0)?;
             (profile.map_or(0, |header| header.revision), span(kv, &row, None, 1)?)
         };
-        let pair = match row.summary.kind {
-            ChatKind::Dialogue { with } => creator(kv, chat)?.map(|creator| [creator, with]),
-            _ => None,
-        };
         let genesis = match row.summary.kind {
-            ChatKind::Settings => {
-                table::STATEMENT.get(kv, (chat, 0u64))?.map(|first| first.payload)
+            ChatKind::Settings | ChatKind::Dialogue { .. } => {
+                table::STATEMENT.get(kv, (chat, 0u64))?
             }
             _ => None,
         };
+        let pair = match genesis.as_ref().map(|first| first.read("genesis")) {
+            Some(Ok(ChatPayload::Genesis(first))) => {
+                first.kind.partner().map(|with| [first.creator, with])
+            }
+            _ => None,
+        };
+        let genesis = genesis.map(|first| first.payload);
         let takedown = moderation::takedown(kv, chat)?.map(|takedown| takedown.reason);
         let departed_ms = table::DEPARTED.get(kv, chat)?.unwrap_or(0);
         Ok(Some(Self {
@@ -159,12 +179,19 @@ impl ChatPart {
     ) -> KvResult<(AccountPart, Option<InboxRow>)> {
         let chat = &self.row.summary.chat;
         let member = read::member(kv, chat, account)?;
-        let partner_mark = self.partner(account).map(|partner| mark(kv, chat, &partner));
+        let partner = self.partner(account);
+        let partner_mark = match &partner {
+            Some(partner) if !moderation::has_blocked(kv, partner, account)? => {
+                mark(kv, chat, partner)?
+            }
+            _ => None,
+        };
         let own = AccountPart {
             mark: mark(kv, chat, account)?,
-            partner_mark: partner_mark.transpose()?.flatten().unwrap_or(0),
+            partner_mark: partner_mark.unwrap_or(0),
+            partner_prefix: partner.map(|partner| partner.0[0]),
             role: member.map(|member| member.role),
-            is_banned: moderation::is_banned(kv, chat, account)?,
+            is_banned: moderation::is_ban_in_force(kv, chat, account)?,
             // Hiding a message counts as an edit.
             has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
             from_epoch: member.map_or(0, |member| member.from_epoch),
@@ -232,13 +259,6 @@ impl ChatPart {
             last_ms: span.last_ms,
         })
     }
-}
-
-fn creator(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<AccountId>> {
-    Ok(match table::STATEMENT.get(kv, (chat, 0u64))?.map(|genesis| genesis.read("genesis")) {
-        Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis.creator),
-        _ => None,
-    })
 }
 
 /// Like [`span`] with fewer reads, for a chat in which nothing was ever deleted or hidden.

@@ -19,6 +19,14 @@ pub fn is_banned(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResul
     table::BAN.contains(kv, (chat, account))
 }
 
+/// Whether the account is banned and does not administer the chat.
+///
+/// Custodians know no bans, so a banned member can become the only admin. Nobody could lift that ban.
+pub fn is_ban_in_force(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
+    Ok(is_banned(kv, chat, account)?
+        && !read::member(kv, chat, account)?.is_some_and(|member| member.administers()))
+}
+
 /// Returns a chat's banned accounts in order of id, after `after`.
 pub fn bans(
     kv: &dyn KvRead,
@@ -69,7 +77,7 @@ pub(crate) fn exclusion(
 ) -> KvResult<Option<ChatRefusal>> {
     let chat = &row.summary.chat;
     let other = match row.summary.kind.partner() {
-        None => return Ok(is_banned(kv, chat, account)?.then_some(ChatRefusal::Banned)),
+        None => return Ok(is_ban_in_force(kv, chat, account)?.then_some(ChatRefusal::Banned)),
         Some(partner) if partner != *account => Some(partner),
         // The kind does not name a dialogue's creator.
         Some(_) => {

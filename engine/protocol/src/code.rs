@@ -42,6 +42,7 @@ quorate_core::open_enum! {
         RoleMissing = "role_missing",
         EpochBeforeMembership = "epoch_before_membership",
         Signature = "signature",
+        Budget = "budget",
 
         // The statement, or the way in which it came, is wrong.
         BadDate = "bad_date",

@@ -545,6 +545,8 @@ pub struct LookupReply {
     pub chats: Vec<MemberStanding>,
     /// When a live device expires.
     pub expires_ms: WallMs,
+    /// Whether the account's statement budget allows a new statement that is charged.
+    pub has_budget: bool,
 }
 
 /// The hashes of an entry in a home's register of metadata disclosures.

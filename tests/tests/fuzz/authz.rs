@@ -91,7 +91,7 @@ fn chats() -> Vec<Vec<u8>> {
     let changes = [
         ChatChange::Add { account, role, from_epoch },
         ChatChange::Remove { account },
-        ChatChange::AddBot { account },
+        ChatChange::AddBot { account, from_epoch: 0 },
         ChatChange::SetRole { account, role },
         ChatChange::Leave,
         ChatChange::Invite { key, invite },

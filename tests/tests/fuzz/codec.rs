@@ -257,6 +257,7 @@ pub(crate) fn custodian_reply() -> Target {
             have: Some(7),
         })),
         CustodianReply::Lookup(LookupReply {
+            has_budget: true,
             expires_ms: u64::MAX,
             position: 12,
             device: DeviceStanding::Live { public: [5; 32] },

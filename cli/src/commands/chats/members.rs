@@ -171,7 +171,8 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let (chat, change, text) = match command {
         MembersCommand::Members { chat, limit, after } => {
             let all =
-                list_members(&session.client, context.chat(&chat).await?, after, limit).await?;
+                list_members(&session.client.collector(), context.chat(&chat).await?, after, limit)
+                    .await?;
             let names = context.names().await;
             let rows = all.members.iter().cloned().map(|m| {
                 let name = m.account.parse().ok().and_then(|account| names.contact(&account));
@@ -319,7 +320,8 @@ pub(super) async fn add_bot(
     context: &Context,
 ) -> CommandResult {
     let session = MemberEditor::new(&context.deployment()?, context)?;
-    session.change(chat, &ChatChange::AddBot { account }, None, text, json!({})).await
+    let from_epoch = session.first_epoch(chat, None).await?;
+    session.change(chat, &ChatChange::AddBot { account, from_epoch }, None, text, json!({})).await
 }
 
 /// Signs a chat's timer, and prints `text` once enough custodians enforce it.

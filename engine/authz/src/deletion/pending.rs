@@ -27,6 +27,13 @@ pub fn is_shared(chat: Option<&ChatSummary>, departed_ms: Option<WallMs>, now_ms
         || departed_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(PENDING_MS))
 }
 
+/// Returns until when the last removal keeps a chat from ending without a deletion statement.
+///
+/// Otherwise a thief could remove everybody else, and then leave or close the last account.
+pub fn kept_until_ms(removed_ms: Option<WallMs>, now_ms: WallMs) -> Option<WallMs> {
+    removed_ms.map(|at_ms| at_ms.saturating_add(PENDING_MS)).filter(|until_ms| now_ms < *until_ms)
+}
+
 /// Whether an account may cancel a deletion that is dated `signed_ms`.
 ///
 /// `demoted_ms` is when it last stopped being an admin. A thief can demote the others first.

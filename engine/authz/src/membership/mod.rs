@@ -15,6 +15,9 @@
 //! nobody could then remove an account whose device was stolen. Anyone can join a public chat, even
 //! after being removed: only the home knows of bans.
 //!
+//! A bot with the role of an admin writes in a channel. It signs nothing but its own departure, so
+//! it does not count as an admin here.
+//!
 //! An admin of a public chat can allow subscribers: every account may then read what it could read
 //! after joining. That ends when nobody can join any more, because the chat is private or empty.
 //!
@@ -79,6 +82,11 @@ impl Member {
     pub fn is_bot(&self) -> bool {
         self.from_epoch >= NO_EPOCH
     }
+
+    /// Whether the member may sign the statements of an admin.
+    pub fn administers(&self) -> bool {
+        self.role >= Role::Admin && !self.is_bot()
+    }
 }
 
 /// An invite, with the admin who issued it.
@@ -105,7 +113,7 @@ pub struct ChatSummary {
     pub creator: bool,
     /// Includes the creator and admins.
     pub members: u32,
-    /// Excludes the creator.
+    /// Excludes the creator and bots.
     pub admins: u32,
     /// Invites that were not revoked or used up.
     pub invites: u32,
@@ -204,7 +212,7 @@ pub enum MembershipRefusal {
     OneCreator,
     #[error("an account cannot remove itself; leave the chat instead")]
     LeaveInstead,
-    #[error("a chat with members needs an admin; appoint another admin first")]
+    #[error("a chat with members needs an admin who is not a bot; appoint another admin first")]
     LastAdmin,
     #[error("a chat has at most {limit} {what}")]
     Full { what: &'static str, limit: u32 },
@@ -419,8 +427,8 @@ impl ChatStep<'_> {
                 require(role != Role::Creator, Refusal::OneCreator)?;
                 self.add(account, Member::new(role, from_epoch))?;
             }
-            ChatChange::AddBot { account } => {
-                self.require_admin()?;
+            ChatChange::AddBot { account, from_epoch } => {
+                require_held(self.require_admin()?.from_epoch, from_epoch)?;
                 self.add(account, Member::new(Role::Member, NO_EPOCH))?;
             }
             ChatChange::Remove { account } => {
@@ -510,6 +518,7 @@ impl ChatStep<'_> {
             || matches!(change, ChatChange::Leave | ChatChange::Join { .. });
         // Since the peers accepted the statement, the signer may have closed its account, too.
         if let Some(actor) = self.actor.as_mut().filter(|a| a.role == Role::Member && !about_self)
+            && !actor.is_bot()
             && let Some(succession) = self.reads.succession()?
             && (succession.acting_admin == Some(*account)
                 || (source == Source::Vouched && self.reads.is_closed(account)?))
@@ -522,7 +531,9 @@ impl ChatStep<'_> {
     }
 
     fn require_admin(&self) -> Result<Member, Refusal> {
-        self.actor.filter(|a| a.role >= Role::Admin).ok_or(Refusal::Role("an admin"))
+        let is_bot = self.actor.is_some_and(|actor| actor.is_bot());
+        let who = if is_bot { "an admin who is not a bot" } else { "an admin" };
+        self.actor.filter(Member::administers).ok_or(Refusal::Role(who))
     }
 
     /// Checks that the actor may take rights from `other`.
@@ -563,8 +574,8 @@ impl ChatStep<'_> {
         }
         match member.role {
             Role::Creator => chat.creator = false,
-            Role::Admin => chat.admins = chat.admins.saturating_sub(1),
-            Role::Member => {}
+            Role::Admin if !member.is_bot() => chat.admins = chat.admins.saturating_sub(1),
+            Role::Admin | Role::Member => {}
         }
         self.delta.members.push((account, None));
         if member.role >= Role::Admin {
@@ -584,14 +595,15 @@ impl ChatStep<'_> {
         self.require_admin()?;
         require(member.role != Role::Creator && role != Role::Creator, Refusal::OneCreator)?;
         require(member.role != role, Refusal::SameRole(account))?;
+        let people = u32::from(!member.is_bot());
         if role == Role::Admin {
-            self.delta.summary.admins += 1;
+            self.delta.summary.admins += people;
         } else {
             // Admins may demote themselves.
             if account != self.statement.account {
                 self.require_rank_over(member)?;
             }
-            self.delta.summary.admins = self.delta.summary.admins.saturating_sub(1);
+            self.delta.summary.admins = self.delta.summary.admins.saturating_sub(people);
             self.require_remaining_admin()?;
             self.end_invites_of(account)?;
         }

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const MEMBERS_MAX: u32 = 1 << 20;
 /// Maximum number of accounts in one [`ChatChange::AddMany`].
 pub const ADD_MANY_MAX: usize = 128;
+/// A removal needs under half of this. A longer payload is padded.
+const FREE_PAYLOAD_BYTES_MAX: usize = 1024;
 
 /// Derives a chat's id from its genesis statement.
 pub fn chat_id(envelope: &Envelope) -> ChatId {
@@ -55,6 +57,18 @@ pub struct ChatStatement {
     pub change: ChatChange,
 }
 
+impl ChatStatement {
+    /// Whether the signer's statement budget pays for it. `envelope` contains this statement.
+    ///
+    /// Taking a right away is free. That is bounded, because somebody paid for giving the right.
+    pub fn is_charged(&self, envelope: &Envelope) -> bool {
+        let promotes = matches!(self.change, ChatChange::SetRole { role: Role::Admin, .. });
+        let is_padded =
+            envelope.payload.len() > FREE_PAYLOAD_BYTES_MAX || envelope.signatures.len() > 1;
+        !self.change.restricts() || promotes || is_padded
+    }
+}
+
 /// The limits of an invitation. Any holder of its private key may join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -95,7 +109,9 @@ pub enum ChatChange {
     /// Lets every account read a public chat without joining, until the chat becomes private.
     AllowSubscribers,
     /// Adds a member who may read no epoch, so custodians refuse it every key.
-    AddBot { account: AccountId },
+    ///
+    /// It can delete its own messages of `from_epoch` and later.
+    AddBot { account: AccountId, from_epoch: EpochNo },
 }
 
 impl ChatChange {
@@ -132,7 +148,7 @@ impl ChatChange {
     /// Returns the accounts that the signer adds. A join adds only the signer, so it has none.
     pub fn added(&self) -> &[AccountId] {
         match self {
-            ChatChange::Add { account, .. } | ChatChange::AddBot { account } => {
+            ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. } => {
                 std::slice::from_ref(account)
             }
             ChatChange::AddMany { accounts, .. } => accounts,
@@ -144,7 +160,7 @@ impl ChatChange {
     pub fn subject(&self) -> Option<AccountId> {
         match self {
             ChatChange::Add { account, .. }
-            | ChatChange::AddBot { account }
+            | ChatChange::AddBot { account, .. }
             | ChatChange::Remove { account }
             | ChatChange::SetRole { account, .. } => Some(*account),
             _ => None,

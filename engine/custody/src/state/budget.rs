@@ -63,7 +63,26 @@ pub const REFUSED_RELEASE_BUDGET: Budget =
 /// Log entries for the repeated statements of one account.
 pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
 
+/// Storage for the chat statements of one account. A token stands for about 512 bytes.
+pub const STATEMENT_BUDGET: Budget =
+    Budget { name: "statement", capacity: 3 << 18, per_hour: 2048, id: 0x22 };
+/// The part of [`STATEMENT_BUDGET`] that is left when an honest home stops.
+///
+/// Buckets differ a little between custodians. A statement that only some of them accept would
+/// block its chat's chain, and with it the next removal.
+pub const STATEMENT_RESERVE: u64 = 1 << 18;
+
 const HOUR_MS: u64 = 60 * 60 * 1000;
+
+/// Whether a home may begin another charged statement of the account.
+pub fn has_statement_budget(
+    kv: &dyn KvRead,
+    account: AccountId,
+    time_ms: WallMs,
+) -> Result<bool, KvError> {
+    Ok(STATEMENT_BUDGET.level(kv, &Spender::Account(account), time_ms)?
+        > STATEMENT_RESERVE * HOUR_MS)
+}
 
 impl Budget {
     fn load(&self, kv: &dyn KvRead, spender: &Spender) -> Result<Option<BucketRow>, KvError> {

@@ -6,7 +6,7 @@
 use super::rows::MembershipPeriod;
 use crate::state::tables;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::membership::{ChatAction, Member, MembershipDelta};
+use quorate_authz::membership::{ChatAction, ChatChange, ChatStatement, Member, MembershipDelta};
 use quorate_authz::officers::OrderScope;
 use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{MemberStanding, Role};
@@ -77,13 +77,41 @@ pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> R
     for (account, _) in delta.members.iter().filter(|(_, next)| !next.as_ref().is_some_and(writes))
     {
         let Some(old) = stored_member(&*kv, (account, chat))?.filter(writes) else { continue };
-        let mut ended = tables::FORMER_WRITER.get(kv, (chat, account))?.unwrap_or_default();
-        if ended.values().all(|from_epoch| old.from_epoch < *from_epoch) {
-            ended.insert(delta.summary.tip.number, old.from_epoch);
-            tables::FORMER_WRITER.put(kv, (chat, account), &ended)?;
-        }
+        keep_writer(kv, (account, chat), delta.summary.tip.number, old.from_epoch)?;
     }
     Ok(())
+}
+
+fn keep_writer(
+    kv: &mut dyn Kv,
+    (account, chat): (&AccountId, &ChatId),
+    number: u64,
+    from_epoch: EpochNo,
+) -> Result<(), KvError> {
+    let mut rights = tables::FORMER_WRITER.get(kv, (chat, account))?.unwrap_or_default();
+    if rights.values().all(|known| from_epoch < *known) {
+        rights.insert(number, from_epoch);
+        tables::FORMER_WRITER.put(kv, (chat, account), &rights)?;
+    }
+    Ok(())
+}
+
+/// Records the facts about an accepted statement that the members' rows do not show.
+pub(crate) fn record_change(
+    kv: &mut dyn Kv,
+    s: &ChatStatement,
+    now_ms: WallMs,
+) -> Result<(), KvError> {
+    match s.change {
+        // Like a former writer, a bot has messages in epochs that it may not read.
+        ChatChange::AddBot { account, from_epoch } => {
+            keep_writer(kv, (&account, &s.chat), s.number, from_epoch)
+        }
+        ChatChange::Remove { account } if !tables::CLOSURES.is_closed(kv, &account)? => {
+            tables::LAST_REMOVAL.put(kv, s.chat, &now_ms)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Forgets that statement `number`, which officers discarded, ended a right to write.
@@ -101,7 +129,7 @@ pub(crate) fn discard_former_writer(
     }
 }
 
-/// Returns the first epoch in which the account could write under a right that has ended.
+/// Returns the first epoch of the account's ended rights to write, or those as a bot.
 pub(crate) fn wrote_from(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),

@@ -196,6 +196,9 @@ quorate_core::tables! {
     /// When this custodian last learned that a member left a chat.
     pub(crate) DEPARTED: Table<ChatId, WallMs> = Table::new(0x96, "last-departure"),
         { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
+    /// When an open account or the subscribers were last removed from a chat.
+    pub(crate) LAST_REMOVAL: Table<ChatId, WallMs> = Table::new(0x97, "last-removal"),
+        { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
 
     // Moves
 
@@ -264,7 +267,7 @@ quorate_core::tables! {
     pub(crate) FORMER_ROLE: Table<(AccountId, ChatId), FormerRoles> =
         Table::new(0x62, "former-role"),
         { about: About::Account, kept: a_year_by::<(AccountId, ChatId), _, _>() };
-    /// The rights to write that have ended.
+    /// The rights to write that have ended, and those of bots.
     pub(crate) FORMER_WRITER: Table<(ChatId, AccountId), FormerWriter> =
         Table::new(0xa3, "former-writer"),
         { about: About::Account,

@@ -522,6 +522,23 @@ fn refused_statements_are_logged_within_a_budget_for_each_account() {
     }
 }
 
+#[test]
+fn one_command_expires_the_entries_of_a_limited_number_of_accounts() {
+    let mut w = World::new();
+    let chat = w.chat();
+    for batch in 0..34 {
+        let accounts = (0..128).map(|n| AccountId(std::array::from_fn(|i| [batch, n][i % 2])));
+        let added =
+            w.next(chat, ChatChange::AddMany { accounts: accounts.collect(), from_epoch: 0 });
+        w.b.effect(of_chat(added, Source::Client));
+    }
+    w.b.clock += 365 * DAY;
+    for has_more in [true, false] {
+        w.b.effect(Command::Audits(Audits::ExpireFields));
+        assert_eq!(fields_are_due(&w.b.kv, w.b.clock).unwrap(), has_more);
+    }
+}
+
 fn close(account: AccountId) -> Command {
     Command::CloseAccount(CloseAccount { account, agreed: [custodian("ch")].into() })
 }
@@ -583,4 +600,52 @@ fn a_restricted_account_gets_keys_for_reading_but_not_for_searches() {
         assert_eq!(is_refused(&mut w, request, Reason::Search), restricted);
         assert!(!is_refused(&mut w, request + 1, Reason::Read));
     }
+}
+
+#[test]
+fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
+    let mut w = World::new();
+    w.b.effect(by_quorum(kit::approve_custodians(&policy())));
+    let (chat, admin, account) = (w.chat(), w.accounts[0], AccountId([1; 32]));
+    let many = || ChatChange::AddMany {
+        accounts: Vec::from_iter((0..128).map(|n| AccountId([n; 32]))),
+        from_epoch: 0,
+    };
+    let accepts = |w: &mut World, change, source| {
+        let effect = w.b.effect(of_chat(w.next(chat, change), source));
+        assert!(
+            matches!(effect, Effect::Chained { .. }) || refused(&effect, "budget"),
+            "{effect:?}"
+        );
+        !refused(&effect, "budget")
+    };
+    let spend = |w: &mut World, tokens| {
+        let spender = crate::state::rows::Spender::Account(admin);
+        STATEMENT_BUDGET.spend_for(&mut w.b.kv, &spender, w.b.clock, tokens).unwrap().is_ok()
+    };
+    // Leaves what a statement may cost if 400,000 members have to fit.
+    let usable = STATEMENT_BUDGET.capacity - STATEMENT_RESERVE;
+    assert!(spend(&mut w, usable - usable * 128 / 400_000));
+    for has_budget in [true, false, false] {
+        assert!(accepts(&mut w, many(), Source::Client));
+        assert_eq!(has_statement_budget(&w.b.kv, admin, w.b.clock).unwrap(), has_budget);
+    }
+    let first = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap()[0].read("genesis");
+    let Ok(ChatPayload::Genesis(first)) = first else { unreachable!() };
+    let second =
+        signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(ChatGenesis { public: true, ..first }), &[1]);
+    assert!(refused(&w.b.effect(of_chat(second, Source::Client)), "budget"));
+
+    (0..20).rev().for_each(|bit| _ = spend(&mut w, 1 << bit));
+    let sources = [Source::Peer, Source::Client, Source::Vouched];
+    for change in [many(), ChatChange::SetRole { account, role: Role::Admin }] {
+        assert_eq!(
+            sources.map(|source| accepts(&mut w, change.clone(), source)),
+            [false, false, true]
+        );
+    }
+    assert!(accepts(&mut w, ChatChange::SetRole { account, role: Role::Member }, Source::Client));
+    assert!(accepts(&mut w, ChatChange::Remove { account }, Source::Client));
+    w.b.clock += HOUR;
+    assert!(accepts(&mut w, many(), Source::Client));
 }

@@ -6,9 +6,11 @@
 use crate::apply::context::Context;
 use crate::apply::deletions;
 use crate::command::{NumberedStatement, Reply};
+use crate::deletion::rows::Timer;
 use crate::read;
 use crate::rows::table::CLOSURES;
 use crate::rows::{KvResult, table};
+use quorate_authz::deletion::pending::kept_until_ms;
 use quorate_authz::identity::AccountPayload;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 use quorate_protocol::code::StatementCode;
@@ -52,7 +54,10 @@ pub(super) fn end_if_orphaned(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<R
     if CLOSURES.is_deserted(cx.kv, chat)?
         && cx.chat(chat)?.is_some_and(|row| row.summary.public_from.is_none())
     {
-        deletions::end_chat(cx, chat, None)?;
+        match kept_until_ms(table::LAST_REMOVAL.get(cx.kv, chat)?, cx.now) {
+            Some(until_ms) => Timer::Orphaned(*chat).start(cx.kv, until_ms)?,
+            None => deletions::end_chat(cx, chat, None)?,
+        }
     }
     Ok(Reply::Done)
 }

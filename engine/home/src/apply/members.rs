@@ -7,8 +7,9 @@ use crate::apply::context::Context;
 use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_removal};
 use crate::apply::marks;
 use crate::apply::moderation::statement_refusal;
-use crate::command::{ChatStatement, Reply, UndoStatement};
+use crate::command::{ChatStatement, NewMark, Reply, UndoStatement};
 use crate::limits::PRECEDENCE_MS;
+use crate::marks::{MarkEffect, effect};
 use crate::read;
 use crate::rows::{ChatRow, KvResult, PrecedenceRow, table};
 use quorate_authz::chain::{SequenceError, Source};
@@ -101,7 +102,7 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         last: None,
         intent: None,
     };
-    store_statement(cx, &chat, &c.statement, &delta)?;
+    store_statement(cx, &chat, c, &delta)?;
     cx.put_chat(&chat, &row)?;
     cx.meta.chats += 1;
     Ok(Reply::Chat { chat, created_ms: cx.now, repeated: false })
@@ -169,7 +170,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         *invite = read::invite(cx.kv, &chat, key)?;
     }
     table::UNDO.put(cx.kv, chat, &undo)?;
-    store_statement(cx, &chat, &c.statement, &delta)?;
+    store_statement(cx, &chat, c, &delta)?;
     row.summary = delta.summary;
     cx.put_chat(&chat, &row)?;
     Ok(Reply::Chained { number, hash, repeated: false })
@@ -207,7 +208,8 @@ pub(super) fn adopt(
         }
     };
     table::UNDO.delete(cx.kv, chat)?;
-    store_statement(cx, chat, &c.statement, &delta)?;
+    note_removal(cx, &s)?;
+    store_statement(cx, chat, &c, &delta)?;
     cx.put_chat(chat, &ChatRow { summary: delta.summary, ..row }).map(|()| true)
 }
 
@@ -224,7 +226,8 @@ fn claim_precedence(cx: &mut Context<'_>, lost: &membership::ChatStatement) -> K
     if let ChatChange::Remove { .. }
     | ChatChange::SetRole { role: Role::Member, .. }
     | ChatChange::SetPublic { public: false } = lost.change
-        && let Some(Member { role, .. }) = read::member(cx.kv, &lost.chat, &lost.account)?
+        && let Some(Member { role, .. }) =
+            read::member(cx.kv, &lost.chat, &lost.account)?.filter(Member::administers)
         && role >= precedence(cx, &lost.chat)?.unwrap_or(Role::Admin)
     {
         table::PRECEDENCE.put(cx.kv, lost.chat, &PrecedenceRow { role, at_ms: cx.now })?;
@@ -254,7 +257,7 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
         let why = format!("statement {} of chat {} can no longer be undone", c.number, c.chat);
         return Ok(Reply::invalid(why));
     };
-    write(cx, &c.chat, &undo)?;
+    write(cx, &c.chat, &undo, None)?;
     table::STATEMENT.delete(cx.kv, (c.chat, c.number))?;
     table::UNDO.delete(cx.kv, c.chat)?;
     row.summary = undo.summary;
@@ -265,30 +268,57 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
 fn store_statement(
     cx: &mut Context<'_>,
     chat: &ChatId,
-    statement: &Envelope,
+    c: &ChatStatement,
     delta: &MembershipDelta,
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
-    write(cx, chat, delta)?;
-    for (account, _) in delta.members.iter().filter(|(_, member)| member.is_none()) {
-        marks::delete(cx, chat, account)?;
+    let was_member = table::MEMBER.contains(cx.kv, (chat, c.account))?;
+    write(cx, chat, delta, Some(c.account))?;
+    // An account accepts a chat by joining it.
+    let accepted = NewMark { chat: *chat, account: c.account, id: 0 };
+    if !was_member && effect(cx.kv, &accepted)? == MarkEffect::Moves(None) {
+        marks::put(cx, &accepted)?;
     }
     let key = (chat, delta.summary.tip.number);
-    table::STATEMENT.put(cx.kv, key, statement)
+    table::STATEMENT.put(cx.kv, key, &c.statement)
 }
 
-fn write(cx: &mut Context<'_>, chat: &ChatId, delta: &MembershipDelta) -> KvResult<()> {
+/// Stores the changes of a statement of `signer`, or those that undo a statement.
+fn write(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    delta: &MembershipDelta,
+    signer: Option<AccountId>,
+) -> KvResult<()> {
+    if cx.chat(chat)?.is_some_and(|row| row.summary.loses_subscribers(&delta.summary)) {
+        table::UNSUBSCRIBING.put(cx.kv, chat, &None)?;
+    }
     for (who, member) in &delta.members {
         table::CLOSURES.set_member(cx.kv, (chat, who), member.as_ref())?;
-        if member.is_some() {
-            table::ACCOUNT.insert(cx.kv, (who, chat))?;
+        if let Some(member) = member {
+            let known = table::ACCOUNT.get(cx.kv, (who, chat))?.or(signer);
+            let added_by = known.map_or_else(|| signer_of(cx, chat, member.since), Ok)?;
+            table::ACCOUNT.put(cx.kv, (who, chat), &added_by)?;
         } else {
             table::ACCOUNT.delete(cx.kv, (who, chat))?;
+            // A subscriber whose join is undone stays a subscriber.
+            if signer.is_some() || delta.summary.subscribers_from.is_none() {
+                marks::delete(cx, chat, who)?;
+            }
         }
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
         Some(invite) => table::INVITE.put(cx.kv, (chat, key), invite),
         None => table::INVITE.delete(cx.kv, (chat, key)),
+    })
+}
+
+fn signer_of(cx: &Context<'_>, chat: &ChatId, number: u64) -> KvResult<AccountId> {
+    let stored = table::STATEMENT.get(cx.kv, (chat, number))?;
+    Ok(match stored.and_then(|statement| statement.read("chat statement").ok()) {
+        Some(ChatPayload::Genesis(genesis)) => genesis.creator,
+        Some(ChatPayload::Statement(statement)) => statement.account,
+        None => AccountId::default(),
     })
 }
 

@@ -20,7 +20,6 @@ pub(super) fn step(cx: &mut Context<'_>, step: ModerationStep) -> KvResult<Reply
         ModerationStep::Unblock { by, account } => unblock(cx, by, account).map(|()| Reply::Done),
         ModerationStep::Ban { chat, by, account } => ban(cx, chat, by, account),
         ModerationStep::Unban { chat, by, account } => {
-            // This also refuses a banned admin, so nobody lifts their own ban.
             match rights::refusal(cx.kv, &chat, &by, ChatAction::Administer)? {
                 Some(why) => Ok(Reply::Forbidden(why)),
                 None => unban(cx, chat, account).map(|()| Reply::Done),

@@ -239,6 +239,8 @@ pub enum Timer {
     Row(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The day in which a deletion can be cancelled.
     Pending(ChatId, StatementHash),
+    /// The day after a removal, in a chat without open accounts.
+    Orphaned(ChatId),
 }
 
 rows::encoded_key_part!(Timer);

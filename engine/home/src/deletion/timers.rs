@@ -73,6 +73,7 @@ impl Timer {
             | Self::AdminKey(_)
             | Self::Retired(_)
             | Self::Row(_)
+            | Self::Orphaned(_)
             | Self::Pending(..) => None,
         }
     }

@@ -23,8 +23,10 @@ use quorate_core::types::{
 use quorate_home::FEED_GRACE_MS;
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainId, LookupReply, LookupRequest, RESERVATION_MS, to_custodian,
+    CHATS_PER_LOOKUP_MAX, ChainId, LookupReply, LookupRequest, RESERVATION_MS, StatementRefused,
+    to_custodian,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -320,15 +322,20 @@ impl Directory {
 /// Looks up the signer of a chat statement, and has a quorum keep it live until the statement arrives.
 ///
 /// Custodians that are `behind` in the chat do not count, because they cannot accept the statement.
+/// If it `is_charged`, neither do those at which the account's statement budget is exhausted.
 pub async fn reserve_signer(
     cx: &Context,
     account: AccountId,
     device: DeviceId,
     statement: StatementHash,
+    is_charged: bool,
     behind: &BTreeSet<CustodianId>,
 ) -> Result<Standing> {
+    let is_exhausted = |reply: &LookupReply| is_charged && !reply.has_budget;
     let counted = |mut replies: LookupReplies| {
-        replies.retain(|id, reply| !behind.contains(id) || reply.device.live().is_none());
+        replies.retain(|id, reply| {
+            !(behind.contains(id) || is_exhausted(reply)) || reply.device.live().is_none()
+        });
         replies
     };
     let enough =
@@ -338,6 +345,12 @@ pub async fn reserve_signer(
         let asked = cx.clock.mono();
         let replies =
             look_up(cx, account, device, &[], Some(statement), LOOKUP_MS_MAX, enough).await;
+        let mut others = cx.current_policy().custodians();
+        others.retain(|id| !replies.get(id).is_some_and(is_exhausted));
+        if !cx.current_policy().satisfied_by(&others) {
+            let reason = "the account's statement budget is exhausted".into();
+            return Err(StatementRefused { code: StatementCode::Budget, reason, have: None }.into());
+        }
         let standing = evaluate(cx, &counted(replies), 0)?;
         if cx.clock.mono().saturating_sub(asked) < RESERVATION_MS / 2 {
             return Ok(standing);
@@ -468,7 +481,13 @@ mod tests {
     }
 
     fn says(device: DeviceStanding, chat: Option<MemberStanding>) -> LookupReply {
-        LookupReply { position: 1, expires_ms: u64::MAX, device, chats: chat.into_iter().collect() }
+        LookupReply {
+            has_budget: true,
+            position: 1,
+            expires_ms: u64::MAX,
+            device,
+            chats: chat.into_iter().collect(),
+        }
     }
 
     fn member(key: u8, from_epoch: EpochNo) -> LookupReply {

@@ -96,7 +96,7 @@ pub async fn reserve_inviter(
         let why = if leader.cx.clock.wall() >= invite.limits.expires_ms {
             MembershipRefusal::INVITE_EXPIRED
         } else if is_revoked(
-            reserve_signer(&leader.cx, invite.issuer, invite.device, hash, behind).await,
+            reserve_signer(&leader.cx, invite.issuer, invite.device, hash, false, behind).await,
         )? {
             MembershipRefusal::INVITE_OF_REVOKED_DEVICE
         } else {

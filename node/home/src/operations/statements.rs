@@ -8,7 +8,7 @@ use crate::access::directory::reserve_signer;
 use crate::error::{Result, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::{require_member, require_visible_tip, reserve_inviter};
-use crate::relay::{broadcast, conclude, confirm_or_undo_tip};
+use crate::relay::{broadcast, conclude, confirm_or_undo_tip, require_account};
 use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
@@ -97,9 +97,20 @@ impl LeaderOperation for SubmitChatStatement {
             }
         }
         check_locally(leader, &chat, &command(who.public)).await?;
-        let signer = reserve_signer(&leader.cx, s.account, s.device, hash, &behind);
+        let is_charged = s.number > tip.number && s.is_charged(&statement);
+        let signer = reserve_signer(&leader.cx, s.account, s.device, hash, is_charged, &behind);
         let inviter = reserve_inviter(leader, &s, hash, tip.number, &behind);
-        let (signer, ()) = futures::try_join!(signer, inviter)?;
+        let added = async {
+            match s.change {
+                ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. }
+                    if s.number > tip.number =>
+                {
+                    require_account(&leader.cx, account).await
+                }
+                _ => Ok(()),
+            }
+        };
+        let (signer, (), ()) = futures::try_join!(signer, inviter, added)?;
         // An epoch that is being opened has the expiry of the former timer.
         let no_opening = match s.change {
             ChatChange::SetTimer { .. } => {

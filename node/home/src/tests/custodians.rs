@@ -54,6 +54,8 @@ pub struct Faults {
     pub refuses: Option<&'static str>,
     /// Number of upcoming mandate releases that lose their reply.
     pub loses_mandates: u64,
+    /// Reports every statement budget as exhausted.
+    pub lacks_budget: bool,
 }
 
 pub struct TestCustodian {
@@ -184,6 +186,7 @@ impl TestCustodian {
         let mut faults = self.faults();
         let lies = faults.mode == Mode::Lies;
         match (request, &mut reply) {
+            (_, Reply::Lookup(reply)) if faults.lacks_budget => reply.has_budget = false,
             (Request::Release(request), Reply::Release(reply)) if lies => {
                 self.falsify(&request, reply)
             }

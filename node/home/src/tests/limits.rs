@@ -158,3 +158,15 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     shard.hold_writes(0);
     assert!(w.all(timed).await.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_beyond_the_budget_takes_no_number_and_delays_no_removal() {
+    let (w, chat) = ready().await;
+    let sign = |change| say(&w, ANNA, chat, next(&w, ANNA, chat, change));
+    w.net.get("ch").faults().lacks_budget = true;
+    sign(add(BORIS, 0)).await.unwrap();
+    w.net.all().for_each(|custodian| custodian.faults().lacks_budget = true);
+    assert_eq!(code(sign(ChatChange::SetPublic { public: true }).await), "budget");
+    sign(ChatChange::Remove { account: BORIS.account() }).await.unwrap();
+    assert!(w.net.all().any(|custodian| custodian.tip(&chat) == Some(2)));
+}

@@ -126,6 +126,7 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
     match code {
         Fork | Behind | Forked | RemovalPending | NotPending | TooManyPending | AlreadyPending
         | LastMember => problem::STATEMENT_CONFLICT,
+        Budget => problem::STATEMENT_BUDGET,
         Device
         | Unsigned
         | OtherSigner

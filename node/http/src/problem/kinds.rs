@@ -74,6 +74,8 @@ kinds! {
         "have it signed by a device that has the permission";
     STATEMENT_CONFLICT = 409, Unspecified, "The statement is refused",
         "read the current tip of the chain, and sign a new statement that follows it";
+    STATEMENT_BUDGET = 429, Unspecified, "The statement is refused",
+        "try again in an hour, or ask another admin; removing members and leaving still work";
     STATEMENT_INVALID = 422, Unspecified, "The statement is refused",
         "correct the statement and sign it again; see docs/identity.md and docs/grants.md";
 

@@ -15,7 +15,7 @@ pub const READ: Statuses = &[
     (403, "The grant, device or account lacks the permission; see `code`"),
     (404, "No such chat, message or route"),
     (405, "The route does not accept this method"),
-    (429, "The account's release budget is exhausted; retry after `retry_ms`"),
+    (429, "A budget of the account is exhausted; retry later, or after `retry_ms`"),
     (451, "The home's operator has taken the chat down; `detail` has the reason"),
     (500, "Stored data cannot be decrypted, or an internal error"),
     (503, "No quorum of custodians, no leader, or too busy; see `code` and `retry_ms`"),

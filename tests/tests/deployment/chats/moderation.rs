@@ -2,13 +2,15 @@
 
 use super::rights::person::{Person, outcome};
 use crate::audits::audit::auditor;
-use crate::world::{TESTER, World, topology};
+use crate::world::{TESTER, World, eventually, topology};
 use bytes::Bytes;
-use quorate_client::ClientError;
+use quorate_client::{ClientError, Inbox, InboxChange};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::events::{Event, ListChatEvents};
 use quorate_protocol::api::objects::BeginUpload;
+use quorate_protocol::api::{DeletionLevel, GetDeletion};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 const ANNA: &str = TESTER;
 const BO: &str = "bo";
@@ -82,7 +84,18 @@ fn a_blocked_account_reaches_the_blocker_in_no_shard() {
     let (dialogues, group) = (dialogues.map(Option::unwrap), s.create(BO, "group"));
     s.ok(BO, &format!("message send {} earlier", dialogues[0]));
 
+    s.ok(ANNA, &format!("inbox read {}", dialogues[0]));
+    let mut streams = [&s.world.client(), &s.bo.client].map(|client| client.sync(Inbox::default()));
+    for stream in &mut streams {
+        s.world.wait(stream.until_synced()).unwrap();
+    }
     s.ok(ANNA, &format!("account block {bo}"));
+    // Anna's request goes, and Bo no longer sees her mark.
+    let changes = streams.map(|mut stream| s.world.wait(stream.next()).unwrap());
+    let [InboxChange::Left(request), InboxChange::Chat(read)] = changes else {
+        panic!("{changes:?}")
+    };
+    assert_eq!(([read.chat, request.chat], read.partner_mark), (dialogues, 0));
     assert_eq!(s.ok(ANNA, "account blocks"), json!({"accounts": [bo], "incomplete": []}));
     assert_eq!(s.ok(BO, "account blocks")["accounts"], json!([]));
     for chat in dialogues {
@@ -230,4 +243,15 @@ fn a_bot_gets_only_the_commands_for_it_and_answers_without_a_key() {
     assert_eq!((&answer["account"], &answer["content"]["text"]), (&json!(bot), &json!("sunny")));
     s.ok(ANNA, &format!("chat ban {chat} {bot}"));
     s.refused(CY, &format!("bot answer {chat} rain --service {credential}"), "banned");
+
+    s.ok(CY, &format!("message delete {chat} 4 --now"));
+    let client = &s.cy.client;
+    let deletion = s.world.wait(client.deletions(chat)).unwrap()[0].id;
+    eventually(Duration::from_secs(60), || {
+        let deletion = s.world.wait(client.call(&GetDeletion { chat, deletion })).unwrap();
+        let is_destroyed = deletion.keys.iter().any(|key| key.level() >= DeletionLevel::Unreadable);
+        anyhow::ensure!(is_destroyed, "the answer's key remains: {deletion:?}");
+        Ok(())
+    })
+    .unwrap();
 }

@@ -3,6 +3,7 @@
 //! `quorate_authz` checks them. This module stores them and commits to their subjects in the log.
 
 mod accounts;
+mod budget;
 mod closing;
 mod refusals;
 mod settlements;
@@ -117,25 +118,10 @@ impl Run<'_> {
             ChatPayload::Genesis(_) => (chat_id(&c.envelope), 0, "genesis"),
             ChatPayload::Statement(s) => (s.chat, s.number, s.change.name()),
         };
-        let (account, device, subject) = match &payload {
-            ChatPayload::Genesis(g) => (g.creator, g.device, g.kind.partner()),
-            ChatPayload::Statement(s) => (s.account, s.device, s.change.subject()),
-        };
         let chain = ChainId::Chat(chat);
         draft.link(number, change);
         draft.chat(&chat);
-        draft.open(DisclosedKind::Account, account.0);
-        draft.open(DisclosedKind::Device, device.0);
-        if let Some(subject) = subject {
-            draft.open(DisclosedKind::Account, subject.0);
-        }
-        if let ChatPayload::Statement(s) = &payload
-            && let ChatChange::AddMany { accounts, .. } = &s.change
-        {
-            for account in accounts.iter().take(ADD_MANY_MAX) {
-                draft.open(DisclosedKind::Account, account.0);
-            }
-        }
+        record_accounts(draft, &payload);
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
@@ -149,10 +135,11 @@ impl Run<'_> {
         }
         let row = tables::CHAT_SUMMARY.get(self.kv, chat)?;
         let reads = Reads { kv: &*self.kv, chat };
+        let source = if kept.is_some() { Source::Vouched } else { c.source };
         let ctx = MembershipContext {
             deployment: &deployment,
             now_ms: draft.time_ms(),
-            source: if kept.is_some() { Source::Vouched } else { c.source },
+            source,
             reads: &reads,
         };
         let next = match (&row, number) {
@@ -178,7 +165,17 @@ impl Run<'_> {
             }
             Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
+        if !self.charge_statement((&c.envelope, &payload), source, draft.time_ms())? {
+            if let (ChatPayload::Statement(s), Some(row)) = (&payload, &row) {
+                self.remember_refusal(&deployment, &row.summary.tip, (c, s))?;
+            }
+            let why = "the account's statement budget is exhausted";
+            return Ok(draft.refuse_statement(StatementCode::Budget, why));
+        }
         self.save_undo(&delta)?;
+        if let ChatPayload::Statement(s) = &payload {
+            memberships::record_change(self.kv, s, draft.time_ms())?;
+        }
         memberships::keep_former_writers(self.kv, &delta)?;
         self.write_membership(draft, &delta)?;
         if kept.is_some() {
@@ -200,6 +197,7 @@ impl Run<'_> {
         let chat = delta.summary.chat;
         if chains::chat(self.kv, &chat)?.is_some_and(|old| old.loses_subscribers(&delta.summary)) {
             memberships::record_departure(self.kv, &chat, draft.time_ms())?;
+            tables::LAST_REMOVAL.put(self.kv, chat, &draft.time_ms())?;
         }
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
@@ -273,6 +271,26 @@ impl Run<'_> {
                 draft.refuse(reason);
                 Ok(Effect::Forked { marked: false })
             }
+        }
+    }
+}
+
+/// Discloses a statement's signer, and then the accounts that it names.
+fn record_accounts(draft: &mut Draft<'_>, payload: &ChatPayload) {
+    let (account, device, subject) = match payload {
+        ChatPayload::Genesis(g) => (g.creator, g.device, g.kind.partner()),
+        ChatPayload::Statement(s) => (s.account, s.device, s.change.subject()),
+    };
+    draft.open(DisclosedKind::Account, account.0);
+    draft.open(DisclosedKind::Device, device.0);
+    if let Some(subject) = subject {
+        draft.open(DisclosedKind::Account, subject.0);
+    }
+    if let ChatPayload::Statement(s) = payload
+        && let ChatChange::AddMany { accounts, .. } = &s.change
+    {
+        for account in accounts.iter().take(ADD_MANY_MAX) {
+            draft.open(DisclosedKind::Account, account.0);
         }
     }
 }

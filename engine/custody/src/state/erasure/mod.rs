@@ -18,9 +18,10 @@ use crate::state::erasure::pending::{accepted, pending};
 use crate::state::rows::{ShareRow, Tombstone, TombstoneCause, VersionState};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships, moves, takeovers};
+use crate::state::{accounts, chains, epochs, memberships, moves, tables, takeovers};
 use holds::hold;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_authz::deletion::pending::kept_until_ms;
 use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
 };
@@ -213,11 +214,7 @@ impl<'a> ErasePlan<'a> {
                     .map_err(KeptReason::Statement)
             }
             (None, EraseCause::AccountsClosed) => {
-                let closed = accounts::chat_is_orphaned(kv, &self.command.chat)?;
-                let creator = chains::creator(kv, &self.command.chat)?.filter(|_| closed);
-                creator
-                    .map(|creator| ValidCause::AccountsClosed { creator })
-                    .ok_or(KeptReason::NoCause)
+                verify_orphan(kv, &self.command.chat, self.now_ms)?
             }
             (None, EraseCause::Expiry) => Ok(ValidCause::Expiry),
         };
@@ -237,6 +234,21 @@ impl<'a> ErasePlan<'a> {
         }
         Ok(cause)
     }
+}
+
+/// Checks that a chat has ended with its members' accounts.
+fn verify_orphan(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    now_ms: WallMs,
+) -> Result<Result<ValidCause, KeptReason>, KvError> {
+    let is_orphaned = accounts::chat_is_orphaned(kv, chat)?;
+    let until_ms = kept_until_ms(tables::LAST_REMOVAL.get(kv, chat)?, now_ms);
+    Ok(match chains::creator(kv, chat)?.filter(|_| is_orphaned) {
+        None => Err(KeptReason::NoCause),
+        Some(_) if until_ms.is_some() => Err(KeptReason::Pending { until_ms }),
+        Some(creator) => Ok(ValidCause::AccountsClosed { creator }),
+    })
 }
 
 /// Returns why a statement is too old for a key: its age, or a cancellation after it was signed.

@@ -164,8 +164,8 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
         for table in [tables::MEMBERSHIP.id, tables::FORMER_ROLE.id] {
             assert_eq!(rows_of_account(b, &[table]) > 0, !expired);
         }
-        // The charge for the erasure is 60 days younger than that for the release.
-        assert_eq!(rows_of_account(b, &budgets), if expired { 1 } else { 2 });
+        // The charge for the erasure is 60 days younger than those for the release and the chat.
+        assert_eq!(rows_of_account(b, &budgets), if expired { 1 } else { 3 });
         assert_eq!(row_count(&b.kv, tables::MANDATE) == 0, expired);
         assert_eq!(row_count(&b.kv, tables::REQUEST) == 0, expired);
         assert_eq!(row_count(&b.kv, tables::ANNOUNCED) == 0, expired);

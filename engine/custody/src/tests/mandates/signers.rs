@@ -290,3 +290,42 @@ fn an_idle_custodian_forgets_a_pending_deletion_after_a_year_unless_it_was_cance
         assert_eq!(found, left);
     }
 }
+
+#[test]
+fn a_bot_destroys_keys_only_from_the_epoch_of_its_addition_and_gets_none() {
+    let before = MandateRefusal::EpochBeforeMembership;
+    for (from_epoch, expected) in [(EPOCH, Ok(())), (EPOCH + 1, Err(before))] {
+        let mut s = Scene::new(ChatKind::Group);
+        s.change(ChatChange::AddBot { account: s.w.accounts[1], from_epoch });
+        assert_eq!(s.delete(Own), expected);
+        let keys = vec![KeyRef { chat: s.chat, key_id: key(s.new_key()) }];
+        let release = under(&s.sign(2, Own), 1, 1, keys);
+        assert_eq!(ask(&mut s.w.b, release), [no(before)]);
+    }
+}
+
+#[test]
+fn a_chat_without_open_accounts_keeps_its_keys_for_a_day_after_a_removal() {
+    for had_subscribers in [false, true] {
+        let mut s = Scene::new(ChatKind::Group);
+        let (chat, key_id) = (s.chat, key(s.new_key()));
+        if had_subscribers {
+            s.change(ChatChange::SetPublic { public: true });
+            s.change(ChatChange::AllowSubscribers);
+            s.change(ChatChange::SetPublic { public: false });
+        } else {
+            s.join(Role::Member, 0);
+            s.leave();
+        }
+        let (b, creator) = (&mut s.w.b, s.w.accounts[0]);
+        tables::CLOSURES.close(&mut b.kv, &creator).unwrap();
+        tables::CLOSURES.update(&mut b.kv, &chat, &creator).unwrap();
+        let pending = KeptReason::Pending { until_ms: Some(b.clock + PENDING_MS) };
+        for (ms, expected) in [(PENDING_MS - 1, Some(pending)), (1, None)] {
+            b.clock += ms;
+            let keys = vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id, successor: None }];
+            let cause = EraseCause::AccountsClosed;
+            assert_eq!(kept(b, Erase { home: home("ae"), ca: CA, chat, cause, keys }), expected);
+        }
+    }
+}

@@ -19,7 +19,7 @@ use crate::objects::ObjectRef;
 use crate::read::{self, shown_header, shown_object};
 use crate::rows::table::CLOSURES;
 use crate::rows::{ChatEvent, KvResult, Removal, table};
-use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
+use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, kept_until_ms};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
@@ -301,7 +301,7 @@ pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) ->
 /// Nobody can join or read such a chat again, so this would end it without a pending day.
 pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) -> KvResult<bool> {
     let removed_ms = table::LAST_REMOVAL.get(cx.kv, s.chat)?;
-    let is_recent = removed_ms.is_some_and(|at_ms| cx.now < at_ms.saturating_add(PENDING_MS));
+    let is_recent = kept_until_ms(removed_ms, cx.now).is_some();
     let has_subscribers =
         read::chat(cx.kv, &s.chat)?.is_some_and(|row| row.summary.subscribers_from.is_some());
     if s.change != ChatChange::Leave || !(is_recent || has_subscribers) {

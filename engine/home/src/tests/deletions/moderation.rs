@@ -4,10 +4,11 @@ use super::scene::Scene;
 use crate::command::ModerationStep::{self, Ban, Block, LiftTakedown, TakeDown, Unban, Unblock};
 use crate::command::{Command, DeletionStep, Reply};
 use crate::deletion::read::has_garbage;
+use crate::inbox::Selection;
 use crate::limits::BANS_MAX;
 use crate::rows::table;
 use crate::tests::fixtures::{account, public, says};
-use crate::{moderation, read};
+use crate::{marks, moderation, read};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -34,6 +35,10 @@ fn step(s: &mut Scene, step: ModerationStep) -> String {
 }
 
 fn sign(s: &mut Scene, by: u8, change: ChatChange) -> String {
+    outcome(s.apply(signed(s, by, change)))
+}
+
+fn signed(s: &Scene, by: u8, change: ChatChange) -> Command {
     let tip = s.row().summary.tip;
     let statement = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
@@ -44,7 +49,7 @@ fn sign(s: &mut Scene, by: u8, change: ChatChange) -> String {
         device: device_id(&public(by)),
         change,
     });
-    outcome(s.apply(Command::ChatStatement(says(by, &statement))))
+    Command::ChatStatement(says(by, &statement))
 }
 
 fn write(s: &mut Scene, by: u8) -> String {
@@ -86,12 +91,39 @@ fn a_block_stops_either_person_of_a_dialogue_but_not_their_deleting_or_leaving()
 }
 
 #[test]
+fn a_full_disk_refuses_blocks_bans_and_joins_but_not_their_ends() {
+    let s = public_group();
+    let (chat, by, account) = (s.chat, account(1), account(2));
+    for pair in [
+        [Block { by, account }, Unblock { by, account }].map(Command::Moderation),
+        [Ban { chat, by, account }, Unban { chat, by, account }].map(Command::Moderation),
+        [signed(&s, 3, JOIN), signed(&s, 2, ChatChange::Leave)],
+    ] {
+        assert_eq!(pair.map(|command| command.footprint().adds_data), [true, false]);
+    }
+}
+
+#[test]
+fn joining_accepts_a_chat_and_a_block_hides_only_requests() {
+    let mut s = public_group();
+    sign(&mut s, 1, ChatChange::AddMany { accounts: vec![account(3), account(4)], from_epoch: 0 });
+    s.write(4, "accepted");
+    let states = [2, 3, 4].map(account).map(|by| {
+        step(&mut s, Block { by, account: account(1) });
+        let mut selection = Selection::default();
+        selection.add_shard(&s.shard.kv, &by).unwrap();
+        (marks::mark(&s.shard.kv, &s.chat, &by).unwrap(), selection.into_chats().len())
+    });
+    assert_eq!(states, [(Some(0), 1), (None, 0), (Some(1), 1)]);
+}
+
+#[test]
 fn nobody_is_added_by_an_account_that_they_have_blocked() {
     let mut s = public_group();
     step(&mut s, Block { by: account(3), account: account(1) });
     let many = ChatChange::AddMany { accounts: vec![account(4), account(3)], from_epoch: 0 };
     let add = ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 };
-    for change in [add, many.clone(), ChatChange::AddBot { account: account(3) }] {
+    for change in [add, many.clone(), ChatChange::AddBot { account: account(3), from_epoch: 0 }] {
         assert_eq!(sign(&mut s, 1, change), "blocked");
     }
     assert_eq!([sign(&mut s, 3, JOIN), sign(&mut s, 1, many)], ["ok"; 2]);
@@ -99,7 +131,7 @@ fn nobody_is_added_by_an_account_that_they_have_blocked() {
 }
 
 #[test]
-fn a_ban_survives_leaving_and_promotion_and_only_another_admin_lifts_it() {
+fn a_ban_survives_leaving_and_is_suspended_for_an_admin() {
     let mut s = public_group();
     let (chat, admin, member) = (s.chat, account(1), account(2));
     assert_eq!(step(&mut s, Ban { chat, by: member, account: account(3) }), "not_admin");
@@ -109,7 +141,15 @@ fn a_ban_survives_leaving_and_promotion_and_only_another_admin_lifts_it() {
     assert_eq!([sign(&mut s, 2, ChatChange::Leave), sign(&mut s, 2, JOIN)], ["ok", "banned"]);
     let promote = ChatChange::Add { account: member, role: Role::Admin, from_epoch: 0 };
     assert_eq!(sign(&mut s, 1, promote), "ok");
-    assert_eq!(step(&mut s, Unban { chat, by: member, account: member }), "banned");
+    let demote = ChatChange::SetRole { account: member, role: Role::Member };
+    assert_eq!(
+        [write(&mut s, 2), sign(&mut s, 1, demote), write(&mut s, 2)],
+        ["ok", "ok", "banned"]
+    );
+    let mut inherited = s.clone();
+    inherited.apply(Command::CloseAccount(admin));
+    assert_eq!(write(&mut inherited, 2), "ok");
+    assert_eq!(step(&mut inherited, Ban { chat, by: member, account: account(3) }), "ok");
     assert_eq!(step(&mut s, Unban { chat, by: admin, account: member }), "ok");
     assert_eq!((write(&mut s, 2), rows(&mut s)), ("ok".into(), 0));
 }
@@ -178,7 +218,7 @@ fn a_bot_neither_inherits_a_chat_nor_keeps_it_from_ending() {
         let unnamed = ChatChange::Add { account: account(2), role: Role::Member, from_epoch };
         assert_eq!(sign(&mut s, 1, unnamed), "wrong_kind");
     }
-    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(2) }), "ok");
+    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(2), from_epoch: 0 }), "ok");
     assert!(read::member(&s.shard.kv, &s.chat, &account(2)).unwrap().unwrap().is_bot());
     s.apply(Command::CloseAccount(account(1)));
     s.finish();
@@ -195,8 +235,16 @@ fn bots_keep_nobody_from_leaving_and_do_not_count_as_remaining_members() {
         table::CLOSURES.set_member(&mut s.shard.kv, (&s.chat, &id), Some(&bot)).unwrap();
     }
     let promote = ChatChange::SetRole { account: account(4), role: Role::Admin };
-    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(4) }), "ok");
+    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(4), from_epoch: 0 }), "ok");
     assert_eq!([sign(&mut s, 1, promote), sign(&mut s, 3, JOIN)], ["ok"; 2]);
     assert_eq!(sign(&mut s, 1, ChatChange::Remove { account: account(3) }), "ok");
-    assert_eq!([2, 1].map(|by| sign(&mut s, by, ChatChange::Leave)), ["ok", "last_member"]);
+    assert_eq!([2, 1].map(|by| sign(&mut s, by, ChatChange::Leave)), ["ok", "last_admin"]);
+    s.apply(Command::CloseAccount(account(1)));
+    assert_eq!([sign(&mut s, 2, JOIN), sign(&mut s, 2, ChatChange::Leave)], ["ok", "last_member"]);
+    for change in
+        [ChatChange::Remove { account: account(2) }, ChatChange::SetPublic { public: false }]
+    {
+        assert_eq!(sign(&mut s, 4, change), "role");
+    }
+    assert_eq!(sign(&mut s, 4, ChatChange::Leave), "ok");
 }

@@ -298,3 +298,16 @@ fn a_deletion_is_pending_only_if_it_must_be_and_hides_something_and_has_room() {
     begin(&mut s, Anyone, &[last]);
     begin(&mut s, Clear, &[]);
 }
+
+#[test]
+fn closing_the_last_account_ends_a_chat_only_a_day_after_a_removal() {
+    let mut s = group(1);
+    for n in [2, 3] {
+        change_members(&mut s, ChatChange::Remove { account: account(n) });
+    }
+    s.apply(Command::CloseAccount(account(1)));
+    for (ms, exists) in [(PENDING_MS - 1, true), (1, false)] {
+        pass(&mut s, ms);
+        assert_eq!(read::chat(&s.shard.kv, &s.chat).unwrap().is_some(), exists);
+    }
+}

@@ -407,8 +407,10 @@ impl Scene {
         let (chat, creator) = (self.chat, &self.creator);
         let (new_account, new_key) = (AccountId(rand::random()), PublicKey(rand::random()));
         let invite = Invite { from_epoch: 0, expires_ms: now_ms() + 3_600_000, uses: 1 };
-        let (added, invited) =
-            (add(new_account, Role::Member), ChatChange::Invite { key: new_key, invite });
+        let (added, invited) = (
+            ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0 },
+            ChatChange::Invite { key: new_key, invite },
+        );
         match case {
             _ if self.kind.has_fixed_members() => {}
             "remove" | "set_role" if self.guest.is_none() => {
@@ -422,10 +424,13 @@ impl Scene {
             _ => {}
         }
         let account = self.guest.or(self.kind.partner()).unwrap_or(creator.account);
+        // A single addition needs an account that exists.
+        let removed = self.actors.iter().find(|actor| actor.rank == Rank::Removed);
+        let outsider = removed.map_or(new_account, |actor| actor.person.account);
         let change = match case {
-            "add" => added,
-            "add_bot" => ChatChange::AddBot { account: new_account },
-            "add_many" => ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0 },
+            "add" => add(outsider, Role::Member),
+            "add_bot" => ChatChange::AddBot { account: outsider, from_epoch: 0 },
+            "add_many" => added,
             "allow_subscribers" => ChatChange::AllowSubscribers,
             "remove" => ChatChange::Remove { account },
             "set_role" => ChatChange::SetRole { account, role: Role::Admin },
@@ -444,6 +449,9 @@ impl Scene {
         let result = person.submit(chat, &statement).await;
         match (case, &*result) {
             ("remove" | "set_role", OK) => self.guest = None,
+            ("add" | "add_bot", OK) => {
+                creator.change(chat, ChatChange::Remove { account: outsider }).await
+            }
             ("revoke_invite", OK) => self.invite = None,
             ("set_public", OK) => {
                 creator.change(chat, ChatChange::SetPublic { public: false }).await
