@@ -18,6 +18,8 @@ use quorate_log::{DisclosedField, DisclosedKind};
 
 /// Limit for the entries of one command.
 const ENTRIES_MAX: u64 = 2048;
+/// A command ends once its entries have named this many accounts. One entry can name over 100.
+const ACCOUNTS_MAX: usize = 4096;
 
 /// Limit for the rows that one command sweeps.
 const SWEEP_ROWS_MAX: usize = 8192;
@@ -51,8 +53,11 @@ impl Run<'_> {
         let end = draft.entry.index.min(next + ENTRIES_MAX);
         // Pruned entries can be young, so the log must not claim that they expired.
         let mut expired = tables::FIELDS_KEPT.get(self.kv, ())?.unwrap_or(0);
-        let metadata = metadata_tables();
-        while next < end && entry_time(self.kv, next)? + FIELDS_KEEP_MS <= now_ms {
+        let (metadata, mut accounts) = (metadata_tables(), 0);
+        while next < end
+            && accounts < ACCOUNTS_MAX
+            && entry_time(self.kv, next)? + FIELDS_KEEP_MS <= now_ms
+        {
             let fields = quorate_log::disclosed_fields(self.kv, next)?;
             // An entry without fields can still have added rows that are ordered by date.
             let (named, age) = (subjects(&fields), Age { now_ms, first_entry: next + 1 });
@@ -62,6 +67,7 @@ impl Run<'_> {
             if !fields.is_empty() {
                 quorate_log::erase_fields(self.kv, next, None)?;
             }
+            accounts += named.accounts.len();
             next += 1;
             expired = next;
         }
