@@ -5,7 +5,7 @@
 
 use crate::objects::{UploadReply, UploadStep};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{self, ChatRefusal};
+use quorate_authz::membership::{self, ChatPayload, ChatRefusal};
 use quorate_authz::service::ServiceKey;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
@@ -132,11 +132,19 @@ impl Command {
             Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
             Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
             Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
-            Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {
+            Self::ChatStatement(c) => {
+                let payload = c.statement.read("chat statement");
+                let restricts =
+                    matches!(payload, Ok(ChatPayload::Statement(s)) if s.change.restricts());
+                Footprint { adds_data: !restricts, sealed_under: None }
+            }
+            Self::CreateChat(_)
+            | Self::SetMarks(_)
+            | Self::Moderation(ModerationStep::Block { .. } | ModerationStep::Ban { .. })
+            | Self::Backup(BackupStep::Restore(..)) => {
                 Footprint { adds_data: true, sealed_under: None }
             }
             Self::SetPolicy(_)
-            | Self::ChatStatement(_)
             | Self::UndoStatement(_)
             | Self::SealSessions(_)
             | Self::EpochIntent(_)
@@ -154,9 +162,7 @@ impl Command {
             | Self::Unsubscribe { .. }
             | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
             | Self::Moderation(
-                ModerationStep::Block { .. }
-                | ModerationStep::Unblock { .. }
-                | ModerationStep::Ban { .. }
+                ModerationStep::Unblock { .. }
                 | ModerationStep::Unban { .. }
                 | ModerationStep::TakeDown { .. }
                 | ModerationStep::LiftTakedown { .. },

@@ -31,6 +31,9 @@ const LATE_MS: u64 = 400;
 /// Timeout for one custodian.
 const STATEMENT_MS_MAX: u64 = 5_000;
 
+/// Longest check that an account exists. A signer's reservation must outlast it.
+const EXISTENCE_MS_MAX: u64 = 1_000;
+
 /// Marks a chat's newest statement as confirmed if nobody refused it, or undoes it if all did.
 pub(crate) async fn conclude(
     cx: &Context,
@@ -289,6 +292,29 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         custodians,
         unreachable: shown.unreachable,
     })
+}
+
+/// Fails if custodians that form a quorum and a blocking set do not know the account.
+///
+/// This only catches a wrong id, so it passes when too few answer.
+pub async fn require_account(cx: &Context, account: AccountId) -> Result<()> {
+    let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
+    let request =
+        to_custodian::AccountChain(ChainRequest { home, deployment, account, from: u64::MAX });
+    let (policy, mut denying) = (cx.current_policy(), BTreeSet::new());
+    let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, EXISTENCE_MS_MAX));
+    while let Some((custodian, reply)) = asked.next().await {
+        match reply {
+            Ok(Some(_)) => break,
+            Ok(None) => _ = denying.insert(custodian),
+            Err(_) => {}
+        }
+        if policy.satisfied_by(&denying) && !policy.satisfied_by(&(&policy.custodians() - &denying))
+        {
+            return Err(not_found(format!("account {account}")));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) type StatementReply = Result<SignedTip, StatementRefused>;

@@ -51,6 +51,25 @@ pub(super) fn unsubscribe(
     Ok(Reply::Done)
 }
 
+/// Checks up to `limit` marks of a chat that has ended its subscriptions, and keeps the members'.
+pub(super) fn drop_ended(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
+    let Some((chat, after)) = table::UNSUBSCRIBING.all().first(cx.kv)? else { return Ok(()) };
+    table::UNSUBSCRIBING.delete(cx.kv, chat)?;
+    // If it allows subscribers again, a mark may belong to a new one.
+    if cx.chat(&chat)?.is_none_or(|row| row.summary.subscribers_from.is_some()) {
+        return Ok(());
+    }
+    let found =
+        table::MARKED_BY.under(chat).resume(after.map(|id| (chat, id))).keys(cx.kv, limit)?;
+    for (_, account) in &found {
+        unsubscribe(cx, &chat, account)?;
+    }
+    match found.get(limit - 1) {
+        Some((_, last)) => table::UNSUBSCRIBING.put(cx.kv, chat, &Some(*last)),
+        None => Ok(()),
+    }
+}
+
 pub(super) fn delete(cx: &mut Context<'_>, chat: &ChatId, account: &AccountId) -> KvResult<()> {
     table::MARKED_BY.delete(cx.kv, (chat, account))?;
     table::MARK.delete(cx.kv, (account, chat))

@@ -224,7 +224,9 @@ pub fn erasure(
 
 /// Whether epochs or rows of cleared or deleted chats are left.
 pub fn has_garbage(kv: &dyn KvRead) -> KvResult<bool> {
-    Ok(table::GARBAGE.all().any(kv)? || table::ENDING.all().any(kv)?)
+    Ok(table::GARBAGE.all().any(kv)?
+        || table::ENDING.all().any(kv)?
+        || table::UNSUBSCRIBING.all().any(kv)?)
 }
 
 /// Whether an epoch before `end` may still have a key.

@@ -163,8 +163,8 @@ quorate_core::tables! {
 
     // ---- Accounts
 
-    /// The chats that an account is a member of.
-    pub ACCOUNT: Table<(AccountId, ChatId), Nothing> = Table::new(0x11, "account"), {
+    /// The chats that an account is a member of, each with the account that added it.
+    pub ACCOUNT: Table<(AccountId, ChatId), AccountId> = Table::new(0x11, "account"), {
         owner: Owner::custom("`accounts::close` updates each chat; it also goes with `MEMBER`"),
         backup: Backup::included(),
         expiry: Expiry::never(),
@@ -223,6 +223,12 @@ quorate_core::tables! {
     /// The accounts that have a [`MARK`] in a chat. Dropping a row of either drops the other.
     pub MARKED_BY: Table<(ChatId, AccountId), Nothing> = Table::new(0x25, "marked-by"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Chats whose former subscribers may still have marks, with the last account that was checked.
+    pub UNSUBSCRIBING: Table<ChatId, Option<AccountId>> = Table::new(0x27, "unsubscribing"), {
+        owner: Owner::custom("`marks::drop_ended`"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
     };
     /// How many marks have passed each message of a channel.
     pub VIEWS: Table<(ChatId, MessageId), u64> = Table::new(0x26, "views"), {

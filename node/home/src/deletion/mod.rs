@@ -35,7 +35,8 @@ pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &
     let signals = shard.group.signals();
     let timers = signals.tables(&[table::TIMER.id], TIMERS_MS);
     workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);
-    let garbage = signals.tables(&[table::GARBAGE.id, table::ENDING.id], 0);
+    let garbage =
+        signals.tables(&[table::GARBAGE.id, table::ENDING.id, table::UNSUBSCRIBING.id], 0);
     workers.add("drop-garbage").woken_by(garbage).spawn_fn(led, drop_garbage);
     let retired = signals.tables(&[table::UNREPLICATED.id, table::AWAITS_BACKUP.id], 0);
     let backups = signals.tables(&[table::META.id], VOTERS_MS.1);

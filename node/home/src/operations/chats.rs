@@ -21,6 +21,7 @@ use quorate_home::deletion::withheld::deleted_count;
 use quorate_home::read::shown_header;
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
+use quorate_protocol::api::sync::GENESIS_BYTES_MAX;
 use quorate_protocol::api::{
     AddChat, Chat, ChatTip, ChatsQuery, GetChat, GetChatTip, ResealProfile,
 };
@@ -175,6 +176,9 @@ fn check_genesis(
         Ok(ChatPayload::Statement(_)) => return Err(invalid("the statement is not a genesis")),
         Err(e) => return Err(invalid(format!("malformed genesis: {e}"))),
     };
+    if statement.payload.len() > GENESIS_BYTES_MAX {
+        return Err(invalid(format!("the genesis is longer than {GENESIS_BYTES_MAX} bytes")));
+    }
     if genesis.deployment != cx.config.deployment {
         return Err(invalid(format!("the genesis is for deployment {}", genesis.deployment)));
     }
@@ -199,6 +203,7 @@ async fn create(
     // A later block refuses the profile instead, and a chat without one is never shown.
     if let Some(partner) = kind.partner() {
         require_not_blocked(&leader.shard, &partner, &who.account()).await?;
+        relay::require_account(&leader.cx, partner).await?;
     }
     let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();

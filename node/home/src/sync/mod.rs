@@ -19,7 +19,7 @@ use crate::shard::blocking;
 use parking_lot::Mutex;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_home::inbox::{Change, ChatPart};
+use quorate_home::inbox::{Change, ChatPart, changed_block};
 use quorate_net::workers::{ChangedRow, Next, Signal, WorkResult, Workers};
 use quorate_protocol::code::ErrorCode;
 use std::collections::btree_map::Entry;
@@ -73,6 +73,8 @@ struct Mailbox {
     turn: ChatId,
     /// Whether the inbox may consist of other chats now.
     needs_listing: bool,
+    /// The first bytes of the accounts that have blocked or unblocked this one.
+    blockers: BTreeSet<u8>,
     /// The number of its chats, or 0 once it was displaced.
     chats: usize,
     ending: Option<Ending>,
@@ -122,6 +124,16 @@ impl Table {
         }
         self.due.extend(is_new.then_some(chat));
         is_new
+    }
+
+    /// Changes the mailboxes of an account's streams, and wakes them.
+    fn notify(&mut self, account: AccountId, change: impl Fn(&mut Mailbox)) {
+        for number in streams_of(&self.by_account, account) {
+            if let Some(mailbox) = self.mailboxes.get_mut(&number) {
+                change(mailbox);
+                mailbox.wake.notify_one();
+            }
+        }
     }
 
     /// Returns whether a stream may grow to `total` chats, if all streams may have `limit`.
@@ -241,6 +253,11 @@ impl Inboxes {
     /// Notes the rows that an applied batch wrote.
     pub fn note_rows(&self, rows: &[ChangedRow]) {
         self.note(rows.iter().filter_map(|(table, ids)| Change::of(*table, *ids)));
+        for [by, blocked] in rows.iter().filter_map(|(table, ids)| changed_block(*table, *ids)) {
+            let mut table = self.table.lock();
+            table.notify(by, |mailbox| mailbox.needs_listing = true);
+            table.notify(blocked, |mailbox| _ = mailbox.blockers.insert(by.0[0]));
+        }
     }
 
     fn note(&self, changes: impl IntoIterator<Item = (ChatId, Change)>) {

@@ -181,6 +181,14 @@ impl Stream {
         if self.catching_up.is_some() || is_listing_due {
             return Ok(None);
         }
+        if !mailbox.blockers.is_empty() {
+            let blockers = std::mem::take(&mut mailbox.blockers);
+            drop(table);
+            let is_changed =
+                |w: &&Watched| w.own.partner_prefix.is_some_and(|byte| blockers.contains(&byte));
+            self.ask_worker(Vec::from_iter(self.chats.iter().filter(is_changed).map(|w| w.chat)));
+            return self.take_mail();
+        }
         // Go round, so that busy chats with low ids do not starve the others.
         let later = mailbox.updates.range(mailbox.turn..).next();
         let Some((&chat, _)) = later.or_else(|| mailbox.updates.first_key_value()) else {

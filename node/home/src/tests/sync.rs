@@ -107,15 +107,10 @@ async fn a_device_gets_only_what_differs_and_then_each_change() {
     boris.until(|d| d.rows.get(&chat).is_some_and(|row| row.mark.is_none())).await;
     change(&w, chat, ChatChange::Remove { account: BORIS.account() }).await;
 
-    // The mark of a subscriber outlives the time in which the chat is private.
-    let open = [ChatChange::SetPublic { public: true }, ChatChange::AllowSubscribers];
-    for round in 0..2 {
-        for step in open.clone() {
-            change(&w, third, step).await;
-        }
-        if round == 0 {
-            mark(&w, BORIS, third, 0).await.unwrap();
-        }
+    for _ in 0..2 {
+        change(&w, third, ChatChange::SetPublic { public: true }).await;
+        change(&w, third, ChatChange::AllowSubscribers).await;
+        mark(&w, BORIS, third, 0).await.unwrap();
         boris.until(|d| d.rows.contains_key(&third)).await;
         change(&w, third, ChatChange::SetPublic { public: false }).await;
         boris.until(|d| d.rows.is_empty()).await;
@@ -163,7 +158,7 @@ async fn a_full_inbox_shows_another_chat_once_one_is_accepted() {
             (row.summary.chat, row.next) = (id, 1);
             table::CHAT.put(kv, id, &row).unwrap();
             table::MEMBER.put(kv, (id, BORIS.account()), &member).unwrap();
-            table::ACCOUNT.insert(kv, (BORIS.account(), id)).unwrap();
+            table::ACCOUNT.put(kv, (BORIS.account(), id), &ANNA.account()).unwrap();
         }
     }
     let mut boris = Device::synced(&w, BORIS, Rows::new()).await;

@@ -5,7 +5,7 @@
 
 use super::{admin_list, erasure, queue, rekey};
 use crate::apply::context::Context;
-use crate::apply::{epochs, moderation, objects};
+use crate::apply::{epochs, marks, moderation, objects};
 use crate::deletion::pending::WHOLE_CHAT_MAX;
 use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
 use crate::deletion::withheld::hidden_range;
@@ -218,6 +218,7 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
             }
         }
     }
+    marks::drop_ended(cx, GARBAGE_ROWS_MAX)?;
     let (mut dropped, mut bytes) = (0, 0);
     let is_spent = |dropped, bytes| dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX;
     while !is_spent(dropped, bytes)

@@ -15,7 +15,7 @@ use quorate_authz::deletion::pending::FOREIGN_PER_DAY_MAX;
 use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_authz::standing::Role;
 use quorate_core::types::kv::MemKv;
-use quorate_core::types::{ChatId, StatementHash};
+use quorate_core::types::{AccountId, ChatId, StatementHash};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::sync::{InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX};
 use rand_chacha::ChaCha20Rng;
@@ -86,8 +86,16 @@ fn marks_go_with_the_membership_the_subscription_the_account_and_the_chat() {
     s.apply(Command::CloseAccount(account(4)));
     assert_eq!(set(&mut s, 4, 1), None);
     assert_eq!(count(&s), [2, 2]);
+    // More subscribers than one command drops.
+    for n in 0..1_100_u16 {
+        let account = AccountId(*blake3::hash(&n.to_be_bytes()).as_bytes());
+        table::MARK.put(&mut s.shard.kv, (account, s.chat), &0).unwrap();
+        table::MARKED_BY.insert(&mut s.shard.kv, (s.chat, account)).unwrap();
+    }
     change_members(&mut s, ChatChange::SetPublic { public: false });
     assert_eq!((row(&s, 5), set(&mut s, 6, 1)), (None, None), "the chat is private");
+    s.finish();
+    assert_eq!(count(&s), [1, 1], "only the creator's mark stays");
     s.delete(1, DeletionScope::Chat, &[]);
     s.finish();
     assert_eq!((set(&mut s, 1, 0), count(&s)), (None, [0, 0]));
@@ -214,7 +222,7 @@ fn a_strangers_chats_displace_none_with_a_mark() {
     let mut kv = MemKv::default();
     let mut insert = |ids: std::ops::Range<usize>, is_marked: bool| {
         for id in ids.map(chat) {
-            table::ACCOUNT.insert(&mut kv, (account(1), id)).unwrap();
+            table::ACCOUNT.put(&mut kv, (account(1), id), &account(2)).unwrap();
             if is_marked {
                 table::MARK.put(&mut kv, (account(1), id), &0).unwrap();
             }

@@ -21,6 +21,8 @@ pub const SLICES: u8 = 64;
 pub const MARKED_CHATS_MAX: usize = 10_000;
 /// Chats without a read mark in one inbox. Anybody can add an account to a chat.
 pub const UNMARKED_CHATS_MAX: usize = 256;
+/// The payload of a new chat's genesis. Rows carry it, so its creator must not inflate it.
+pub const GENESIS_BYTES_MAX: usize = 1 << 10;
 
 /// The first 16 bytes of a BLAKE3 hash.
 pub type Tag = [u8; 16];
@@ -50,7 +52,7 @@ pub struct InboxRow {
     pub profile_revision: Revision,
     /// The account has read up to this id. Absent until it accepts the chat.
     pub mark: Option<u64>,
-    /// The partner has read up to this id; 0 outside dialogues.
+    /// The partner has read up to this id; 0 outside dialogues, or if they have blocked the account.
     pub partner_mark: u64,
     /// The first message that the account can read; 0 if there is none.
     pub first: u64,
@@ -58,7 +60,7 @@ pub struct InboxRow {
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
     pub last_ms: u64,
-    /// Only for the kind `settings`: the payload of the chat's genesis. Check it against the id.
+    /// For `settings` and `dialogue`: the payload of the chat's genesis. Check it against the id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
 }

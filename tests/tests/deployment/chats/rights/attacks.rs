@@ -5,7 +5,6 @@ use crate::custody::orders::fill;
 use crate::world::{TESTER, World, sleep, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, Invite, NO_EPOCH};
-use quorate_authz::standing::Role;
 use quorate_client::accounts::now_ms;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::types::{AccountId, ChatId, PublicKey};
@@ -150,9 +149,9 @@ impl Scene {
         let listed = self.run(ANNA, "chat invites CHAT").unwrap();
         assert!(listed.contains(&mallory.account.to_string()), "{listed}");
 
-        let (account, role) = (AccountId([1; 32]), Role::Member);
+        let accounts = vec![AccountId([1; 32])];
         let tip = world.wait(mallory.tip(*chat));
-        let change = ChatChange::Add { account, role, from_epoch: NO_EPOCH - 1 };
+        let change = ChatChange::AddMany { accounts, from_epoch: NO_EPOCH - 1 };
         let honest = mallory.signer.chat_statement(*chat, tip, change, None);
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
         for (shift_ms, expected) in [(-50 * 60_000, "statement_bad_date"), (119_000, OK)] {
