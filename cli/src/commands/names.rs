@@ -8,10 +8,10 @@ use crate::output::{remark, time};
 use quorate_client::Client;
 use quorate_client::accounts::{Keystore, location};
 use quorate_client::exit::Failure;
-use quorate_client::names::{NameBook, clean, forget_chat, short_id};
+use quorate_client::names::{NameBook, clean, forget_chat, remember_title, short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId};
-use quorate_protocol::api::Message;
+use quorate_protocol::api::{Content, Message};
 
 /// A chat on the command line: its id, a prefix of it, its title, or a contact's name.
 #[derive(Clone, Debug)]
@@ -169,8 +169,8 @@ impl Names {
         format!("{:>6}  {date}  {from}", message.id)
     }
 
-    /// Formats a message on one line.
-    pub(crate) fn line(&self, message: &Message) -> String {
+    /// Returns what precedes the text of a forwarded or reported message.
+    pub(crate) fn origin(&self, message: &Message) -> String {
         let (view, mut text) = (ContentView::new(&message.content), String::new());
         if let Some(report) = view.report() {
             let (id, chat, account) = (report.message, report.chat, report.account);
@@ -183,14 +183,29 @@ impl Names {
             let origin = view.forwarded_account().map_or_else(quoted, |a| self.person(&a));
             text += &format!("[forwarded from {origin}] ");
         }
-        text += &view.summary();
-        // A line break would let the content imitate another member's message.
-        let text = text.replace(['\n', '\u{2028}', '\u{2029}'], " ");
+        one_line(&text)
+    }
+
+    /// Formats a message on one line.
+    pub(crate) fn line(&self, message: &Message) -> String {
+        let text = self.origin(message) + &one_line(&ContentView::new(&message.content).summary());
         let edited = match message.revision {
             0 => String::new(),
             revision => format!(" (edited, revision {revision})"),
         };
         format!("{}: {text}{edited}", self.heading(message))
+    }
+}
+
+/// A line break would let the content imitate another member's message.
+fn one_line(text: &str) -> String {
+    text.replace(['\n', '\u{2028}', '\u{2029}'], " ")
+}
+
+/// Remembers on this device which chat has the title in a profile that the user wrote.
+pub(crate) fn remember_profile(client: &Client, chat: ChatId, profile: &Content) {
+    if let (Some(signer), Some(title)) = (client.signer(), ContentView::new(profile).title()) {
+        remember_title(signer, chat, title);
     }
 }
 

@@ -167,10 +167,10 @@ impl Client {
         &self,
         chat: ChatId,
     ) -> Result<Vec<PendingDeletion>, ClientError> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let (client, mut all, mut after) = (self.collector(), Vec::new(), None);
         loop {
             let query = DeletionsQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
-            let page = self.call(&ListPendingDeletions { chat, query }).await?;
+            let page = client.call(&ListPendingDeletions { chat, query }).await?;
             all.extend(page.deletions);
             if page.next <= after {
                 all.sort_by_key(|deletion| deletion.signed_ms);
@@ -193,10 +193,10 @@ impl Client {
 
     /// Lists all deletions that this account signed in a chat, oldest first.
     pub async fn deletions(&self, chat: ChatId) -> Result<Vec<Deletion>, ClientError> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let (client, mut all, mut after) = (self.collector(), Vec::new(), None);
         loop {
             let query = DeletionsQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
-            let page = self.call(&ListDeletions { chat, query }).await?;
+            let page = client.call(&ListDeletions { chat, query }).await?;
             all.extend(page.deletions);
             if page.next <= after {
                 all.sort_by_key(|deletion| deletion.recorded_ms);

@@ -1,6 +1,6 @@
 //! Errors of calls, and their exit codes.
 
-use super::transport::{REPLY_BYTES_MAX, SendError};
+use super::transport::SendError;
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Outcome;
 use quorate_protocol::api::Problem;
@@ -35,7 +35,7 @@ pub enum ClientError {
     #[error("{}", .0.detail)]
     Problem(Box<Problem>),
     /// The reply is longer than this client reads.
-    #[error("the answer to {path} is over {} MiB", REPLY_BYTES_MAX >> 20)]
+    #[error("the answer to {path} is too large")]
     TooLarge {
         /// Path of the request.
         path: String,

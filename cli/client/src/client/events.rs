@@ -28,12 +28,13 @@ impl Client {
     pub async fn chat_events(&self, chat: ChatId, after: &str) -> Result<ChatEvents, ClientError> {
         let list =
             |after: &str| ListChatEvents { chat, query: ChatEventsQuery { after: after.into() } };
-        let mut all = self.call(&list(after)).await?;
+        let client = self.collector();
+        let mut all = client.call(&list(after)).await?;
         for _ in 1..PAGES_MAX {
             if !all.more {
                 break;
             }
-            let page = self.call(&list(&all.position)).await?;
+            let page = client.call(&list(&all.position)).await?;
             all = ChatEvents { events: [all.events, page.events].concat(), ..page };
         }
         Ok(all)

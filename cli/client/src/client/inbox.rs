@@ -4,13 +4,11 @@
 
 use super::connection::Connection;
 use super::{Client, ClientError};
-use crate::Signer;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{ChatRange, Claims};
-use quorate_authz::membership::{ChatKind, ChatPayload, NO_EPOCH, chat_id};
+use quorate_authz::membership::{ChatPayload, chat_id};
 use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_protocol::api::sync::{
-    DeleteMark, InboxRole, InboxRow, MARKED_CHATS_MAX, ReadMark, SYNC_PATH, SetMark, SyncCursor,
+    GENESIS_BYTES_MAX, InboxRow, MARKED_CHATS_MAX, ReadMark, SYNC_PATH, SetMark, SyncCursor,
     SyncEvent, UNMARKED_CHATS_MAX, slice_of,
 };
 use quorate_protocol::api::{ChatKindName, Problem};
@@ -25,6 +23,10 @@ use std::time::Duration;
 const EVENT_BYTES_MAX: usize = 16 << 20;
 /// While slices arrive, a copy has new rows beside old ones.
 const ROWS_MAX: usize = 2 * (MARKED_CHATS_MAX + UNMARKED_CHATS_MAX);
+/// The texts of one row: its genesis, the reason of a takedown, and three short ones.
+const ROW_TEXT_BYTES_MAX: usize = GENESIS_BYTES_MAX + 1_024;
+/// Changes before one `synced`. A stream that is reopened meanwhile can repeat some.
+const CHANGES_MAX: usize = 2 * ROWS_MAX;
 
 /// The state of all chats of an account. It has no content, and can be stored between runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,22 +156,6 @@ impl Client {
     pub async fn mark_read(&self, chat: ChatId, id: u64) -> Result<u64, ClientError> {
         Ok(self.call(&SetMark { chat, body: ReadMark { id } }).await?.id)
     }
-
-    /// Deletes the mark of a chat that has ended its subscriptions. It would use a place for ever.
-    async fn end_subscription(self, chat: ChatId) {
-        let claims = self.signer().map(|signer| (signer, keyless_claims(signer, chat)));
-        let Some(Ok(token)) = claims.map(|(signer, claims)| signer.sign_token(claims)) else {
-            return;
-        };
-        let client = self.with_token(token.expose());
-        // If the chat can be read, another device may have subscribed again.
-        let read = client.chat(&chat.to_string(), false).await;
-        if matches!(read, Err(ClientError::Problem(p)) if p.code == ErrorCode::NotMember)
-            && let Err(error) = client.call(&DeleteMark { chat }).await
-        {
-            tracing::debug!(%error, "cannot delete the mark of an ended subscription");
-        }
-    }
 }
 
 impl InboxStream {
@@ -195,6 +181,9 @@ impl InboxStream {
         loop {
             match self.next().await? {
                 InboxChange::Synced => return Ok(changes),
+                _ if changes.len() >= CHANGES_MAX => {
+                    return Err(ClientError::malformed(SYNC_PATH, "its changes do not end"));
+                }
                 change => changes.push(change),
             }
         }
@@ -217,54 +206,53 @@ impl InboxStream {
             return if can_continue { Ok(()) } else { Err(refusal(code, detail, next_step)) };
         }
         let account = self.connection.client.signer().map(|signer| signer.account());
-        check_settings_rows(&event, account)?;
+        let rows = match &event {
+            SyncEvent::Slice { rows, .. } => rows.as_slice(),
+            SyncEvent::Chat { row } => std::slice::from_ref(row),
+            _ => &[],
+        };
+        let new = rows.iter().filter(|row| self.inbox.row(&row.chat).is_none()).count();
+        if self.inbox.rows.len() + new > ROWS_MAX {
+            return Err(ClientError::malformed(SYNC_PATH, "it has more rows than an inbox"));
+        }
+        if let Some(row) = rows.iter().find(|row| is_too_long(row) || !fits_genesis(row, account)) {
+            let why =
+                format!("the row of chat {} is too long, or does not fit its genesis", row.chat);
+            return Err(ClientError::malformed(SYNC_PATH, why));
+        }
         if matches!(event, SyncEvent::Synced { .. }) {
             self.connection.confirm(None);
         }
-        for change in self.inbox.apply(event) {
-            if let InboxChange::Left(InboxRow { chat, role: InboxRole::Subscriber, .. }) = &change {
-                tokio::spawn(self.connection.client.clone().end_subscription(*chat));
-            }
-            self.changes.push_back(change);
-        }
-        match self.inbox.rows.len() > ROWS_MAX {
-            true => Err(ClientError::malformed(SYNC_PATH, "it has more rows than an inbox")),
-            false => Ok(()),
-        }
+        self.changes.extend(self.inbox.apply(event));
+        Ok(())
     }
 }
 
-/// Makes the claims of a grant that names a chat which the home has chosen, but opens no key.
-fn keyless_claims(signer: &Signer, chat: ChatId) -> Claims {
-    let chats = vec![ChatRange { chat, from: NO_EPOCH, to: None }];
-    Claims { chats, ceiling: 1, ..signer.claims(&Access::read(Vec::new())) }
+fn is_too_long(row: &InboxRow) -> bool {
+    let names = [row.kind.to_string(), row.role.to_string()];
+    let texts = names.iter().chain([&row.position]).chain(&row.genesis).chain(&row.takedown);
+    texts.map(String::len).sum::<usize>() > ROW_TEXT_BYTES_MAX
 }
 
-/// Refuses a row that claims the kind `settings` without the genesis of such a chat of `account`.
+/// Whether a row that claims to be a settings chat or a dialogue of `account` has such a genesis.
 ///
-/// The device signs grants and deletions for these chats without asking, so a hostile home must
-/// not choose them. A chat's id is the hash of its genesis, so that needs no signature.
-fn check_settings_rows(event: &SyncEvent, account: Option<AccountId>) -> Result<(), ClientError> {
-    let rows = match event {
-        SyncEvent::Slice { rows, .. } => rows.as_slice(),
-        SyncEvent::Chat { row } => std::slice::from_ref(row),
-        _ => &[],
-    };
-    for row in rows.iter().filter(|row| row.kind == ChatKindName::Settings) {
-        let payload = row.genesis.clone().unwrap_or_default();
-        let envelope = Envelope { payload, signatures: Vec::new() };
-        let is_own_settings = match serde_json::from_str(&envelope.payload) {
-            Ok(ChatPayload::Genesis(genesis)) => {
-                genesis.kind == ChatKind::Settings && account.is_none_or(|a| a == genesis.creator)
-            }
-            _ => false,
-        };
-        if !is_own_settings || chat_id(&envelope) != row.chat {
-            let why = format!("chat {} is not a settings chat of this account", row.chat);
-            return Err(ClientError::malformed(SYNC_PATH, why));
-        }
+/// The device chooses these chats by their kind and partner, so a hostile home must not forge
+/// those. A chat's id is the hash of its genesis, so that needs no signature.
+fn fits_genesis(row: &InboxRow, account: Option<AccountId>) -> bool {
+    if !matches!(row.kind, ChatKindName::Settings | ChatKindName::Dialogue) {
+        return row.partner.is_none();
     }
-    Ok(())
+    let envelope =
+        Envelope { payload: row.genesis.clone().unwrap_or_default(), signatures: Vec::new() };
+    let Ok(ChatPayload::Genesis(genesis)) = serde_json::from_str(&envelope.payload) else {
+        return false;
+    };
+    let is_pair = |own, partner| account.is_none_or(|a| a == own) && row.partner == partner;
+    let with = genesis.kind.partner();
+    chat_id(&envelope) == row.chat
+        && row.kind == ChatKindName::from(genesis.kind.name())
+        && (is_pair(genesis.creator, with)
+            || with.is_some_and(|with| is_pair(with, Some(genesis.creator))))
 }
 
 /// Returns `None` for an event of a later version. Skipping a known one would leave wrong rows.
@@ -301,11 +289,12 @@ fn refusal(code: ErrorCode, detail: String, next_step: String) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Signer;
     use InboxChange::{Chat, Left, Restored};
-    use quorate_authz::grant::{Grant, decide_key};
-    use quorate_authz::standing::{MemberStanding, Role};
+    use quorate_authz::membership::ChatKind;
     use quorate_core::crypto::sign::SigningKey;
-    use quorate_core::types::{DeploymentId, HomeId, KeyEpoch, Secret};
+    use quorate_core::types::{DeploymentId, HomeId, Secret};
+    use quorate_protocol::api::sync::InboxRole;
 
     fn row(first_byte: u8, kind: ChatKindName, mark: Option<u64>) -> InboxRow {
         InboxRow {
@@ -358,13 +347,7 @@ mod tests {
         Signer::new(AccountId([account; 32]), key, DeploymentId([2; 16]), home)
     }
 
-    #[test]
-    fn a_home_cannot_pass_another_chat_off_as_the_settings_chat() {
-        let (anna, eve) = (signer(1), signer(2));
-        let genesis = |of: &Signer, kind| of.genesis_for("key", kind, false, false).unwrap();
-        let (real, real_genesis) = genesis(&anna, ChatKind::Settings);
-        let (notes, notes_genesis) = genesis(&anna, ChatKind::Own);
-        let (foreign, foreign_genesis) = genesis(&eve, ChatKind::Settings);
+    fn stream_of(account: u8) -> InboxStream {
         let nowhere = rustls::ClientConfig::builder_with_provider(
             rustls::crypto::aws_lc_rs::default_provider().into(),
         );
@@ -372,7 +355,16 @@ mod tests {
         let tls = nowhere.with_root_certificates(rustls::RootCertStore::empty());
         let (nodes, tls) = (["https://home:1".to_owned()], tls.with_no_client_auth());
         let client = Client::with_tls(&nodes, tls.into(), Default::default()).unwrap();
-        let client = client.with_signer(anna);
+        client.with_signer(signer(account)).sync(Inbox::default())
+    }
+
+    #[test]
+    fn a_home_cannot_pass_another_chat_off_as_the_settings_chat() {
+        let (anna, eve) = (signer(1), signer(2));
+        let genesis = |of: &Signer, kind| of.genesis_for("key", kind, false, false).unwrap();
+        let (real, real_genesis) = genesis(&anna, ChatKind::Settings);
+        let (notes, notes_genesis) = genesis(&anna, ChatKind::Own);
+        let (foreign, foreign_genesis) = genesis(&eve, ChatKind::Settings);
         for (chat, genesis, is_accepted) in [
             (real, Some(&real_genesis), true),
             (notes, None, false),
@@ -384,7 +376,7 @@ mod tests {
             let row = InboxRow { chat, genesis, ..row(0, ChatKindName::Settings, Some(0)) };
             let slice = SyncEvent::Slice { slice: slice_of(&chat), rows: vec![row.clone()] };
             for event in [slice, SyncEvent::Chat { row }] {
-                let mut stream = client.sync(Inbox::default());
+                let mut stream = stream_of(1);
                 let received = stream.receive(&serde_json::to_string(&event).unwrap());
                 assert_eq!(received.is_ok(), is_accepted);
                 assert_eq!(stream.inbox().row(&chat).is_some(), is_accepted);
@@ -393,14 +385,39 @@ mod tests {
     }
 
     #[test]
-    fn the_grant_that_ends_a_subscription_opens_no_key() {
-        let (anna, chat) = (signer(1), ChatId([3; 32]));
-        let token = anna.sign_token(keyless_claims(&anna, chat)).unwrap();
-        let grant = Grant::parse(token.grant()).unwrap();
-        let admin = || MemberStanding::Member { role: Role::Admin, from_epoch: 0 };
-        for epoch in [0, 1, NO_EPOCH - 1] {
-            assert!(decide_key(&grant, admin(), &chat, KeyEpoch::Content(epoch)).is_err());
-        }
+    fn a_home_cannot_forge_the_partner_of_a_dialogue() {
+        let kind = ChatKind::Dialogue { with: AccountId([2; 32]) };
+        let (chat, genesis) = signer(1).genesis_for("key", kind, false, false).unwrap();
+        let real = InboxRow {
+            chat,
+            genesis: Some(genesis.payload),
+            ..row(0, ChatKindName::Dialogue, None)
+        };
+        let accepts = |own, partner, row: &InboxRow| {
+            let row = InboxRow { partner: Some(AccountId([partner; 32])), ..row.clone() };
+            stream_of(own)
+                .receive(&serde_json::to_string(&SyncEvent::Chat { row }).unwrap())
+                .is_ok()
+        };
+        assert!(accepts(1, 2, &real) && accepts(2, 1, &real));
+        assert!(!accepts(1, 3, &real) && !accepts(3, 2, &real));
+        assert!(!accepts(1, 2, &InboxRow { chat: ChatId([9; 32]), ..real.clone() }));
+        assert!(!accepts(1, 2, &InboxRow { kind: ChatKindName::Group, ..real }));
+    }
+
+    #[test]
+    fn a_home_cannot_fill_the_memory_with_rows_or_changes() {
+        let (mut stream, small) = (stream_of(1), row(0, ChatKindName::Group, None));
+        let event = |row| serde_json::to_string(&SyncEvent::Chat { row }).unwrap();
+        let long = InboxRow { position: "1".repeat(ROW_TEXT_BYTES_MAX), ..small.clone() };
+        assert!(stream.receive(&event(long)).is_err());
+        let chat = |n: usize| ChatId(std::array::from_fn(|i| n.to_le_bytes()[i % 4]));
+        stream.inbox.rows.extend((1..=ROWS_MAX).map(|n| (chat(n), small.clone())));
+        assert!(stream.receive(&event(small)).is_err());
+        assert_eq!(stream.inbox.rows.len(), ROWS_MAX);
+        stream.changes.resize(CHANGES_MAX + 1, Restored);
+        stream.changes.push_back(InboxChange::Synced);
+        assert!(futures::FutureExt::now_or_never(stream.until_synced()).unwrap().is_err());
     }
 
     #[test]

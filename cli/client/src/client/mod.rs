@@ -12,6 +12,7 @@ mod events;
 mod failover;
 mod inbox;
 mod members;
+mod memory;
 mod moderation;
 mod operations;
 mod search;
@@ -41,8 +42,9 @@ use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
-use transport::{Reply, SendError};
+use transport::{REPLY_BYTES_MAX, Reply, SendError};
 
 /// Longest wait before another attempt.
 const BACKOFF_MS_MAX: u64 = 2_000;
@@ -86,6 +88,9 @@ pub struct Client {
     options: ClientOptions,
     /// If set, requests wait for exhausted release budgets.
     on_budget_wait: Option<fn(Duration)>,
+    reply_bytes_max: usize,
+    /// The bytes that remain of [`Self::with_memory_limit`].
+    memory_left: Option<Arc<AtomicUsize>>,
 }
 
 struct Request {
@@ -141,6 +146,8 @@ impl Client {
             choice: Arc::default(),
             options,
             on_budget_wait: None,
+            reply_bytes_max: REPLY_BYTES_MAX,
+            memory_left: None,
         })
     }
 
@@ -265,7 +272,7 @@ impl Client {
             let node = self.choice.preferred();
             let http = self.transport.request(node, request, &request_id, grant.as_deref());
             let last = attempt + 1 >= self.options.attempts_max;
-            let sending = Box::pin(self.transport.send(node, http));
+            let sending = Box::pin(self.transport.send_limited(node, http, self.reply_bytes_max));
             let reply = match last {
                 true => self.in_time(node, sending).await,
                 false => self.in_time(node, self.with_failover(node, request, sending)).await,
@@ -277,6 +284,9 @@ impl Client {
                 && self.choice.count_forwarded()
             {
                 self.search_leader(node, grant.as_deref());
+            }
+            if let Ok(reply) = &reply {
+                self.count_reply(&request.uri, &reply.body)?;
             }
             let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
             let error = match reply.and_then(|reply| success(&request.uri, reply)) {

@@ -35,10 +35,10 @@ impl Client {
 
     /// Lists all banned accounts of a chat.
     pub async fn bans(&self, chat: ChatId) -> Result<Vec<AccountId>, ClientError> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let (client, mut all, mut after) = (self.collector(), Vec::new(), None);
         loop {
             let query = MembersQuery { after, ..MembersQuery::default() };
-            let page = self.call(&ListBans { chat, query }).await?;
+            let page = client.call(&ListBans { chat, query }).await?;
             all.extend(page.accounts);
             if page.next <= after {
                 return Ok(all);

@@ -52,10 +52,14 @@ impl Client {
         let mut again = true;
         loop {
             let genesis = signer.genesis_for(key, new.kind, new.public, new.keep);
-            let (_, genesis) = genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
+            let (expected, genesis) =
+                genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
             let (idempotency_key, profile) = (key.clone(), new.profile.clone());
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
             match self.call(&AddChat { body }).await {
+                Ok(chat) if chat.id != expected.to_string() => {
+                    return Err(ClientError::malformed("/v1/chats", "it names another chat"));
+                }
                 // The genesis is too old: no custodian took it in time.
                 Err(ClientError::Problem(p))
                     if again && p.code == ErrorCode::Statement(StatementCode::BadDate) =>

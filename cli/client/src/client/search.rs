@@ -79,7 +79,7 @@ impl Client {
     /// Prepares a search of these chats. The home gets a grant for each of them.
     pub fn search(&self, chats: &[ChatId], options: SearchOptions) -> Search {
         let state = SearchState::new(chats, options.limit, options.exhaustive, now_ms());
-        Search { client: self.clone(), filter: options.filter, state }
+        Search { client: self.collector().with_small_replies(), filter: options.filter, state }
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Settings {
 impl Client {
     /// Reads the drafts and contacts. This needs no key if the account never saved one.
     pub async fn settings(&self, inbox: &Inbox) -> Result<Settings, ClientError> {
-        let (mut contacts, mut drafts) = (Vec::new(), Vec::new());
+        let (client, mut contacts, mut drafts) = (self.collector(), Vec::new(), Vec::new());
         for row in inbox.settings_rows() {
             let keep = |message: Message| {
                 let (stored, saved_ms) = ((row.chat, message.id), message.sent_ms);
@@ -68,7 +68,7 @@ impl Client {
                     Some(Draft { chat, content, saved_ms, stored })
                 }));
             };
-            self.each_message(&row.chat.to_string(), 1..=u64::MAX, keep).await?;
+            client.each_message(&row.chat.to_string(), 1..=u64::MAX, keep).await?;
         }
         contacts.sort_by_key(|(saved_ms, stored, _)| (*saved_ms, *stored));
         drafts.sort_by_key(|draft| (draft.saved_ms, draft.stored));

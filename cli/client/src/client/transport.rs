@@ -50,7 +50,7 @@ pub enum SendError {
     NotSent(String),
     /// The request may have arrived.
     Unknown(String),
-    /// The reply is longer than [`REPLY_BYTES_MAX`].
+    /// The reply is longer than [`REPLY_BYTES_MAX`], or than the client's lower limit.
     TooLarge,
 }
 
@@ -217,6 +217,15 @@ impl Transport {
         node: usize,
         request: Result<Request<Full<Bytes>>, String>,
     ) -> Result<Reply, SendError> {
+        self.send_limited(node, request, REPLY_BYTES_MAX).await
+    }
+
+    pub(super) async fn send_limited(
+        &self,
+        node: usize,
+        request: Result<Request<Full<Bytes>>, String>,
+        bytes_max: usize,
+    ) -> Result<Reply, SendError> {
         let mut request = request.map_err(SendError::NotSent)?;
         let name = self.name(node);
         loop {
@@ -231,7 +240,7 @@ impl Transport {
                 return Err(SendError::NotSent(format!("{name}: {e}")));
             }
             match sender.try_send_request(request).await {
-                Ok(response) => return self.read(node, sender, response).await,
+                Ok(response) => return self.read(node, sender, response, bytes_max).await,
                 Err(mut e) => match e.take_message() {
                     Some(unsent) if reused => request = unsent,
                     Some(_) => return Err(SendError::NotSent(format!("{name}: {}", e.error()))),
@@ -263,7 +272,7 @@ impl Transport {
         let response = sender.send_request(request).await;
         let response = response.map_err(|e| SendError::Unknown(format!("{name}: {e}")))?;
         if response.status() != StatusCode::OK {
-            return self.read(node, sender, response).await.map(Err);
+            return self.read(node, sender, response, REPLY_BYTES_MAX).await.map(Err);
         }
         Ok(Ok(Stream { body: response.into_body(), _sender: sender }))
     }
@@ -273,10 +282,11 @@ impl Transport {
         node: usize,
         sender: Sender,
         response: hyper::Response<Incoming>,
+        bytes_max: usize,
     ) -> Result<Reply, SendError> {
         let status = response.status();
         let leads = response.headers().get(LEADER_HEADER).map(|value| value == "true");
-        let body = Limited::new(response.into_body(), REPLY_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), bytes_max).collect().await;
         let body = body.map_err(|e| match e.is::<LengthLimitError>() {
             true => SendError::TooLarge,
             false => SendError::Unknown(format!(

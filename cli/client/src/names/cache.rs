@@ -1,5 +1,6 @@
 //! The name cache: titles and contacts in the keystore, encrypted under the device's key.
 
+use super::text::fold;
 use crate::accounts::Signer;
 use quorate_core::crypto::device_file::{PIECE_BYTES, PLAIN_BYTES, PieceReader, seal_piece};
 use quorate_core::types::{AccountId, BlobId, ChatId};
@@ -14,6 +15,8 @@ use zeroize::Zeroizing;
 const FILE: &str = "names.cache";
 /// Longest file that is read. A full inbox with the longest titles needs 12 MB.
 const FILE_BYTES_MAX: u64 = 32 << 20;
+/// Most names that are remembered. The oldest go first.
+const USED_NAMES_MAX: usize = 10_000;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct NameCache {
@@ -23,10 +26,65 @@ pub(super) struct NameCache {
     pub(super) settings: Vec<(ChatId, String)>,
     pub(super) contacts: BTreeMap<AccountId, String>,
     pub(super) titles: BTreeMap<ChatId, Title>,
-    /// The folded name by which the user last found each chat.
-    ///
-    /// Fold it again to compare it, because another release may have had other rules.
-    pub(super) used_as: BTreeMap<ChatId, String>,
+    pub(super) used: UsedNames,
+}
+
+/// What each name stood for when the user last gave it. No answer of the home changes that.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct UsedNames {
+    names: Vec<UsedName>,
+    /// The last name that was refused because it had moved. Giving that chat's id confirms it.
+    pub(super) moved: Option<UsedName>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct UsedName {
+    pub(super) chat: ChatId,
+    pub(super) partner: Option<AccountId>,
+    /// The name, while the chat is in the inbox. A later release may fold it by other rules.
+    text: Option<String>,
+    /// The start of the folded name's hash.
+    digest: [u8; 3],
+}
+
+fn digest(name: &str) -> [u8; 3] {
+    let [a, b, c, ..] = *blake3::hash(fold(name).as_bytes()).as_bytes();
+    [a, b, c]
+}
+
+impl UsedName {
+    pub(super) fn new(name: &str, chat: ChatId, partner: Option<AccountId>) -> Self {
+        let folded = fold(name);
+        Self { chat, partner, digest: digest(&folded), text: Some(folded) }
+    }
+
+    fn has_name_of(&self, other: &Self) -> bool {
+        match (&self.text, &other.text) {
+            (Some(own), Some(other)) => fold(own) == fold(other),
+            _ => self.digest == other.digest,
+        }
+    }
+}
+
+impl UsedNames {
+    /// Returns the last use of the same name.
+    pub(super) fn former(&self, new: &UsedName) -> Option<&UsedName> {
+        self.names.iter().rfind(|used| used.has_name_of(new))
+    }
+
+    pub(super) fn insert(&mut self, new: UsedName) {
+        if self.former(&new) != Some(&new) {
+            self.names.retain(|used| !used.has_name_of(&new));
+            self.names.push(new);
+            self.names.drain(..self.names.len().saturating_sub(USED_NAMES_MAX));
+        }
+    }
+
+    /// Keeps only the digests of the names of chats that are gone. The home may just hide them.
+    pub(super) fn redact(&mut self, exists: impl Fn(&ChatId) -> bool) {
+        self.moved.take_if(|moved| !exists(&moved.chat));
+        self.names.iter_mut().filter(|used| !exists(&used.chat)).for_each(|used| used.text = None);
+    }
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -74,11 +132,21 @@ impl NameCache {
     }
 }
 
+/// Records the title that the user has given to a chat, so that the home cannot redirect it.
+pub fn remember_title(signer: &Signer, chat: ChatId, title: &str) {
+    let mut cache = NameCache::load(signer);
+    cache.used.insert(UsedName::new(title, chat, None));
+    cache.save(signer);
+}
+
 /// Removes a chat from the name cache of `signer`'s keystore. It makes no request.
 pub fn forget_chat(signer: &Signer, chat: &ChatId) {
     let mut cache = NameCache::load(signer);
-    let (title, name) = (cache.titles.remove(chat), cache.used_as.remove(chat));
-    if title.is_some() || name.is_some() {
+    let before = cache.clone();
+    cache.titles.remove(chat);
+    cache.used.names.retain(|used| used.chat != *chat);
+    cache.used.redact(|other| other != chat);
+    if cache != before {
         cache.save(signer);
     }
 }

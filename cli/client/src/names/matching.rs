@@ -1,6 +1,6 @@
 //! Decides which chat or account a name stands for. It does no I/O.
 
-use super::cache::NameCache;
+use super::cache::{NameCache, UsedName};
 use super::text::{SHORT_ID_CHARS, clean, fold, short_id};
 use crate::exit::{Exit, Failure};
 use quorate_core::types::{AccountId, ChatId};
@@ -142,52 +142,59 @@ impl KnownNames {
                 return Err(ambiguous(name, &all));
             }
         };
-        if is_by_title {
-            self.check_title(chat, &folded, unchecked)?;
+        if by_prefix.is_empty() {
+            self.use_name(name, chat, is_by_title, unchecked)?;
+        } else {
+            self.settle(chat);
         }
-        self.settle(chat, by_prefix.is_empty().then_some(folded));
         Ok(chat)
     }
 
-    /// Records that the user means `chat` by a folded name, or else by its title.
-    pub(super) fn settle(&mut self, chat: ChatId, folded: Option<String>) {
+    /// Records that the user has named `chat` by its id.
+    pub(super) fn settle(&mut self, chat: ChatId) {
         // A look at a chat that copies a title must not hand that title to it.
-        let is_unique = |title: &String| self.chats_with_title(title) == [chat];
-        if let Some(name) = folded.or_else(|| self.title(&chat).map(fold).filter(is_unique)) {
-            let refolded = fold(&name);
-            self.cache.used_as.retain(|_, used| fold(used) != refolded);
-            self.cache.used_as.insert(chat, name);
+        let title = self.title(&chat).filter(|title| self.chats_with_title(&fold(title)) == [chat]);
+        let title = title.map(|title| UsedName::new(title, chat, self.rows[&chat].partner));
+        let used = &mut self.cache.used;
+        let unused = title.filter(|title| used.former(title).is_none());
+        if let Some(name) = used.moved.take().filter(|moved| moved.chat == chat).or(unused) {
+            used.insert(name);
         }
     }
 
-    /// Refuses a title that somebody else wrote, if the user may mean another chat.
-    fn check_title(
-        &self,
+    /// Records that a title or a contact's name stands for `chat`, unless the user may mean another.
+    fn use_name(
+        &mut self,
+        name: &str,
         chat: ChatId,
-        folded: &str,
+        is_title: bool,
         unchecked: Option<&Failure>,
     ) -> Result<(), Failure> {
-        let refolded = fold(folded);
-        let former = self.cache.used_as.iter().find(|(_, used)| fold(used) == refolded);
-        let former = former.and_then(|(chat, _)| self.rows.get(chat));
-        if self.cache.titles[&chat].is_own || former.is_some_and(|row| row.chat == chat) {
-            return Ok(());
-        }
+        let new = UsedName::new(name, chat, self.rows[&chat].partner);
         let found = self.describe(&self.rows[&chat]);
         let next = format!("if you mean this chat, name it as {}", short_id(&chat));
-        match (former, unchecked) {
-            (Some(former), _) => {
-                let former = self.describe(former);
+        match (self.cache.used.former(&new), unchecked) {
+            // A contact's name may stand for any dialogue with the same person.
+            (Some(former), _)
+                if former.chat != chat && (is_title || former.partner != new.partner) =>
+            {
+                let gone = || format!("{}  no longer in your inbox", short_id(&former.chat));
+                let former =
+                    self.rows.get(&former.chat).map_or_else(gone, |row| self.describe(row));
                 let what = format!(
                     "this name stood for another chat last time\n  then: {former}\n  now:  {found}"
                 );
+                self.cache.used.moved = Some(new);
                 Err(Failure::new(Exit::Conflict, "name_moved", what, next + " once"))
             }
-            (None, Some(e)) => {
+            (None, Some(e)) if is_title && !self.cache.titles[&chat].is_own => {
                 let what = format!("found {found}, but cannot read all other names: {}", e.what);
                 Err(Failure { what, next, ..e.clone() })
             }
-            (None, None) => Ok(()),
+            _ => {
+                self.cache.used.insert(new);
+                Ok(())
+            }
         }
     }
 
@@ -333,7 +340,9 @@ mod tests {
         let mut known = KnownNames::default();
         known.put(0x11, "Trip", true, None);
         known.put(0x22, "Łódź", true, None);
-        known.cache.used_as.insert(ChatId([0x11; 32]), "łodz".into());
+        let used =
+            serde_json::json!({"chat": ChatId([0x11; 32]), "text": "łodz", "digest": [0, 0, 0]});
+        known.cache.used.insert(serde_json::from_value(used).unwrap());
         assert_eq!(["Lodz", "2222", "Lodz"].map(|n| known.find(n)), ["name_moved", "22", "22"]);
     }
 
@@ -352,5 +361,20 @@ mod tests {
         known.put(0x11, "Family 2027", true, None);
         let found = ["Family", "Family", "2222", "Family"].map(|name| known.find(name));
         assert_eq!(found, ["name_moved", "name_moved", "22", "22"]);
+    }
+
+    #[test]
+    fn a_home_cannot_move_a_name_that_the_user_has_given() {
+        let mut known = KnownNames::default();
+        known.cache.used.insert(UsedName::new("Family", ChatId([0x11; 32]), None));
+        // It hides the chat, and says that the user gave this title to another one.
+        known.cache.used.redact(|_| false);
+        known.put(0x22, "Family", true, None);
+        known.cache.titles.values_mut().for_each(|title| title.is_own = true);
+        assert_eq!(["2222", "Family"].map(|name| known.find(name)), ["22", "name_moved"]);
+        // It invents a contact with that name.
+        known.put(0x22, "", true, Some(ANNA));
+        known.cache.contacts.insert(ANNA, "Family".into());
+        assert_eq!(known.find("Family"), "name_moved");
     }
 }

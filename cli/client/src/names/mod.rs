@@ -7,7 +7,7 @@ mod cache;
 mod matching;
 mod text;
 
-pub use cache::{forget_all, forget_chat};
+pub use cache::{forget_all, forget_chat, remember_title};
 pub use text::{SHORT_ID_CHARS, clean, short_id};
 
 use crate::accounts::Signer;
@@ -78,9 +78,10 @@ impl NameBook {
         let KnownNames { rows, cache } = &mut self.known;
         *rows = inbox.rows().map(|row| (row.chat, row.clone())).collect();
         if cache.restored_ms != inbox.restored_ms() {
-            *cache = NameCache { restored_ms: inbox.restored_ms(), ..NameCache::default() };
+            let used = std::mem::take(&mut cache.used);
+            *cache = NameCache { restored_ms: inbox.restored_ms(), used, ..NameCache::default() };
         }
-        cache.used_as.retain(|chat, _| rows.contains_key(chat));
+        cache.used.redact(|chat| rows.contains_key(chat));
         cache.titles.retain(|chat, title| {
             rows.get(chat).is_some_and(|row| row.profile_revision <= title.revision)
         });
@@ -103,7 +104,17 @@ impl NameBook {
         self.save();
     }
 
+    /// Saves titles and contacts, and keeps the names that other commands have used meanwhile.
     fn save(&mut self) {
+        let KnownNames { rows, cache } = &mut self.known;
+        if *cache != self.saved && self.signer.keystore_dir().is_some() {
+            cache.used = NameCache::load(&self.signer).used;
+            cache.used.redact(|chat| rows.contains_key(chat));
+        }
+        self.save_all();
+    }
+
+    fn save_all(&mut self) {
         if self.known.cache != self.saved {
             self.known.cache.save(&self.signer);
             self.saved = self.known.cache.clone();
@@ -188,14 +199,14 @@ impl NameBook {
         // No title can compete with a short id, so that needs no key.
         let is_short_id = as_prefix(name).is_some_and(|prefix| prefix.len() >= SHORT_ID_CHARS);
         if is_short_id && let [chat] = self.known.chats_with_prefix(name)[..] {
-            self.known.settle(chat, None);
-            self.save();
+            self.known.settle(chat);
+            self.save_all();
             return Ok(chat);
         }
         let accepted = self.accepted(|_| true);
         let unchecked = self.load_titles(&accepted).await.err().or(self.contacts_failure.clone());
         let chat = self.known.choose_chat(name, unchecked.as_ref());
-        self.save();
+        self.save_all();
         chat
     }
 
@@ -253,11 +264,16 @@ impl NameBook {
     ) -> Result<Vec<AccountId>, ClientError> {
         let after = format!("{prefix:0<64}").parse().ok();
         let query = MembersQuery { after, limit: PageLimit(LISTED_MAX) };
-        let members =
-            match self.client.with_key_ceiling(chat, 1)?.call(&ListMembers { chat, query }).await {
-                Err(e) if is_refusal(&e) => Vec::new(),
-                page => page?.members,
-            };
+        let members = match self
+            .client
+            .with_small_replies()
+            .with_key_ceiling(chat, 1)?
+            .call(&ListMembers { chat, query })
+            .await
+        {
+            Err(e) if is_refusal(&e) => Vec::new(),
+            page => page?.members,
+        };
         let matching = members.iter().filter(|member| member.account.starts_with(prefix));
         Ok(matching.filter_map(|member| member.account.parse().ok()).collect())
     }
@@ -265,7 +281,11 @@ impl NameBook {
 
 /// The home can claim that any title has changed, so it must get no grant for a whole history.
 async fn read_profile(client: &Client, chat: ChatId) -> Result<Message, ClientError> {
-    client.with_key_ceiling(chat, TITLE_KEYS_MAX)?.call(&GetMessage { chat, id: 0 }).await
+    client
+        .with_small_replies()
+        .with_key_ceiling(chat, TITLE_KEYS_MAX)?
+        .call(&GetMessage { chat, id: 0 })
+        .await
 }
 
 /// Whether the home says that this is gone, taken down, or not for this account.

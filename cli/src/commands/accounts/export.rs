@@ -125,8 +125,9 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let progress = Progress::new("export", context.output, false);
     let (mut memberships, mut contacts, mut deletions) = (Vec::new(), Vec::new(), BTreeMap::new());
     let (mut skipped, mut resumed, mut after) = (Vec::new(), 0, None::<String>);
+    let collector = client.collector();
     loop {
-        let page = client.list_chats(after.as_deref(), PAGE, false).await?;
+        let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
         for chat in page.chats {
             let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
             let name = format!("chats/{id}/chat.json");
@@ -141,7 +142,13 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
                         let removed = std::fs::remove_dir_all(&folder);
                         removed.map_err(|e| Failure::file("remove", &folder, &e))?;
                     }
-                    let result = write_chat(&client, (id, &chat), &folder, &progress, &mut done);
+                    let result = write_chat(
+                        (&client, &collector),
+                        (id, &chat),
+                        &folder,
+                        &progress,
+                        &mut done,
+                    );
                     note_failure(result.await, &format!("chat {id}"), &mut done.skipped)?;
                     done.state = state_of(&dir, id, &chat);
                     save_json(&dir, &name, &json!(done))?;
@@ -159,7 +166,7 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
         after = page.next;
     }
     progress.end();
-    write_custodians(&client, account, &dir, &mut skipped).await?;
+    write_custodians(&client.collector(), account, &dir, &mut skipped).await?;
     let written = write_inbox(&client, &dir, &mut contacts, &mut skipped).await;
     note_failure(written, "read marks, drafts and contacts", &mut skipped)?;
     save_json(&dir, "memberships.json", &json!(memberships))?;
@@ -201,7 +208,7 @@ fn note_failure(
 }
 
 async fn write_chat(
-    client: &Client,
+    (client, collector): (&Client, &Client),
     (id, chat): (ChatId, &Chat),
     folder: &Path,
     progress: &Progress,
@@ -212,7 +219,7 @@ async fn write_chat(
     let before = own.as_ref().map(|id| format!("{id:.32}{:032}", 0));
     let is_dialogue = chat.kind == ChatKindName::Dialogue;
     for member in
-        client.members(&chat.id, before.as_deref().filter(|_| !is_dialogue), PAGE).await?.members
+        collector.members(&chat.id, before.as_deref().filter(|_| !is_dialogue), PAGE).await?.members
     {
         if Some(&member.account) == own.as_ref() {
             done.membership = Some(member);
@@ -220,7 +227,7 @@ async fn write_chat(
             done.contact = Some(member.account);
         }
     }
-    done.deletions = json!(client.deletions(id).await?);
+    done.deletions = json!(collector.deletions(id).await?);
 
     // Members choose the paths of media files, so those get a directory of their own.
     let (messages, result) = (folder.join("telegram"), folder.join("telegram/result.json"));

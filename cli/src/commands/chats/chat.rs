@@ -6,7 +6,7 @@ use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
-use crate::commands::names::{AccountArg, ChatArg, load_titles};
+use crate::commands::names::{AccountArg, ChatArg, load_titles, remember_profile};
 use crate::output::{more, remark, table, time};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
@@ -118,8 +118,9 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
             profile.extend(title.map(|title| (TITLE.to_owned(), title.into())));
             let key = key.unwrap_or_else(idempotency_key);
             let new = NewChat { idempotency_key: key.clone(), profile, kind, public, keep: true };
-            let chat = context.client()?.create_chat(&new).await;
-            let chat = chat.map_err(|e| with_key(e.into(), &key))?;
+            let client = context.client()?;
+            let chat = client.create_chat(&new).await.map_err(|e| with_key(e.into(), &key))?;
+            remember_profile(&client, chat.id.parse().map_err(Failure::bad_answer)?, &new.profile);
             context.done(&chat, || chat.id.clone())
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
@@ -177,7 +178,7 @@ async fn list_by_id(
     profile: bool,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client()?;
+    let client = context.client()?.collector();
     let mut all = ChatList { chats: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.chats.len() < limit {
         let want = (limit - all.chats.len()).min(CHATS_PER_PAGE);

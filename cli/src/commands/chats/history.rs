@@ -44,9 +44,9 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
         before = (newest > args.limit as u64).then(|| newest.saturating_add(1));
     }
     let mut next = before.is_none().then(|| args.from.unwrap_or(1));
-    let mut pages = Vec::new();
+    let (collector, mut pages) = (client.collector(), Vec::new());
     while let Some(end) = before.filter(|_| left > 0) {
-        let page = client.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
+        let page = collector.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
         left = left.saturating_sub(page.messages.len());
         // Earlier pages are from before the membership, too.
         before = page.next.filter(|next| *next < end && page.skipped == 0);

@@ -8,7 +8,7 @@ use super::forward::{self, ForwardArgs, ReportArgs};
 use super::history::{self, HistoryArgs};
 use super::watch::watch;
 use crate::commands::Context;
-use crate::commands::names::{ChatArg, forget_title};
+use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -194,6 +194,7 @@ async fn edit(
         client.replace(chat, &new).await.map_err(|e| with_key(e.into(), &key))?;
     if id == 0 {
         forget_title(&client, chat);
+        remember_profile(&client, chat, &new.content);
     }
     show("Edited", &written, context)?;
     if former.until.wait == DeletionLevel::Hidden {

@@ -192,7 +192,7 @@ impl HitPrinter<'_> {
         if hits.is_empty() {
             return Ok(());
         }
-        let (context, client) = (self.context, &self.client);
+        let (context, client) = (self.context, &self.client.with_small_replies());
         let names = match &mut self.names {
             Some(names) => names,
             none => none.insert(context.names().await),
@@ -215,10 +215,11 @@ impl HitPrinter<'_> {
                         continue;
                     }
                     let excerpt = Excerpt::new(&text, &self.query);
-                    let heading = plain(&format!("{place}{}", names.heading(&message)));
+                    let (heading, origin) = (names.heading(&message), names.origin(&message));
                     value["excerpt"] = json!(excerpt);
                     value["message"] = json!(message);
-                    format!("{heading}: {}", excerpt.marked(marks_for_stdout()))
+                    plain(&format!("{place}{heading}: {origin}"))
+                        + &excerpt.marked(marks_for_stdout())
                 }
                 // It was deleted after the search.
                 Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => continue,

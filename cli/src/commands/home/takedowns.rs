@@ -37,7 +37,8 @@ pub async fn run(command: TakedownCommand, context: &Context) -> CommandResult {
         }
         TakedownCommand::Lift { chat } => operate(home, &LiftTakedown { chat }, context).await,
         TakedownCommand::List => {
-            let (operator, mut all) = (deployment.operator(home)?, Takedowns::default());
+            let (operator, mut all) =
+                (deployment.operator(home)?.collector(), Takedowns::default());
             let mut after = None;
             loop {
                 let page =

@@ -231,7 +231,7 @@ async fn list(
     after: Option<BlobId>,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client()?;
+    let client = context.client()?.collector();
     let mut all = ObjectList { objects: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.objects.len() < limit {
         let want = (limit - all.objects.len()).min(OBJECTS_PER_PAGE_MAX);

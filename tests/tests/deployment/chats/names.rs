@@ -60,6 +60,9 @@ fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
     ok(w, "anna", &format!("contact add {boris} Borya"));
     ok(w, "anna", "chat add family Borya");
     ok(w, "anna", "chat create --with Borya");
+    for line in ["chat add Family", "bot add Family", "chat create --with"] {
+        assert_has(&run(w, "anna", 5, &format!("{line} {family}")).err, &["account", &family]);
+    }
     let traps = ["Family", "Borya", &family[..6], "Work"]
         .map(|title| ok(w, "eve", &format!("chat create {title} --with anna")));
     for name in ["Family", "Borya", &family[..6]] {
@@ -166,6 +169,10 @@ fn a_grant_with_a_key_ceiling_opens_no_history_and_is_not_renewed() {
     let read = [1, 2].map(|id| w.wait(narrow.message(&chat, id)).is_ok());
     assert_eq!(read, [true, false]);
     assert_eq!(w.texts(&chat).len(), 2);
+
+    let limited = w.client().with_memory_limit(8 << 10);
+    let pages = (0..20).take_while(|_| w.wait(limited.collector().page(&chat, 1, 1)).is_ok());
+    assert!((1..20).contains(&pages.count()), "endless pages use up the memory limit");
 }
 
 /// Writes a file of more than one chunk. Returns its path and its bytes.
@@ -195,6 +202,7 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
         ["Work", "Home"].map(|chat| json(w, "anna", &format!("message get {chat} 1")));
     assert_eq!(copy["content"]["forwarded_from_id"], format!("account{anna}"));
     assert_has(&ok(w, "anna", "message history Home"), &["you: [forwarded from you] [file] plan"]);
+    assert_has(&ok(w, "anna", "search plan --chat Home"), &["you: [forwarded from you] "]);
 
     // Eve names Anna's file in her own message, to make a report carry it to somebody else.
     ok(w, "anna", "chat add Work eve");

@@ -133,6 +133,7 @@ impl Selection {
         ranges: &[IdRange],
     ) -> Result<(), ClientError> {
         let (chat, mut named) = (chat.to_string(), BTreeMap::<BlobId, BTreeSet<String>>::new());
+        let client = client.collector();
         for &(first, last) in ranges {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
