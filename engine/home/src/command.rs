@@ -134,9 +134,9 @@ impl Command {
             Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
-                let restricts =
-                    matches!(payload, Ok(ChatPayload::Statement(s)) if s.change.restricts());
-                Footprint { adds_data: !restricts, sealed_under: None }
+                let is_free =
+                    matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged(&c.statement));
+                Footprint { adds_data: !is_free, sealed_under: None }
             }
             Self::CreateChat(_)
             | Self::SetMarks(_)

@@ -70,12 +70,14 @@ pub struct Member {
     pub invite: Option<PublicKey>,
     /// The number of the statement that added the member.
     pub since: u64,
+    /// Whether it joined a channel without an invite. Anybody can, so it never inherits the channel.
+    pub is_audience: bool,
 }
 
 impl Member {
     /// Creates a member who did not use an invite.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
-        Self { role, from_epoch, invite: None, since: 0 }
+        Self { role, from_epoch, invite: None, since: 0, is_audience: false }
     }
 
     /// Whether the member may read no epoch. Only `add_bot` makes such a member.
@@ -463,7 +465,9 @@ impl ChatStep<'_> {
                         require_held(first, from_epoch)?;
                     }
                 }
-                self.add(signer, Member { invite, ..Member::new(Role::Member, from_epoch) })?;
+                let is_audience = kind == ChatKind::Channel && invite.is_none();
+                let member = Member::new(Role::Member, from_epoch);
+                self.add(signer, Member { invite, is_audience, ..member })?;
             }
             ChatChange::SetPublic { public } => {
                 let admin = self.require_admin()?;

@@ -11,11 +11,17 @@ use quorate_core::types::table::{Nothing, Table};
 use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
 
+/// The rank of members who keep a chat from being deserted, but never act as its admin.
+const AUDIENCE_RANK: u64 = u64::MAX;
+
 /// Exists for each chat that has, or had, a closed account as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
-    /// An admin whose account is open, or else the longest-standing such member. Never a bot.
+    /// An admin whose account is open, or else the longest-standing such member.
+    ///
+    /// Never a bot, or a member of a channel's audience.
     pub acting_admin: Option<AccountId>,
+    is_deserted: bool,
 }
 
 impl Succession {
@@ -56,7 +62,7 @@ impl ClosureTables {
 
     /// Whether a member closed its account, and only closed accounts and bots remain.
     pub fn is_deserted(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
-        Ok(self.succession(kv, chat)?.is_some_and(|s| s.acting_admin.is_none()))
+        Ok(self.succession(kv, chat)?.is_some_and(|s| s.is_deserted))
     }
 
     /// Writes or deletes a member's row, and updates the chat's succession.
@@ -92,7 +98,9 @@ impl ClosureTables {
         } else if before.is_none() {
             return Ok(());
         }
-        let next = Succession { acting_admin: self.first_in_rank(kv, chat)? };
+        let first = self.first_in_rank(kv, chat)?;
+        let acting_admin = first.filter(|(rank, _)| *rank != AUDIENCE_RANK).map(|(_, id)| id);
+        let next = Succession { acting_admin, is_deserted: first.is_none() };
         if before == Some(next) { Ok(()) } else { self.successions.put(kv, chat, &next) }
     }
 
@@ -108,10 +116,14 @@ impl ClosureTables {
         }
     }
 
-    fn first_in_rank(&self, kv: &mut dyn Kv, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
+    fn first_in_rank(
+        &self,
+        kv: &mut dyn Kv,
+        chat: &ChatId,
+    ) -> Result<Option<(u64, AccountId)>, KvError> {
         while let Some(((_, rank, account), _)) = self.ranks.under(chat).first(kv)? {
             if !self.is_closed(kv, &account)? {
-                return Ok(Some(account));
+                return Ok(Some((rank, account)));
             }
             // The closing of this account is in progress, and has not reached this chat.
             self.ranks.delete(kv, (chat, rank, account))?;
@@ -122,7 +134,11 @@ impl ClosureTables {
 
 /// Sorts admins first, and other members in the order in which they joined.
 fn rank_of(member: &Member) -> u64 {
-    if member.role == Role::Member { member.since.saturating_add(1) } else { 0 }
+    match member.role {
+        Role::Admin | Role::Creator => 0,
+        Role::Member if member.is_audience => AUDIENCE_RANK,
+        Role::Member => member.since.saturating_add(1),
+    }
 }
 
 #[cfg(test)]
@@ -158,7 +174,7 @@ mod tests {
                 }
                 let succession = tables.succession(&kv, &chat).unwrap();
                 prop_assert_eq!(succession.is_none(), closed.is_empty());
-                let Some(Succession { acting_admin }) = succession else { continue };
+                let Some(Succession { acting_admin, .. }) = succession else { continue };
                 let open = members.iter().filter(|(id, _)| !closed.contains(id));
                 let admins: Vec<_> = open.clone().filter(|m| m.1.role == Role::Admin).map(|m| Some(*m.0)).collect();
                 let oldest = open.min_by_key(|m| m.1.since).map(|m| *m.0);

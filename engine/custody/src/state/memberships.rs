@@ -6,7 +6,9 @@
 use super::rows::MembershipPeriod;
 use crate::state::tables;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::membership::{ChatAction, ChatChange, ChatStatement, Member, MembershipDelta};
+use quorate_authz::membership::{
+    ChatAction, ChatChange, ChatStatement, Member, MembershipDelta, NO_EPOCH,
+};
 use quorate_authz::officers::OrderScope;
 use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{MemberStanding, Role};
@@ -150,13 +152,14 @@ pub(crate) fn former_role(
     Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch }))
 }
 
-/// Returns when the account last stopped being an admin or the creator.
+/// Returns when the account last stopped being the creator, or an admin who is not a bot.
 pub(crate) fn demoted_ms(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<WallMs>, KvError> {
     let roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
-    Ok(roles.range(Role::Admin..).map(|(_, (_, lost_ms))| *lost_ms).max())
+    let held = roles.range(Role::Admin..).filter(|(_, (from_epoch, _))| *from_epoch < NO_EPOCH);
+    Ok(held.map(|(_, (_, lost_ms))| *lost_ms).max())
 }
 
 /// Keeps the former roles for which `keep` holds.

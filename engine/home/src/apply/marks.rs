@@ -2,11 +2,13 @@
 
 use crate::apply::context::Context;
 use crate::command::{NewMark, Reply};
+use crate::deletion::rows::Timer;
 use crate::marks::{self, MARKS_PER_COMMAND_MAX, MarkEffect, VIEWED_IDS_MAX};
 use crate::read;
 use crate::rows::{KvResult, table};
+use quorate_authz::deletion::pending::kept_until_ms;
 use quorate_authz::membership::ChatKind;
-use quorate_core::types::{AccountId, ChatId, MessageId};
+use quorate_core::types::{AccountId, ChatId, MessageId, WallMs};
 use std::collections::BTreeMap;
 
 /// Stores the marks that move, and skips the others.
@@ -49,6 +51,20 @@ pub(super) fn unsubscribe(
         delete(cx, chat, account)?;
     }
     Ok(Reply::Done)
+}
+
+/// Queues a chat for [`drop_ended`] once nobody has lost access to it for a day.
+///
+/// Marks are the only record of subscribers, so one stolen device must not delete them at once.
+pub(super) fn end_subscriptions(
+    cx: &mut Context<'_>,
+    chat: ChatId,
+    now_ms: WallMs,
+) -> KvResult<()> {
+    match kept_until_ms(table::LAST_REMOVAL.get(cx.kv, chat)?, now_ms) {
+        Some(until_ms) => Timer::Subscriptions(chat).start(cx.kv, until_ms),
+        None => table::UNSUBSCRIBING.put(cx.kv, chat, &None),
+    }
 }
 
 /// Checks up to `limit` marks of a chat that has ended its subscriptions, and keeps the members'.

@@ -4,7 +4,7 @@
 //! changes, and their previous values.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::pending::{deserts_too_soon, note_losses, note_removal};
+use crate::apply::deletions::pending::{deserts_too_soon, imposes_chat, note_losses, note_removal};
 use crate::apply::marks;
 use crate::apply::moderation::statement_refusal;
 use crate::command::{ChatStatement, NewMark, Reply, UndoStatement};
@@ -155,6 +155,10 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
                    they or a member lost access, because that ends it; use `quorate chat delete`";
         return Ok(Reply::refused(StatementCode::LastMember, why, None));
     }
+    if imposes_chat(cx, &statement, &delta)? {
+        let why = "no other admin has accepted the chat; ask one to run `quorate inbox accept`";
+        return Ok(Reply::refused(MembershipRefusal::LastAdmin.code().into(), why, None));
+    }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;
         let why =
@@ -272,11 +276,11 @@ fn store_statement(
     delta: &MembershipDelta,
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
-    let was_member = table::MEMBER.contains(cx.kv, (chat, c.account))?;
     write(cx, chat, delta, Some(c.account))?;
-    // An account accepts a chat by joining it.
+    // An account accepts a chat by signing any statement but its departure.
+    let is_member = table::MEMBER.contains(cx.kv, (chat, c.account))?;
     let accepted = NewMark { chat: *chat, account: c.account, id: 0 };
-    if !was_member && effect(cx.kv, &accepted)? == MarkEffect::Moves(None) {
+    if is_member && effect(cx.kv, &accepted)? == MarkEffect::Moves(None) {
         marks::put(cx, &accepted)?;
     }
     let key = (chat, delta.summary.tip.number);
@@ -291,7 +295,7 @@ fn write(
     signer: Option<AccountId>,
 ) -> KvResult<()> {
     if cx.chat(chat)?.is_some_and(|row| row.summary.loses_subscribers(&delta.summary)) {
-        table::UNSUBSCRIBING.put(cx.kv, chat, &None)?;
+        marks::end_subscriptions(cx, *chat, cx.now)?;
     }
     for (who, member) in &delta.members {
         table::CLOSURES.set_member(cx.kv, (chat, who), member.as_ref())?;

@@ -9,7 +9,6 @@ use crate::read;
 use crate::rows::table::CLOSURES;
 use crate::rows::{ChatRow, KvResult, TakedownRow, table};
 use quorate_authz::membership::{ChatAction, ChatRefusal, ChatStatement, MembershipDelta};
-use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::moderation::{BLOCKS_MAX, check_reason};
 use quorate_protocol::code::StatementCode;
@@ -65,7 +64,7 @@ fn ban(cx: &mut Context<'_>, chat: ChatId, by: AccountId, account: AccountId) ->
     if is_banned(cx.kv, &chat, &account)? {
         return Ok(Reply::Done);
     }
-    if read::member(cx.kv, &chat, &account)?.is_some_and(|member| member.role >= Role::Admin) {
+    if read::member(cx.kv, &chat, &account)?.is_some_and(|member| member.administers()) {
         return Ok(Reply::Forbidden(ChatRefusal::BanOfAdmin));
     }
     if cx.chat(&chat)?.is_some_and(|row| row.summary.kind.has_fixed_members()) {

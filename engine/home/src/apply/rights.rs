@@ -8,6 +8,7 @@ use crate::moderation::{exclusion, takedown};
 use crate::read;
 use crate::rows::{ChatRow, KvResult};
 use quorate_authz::membership::{ChatAction, ChatRefusal};
+use quorate_authz::standing::Role;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, MessageId};
 
@@ -36,7 +37,11 @@ pub(super) fn role_refusal(
     action: ChatAction,
 ) -> KvResult<Option<ChatRefusal>> {
     let chat = &row.summary.chat;
-    let role = read::member(kv, chat, account)?.map(|member| member.role);
+    // A bot's role only lets it write.
+    let role = read::member(kv, chat, account)?.map(|member| match action {
+        ChatAction::Administer if member.is_bot() => Role::Member,
+        _ => member.role,
+    });
     let ending = is_ending(kv, chat)?.then_some(ChatRefusal::BeingDeleted);
     Ok(row.summary.kind.permits(role, action).err().or(ending))
 }

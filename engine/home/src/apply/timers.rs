@@ -4,7 +4,7 @@
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove};
-use crate::apply::{SWEEP_PER_SWEEP, accounts, objects};
+use crate::apply::{SWEEP_PER_SWEEP, accounts, marks, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
 use crate::deletion::rows::Timer;
@@ -109,6 +109,7 @@ pub(super) fn end_due(
             Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
             Timer::Retired(id) => erasure::forget(cx, id)?,
             Timer::Row(key) => cx.kv.delete(&key)?,
+            Timer::Subscriptions(chat) => marks::end_subscriptions(cx, chat, now_ms)?,
             Timer::Orphaned(chat) => {
                 accounts::end_if_orphaned(cx, &chat)?;
                 break;

@@ -12,6 +12,7 @@ use crate::rows::{KvResult, Meta, table};
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::Member;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, EpochNo, StatementHash, WallMs};
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
@@ -113,7 +114,7 @@ pub fn may_cancel(
     account: &AccountId,
     signed_ms: WallMs,
 ) -> KvResult<bool> {
-    let role = read::member(kv, chat, account)?.map(|member| member.role);
+    let role = read::member(kv, chat, account)?.filter(Member::administers).map(|m| m.role);
     Ok(pending::may_cancel(role, table::DEMOTED.get(kv, (chat, account))?, signed_ms))
 }
 

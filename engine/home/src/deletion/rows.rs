@@ -241,6 +241,8 @@ pub enum Timer {
     Pending(ChatId, StatementHash),
     /// The day after a removal, in a chat without open accounts.
     Orphaned(ChatId),
+    /// The day in which a chat gets its subscribers back by allowing them again.
+    Subscriptions(ChatId),
 }
 
 rows::encoded_key_part!(Timer);

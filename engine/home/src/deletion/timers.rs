@@ -74,6 +74,7 @@ impl Timer {
             | Self::Retired(_)
             | Self::Row(_)
             | Self::Orphaned(_)
+            | Self::Subscriptions(_)
             | Self::Pending(..) => None,
         }
     }

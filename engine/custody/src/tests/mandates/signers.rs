@@ -271,6 +271,20 @@ fn only_an_admins_device_cancels_and_then_the_statement_destroys_nothing() {
 }
 
 #[test]
+fn a_bot_cancels_nothing_as_an_admin_or_after_its_removal() {
+    let mut s = Scene::new(ChatKind::Channel);
+    let account = s.w.accounts[1];
+    s.change(ChatChange::AddBot { account, from_epoch: 0 });
+    s.change(ChatChange::SetRole { account, role: Role::Admin });
+    s.new_key();
+    let statement = s.sign(1, Chat);
+    assert!(s.hand_over(&statement));
+    assert!(!s.cancel((2, 2), &statement));
+    s.leave();
+    assert!(!s.cancel((2, 2), &statement));
+}
+
+#[test]
 fn an_idle_custodian_forgets_a_pending_deletion_after_a_year_unless_it_was_cancelled() {
     let mut s = Scene::new(ChatKind::Group);
     s.join(Role::Admin, 0);

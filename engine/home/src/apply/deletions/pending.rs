@@ -15,6 +15,7 @@ use crate::deletion::read::deletion;
 use crate::deletion::rows::{DeletionRow, PendingRow, Timer};
 use crate::deletion::withheld::EVERYTHING;
 use crate::events;
+use crate::marks::mark;
 use crate::objects::ObjectRef;
 use crate::read::{self, shown_header, shown_object};
 use crate::rows::table::CLOSURES;
@@ -22,9 +23,8 @@ use crate::rows::{ChatEvent, KvResult, Removal, table};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, kept_until_ms};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatChange, ChatStatement, MembershipDelta};
-use quorate_authz::standing::Role;
-use quorate_core::types::{ChatId, MessageId, StatementHash};
+use quorate_authz::membership::{ChatChange, ChatStatement, Member, MembershipDelta};
+use quorate_core::types::{AccountId, ChatId, MessageId, StatementHash};
 use quorate_protocol::code::StatementCode;
 
 /// Members among whom the last one to leave looks for another open account.
@@ -275,8 +275,8 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
         table::LAST_REMOVAL.put(cx.kv, chat, &cx.now)?;
     }
     for (account, next) in &delta.members {
-        let role = read::member(cx.kv, chat, account)?.map(|member| member.role);
-        if role >= Some(Role::Admin) && next.as_ref().map(|member| member.role) < role {
+        let admin = read::member(cx.kv, chat, account)?.filter(Member::administers);
+        if admin.is_some_and(|admin| next.is_none_or(|next| next.role < admin.role)) {
             table::DEMOTED.put(cx.kv, (chat, account), &cx.now)?;
         }
         if next.is_none() {
@@ -307,6 +307,10 @@ pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) ->
     if s.change != ChatChange::Leave || !(is_recent || has_subscribers) {
         return Ok(false);
     }
+    // Anybody can decline a request. `imposes_chat` keeps that from emptying a chat.
+    if admin_has_accepted(cx, &s.chat, &s.account)? != Some(true) {
+        return Ok(false);
+    }
     // Bots have no rank, and closed accounts lose theirs, so neither can fill this page.
     for (.., account) in table::MEMBER_RANK.under(s.chat).keys(cx.kv, MEMBERS_READ_MAX)? {
         if account != s.account && !CLOSURES.is_closed(cx.kv, &account)? {
@@ -314,4 +318,45 @@ pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) ->
         }
     }
     Ok(true)
+}
+
+/// Whether the signer leaves the chat to admins of whom none has accepted it.
+///
+/// The last admin cannot simply leave, so it could not decline the request.
+pub(in crate::apply) fn imposes_chat(
+    cx: &Context<'_>,
+    s: &ChatStatement,
+    delta: &MembershipDelta,
+) -> KvResult<bool> {
+    let own = delta.members.iter().find(|(account, _)| *account == s.account);
+    let resigns = own.is_some_and(|(_, next)| !next.as_ref().is_some_and(Member::administers));
+    if !resigns
+        || delta.summary.creator
+        || delta.summary.kind.has_fixed_members()
+        || admin_has_accepted(cx, &s.chat, &s.account)? != Some(true)
+    {
+        return Ok(false);
+    }
+    let mut has_other_admin = false;
+    // Admins come first.
+    for (.., account) in table::MEMBER_RANK.under(s.chat).keys(cx.kv, MEMBERS_READ_MAX)? {
+        match admin_has_accepted(cx, &s.chat, &account)?.filter(|_| account != s.account) {
+            Some(true) => return Ok(false),
+            Some(false) => has_other_admin = true,
+            None => {}
+        }
+    }
+    Ok(has_other_admin)
+}
+
+/// Returns whether an admin has accepted the chat, or `None` if the account is no admin.
+fn admin_has_accepted(
+    cx: &Context<'_>,
+    chat: &ChatId,
+    account: &AccountId,
+) -> KvResult<Option<bool>> {
+    match read::member(cx.kv, chat, account)?.filter(Member::administers) {
+        Some(_) => Ok(Some(mark(cx.kv, chat, account)?.is_some())),
+        None => Ok(None),
+    }
 }

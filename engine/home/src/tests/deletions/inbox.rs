@@ -11,7 +11,7 @@ use crate::read;
 use crate::rows::table;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{self, Anyone, Clear, Me, Own};
-use quorate_authz::deletion::pending::FOREIGN_PER_DAY_MAX;
+use quorate_authz::deletion::pending::{FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_authz::standing::Role;
 use quorate_core::types::kv::MemKv;
@@ -94,7 +94,20 @@ fn marks_go_with_the_membership_the_subscription_the_account_and_the_chat() {
     }
     change_members(&mut s, ChatChange::SetPublic { public: false });
     assert_eq!((row(&s, 5), set(&mut s, 6, 1)), (None, None), "the chat is private");
-    s.finish();
+    let pass = |s: &mut Scene, ms: u64| {
+        s.now += ms;
+        (0..4).for_each(|_| _ = s.apply(Command::Sweep));
+        s.finish();
+    };
+    // The second round outlasts the timer of the first.
+    for _ in 0..2 {
+        pass(&mut s, PENDING_MS * 2 / 3);
+        change_members(&mut s, ChatChange::SetPublic { public: true });
+        change_members(&mut s, ChatChange::AllowSubscribers);
+        assert!(row(&s, 5).is_some(), "subscribers return within a day");
+        change_members(&mut s, ChatChange::SetPublic { public: false });
+    }
+    pass(&mut s, PENDING_MS);
     assert_eq!(count(&s), [1, 1], "only the creator's mark stays");
     s.delete(1, DeletionScope::Chat, &[]);
     s.finish();

@@ -3,6 +3,7 @@
 use super::scene::Scene;
 use crate::command::ModerationStep::{self, Ban, Block, LiftTakedown, TakeDown, Unban, Unblock};
 use crate::command::{Command, DeletionStep, Reply};
+use crate::deletion::pending::may_cancel;
 use crate::deletion::read::has_garbage;
 use crate::inbox::Selection;
 use crate::limits::BANS_MAX;
@@ -247,4 +248,64 @@ fn bots_keep_nobody_from_leaving_and_do_not_count_as_remaining_members() {
         assert_eq!(sign(&mut s, 4, change), "role");
     }
     assert_eq!(sign(&mut s, 4, ChatChange::Leave), "ok");
+}
+
+#[test]
+fn an_admin_bot_neither_bans_nor_cancels_and_can_be_banned() {
+    let mut s = Scene::new(ChatKind::Channel);
+    let (chat, bot) = (s.chat, account(4));
+    assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: bot, from_epoch: 0 }), "ok");
+    assert_eq!(sign(&mut s, 1, ChatChange::SetRole { account: bot, role: Role::Admin }), "ok");
+    assert_eq!(step(&mut s, Ban { chat, by: bot, account: account(2) }), "not_admin");
+    assert_eq!(step(&mut s, Ban { chat, by: account(1), account: bot }), "ok");
+    assert!(!may_cancel(&s.shard.kv, &chat, &bot, s.now).unwrap());
+    assert_eq!(sign(&mut s, 1, ChatChange::Remove { account: bot }), "ok");
+    assert!(!may_cancel(&s.shard.kv, &chat, &bot, s.now).unwrap());
+}
+
+#[test]
+fn a_full_disk_refuses_a_promotion_but_no_demotion() {
+    let s = public_group();
+    let set = |role| signed(&s, 1, ChatChange::SetRole { account: account(2), role });
+    assert!(set(Role::Admin).footprint().adds_data);
+    assert!(!set(Role::Member).footprint().adds_data);
+}
+
+/// A channel of account 1 that allows subscribers.
+fn public_channel() -> Scene {
+    let mut s = Scene::new(ChatKind::Channel);
+    assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: true }), "ok");
+    assert_eq!(sign(&mut s, 1, ChatChange::AllowSubscribers), "ok");
+    s
+}
+
+#[test]
+fn nobody_inherits_a_channel_by_joining_it() {
+    let mut s = public_channel();
+    assert_eq!(sign(&mut s, 2, JOIN), "ok");
+    let add = ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 };
+    assert_eq!(sign(&mut s, 1, add), "ok");
+    let private = || ChatChange::SetPublic { public: false };
+    s.apply(Command::CloseAccount(account(1)));
+    assert_eq!([2, 3].map(|by| sign(&mut s.clone(), by, private())), ["role", "ok"]);
+    s.apply(Command::CloseAccount(account(3)));
+    assert!(!table::CLOSURES.is_deserted(&s.shard.kv, &s.chat).unwrap());
+    let changes = [private(), ChatChange::Leave, JOIN, private()];
+    assert_eq!(changes.map(|change| sign(&mut s, 2, change)), ["role", "ok", "ok", "role"]);
+}
+
+#[test]
+fn an_account_that_a_stranger_made_an_admin_can_decline() {
+    let mut s = public_channel();
+    let add = |n| ChatChange::Add { account: account(n), role: Role::Admin, from_epoch: 0 };
+    assert_eq!([add(2), ChatChange::Leave].map(|c| sign(&mut s, 1, c)), ["ok", "last_admin"]);
+    let mut closed = s.clone();
+    closed.apply(Command::CloseAccount(account(1)));
+    assert_eq!(sign(&mut closed, 2, ChatChange::Leave), "ok");
+
+    // Signing accepts the chat, so a thief's second account cannot end it by declining.
+    assert_eq!([sign(&mut s, 2, add(3)), sign(&mut s, 1, ChatChange::Leave)], ["ok"; 2]);
+    let resign = ChatChange::SetRole { account: account(2), role: Role::Member };
+    assert_eq!(sign(&mut s, 2, resign), "last_admin");
+    assert_eq!([3, 2].map(|by| sign(&mut s, by, ChatChange::Leave)), ["ok", "last_member"]);
 }
