@@ -28,10 +28,19 @@ impl Output {
         value: &T,
         text: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
+        self.line(&self.format(value, text)?)
+    }
+
+    /// Returns the line that [`Self::show`] prints.
+    pub fn format<T: Serialize>(
+        &self,
+        value: &T,
+        text: impl FnOnce() -> String,
+    ) -> Result<String, Failure> {
         if !self.json {
-            return self.line(&plain(&text()));
+            return Ok(plain(&text()));
         }
-        self.line(&serde_json::to_string(value).map_err(Failure::internal)?)
+        serde_json::to_string(value).map_err(Failure::internal)
     }
 
     /// Prints a line unchanged. A closed pipe is not an error.

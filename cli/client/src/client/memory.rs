@@ -39,12 +39,51 @@ impl Client {
 
     /// Counts a reply against the memory limit, before it is parsed.
     pub(super) fn count_reply(&self, path: &str, json: &[u8]) -> Result<(), ClientError> {
+        if self.memory_left.is_none() {
+            return Ok(());
+        }
+        self.count_bytes(
+            path,
+            count_values(json).saturating_mul(VALUE_BYTES).saturating_add(json.len()),
+        )
+    }
+
+    /// Counts one item of `bytes` against the memory limit.
+    ///
+    /// A member can write content that needs 36 times its size when parsed. So read messages
+    /// with a client that has no limit, and count only the parts that you keep.
+    pub fn count_kept(&self, bytes: usize) -> Result<(), ClientError> {
+        self.count_bytes("/v1/chats", bytes.saturating_add(VALUE_BYTES))
+    }
+
+    fn count_bytes(&self, path: &str, bytes: usize) -> Result<(), ClientError> {
         let Some(left) = &self.memory_left else { return Ok(()) };
-        let values = json.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count();
-        let bytes = values.saturating_mul(VALUE_BYTES).saturating_add(json.len());
         let counted = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
         counted
             .map(drop)
             .map_err(|_| ClientError::malformed(path, "the list is too long to keep in memory"))
+    }
+}
+
+/// Estimates the number of values in a JSON text.
+fn count_values(json: &[u8]) -> usize {
+    let (mut values, mut in_string, mut is_escaped) = (0, false, false);
+    for byte in json {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => values += 1,
+            _ => {}
+        }
+    }
+    values
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_string_counts_as_one_value() {
+        assert_eq!(super::count_values(br#"[",[{\",,\\",0,0]"#), 3);
     }
 }

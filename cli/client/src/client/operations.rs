@@ -166,13 +166,13 @@ impl Client {
         &self,
         chat: &str,
         ids: RangeInclusive<u64>,
-        mut visit: impl FnMut(Message),
+        mut visit: impl FnMut(Message) -> Result<(), ClientError>,
     ) -> Result<u64, ClientError> {
         let (mut next, mut skipped) = (Some(*ids.start()), 0);
         while let Some(from) = next.filter(|from| ids.contains(from)) {
             let limit = (ids.end() - from).min(PAGE_ITEMS_MAX as u64 - 1) + 1;
             let page = self.page(chat, from, limit as usize).await?;
-            page.messages.into_iter().filter(|m| ids.contains(&m.id)).for_each(&mut visit);
+            page.messages.into_iter().filter(|m| ids.contains(&m.id)).try_for_each(&mut visit)?;
             skipped += page.skipped;
             next = page.next.filter(|next| *next > from);
         }

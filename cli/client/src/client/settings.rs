@@ -67,6 +67,7 @@ impl Client {
                     let content = draft["content"].as_object()?.clone();
                     Some(Draft { chat, content, saved_ms, stored })
                 }));
+                Ok(())
             };
             client.each_message(&row.chat.to_string(), 1..=u64::MAX, keep).await?;
         }

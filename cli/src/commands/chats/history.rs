@@ -28,36 +28,41 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     let id = context.chat(&args.chat).await?;
     let (chat, client, names) = (id.to_string(), context.client()?, context.names().await);
     let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
-    let mut print = |page: &Page| {
+    let mut lines_of = |page: &Page| {
+        let mut lines = Vec::new();
         for message in &page.messages {
             let views =
                 message.views.map(|n| format!(" ({n} view{})", if n == 1 { "" } else { "s" }));
-            context.show(message, || names.line(message) + &views.unwrap_or_default())?;
-            last = message.id;
+            let text = || names.line(message) + &views.unwrap_or_default();
+            lines.push(context.output.format(message, text)?);
+            last = message.id.max(last);
         }
         skipped += page.skipped;
-        Ok::<(), Failure>(())
+        Ok::<_, Failure>(lines)
     };
-    let mut before = args.before;
+    let (mut before, mut newest) = (args.before, 0);
     if args.from.is_none() && before.is_none() {
-        let newest = client.chat(&chat, false).await?.messages;
+        newest = client.chat(&chat, false).await?.messages;
         before = (newest > args.limit as u64).then(|| newest.saturating_add(1));
     }
     let mut next = before.is_none().then(|| args.from.unwrap_or(1));
-    let (collector, mut pages) = (client.collector(), Vec::new());
+    let (collector, mut newest_first) = (client.collector(), Vec::new());
     while let Some(end) = before.filter(|_| left > 0) {
-        let page = collector.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
+        let page = client.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
         left = left.saturating_sub(page.messages.len());
         // Earlier pages are from before the membership, too.
         before = page.next.filter(|next| *next < end && page.skipped == 0);
-        pages.push(page);
+        for line in lines_of(&page)?.into_iter().rev() {
+            collector.count_kept(line.len())?;
+            newest_first.push(line);
+        }
     }
-    pages.iter().rev().try_for_each(&mut print)?;
+    newest_first.iter().rev().try_for_each(|line| context.output.line(line))?;
     while let Some(from) = next.filter(|_| left > 0) {
         let page = client.page(&chat, from, left.min(MESSAGES_PER_CALL_MAX)).await?;
         left = left.saturating_sub(page.messages.len());
         next = page.next.filter(|next| *next > from);
-        print(&page)?;
+        lines_of(&page)?.iter().try_for_each(|line| context.output.line(line))?;
     }
     if skipped > 0 {
         remark(format!("Left out {skipped} messages from before you joined."));
@@ -66,7 +71,8 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
         remark(format!("Show earlier messages with --before {end}."));
     }
     if args.mark_read {
-        client.mark_read(id, last).await?;
+        // Deleted messages after the last one would count as unread once another arrives.
+        client.mark_read(id, if args.limit > 0 { last.max(newest) } else { last }).await?;
     }
     Ok(Exit::Ok)
 }

@@ -8,7 +8,7 @@ use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, Delet
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
 use quorate_core::types::content::ContentView;
-use quorate_core::types::{BlobId, ChatId};
+use quorate_core::types::{AccountId, BlobId, ChatId};
 use quorate_protocol::api::{DeletionTarget, Message};
 use quorate_protocol::code::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,13 +62,9 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         targets.extend(ranges.iter().map(for_me));
         return delete(&client, chat, &targets, args.how, context).await;
     }
-    let search = found.add(&client, chat, &args.ids);
-    if args.with_files || !ranges.is_empty() {
-        search.await?;
-    } else {
-        // Only the remark about files depends on the result.
-        let _ = tokio::time::timeout(REMARK_SEARCH_MAX, search).await;
-    }
+    let needs_messages = args.with_files || !ranges.is_empty();
+    run_search(found.add(&client, chat, &args.ids), needs_messages).await?;
+    run_search(found.find_files(&client, chat), args.with_files).await?;
     if args.with_files
         && let Some(id) = found.messages.difference(&found.visible).next()
     {
@@ -100,6 +96,18 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     delete(&client, chat, &targets, args.how, context).await
 }
 
+/// Runs a search. Unless it `is_needed`, only a remark depends on it, so it may fail or time out.
+async fn run_search(
+    search: impl Future<Output = Result<(), ClientError>>,
+    is_needed: bool,
+) -> Result<(), ClientError> {
+    if is_needed {
+        return search.await;
+    }
+    let _ = tokio::time::timeout(REMARK_SEARCH_MAX, search).await;
+    Ok(())
+}
+
 /// Warns if `ranges` overlap a deletion for this account alone, whose messages they skip.
 async fn warn_of_hidden(client: &Client, chat: ChatId, ranges: &[IdRange]) {
     let earlier = client.deletions(chat).await.unwrap_or_default();
@@ -119,6 +127,8 @@ struct Selection {
     messages: BTreeSet<u64>,
     /// The messages that the search could read.
     visible: BTreeSet<u64>,
+    /// The files that those messages name, each with the senders.
+    named: BTreeMap<BlobId, Vec<AccountId>>,
     files: BTreeSet<BlobId>,
     /// Files of other accounts. A spammer could name them, to have an admin destroy them.
     foreign_files: BTreeSet<BlobId>,
@@ -132,21 +142,33 @@ impl Selection {
         chat: ChatId,
         ranges: &[IdRange],
     ) -> Result<(), ClientError> {
-        let (chat, mut named) = (chat.to_string(), BTreeMap::<BlobId, BTreeSet<String>>::new());
-        let client = client.collector();
+        let (chat, collector) = (chat.to_string(), client.collector());
         for &(first, last) in ranges {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
                 self.visible.insert(message.id);
                 for (_, id) in ContentView::new(&message.content).files() {
-                    named.entry(id).or_default().insert(message.account.to_string());
+                    collector.count_kept(size_of::<(BlobId, AccountId)>())?;
+                    self.named
+                        .entry(id)
+                        .or_insert_with(|| Vec::with_capacity(1))
+                        .push(message.account);
                 }
+                collector.count_kept(0)
             };
             client.each_message(&chat, first..=last, visit).await?;
         }
-        for (id, senders) in named {
+        Ok(())
+    }
+
+    /// Looks up who uploaded the files that the messages name.
+    async fn find_files(&mut self, client: &Client, chat: ChatId) -> Result<(), ClientError> {
+        let chat = chat.to_string();
+        for (id, senders) in std::mem::take(&mut self.named) {
+            let is_sender =
+                |account: &str| account.parse::<AccountId>().is_ok_and(|a| senders.contains(&a));
             match client.object(&chat, &id.to_string()).await {
-                Ok(object) if senders.contains(&object.account) => self.files.extend([id]),
+                Ok(object) if is_sender(&object.account) => self.files.extend([id]),
                 Ok(_) => self.foreign_files.extend([id]),
                 Err(ClientError::Problem(p)) if p.status == 404 => {}
                 Err(e) => return Err(e),
