@@ -20,6 +20,20 @@ pub use quorate_core::crypto::blob::BlobKey as FileKey;
 pub const MEDIA_TYPE: &str = "application/vnd.quorate.encrypted";
 const PIECES_AT_ONCE: usize = 4;
 
+/// Fails unless [`put`] accepts this chat.
+pub async fn check_chat(client: &Client, chat: &str) -> Result<(), Failure> {
+    let place = client.chat(chat, false).await?;
+    let next = match (place.kind, place.ttl_s) {
+        (ChatKindName::Own, _) | (ChatKindName::Dialogue, Some(_)) => return Ok(()),
+        (ChatKindName::Dialogue, None) => {
+            "`quorate chat ttl CHAT 7d` sets a timer, which deletes all new messages after 7 days"
+        }
+        _ => "choose another chat, or create one with `quorate chat create TITLE --kind own`",
+    };
+    let what = "an encrypted file needs a chat of the kind own, or a dialogue with a timer";
+    Err(Failure::new(Exit::Usage, "encrypted_file_refused", what, next))
+}
+
 /// Encrypts a file and uploads it. If it fails, the same call continues the upload.
 ///
 /// `chat` must be an `own` chat or a dialogue with a timer. The home can read the source's name.
@@ -30,13 +44,7 @@ pub async fn put(
     key: &FileKey,
     progress: Progress<'_>,
 ) -> Result<Object, Failure> {
-    let place = client.chat(chat, false).await?;
-    let expires = place.kind == ChatKindName::Dialogue && place.ttl_s.is_some();
-    if !expires && place.kind != ChatKindName::Own {
-        let what = "an encrypted file needs a chat of the kind own, or a dialogue with a timer";
-        let next = "choose another chat, or set a timer with `quorate chat ttl CHAT 7d`";
-        return Err(Failure::new(Exit::Usage, "encrypted_file_refused", what, next));
-    }
+    check_chat(client, chat).await?;
     let source = Source {
         // The same file under another key is another object.
         key: objects::key(&key.0, &source.key),

@@ -111,6 +111,10 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             source.seen_ttl_s = seen_ttl;
             source.is_key_derived = key.is_none();
             source.key = key.unwrap_or(source.key);
+            if encrypt.as_ref().is_some_and(|path| !path.exists()) {
+                // A refusal must leave no unused key behind.
+                encrypted::check_chat(&context.client()?, &chat.to_string()).await?;
+            }
             let file_key = encrypt.as_deref().map(read_or_create_key).transpose()?;
             let object = put(&chat.to_string(), &source, file_key.as_ref(), quiet, context).await?;
             context.done(&object, || object.id.clone())
@@ -158,7 +162,9 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             downloaded?;
             let mut value = serde_json::json!(object);
             value["file"] = out.to_string_lossy().into();
-            let mut text = format!("Downloaded {} ({} bytes)", out.display(), object.length);
+            // A decrypted file is shorter than its object.
+            let length = std::fs::metadata(&out).map_or(object.length, |file| file.len());
+            let mut text = format!("Downloaded {} ({length} bytes)", out.display());
             if let Some(timer) = mark_seen.await? {
                 value["expires_ms"] = timer.expires_ms.into();
                 text += &format!("\nThe home deletes it at {}.", time(timer.expires_ms));
