@@ -33,6 +33,18 @@ impl Client {
         self.call(&UnbanAccount { chat, account }).await.map(drop)
     }
 
+    /// Lists one page of banned accounts, from just before this id or start of an id.
+    pub async fn bans_from(
+        &self,
+        chat: ChatId,
+        prefix: &str,
+    ) -> Result<Vec<AccountId>, ClientError> {
+        let digits = String::from_iter(prefix.chars().filter(char::is_ascii_hexdigit).take(32));
+        let after = format!("{:0<64}", digits.to_ascii_lowercase()).parse().ok();
+        let query = MembersQuery { after, ..MembersQuery::default() };
+        Ok(self.call(&ListBans { chat, query }).await?.accounts)
+    }
+
     /// Lists all banned accounts of a chat.
     pub async fn bans(&self, chat: ChatId) -> Result<Vec<AccountId>, ClientError> {
         let (client, mut all, mut after) = (self.collector(), Vec::new(), None);

@@ -63,7 +63,7 @@ pub enum MembersCommand {
         /// Make them an admin
         #[arg(long)]
         admin: bool,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
         #[arg(long, value_name = "EPOCH")]
         from_epoch: Option<EpochNo>,
     },
@@ -73,7 +73,7 @@ pub enum MembersCommand {
         chat: ChatArg,
         /// File with one account id on each line, or - for standard input
         file: PathBuf,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
         #[arg(long, value_name = "EPOCH")]
         from_epoch: Option<EpochNo>,
     },
@@ -87,7 +87,7 @@ pub enum MembersCommand {
         #[arg(value_enum)]
         role: RoleArg,
     },
-    /// Leave a chat
+    /// Leave a chat, or end a subscription
     Leave {
         /// The chat
         chat: ChatArg,
@@ -102,7 +102,7 @@ pub enum MembersCommand {
         /// Days until it expires, at most 90
         #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u64).range(1..=90))]
         days: u64,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one]
+        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
         #[arg(long, value_name = "EPOCH")]
         from_epoch: Option<EpochNo>,
         /// Revoke the invite with this key instead
@@ -144,9 +144,9 @@ pub enum MembersCommand {
 #[derive(Debug, clap::Args)]
 pub struct Member {
     /// The chat
-    chat: ChatArg,
+    pub(super) chat: ChatArg,
     /// A contact's name, or an account id
-    account: AccountArg,
+    pub(super) account: AccountArg,
 }
 
 impl Member {
@@ -215,10 +215,9 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
         }
         MembersCommand::Unsubscribe { chat } => {
             let chat = context.chat(&chat).await?;
-            session.client.call(&DeleteMark { chat }).await?;
             let text =
                 "Ended any subscription. If you have joined the chat, use `quorate chat leave`.";
-            return context.done(&json!({"chat": chat}), || text.into());
+            return session.unsubscribe(chat, text).await;
         }
         MembersCommand::Remove(member) => {
             let (chat, account) = member.find(context).await?;
@@ -235,7 +234,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             (chat, change, format!("Made {} {name} of the chat", member.account))
         }
         MembersCommand::Leave { chat } => {
-            (context.chat_to_delete(&chat).await?, ChatChange::Leave, "Left the chat".into())
+            return session.leave(context.chat_to_delete(&chat).await?).await;
         }
         MembersCommand::Invite { chat, revoke: Some(key), .. } => (
             context.chat(&chat).await?,
@@ -366,6 +365,35 @@ impl<'a> MemberEditor<'a> {
         }
     }
 
+    async fn leave(&self, chat: ChatId) -> CommandResult {
+        match self.change(chat, &ChatChange::Leave, None, "Left the chat", json!({})).await {
+            Err(e) if e.code == ErrorCode::Subscriber => {
+                self.unsubscribe(chat, "Ended any subscription; you were not a member.").await
+            }
+            result => result,
+        }
+    }
+
+    async fn unsubscribe(&self, chat: ChatId, text: &str) -> CommandResult {
+        self.client.call(&DeleteMark { chat }).await?;
+        self.context.done(&json!({"chat": chat}), || text.into())
+    }
+
+    /// Tells the user which of the sorted accounts `added` are banned.
+    async fn warn_of_bans(&self, chat: ChatId, added: &[AccountId]) {
+        let bans = match added {
+            _ if self.context.global.json => return,
+            [account] => self.client.bans_from(chat, &account.to_string()).await,
+            _ => self.client.bans(chat).await,
+        };
+        let mut bans = bans.unwrap_or_default();
+        bans.retain(|account| added.binary_search(account).is_ok());
+        if !bans.is_empty() {
+            let heading = "Still banned from writing until `quorate chat unban`";
+            remark(list(heading, bans.iter()).trim_start());
+        }
+    }
+
     async fn list_invites(&self, chat: ChatId) -> CommandResult {
         let all = self.client.call(&ListInvites { chat }).await?;
         let rows = all.invites.iter().cloned().map(|i| {
@@ -384,6 +412,11 @@ impl<'a> MemberEditor<'a> {
 
     /// Does the follow-up work of a confirmed change. A failure here does not undo the change.
     async fn follow_up(&self, chat: ChatId, change: &ChatChange) {
+        if let ChatChange::Add { account, role: Role::Member, .. }
+        | ChatChange::AddBot { account, .. } = change
+        {
+            self.warn_of_bans(chat, &[*account]).await;
+        }
         match change {
             ChatChange::Add { from_epoch: 1.., .. }
             | ChatChange::AddMany { from_epoch: 1.., .. }
@@ -524,6 +557,7 @@ impl<'a> MemberEditor<'a> {
             + &list("Left out, because they have blocked you", blockers.iter());
         let value = json!({"accounts": done, "blockers": blockers});
         self.show(chat, &change, confirmed, &text, value).await?;
+        self.warn_of_bans(chat, accounts).await;
         Ok(if blockers.is_empty() { Exit::Ok } else { Exit::Partial })
     }
 
@@ -554,7 +588,8 @@ impl<'a> MemberEditor<'a> {
         value["number"] = json!(number);
         value["done"] = json!(true);
         value["custodians"] = json!(by);
-        self.context.show(&value, || format!("{text}\nConfirmed by {}", by.join(", ")))?;
+        let history = readable_history(change);
+        self.context.show(&value, || format!("{text}{history}\nConfirmed by {}", by.join(", ")))?;
         if !acceptance.unreachable.is_empty() {
             let names = acceptance.unreachable.join(", ");
             remark(format!("Could not reach {names}; they get the change from the others."));
@@ -598,6 +633,21 @@ impl<'a> MemberEditor<'a> {
         let invite = key.as_ref().map(|key| PublicKey(key.public()));
         let change = ChatChange::Join { invite, from_epoch };
         self.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
+    }
+}
+
+/// Returns a line about the earlier messages that a change lets new members read.
+fn readable_history(change: &ChatChange) -> String {
+    match change {
+        ChatChange::Add { from_epoch, .. }
+        | ChatChange::AddMany { from_epoch, .. }
+        | ChatChange::Invite { invite: Invite { from_epoch, .. }, .. } => match *from_epoch {
+            0 => "\nThey can read all earlier messages.".into(),
+            epoch => format!(
+                "\nThey can read earlier messages from the start of epoch {epoch}. An epoch spans up to a week."
+            ),
+        },
+        _ => String::new(),
     }
 }
 
