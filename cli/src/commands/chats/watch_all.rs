@@ -7,7 +7,7 @@ use crate::commands::Context;
 use crate::commands::names::Names;
 use crate::output::{remark, until_reader_leaves};
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_client::names::{NameBook, short_id};
+use quorate_client::names::{NameBook, clean, short_id};
 use quorate_client::{Client, Inbox, InboxChange};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::events::Event;
@@ -35,11 +35,18 @@ struct Progress {
     /// The position up to which edits and deletions were printed.
     position: String,
     is_failing: bool,
+    /// The reason of the takedown that was printed, or existed before.
+    takedown: Option<String>,
 }
 
 impl Progress {
     fn at(row: &InboxRow, shown: u64) -> Self {
-        Self { shown, position: row.position.clone(), is_failing: false }
+        Self {
+            shown,
+            position: row.position.clone(),
+            is_failing: false,
+            takedown: row.takedown.clone(),
+        }
     }
 }
 
@@ -169,6 +176,14 @@ impl InboxWatcher<'_> {
     }
 
     async fn print_news(&mut self, row: &InboxRow, progress: &mut Progress) -> Result<(), Failure> {
+        if progress.takedown != row.takedown {
+            progress.takedown.clone_from(&row.takedown);
+            let value = json!({"event": "takedown", "chat": row.chat, "reason": row.takedown});
+            self.print(row, &value, || match &row.takedown {
+                Some(reason) => format!("taken down: {}", clean(reason)),
+                None => "no longer taken down".to_owned(),
+            })?;
+        }
         if progress.position != row.position {
             let changes = self.client.chat_events(row.chat, &progress.position).await?;
             // The stream reports the restore soon.

@@ -267,7 +267,7 @@ fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
     watch.wait_for("Watching 1 chats");
 
     laptop.ok("contact add bo Boris");
-    let club = bo.ok("chat create Club");
+    let club = bo.ok("chat create Club --public");
     bo.ok("chat add Club anna");
     bo.ok("message send Club word-1");
     // The contact can be in another shard, and so arrive later than this message.
@@ -287,6 +287,10 @@ fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
     watch.wait_for("Boris: word-5 (edited, revision 1)");
     bo.ok("message delete Club 1");
     watch.wait_for("[\"Club\"] 1  was deleted");
+    bo.ok(&format!("home takedown add {club} --reason ruling-17"));
+    watch.wait_for("] taken down: ruling-17");
+    bo.ok(&format!("home takedown lift {club}"));
+    watch.wait_for("no longer taken down");
     bo.ok("chat remove Club anna");
     bo.ok("message send Club not-for-anna");
     watch.wait_for("no longer in your inbox");
