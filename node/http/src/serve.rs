@@ -160,10 +160,11 @@ async fn serve_connection(
         return Ok(serve_http(stream, false, None, connection.clone(), server).await?);
     };
     let config = tls.borrow().clone();
-    let handshake = tokio_rustls::TlsAcceptor::from(config).accept(stream);
+    // Without the boxes, the task of each connection would have room for several TLS sessions.
+    let handshake = Box::pin(tokio_rustls::TlsAcceptor::from(config).accept(stream));
     let deadline = Duration::from_millis(server.limits.handshake_ms_max);
     let stream = tokio::time::timeout(deadline, handshake).await.unwrap_or_else(|e| Err(e.into()));
-    let stream = stream.map_err(|error| {
+    let stream = stream.map(Box::new).map_err(|error| {
         metrics::counter!("quorate_http_handshakes_failed_total").increment(1);
         format!("TLS handshake failed: {error}")
     })?;
@@ -198,7 +199,7 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
             // Notice a vanished client during an event stream.
             .keep_alive_interval(head)
             .keep_alive_timeout(head);
-        let mut connection = pin!(builder.serve_connection(io, service));
+        let mut connection = Box::pin(builder.serve_connection(io, service));
         tokio::select! {
             ended = connection.as_mut() => return ended,
             () = server.stop.cancelled() => connection.as_mut().graceful_shutdown(),
