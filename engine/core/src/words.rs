@@ -60,7 +60,8 @@ impl Query {
             finder: Finder::new(word).into_owned(),
             is_prefix: word.starts_with(is_word_char),
         };
-        let text = normalize(text);
+        // Chinese has no space after these.
+        let text = normalize(&text.replace(['，', '、', '。', '；', '：', '！', '？'], " "));
         let bare = text.split_whitespace().map(|word| word.trim_matches(is_sentence_punctuation));
         let mut words: Vec<Word> = bare.filter(|word| !word.is_empty()).map(word).collect();
         if words.is_empty() {
@@ -298,6 +299,7 @@ mod tests {
             ("\"lunch monday\"", "Monday: lunch", &["Monday", "lunch"]),
             ("« обед », (lun*) 「北京」？", "обед lunch 北京", &["обед", "lun", "北京"]),
             ("c++, 2.6?", "c or c++ in 2.6", &["c++", "2.6"]),
+            ("情况，部署", "部署的情况", &["部署", "情况"]),
             (":)", "fine :)", &[":)"]),
             ("ab abc", "abcd", &["abc"]),
         ] {

@@ -86,7 +86,11 @@ pub fn forwarded(
             None if !view.has_nameless_sender() => {
                 (Some(format!("account {account}")), Some(format!("{ACCOUNT_PREFIX}{account}")))
             }
-            name => (name.map(str::to_owned), view.sender_id()),
+            // The forwarder saw only the name, and must not vouch for an account behind it.
+            name => {
+                let id = view.sender_id().filter(|id| !id.starts_with(ACCOUNT_PREFIX));
+                (name.map(str::to_owned), id)
+            }
         };
         let seconds = view.original_ms().unwrap_or(sent_ms) / 1_000;
         copy.insert("forwarded_from".into(), json!(name));
@@ -365,7 +369,7 @@ fn entity(value: &Value) -> Option<Entity<'_>> {
 pub struct SearchFields<'a> {
     /// The text without formatting.
     pub text: Cow<'a, str>,
-    /// The texts of what is attached: a file's name, a song, a place, a poll or a to-do list.
+    /// The texts of what is attached: a file's name, a song, a place, a contact or a list.
     pub attached: Vec<Cow<'a, str>>,
     /// The name of an imported message's own sender. It is empty for a nameless one.
     pub sender: Option<Cow<'a, str>>,
@@ -386,6 +390,7 @@ impl<'a> SearchFields<'a> {
             title: Option<&'a RawValue>,
             place_name: Option<&'a RawValue>,
             address: Option<&'a RawValue>,
+            contact_information: Option<&'a RawValue>,
             poll: Option<&'a RawValue>,
             todo_list: Option<&'a RawValue>,
             #[serde(default, borrow, deserialize_with = "raw_with_null")]
@@ -400,7 +405,8 @@ impl<'a> SearchFields<'a> {
         let fields: Fields<'a> = serde_json::from_str(json).unwrap_or_default();
         let names =
             [fields.file_name, fields.performer, fields.title, fields.place_name, fields.address];
-        let lists = [fields.poll, fields.todo_list].into_iter().flatten().flat_map(raw_list_texts);
+        let objects = [fields.contact_information, fields.poll, fields.todo_list];
+        let inner = objects.into_iter().flatten().flat_map(raw_inner_texts);
         let formatted = || {
             let spans = raw_spans(fields.text_entities).or_else(|| raw_spans(fields.text));
             spans.into_iter().flatten().filter_map(raw_span_text).collect::<String>().into()
@@ -410,7 +416,7 @@ impl<'a> SearchFields<'a> {
         let has_null = [fields.from, fields.actor].into_iter().flatten().any(|v| v.get() == "null");
         Self {
             text: raw_string(fields.text).unwrap_or_else(formatted),
-            attached: names.into_iter().filter_map(raw_string).chain(lists).collect(),
+            attached: names.into_iter().filter_map(raw_string).chain(inner).collect(),
             sender: name.or(has_null.then_some(Cow::Borrowed(""))),
             original_ms: original_ms(unix.as_deref(), || raw_string(fields.date)),
         }
@@ -455,17 +461,20 @@ fn raw_span_text(span: &RawValue) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Returns the heading and the items of a poll or a to-do list.
-fn raw_list_texts(list: &RawValue) -> Vec<Cow<'_, str>> {
+/// Returns a contact's names, or the heading and items of a poll or a to-do list.
+fn raw_inner_texts(object: &RawValue) -> Vec<Cow<'_, str>> {
     #[derive(Default, Deserialize)]
-    struct List<'a> {
+    struct Inner<'a> {
         #[serde(borrow, alias = "title")]
         question: Option<&'a RawValue>,
+        first_name: Option<&'a RawValue>,
+        last_name: Option<&'a RawValue>,
         answers: Option<&'a RawValue>,
     }
-    let List { question, answers } = serde_json::from_str(list.get()).unwrap_or_default();
-    let items = raw_spans(answers).into_iter().flatten().filter_map(raw_span_text);
-    raw_string(question).into_iter().chain(items).collect()
+    let inner: Inner<'_> = serde_json::from_str(object.get()).unwrap_or_default();
+    let items = raw_spans(inner.answers).into_iter().flatten().filter_map(raw_span_text);
+    let names = [inner.question, inner.first_name, inner.last_name];
+    names.into_iter().filter_map(raw_string).chain(items).collect()
 }
 
 /// Old exports have only `date`, a local time without a zone. It is taken as UTC.
@@ -588,6 +597,7 @@ mod tests {
         let answers = json!([{"text": "b", "voters": 1}, 7, {"text": "c"}]);
         for content in [
             json!({"poll": {"question": "a", "answers": answers}}),
+            json!({"title": "a", "contact_information": {"first_name": "b", "last_name": "c"}}),
             json!({"todo_list": {"title": "a", "answers": answers}}),
             json!({"file_name": "a", "performer": "b", "title": "c", "poll": 7}),
             json!({"title": "a", "place_name": "b", "address": "c"}),
@@ -614,6 +624,8 @@ mod tests {
             "forwarded_from": "mez", "forwarded_from_id": "user1", "forwarded_date_unixtime": "3",
         });
         assert_eq!(forwarded(&imported, &anna, 5_000), map(expected));
+        let forged = map(json!({"from": "mez", "from_id": format!("account{boris}")}));
+        assert_eq!(ContentView::new(&forwarded(&forged, &anna, 0)).forwarded_account(), None);
         let nameless = map(json!({"from": null, "from_id": "user1", "date_unixtime": "3"}));
         let copy = forwarded(&nameless, &anna, 5_000);
         let view = ContentView::new(&copy);

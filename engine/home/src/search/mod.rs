@@ -162,6 +162,8 @@ impl Search {
         match (&sender.imported_name, &self.sender_name) {
             _ if self.sender.is_none() && self.sender_name.is_none() => true,
             (None, _) => self.sender == Some(sender.account),
+            // Nobody escapes the filter by naming a sender. Readers trust only their own imports.
+            _ if self.sender == Some(sender.account) && sender.account != self.reader => true,
             (Some(name), wanted) => wanted.as_ref().is_some_and(|it| it.matches(normalize(name))),
         }
     }

@@ -307,6 +307,9 @@ async fn filters_use_an_imported_sender_and_date_and_odd_records_stop_no_search(
     ] {
         assert_eq!(ids(&search(&w, chat, body).await), expected);
     }
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    let of_anna = all_hits(&w, BORIS, chat, SearchRequest { sender: anna, ..words("plan") }).await;
+    assert_eq!(of_anna.len(), 3, "to others, a claimed sender hides nothing");
 
     // More small records than one read loads, and more large ones than fit into a block.
     for _ in 0..2 {

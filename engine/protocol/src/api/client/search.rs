@@ -20,7 +20,7 @@ pub const SEARCH_KEYS_MAX: usize = 256;
 pub struct SearchRequest {
     /// 1 to 8 words in at most 256 bytes. All must occur in the text or the file name.
     pub words: String,
-    /// Find only messages of this account, except those that name an imported sender.
+    /// Find only messages of this account, except those that the caller imported itself.
     #[schema(value_type = Option<String>)]
     pub sender: Option<AccountId>,
     /// Find only imported messages whose sender's name has these words. With `sender`, either suffices.
