@@ -108,6 +108,8 @@ pub enum Command {
         account: AccountId,
     },
     Moderation(ModerationStep),
+    /// Notes that custodians have answered these chat statements. Idempotent.
+    StatementsRelayed(Vec<(ChatId, StatementHash)>),
 }
 
 /// What the code around a command must know about the data in it.
@@ -146,6 +148,7 @@ impl Command {
             }
             Self::SetPolicy(_)
             | Self::UndoStatement(_)
+            | Self::StatementsRelayed(_)
             | Self::SealSessions(_)
             | Self::EpochIntent(_)
             | Self::EpochAcks(_)

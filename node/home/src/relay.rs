@@ -11,6 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId};
 use quorate_home::command::{Reply, UndoStatement};
+use quorate_home::rows::table::CLOSURES;
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::{Account, Statement};
@@ -50,6 +51,15 @@ pub(crate) async fn conclude(
         if reply != Reply::Done {
             tracing::warn!(%chat, number, "could not undo the statement: {reply:?}");
         }
+    }
+    Ok(())
+}
+
+/// Ends a chat that its last open account has left. A custodian must have that statement.
+pub(crate) async fn end_if_orphaned(cx: &Context, chat: ChatId) -> Result<()> {
+    let shard = cx.shard(&chat);
+    if shard.view(|kv| CLOSURES.is_deserted(kv, &chat))? {
+        shard.propose(Command::EndIfOrphaned(chat)).await?;
     }
     Ok(())
 }
@@ -145,7 +155,7 @@ impl StatementReplies {
         if let Some(why) = self.refusal().filter(|_| self.refused_by_all().is_some()) {
             return Err(why.into());
         }
-        // The home keeps the statement, and delivers it again before the next one.
+        // The home keeps the statement, and a worker delivers it again.
         let state = match self.is_stored_anywhere() {
             true => "may be in force already",
             false => "may still take effect",

@@ -515,6 +515,7 @@ fn script() -> Vec<Command> {
         Command::SetTimeBack,
         Command::CloseAccount(AccountId([6; 32])),
         Command::EndIfOrphaned(chat),
+        Command::StatementsRelayed(vec![(chat, quorate_core::types::StatementHash([7; 32]))]),
     ]
 }
 

@@ -174,10 +174,23 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         *invite = read::invite(cx.kv, &chat, key)?;
     }
     table::UNDO.put(cx.kv, chat, &undo)?;
+    table::UNRELAYED.put(cx.kv, chat, &hash)?;
     store_statement(cx, &chat, c, &delta)?;
     row.summary = delta.summary;
     cx.put_chat(&chat, &row)?;
     Ok(Reply::Chained { number, hash, repeated: false })
+}
+
+pub(super) fn note_relayed(
+    cx: &mut Context<'_>,
+    statements: &[(ChatId, StatementHash)],
+) -> KvResult<Reply> {
+    for (chat, hash) in statements {
+        if table::UNRELAYED.get(cx.kv, chat)? == Some(*hash) {
+            table::UNRELAYED.delete(cx.kv, chat)?;
+        }
+    }
+    Ok(Reply::Done)
 }
 
 /// Appends a statement that a blocking set of custodians has. Returns whether it is in the chain.
@@ -264,6 +277,7 @@ pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
     write(cx, &c.chat, &undo, None)?;
     table::STATEMENT.delete(cx.kv, (c.chat, c.number))?;
     table::UNDO.delete(cx.kv, c.chat)?;
+    table::UNRELAYED.delete(cx.kv, c.chat)?;
     row.summary = undo.summary;
     cx.put_chat(&c.chat, &row)?;
     Ok(Reply::Done)

@@ -112,6 +112,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         Command::Register(c) => register::step(&mut cx, c)?,
         Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
         Command::CloseAccount(account) => accounts::close(&mut cx, &account)?,
+        Command::StatementsRelayed(list) => members::note_relayed(&mut cx, &list)?,
         Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(&mut cx, &chat)?,
         Command::SetMarks(c) => marks::set(&mut cx, &c)?,
         Command::Unsubscribe { chat, account } => marks::unsubscribe(&mut cx, &chat, &account)?,

@@ -128,6 +128,10 @@ quorate_core::tables! {
     pub UNDO: Table<ChatId, MembershipDelta> = Table::new(0x14, "undo"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
+    /// A chat's newest statement, until custodians have answered it.
+    pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
     /// The role that a chat's next number is reserved for.
     pub PRECEDENCE: Table<ChatId, PrecedenceRow> = Table::new(0x4c, "precedence"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),

@@ -202,7 +202,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
     assert!(matches!(shard.apply(NOW, command), Reply::Chained { .. }));
     let written = |(key, value): &(&Vec<u8>, &Vec<u8>)| before.0.get(*key) != Some(*value);
     let changed: Vec<_> = shard.kv.0.iter().filter(written).collect();
-    assert!(changed.len() <= 7, "{} rows", changed.len());
+    assert!(changed.len() <= 8, "{} rows", changed.len());
     let bytes: usize = changed.iter().map(|(k, v)| k.len() + v.len()).sum();
     assert!(bytes < 4_096, "{bytes} bytes");
     assert_eq!(listed(&shard, 2), [chat]);
@@ -252,6 +252,7 @@ fn the_newest_statement_alone_is_taken_back() {
     let rows_of = |kv: &quorate_core::types::kv::MemKv| {
         let mut rows = kv.0.clone();
         rows.remove(&table::UNDO.key(chat));
+        rows.remove(&table::UNRELAYED.key(chat));
         // The time of the removal stays. It can only make a deletion wait.
         rows.retain(|key, _| !table::DEPARTED.holds(key) && !table::LAST_REMOVAL.holds(key));
         rows

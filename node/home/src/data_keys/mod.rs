@@ -39,7 +39,7 @@ type KeyReceiver = oneshot::Receiver<Result<LeasedKey>>;
 /// Fetches and creates data keys.
 pub struct DataKeys {
     pub cx: Arc<Context>,
-    access: Arc<Access>,
+    pub access: Arc<Access>,
     requests: mpsc::Sender<KeyRequest>,
     searches: mpsc::Sender<KeyRequest>,
     pub sessions: Arc<SealSessions>,

@@ -8,7 +8,7 @@ use crate::access::directory::reserve_signer;
 use crate::error::{Result, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::{require_member, require_visible_tip, reserve_inviter};
-use crate::relay::{broadcast, conclude, confirm_or_undo_tip, require_account};
+use crate::relay::{broadcast, conclude, confirm_or_undo_tip, end_if_orphaned, require_account};
 use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
@@ -16,7 +16,6 @@ use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_core::types::{ChatId, PublicKey, StatementHash};
 use quorate_home::Command;
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
-use quorate_home::rows::table::CLOSURES;
 use quorate_protocol::api::{StatementAcks, SubmitChatStatement};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{ChainId, StatementRefused};
@@ -135,10 +134,8 @@ impl LeaderOperation for SubmitChatStatement {
             )
             .await?;
         }
-        if replies.is_stored_anywhere()
-            && leader.shard.view(|kv| CLOSURES.is_deserted(kv, &chat))?
-        {
-            leader.shard.propose(Command::EndIfOrphaned(chat)).await?;
+        if replies.is_stored_anywhere() {
+            end_if_orphaned(&leader.cx, chat).await?;
         }
         Ok((index, replies.into_reply(&leader.cx.active_policy(), s.change.gives_access())?))
     }

@@ -2,7 +2,7 @@
 
 use super::accounts::{ANNA, BORIS, Person, chat_named};
 use super::custodians::{SPENT_NODE_BUDGET, TestCustodian, spent_budgets};
-use super::fixtures::{content, policy, wall};
+use super::fixtures::{DEPLOYMENT, content, policy, wall};
 use super::world::{Mode, PATIENCE, World, append, caller};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
@@ -13,7 +13,8 @@ use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, HomeId, Outcome, PublicKey, RequestId, Secret, StatementHash,
 };
 use quorate_custody::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
-use quorate_home::read;
+use quorate_home::command::ChatStatement;
+use quorate_home::{Command, read};
 use quorate_http::home_api::{Caller, HomeError, HomeResult};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{ChatTip, StatementAcks};
@@ -68,6 +69,23 @@ fn undecided(result: Result<StatementAcks, HomeError>) -> [usize; 3] {
         }
         other => panic!("{other:?}"),
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_reaches_the_custodians_although_its_request_ended_after_the_commit() {
+    let (w, chat) = ready().await;
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+    let read = || w.home().message(BORIS.calls(&[chat]), chat, 1);
+    read().await.unwrap();
+    let leave = Command::ChatStatement(ChatStatement {
+        deployment: DEPLOYMENT,
+        statement: next(&w, BORIS, chat, ChatChange::Leave),
+        account: BORIS.account(),
+        device: PublicKey(BORIS.public()),
+    });
+    w.home().parts.cx.shard(&chat).propose(leave).await.unwrap();
+    w.wait_for_relay(chat).await;
+    assert_eq!(why(read().await), GrantRefusal::NotMember);
 }
 
 /// Changes one claim of a valid grant.

@@ -115,6 +115,7 @@ async fn a_removal_waits_for_one_statement_of_each_account() {
     let (w, chat) = ready().await;
     let (w, added) = (Arc::new(w), add(BORIS, 0));
     say(&w, ANNA, chat, next(&w, ANNA, chat, added)).await.unwrap();
+    w.wait_for_relay(chat).await;
     let parts = &w.home().parts;
     let (chain, place) =
         (parts.data_keys.chains.get(chat), parts.locks.signers.get((chat, BORIS.account())));

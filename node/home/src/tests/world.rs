@@ -4,7 +4,7 @@ use super::accounts::ANNA;
 pub use super::accounts::caller;
 pub use super::custodians::Mode;
 use super::custodians::{LEADER, TestCustodian, home_node};
-use super::fixtures::{DEPLOYMENT, content, id, policy, wall};
+use super::fixtures::{DEPLOYMENT, content, id, policy, until, wall};
 use crate::context::custodians::Transport;
 use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
@@ -16,6 +16,7 @@ use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, HomeId, NodeId, codec};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
+use quorate_home::rows::table;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{CallError, PeerTarget, Service, ServiceId, services};
 use quorate_net::pki::Descriptor;
@@ -352,6 +353,13 @@ impl World {
             out.extend(page.messages);
         }
         out
+    }
+
+    /// Waits until the leader's worker is done with the chat's newest statement.
+    pub async fn wait_for_relay(&self, chat: ChatId) {
+        let shard = self.home().parts.cx.shard(&chat);
+        let is_done = || !shard.view(|kv| table::UNRELAYED.contains(kv, chat)).unwrap();
+        until("the statement is relayed", 60_000, is_done).await;
     }
 }
 

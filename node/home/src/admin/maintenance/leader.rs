@@ -1,6 +1,6 @@
 //! Starts a shard's workers when this node begins to lead it, and stops them when that ends.
 
-use super::{PerCustodian, clocks, closures, outbox, proofs};
+use super::{PerCustodian, clocks, closures, outbox, proofs, statements};
 use crate::context::{Context, LedShard};
 use crate::data_keys::{DataKeys, create_epoch, moves};
 use crate::deletion;
@@ -94,6 +94,7 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
     workers.add("sweep-rows").start_after(SWEEP_ROWS_EVERY).spawn_fn(&led, sweep_rows);
     clocks::start_repair(&led, &workers);
     closures::start(&led, &workers);
+    statements::start(&with_keys, &workers);
     deletion::start(&led, &with_keys.0, &workers);
     moves::start(&led, &with_keys.0, &workers);
     let (worker, cx) = (workers.add("start-queues"), cx.clone());
