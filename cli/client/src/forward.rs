@@ -11,7 +11,7 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::content::{self, COMMAND, ContentView, FILES, REPORT, Report};
 use quorate_core::types::{AccountId, BlobId, ChatId};
-use quorate_protocol::api::{Content, Message, NewMessage, Written};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
@@ -19,6 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Most files that are copied with one message.
 const FILES_MAX: usize = 64;
+/// Longest content that a report holds itself. Its copy can be three times as long.
+const REPORTED_BYTES_MAX: usize = CONTENT_BYTES_MAX / 8;
+/// Characters of a longer content's text that the report shows.
+const EXCERPT_CHARS: usize = 4_096;
+/// The field of a report that has the fields which a forward drops, as JSON text.
+pub const OMITTED: &str = "omitted";
+/// The title of a new dialogue with moderators.
+pub(crate) const REPORTS_TITLE: &str = "Reports";
+/// The title of a new dialogue with a bot.
+pub(crate) const COMMANDS_TITLE: &str = "Commands";
 /// The timer of a new dialogue with moderators or a bot: 30 days.
 pub const REPORT_TTL_S: u32 = 30 * 24 * 60 * 60;
 
@@ -45,6 +55,10 @@ pub async fn forward(
     key: &str,
 ) -> Result<Forwarded, Failure> {
     let message = read(client, from, id).await?;
+    if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {
+        let what = format!("message {id} is empty, or only a part of an imported message");
+        return Err(Failure::usage(what, "choose another message"));
+    }
     write(client, from, &message, to, content_of(&message), key).await
 }
 
@@ -59,11 +73,26 @@ pub async fn report(
     reason: &str,
     key: &str,
 ) -> Result<Forwarded, Failure> {
-    let message = read(client, chat, id).await?;
+    let mut message = read(client, chat, id).await?;
+    let dialogue = dialogue_with_timer(client, trusted, (moderators, REPORTS_TITLE), key).await?;
+    let whole = serde_json::to_vec(&message.content).map_err(Failure::internal)?;
+    let mut attachment = Content::new();
+    if whole.len() > REPORTED_BYTES_MAX {
+        let (target, key) = (dialogue.to_string(), derive_key(&format!("{key} {chat} {id}")));
+        let file = objects::put_json(client, &target, "message.json", &whole, key).await?;
+        attachment = objects::describe(&file);
+        message.content = excerpt(&message.content);
+    }
     let report = Report { chat, message: id, account: message.account, reason: reason.to_owned() };
-    let mut copy = content_of(&message);
-    copy.insert(REPORT.into(), json!(report));
-    let dialogue = dialogue_with_timer(client, trusted, (moderators, "Reports"), key).await?;
+    let (mut report, mut copy) = (json!(report), content_of(&message));
+    // The abuse can be in any field.
+    let mut omitted = message.content.clone();
+    omitted.retain(|field, value| field != FILES && copy.get(field) != Some(&*value));
+    if !omitted.is_empty() {
+        report[OMITTED] = json!(omitted).to_string().into();
+    }
+    copy.extend(attachment);
+    copy.insert(REPORT.into(), report);
     write(client, chat, &message, dialogue, copy, key).await
 }
 
@@ -85,7 +114,7 @@ pub async fn ask_bot(
         let next = "ask an admin to run `quorate bot add`";
         return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
-    let dialogue = dialogue_with_timer(client, trusted, (bot, "Commands"), key).await?;
+    let dialogue = dialogue_with_timer(client, trusted, (bot, COMMANDS_TITLE), key).await?;
     let new = NewMessage { idempotency_key: key.to_owned(), content: command };
     let sent = client.append(&source, vec![new]).await?.messages.pop();
     let sent = sent.ok_or_else(|| Failure::bad_answer("the home named no message id"))?;
@@ -100,12 +129,18 @@ async fn read(client: &Client, chat: ChatId, id: u64) -> Result<Message, Failure
         let next = "choose a message from `quorate message history`";
         return Err(Failure::usage("message 0 is the chat's profile", next));
     }
-    let message = client.message(&chat.to_string(), id).await?;
-    if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {
-        let what = format!("message {id} is empty, or only a part of an imported message");
-        return Err(Failure::usage(what, "choose another message"));
-    }
-    Ok(message)
+    Ok(client.message(&chat.to_string(), id).await?)
+}
+
+/// Returns the start of a content's text, and its files under short field names.
+fn excerpt(original: &Content) -> Content {
+    let view = ContentView::new(original);
+    let text: String = view.summary().chars().take(EXCERPT_CHARS).collect();
+    let ids = BTreeSet::from_iter(view.files().map(|(_, id)| id));
+    let files: Content = ids.iter().map(|id| (id.to_string(), json!(id))).collect();
+    let mut short = content::text_message(&text);
+    short.insert(FILES.into(), files.into());
+    short
 }
 
 fn content_of(message: &Message) -> Content {
@@ -137,8 +172,15 @@ async fn write(
             Ok(object) if object.seen_ttl_s.is_some() => "it expires after it was seen",
             Ok(object) => {
                 let key = derive_key(&format!("{key} {from} {id}"));
-                copies.insert(id, objects::copy(client, &source, &object, &target, key).await?.id);
-                continue;
+                match objects::copy(client, &source, &object, &target, key).await {
+                    Ok(new) => {
+                        copies.insert(id, new.id);
+                        continue;
+                    }
+                    // A sender must not prevent a report with a file above the reporter's quota.
+                    Err(_) if copy.contains_key(REPORT) => "copying it failed",
+                    Err(e) => return Err(e),
+                }
             }
             Err(ClientError::Problem(p)) if matches!(p.status, 403 | 404 | 410) => {
                 "it was deleted, or you may not read it"
@@ -147,12 +189,10 @@ async fn write(
         };
         left_out.insert(id, reason);
     }
-    let files: Content = view
-        .files()
-        .filter_map(|(field, id)| Some((field.to_owned(), json!(copies.get(&id)?))))
-        .collect();
-    if !files.is_empty() {
-        copy.insert(FILES.into(), files.into());
+    for (field, id) in view.files() {
+        if let Some(new) = copies.get(&id) {
+            copy.entry(FILES).or_insert_with(|| json!({}))[field] = json!(new);
+        }
     }
     let new = NewMessage { idempotency_key: key.to_owned(), content: copy };
     let written = client.append(&target, vec![new]).await?.messages.pop();

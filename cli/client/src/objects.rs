@@ -274,6 +274,33 @@ pub async fn copy(
     client.complete_upload(to, id).await.map_err(ended)
 }
 
+/// Uploads a JSON text as a file. Repeating the idempotency key `key` continues the upload.
+pub(crate) async fn put_json(
+    client: &Client,
+    chat: &str,
+    name: &str,
+    json: &[u8],
+    key: String,
+) -> Result<Object, Failure> {
+    let request = BeginUpload {
+        idempotency_key: key,
+        length: json.len() as u64,
+        chunk_bytes: None,
+        name: Some(name.to_owned()),
+        media_type: Some("application/json".to_owned()),
+        seen_ttl_s: None,
+    };
+    let upload = client.begin_upload(chat, &request).await?;
+    let layout = Layout::new(request.length, upload.chunk_bytes).map_err(Failure::bad_answer)?;
+    for (index, chunk) in (0..layout.chunks()).zip(json.chunks(layout.chunk_bytes() as usize)) {
+        if !upload.complete && !upload.has(index) {
+            let bytes = Bytes::copy_from_slice(chunk);
+            client.put_chunk(chat, &upload.id, index, bytes).await.map_err(ended)?;
+        }
+    }
+    client.complete_upload(chat, &upload.id).await.map_err(ended)
+}
+
 /// Makes the fields with which a new message refers to an uploaded object.
 pub fn describe(object: &Object) -> Content {
     let (id, size, name) = (&object.id, object.length, object.name.as_deref().unwrap_or("file"));

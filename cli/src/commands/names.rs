@@ -8,8 +8,11 @@ use crate::output::{remark, time};
 use quorate_client::Client;
 use quorate_client::accounts::{Keystore, location};
 use quorate_client::exit::Failure;
-use quorate_client::names::{NameBook, clean, forget_chat, remember_title, short_id};
-use quorate_core::types::content::ContentView;
+use quorate_client::forward::OMITTED;
+use quorate_client::names::{
+    NameBook, clean, find_short_id, forget_chat, remember_title, short_id,
+};
+use quorate_core::types::content::{COMMAND, ContentView, REPORT, SearchFields};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::{Content, Message};
 
@@ -73,6 +76,15 @@ impl Context {
         Ok(chat)
     }
 
+    /// Like [`Self::chat_to_delete`], but a short id can also name one of `listed`.
+    pub(crate) async fn chat_among(
+        &self,
+        listed: Vec<ChatId>,
+        given: &ChatArg,
+    ) -> Result<ChatId, Failure> {
+        self.chat_to_delete(given).await.or_else(|e| find_short_id(&given.0, listed).ok_or(e))
+    }
+
     async fn find_chat(&self, name: &str) -> Result<(ChatId, NameBook), Failure> {
         let mut book = NameBook::open(&self.client()?).await?;
         let chat = book.find_chat(name).await?;
@@ -81,7 +93,7 @@ impl Context {
 
     /// Finds the account that an argument names. A full id needs no request.
     pub(crate) async fn account(&self, given: &AccountArg) -> Result<AccountId, Failure> {
-        Box::pin(self.find_account(&given.0, None)).await
+        Box::pin(self.find_account(&given.0, None, &[])).await
     }
 
     /// Like [`Self::account`], but a prefix can also name a member of `chat`.
@@ -90,10 +102,25 @@ impl Context {
         chat: ChatId,
         given: &AccountArg,
     ) -> Result<AccountId, Failure> {
-        Box::pin(self.find_account(&given.0, Some(chat))).await
+        Box::pin(self.find_account(&given.0, Some(chat), &[])).await
     }
 
-    async fn find_account(&self, name: &str, chat: Option<ChatId>) -> Result<AccountId, Failure> {
+    /// Like [`Self::account_in`], but a prefix can also name one of `listed`.
+    pub(crate) async fn account_among(
+        &self,
+        chat: Option<ChatId>,
+        listed: &[AccountId],
+        given: &AccountArg,
+    ) -> Result<AccountId, Failure> {
+        Box::pin(self.find_account(&given.0, chat, listed)).await
+    }
+
+    async fn find_account(
+        &self,
+        name: &str,
+        chat: Option<ChatId>,
+        listed: &[AccountId],
+    ) -> Result<AccountId, Failure> {
         if let Ok(id) = name.parse() {
             return Ok(id);
         }
@@ -104,7 +131,7 @@ impl Context {
         {
             return Ok(Keystore::load(&all.join(name))?.account);
         }
-        NameBook::open(&self.client()?).await?.find_account(name, chat).await
+        NameBook::open(&self.client()?).await?.find_account(name, chat, listed).await
     }
 
     /// Loads the contacts' names. With `--json`, or after a failure, there are only ids.
@@ -135,6 +162,18 @@ impl Names {
     /// Returns a contact's name.
     pub(crate) fn contact(&self, account: &AccountId) -> Option<String> {
         Some(self.book.as_ref()?.contact(account)?.to_owned())
+    }
+
+    /// Tells the user if `new` is not their only dialogue with `partner`.
+    pub(crate) fn warn_of_other_dialogue(&self, partner: AccountId, new: ChatId) {
+        let mut rows = self.book.iter().flat_map(|book| book.chats());
+        let other = rows.find(|r| r.partner == Some(partner) && !r.partner_left && r.chat != new);
+        if let Some(other) = other {
+            let (person, id) = (self.person(&partner), short_id(&other.chat));
+            remark(format!(
+                "You already have dialogue {id} with {person}. Name each by its id or title, or end one with `quorate chat leave ID`."
+            ));
+        }
     }
 
     /// Returns `you`, a contact's name, or else a short id.
@@ -177,6 +216,15 @@ impl Names {
             let reason = report.reason;
             text +=
                 &format!("[reports message {id} of chat {chat} by account {account}: {reason}] ");
+            if let Some(fields) = message.content[REPORT][OMITTED].as_str() {
+                text += &format!("[with the fields {fields}] ");
+            }
+        }
+        if let Some(command) = message.content.get(COMMAND)
+            && let Some(Ok(chat)) = command["chat"].as_str().map(str::parse::<ChatId>)
+            && let Some(id) = command["message"].as_u64()
+        {
+            text += &format!("[command in message {id} of chat {chat}] ");
         }
         if let Some(name) = view.forwarded_from() {
             let quoted = || format!("\"{}\"", clean(name.unwrap_or("unknown")));
@@ -188,13 +236,29 @@ impl Names {
 
     /// Formats a message on one line.
     pub(crate) fn line(&self, message: &Message) -> String {
-        let text = self.origin(message) + &one_line(&ContentView::new(&message.content).summary());
+        let text = self.origin(message) + &one_line(&summary(&message.content));
         let edited = match message.revision {
             0 => String::new(),
             revision => format!(" (edited, revision {revision})"),
         };
         format!("{}: {text}{edited}", self.heading(message))
     }
+}
+
+/// Returns a message's text, with the message that it answers and what is attached.
+fn summary(content: &Content) -> String {
+    let view = ContentView::new(content);
+    let mut text = view.summary();
+    if view.media_kind().is_some() {
+        let json = serde_json::to_vec(content).unwrap_or_default();
+        let attached = SearchFields::parse(&json).attached.join(" | ");
+        if !attached.is_empty() {
+            // The text begins with the kind of media in brackets.
+            text = text.replacen(']', &format!(": {attached}]"), 1);
+        }
+    }
+    text.extend(view.files().map(|(_, id)| format!(" (object {id})")));
+    view.reply_to().map(|id| format!("[reply to {id}] ")).unwrap_or_default() + &text
 }
 
 /// A line break would let the content imitate another member's message.

@@ -151,6 +151,16 @@ pub fn forget_chat(signer: &Signer, chat: &ChatId) {
     }
 }
 
+/// Removes all titles and contacts, and keeps only the digests of the used names.
+pub(super) fn forget_texts(signer: &Signer) {
+    let before = NameCache::load(signer);
+    let mut cache = NameCache { used: before.used.clone(), ..NameCache::default() };
+    cache.used.redact(|_| false);
+    if cache != before {
+        cache.save(signer);
+    }
+}
+
 /// Deletes the name cache of the keystore in `dir`.
 pub fn forget_all(dir: &Path) {
     // A crash during a write leaves the second file.

@@ -3,6 +3,7 @@
 use super::cache::{NameCache, UsedName};
 use super::text::{SHORT_ID_CHARS, clean, fold, short_id};
 use crate::exit::{Exit, Failure};
+use crate::forward::{COMMANDS_TITLE, REPORTS_TITLE};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::code::ErrorCode;
@@ -28,6 +29,22 @@ pub(super) fn as_prefix(name: &str) -> Option<String> {
     let digits = name.trim().trim_end_matches('…');
     let fits = (PREFIX_CHARS_MIN..=2 * ChatId::LEN).contains(&digits.len());
     (fits && digits.bytes().all(|b| b.is_ascii_hexdigit())).then(|| digits.to_ascii_lowercase())
+}
+
+/// Whether `name` can only be the start of an id, and never a title or a contact's name.
+pub(super) fn is_short_id(name: &str) -> bool {
+    as_prefix(name).is_some_and(|prefix| prefix.len() >= SHORT_ID_CHARS)
+}
+
+/// Returns the one of `ids` that has `name` as its short id.
+pub fn find_short_id<T: ToString>(name: &str, ids: impl IntoIterator<Item = T>) -> Option<T> {
+    let prefix = as_prefix(name).filter(|_| is_short_id(name))?;
+    ids.into_iter().find(|id| id.to_string().starts_with(&prefix))
+}
+
+/// Returns the text to compare with titles and contacts. An empty one matches none.
+fn fold_unless_short_id(name: &str) -> String {
+    if is_short_id(name) { String::new() } else { fold(name) }
 }
 
 fn ambiguous(name: &str, matches: &[String]) -> Failure {
@@ -78,7 +95,7 @@ impl KnownNames {
         self.rows.values()
     }
 
-    pub(super) fn chats_with_prefix(&self, name: &str) -> Vec<ChatId> {
+    fn chats_with_prefix(&self, name: &str) -> Vec<ChatId> {
         let Some(prefix) = as_prefix(name) else { return Vec::new() };
         let counts = |row: &InboxRow| {
             (row.mark.is_some() || prefix.len() >= UNACCEPTED_PREFIX_CHARS_MIN)
@@ -95,15 +112,20 @@ impl KnownNames {
 
     fn contacts_named(&self, folded: &str) -> Vec<AccountId> {
         let named = self.cache.contacts.iter().filter(|(_, name)| fold(name) == folded);
-        named.map(|(account, _)| *account).collect()
+        named.filter(|_| !folded.is_empty()).map(|(account, _)| *account).collect()
     }
 
     /// Returns the accepted dialogues with `account`, or else those that they began.
     ///
-    /// Dialogues that they have left count only if there is no other.
+    /// Dialogues that they have left, and those for reports or commands, count only
+    /// if there is no other.
     fn dialogues(&self, account: AccountId) -> Vec<ChatId> {
         let all = Vec::from_iter(self.chats().filter(|row| row.partner == Some(account)));
-        let rank = |row: &InboxRow| (row.partner_left, row.mark.is_none());
+        let rank = |row: &InboxRow| {
+            let is_automatic =
+                matches!(self.title(&row.chat), Some(REPORTS_TITLE | COMMANDS_TITLE));
+            (row.partner_left, row.mark.is_none(), is_automatic)
+        };
         let best = all.iter().copied().map(rank).min();
         all.into_iter().filter(|row| Some(rank(row)) == best).map(|row| row.chat).collect()
     }
@@ -116,7 +138,7 @@ impl KnownNames {
         name: &str,
         unchecked: Option<&Failure>,
     ) -> Result<ChatId, Failure> {
-        let (folded, by_prefix) = (fold(name), self.chats_with_prefix(name));
+        let (folded, by_prefix) = (fold_unless_short_id(name), self.chats_with_prefix(name));
         let (mut found, mut without_dialogue) = (BTreeSet::new(), Vec::new());
         found.extend(by_prefix.iter().copied());
         for account in self.contacts_named(&folded) {
@@ -145,13 +167,17 @@ impl KnownNames {
         if by_prefix.is_empty() {
             self.use_name(name, chat, is_by_title, unchecked)?;
         } else {
+            // The home can make a chat whose id begins with a few given digits.
+            if !is_short_id(name) {
+                self.use_name(name, chat, true, None)?;
+            }
             self.settle(chat);
         }
         Ok(chat)
     }
 
     /// Records that the user has named `chat` by its id.
-    pub(super) fn settle(&mut self, chat: ChatId) {
+    fn settle(&mut self, chat: ChatId) {
         // A look at a chat that copies a title must not hand that title to it.
         let title = self.title(&chat).filter(|title| self.chats_with_title(&fold(title)) == [chat]);
         let title = title.map(|title| UsedName::new(title, chat, self.rows[&chat].partner));
@@ -162,7 +188,7 @@ impl KnownNames {
         }
     }
 
-    /// Records that a title or a contact's name stands for `chat`, unless the user may mean another.
+    /// Records that `name` stands for `chat`, unless the user may mean another.
     fn use_name(
         &mut self,
         name: &str,
@@ -200,7 +226,7 @@ impl KnownNames {
 
     /// Returns the contacts and the partners in dialogues that `name` can stand for.
     pub(super) fn accounts(&self, name: &str, own: AccountId) -> BTreeSet<AccountId> {
-        let mut found = BTreeSet::from_iter(self.contacts_named(&fold(name)));
+        let mut found = BTreeSet::from_iter(self.contacts_named(&fold_unless_short_id(name)));
         if let Some(prefix) = as_prefix(name) {
             // A stranger can make an account whose id begins like a friend's.
             let rows = self.chats().filter(|r| r.mark.is_some() || prefix.len() >= SHORT_ID_CHARS);
@@ -220,7 +246,7 @@ impl KnownNames {
             [account] => Ok(*account),
             [] => {
                 let what = format!("\"{}\" is not a contact or a known account", clean(name));
-                let next = "see `quorate contact list`, or give the 64 hex characters that `quorate login` showed them";
+                let next = "see `quorate contact list`, or give the 64 hex characters that `quorate login` showed them, or that `quorate message get` shows";
                 Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next))
             }
             many => {
@@ -237,10 +263,17 @@ fn no_chat(name: &str, unchecked: Option<&Failure>) -> Failure {
         let what = format!("cannot read all names to look for \"{name}\": {}", e.what);
         return Failure { what, next: format!("give the chat's id; {}", e.next), ..e.clone() };
     }
+    if is_short_id(&name) {
+        let what = format!("no chat in your inbox has an id that begins with {name}");
+        let next = "give the full id of 64 hex characters for a chat outside your inbox";
+        return Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next);
+    }
     let what = format!(
-        "\"{name}\" is not the title of a chat that you accepted, a contact, or the start of a chat's id"
+        "\"{name}\" is not the title of a chat that you accepted, a contact, or the start of an id in your inbox"
     );
-    Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "see `quorate chat list`")
+    let next = "if somebody added you, see `quorate inbox --requests` and run `quorate inbox accept ID`; \
+                a chat outside your inbox needs its full id";
+    Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next)
 }
 
 #[cfg(test)]
@@ -318,6 +351,9 @@ mod tests {
         assert_eq!(known.find("Anna"), "33");
         known.put(0x44, "", true, Some(ANNA));
         assert_eq!(known.find("Anna"), "44");
+        known.put(0x66, COMMANDS_TITLE, true, Some(ANNA));
+        known.cache.titles.get_mut(&ChatId([0x66; 32])).unwrap().is_own = true;
+        assert_eq!(known.find("Anna"), "44");
         known.put(0x55, "x\" Anna \"", true, None);
         assert_eq!(known.label(&ChatId([0x55; 32])), "\"x' Anna '\"");
     }
@@ -361,6 +397,22 @@ mod tests {
         known.put(0x11, "Family 2027", true, None);
         let found = ["Family", "Family", "2222", "Family"].map(|name| known.find(name));
         assert_eq!(found, ["name_moved", "name_moved", "22", "22"]);
+    }
+
+    #[test]
+    fn a_home_cannot_redirect_a_name_of_hex_digits() {
+        let (mut known, short) = (KnownNames::default(), "1".repeat(SHORT_ID_CHARS));
+        known.put(0x11, "2222", true, None);
+        assert_eq!(["2222", "1111", short.as_str()].map(|name| known.find(name)), ["11"; 3]);
+        known.rows.clear();
+        known.put(0x22, &short, true, Some(ANNA));
+        known.put(0x33, "1111", true, None);
+        known.cache.contacts.insert(ANNA, short.clone());
+        assert_eq!(known.find(&short), "not_found");
+        assert!(known.accounts(&short, ANNA).is_empty());
+        assert_eq!(["1111", "2222"].map(|name| known.find(name)), ["name_moved"; 2]);
+        assert_eq!(known.find(&"2".repeat(SHORT_ID_CHARS)), "22");
+        assert_eq!(known.find("2222"), "22");
     }
 
     #[test]

@@ -8,14 +8,15 @@ mod matching;
 mod text;
 
 pub use cache::{forget_all, forget_chat, remember_title};
-pub use text::{SHORT_ID_CHARS, clean, short_id};
+pub use matching::find_short_id;
+pub use text::{SHORT_ID_CHARS, clean, fold, short_id};
 
 use crate::accounts::Signer;
 use crate::client::{Client, ClientError, Inbox};
 use crate::exit::{Exit, Failure};
 use cache::{NameCache, Title};
 use futures::future::join_all;
-use matching::{KnownNames, LISTED_MAX, as_prefix};
+use matching::{KnownNames, LISTED_MAX, as_prefix, is_short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::sync::InboxRow;
@@ -53,9 +54,9 @@ impl NameBook {
     pub async fn open(client: &Client) -> Result<Self, Failure> {
         let signer = client.signer().ok_or(ClientError::NoKeystore)?.clone();
         let inbox = client.inbox().await.map_err(Failure::from).inspect_err(|e| {
-            // The device was revoked, or the account was closed.
-            if let (Exit::Denied, Some(dir)) = (e.exit, signer.keystore_dir()) {
-                forget_all(dir);
+            // The device may be revoked, or the account closed. But the home can also pretend that.
+            if e.exit == Exit::Denied {
+                cache::forget_texts(&signer);
             }
         })?;
         let saved = NameCache::load(&signer);
@@ -197,17 +198,23 @@ impl NameBook {
     /// Finds the one chat with this title, this start of an id, or this contact as its partner.
     pub async fn find_chat(&mut self, name: &str) -> Result<ChatId, Failure> {
         // No title can compete with a short id, so that needs no key.
-        let is_short_id = as_prefix(name).is_some_and(|prefix| prefix.len() >= SHORT_ID_CHARS);
-        if is_short_id && let [chat] = self.known.chats_with_prefix(name)[..] {
-            self.known.settle(chat);
-            self.save_all();
-            return Ok(chat);
-        }
-        let accepted = self.accepted(|_| true);
-        let unchecked = self.load_titles(&accepted).await.err().or(self.contacts_failure.clone());
+        let unchecked = if is_short_id(name) {
+            None
+        } else {
+            let accepted = self.accepted(|_| true);
+            self.load_titles(&accepted).await.err().or(self.contacts_failure.clone())
+        };
         let chat = self.known.choose_chat(name, unchecked.as_ref());
         self.save_all();
         chat
+    }
+
+    /// Finds the accepted dialogues with `partner` that have no title, and that they have not left.
+    pub async fn untitled_dialogues(&mut self, partner: AccountId) -> Result<Vec<ChatId>, Failure> {
+        let mut chats = self.accepted(|row| row.partner == Some(partner) && !row.partner_left);
+        self.load_titles(&chats).await?;
+        chats.retain(|chat| self.known.cache.titles.get(chat).is_some_and(|t| t.text.is_empty()));
+        Ok(chats)
     }
 
     /// Fails if `chat` is a dialogue that the partner has left.
@@ -217,15 +224,19 @@ impl NameBook {
 
     /// Finds the one account with this contact's name, or this start of an id.
     ///
-    /// Any prefix finds contacts, partners in accepted dialogues, and the members of `chat`.
+    /// Any prefix finds contacts, partners in accepted dialogues, members of `chat`, and `listed`.
     /// Members of other chats need a short id.
     pub async fn find_account(
         &self,
         name: &str,
         chat: Option<ChatId>,
+        listed: &[AccountId],
     ) -> Result<AccountId, Failure> {
         let mut found = self.known.accounts(name, self.signer.account());
         let prefix = as_prefix(name);
+        if let Some(prefix) = &prefix {
+            found.extend(listed.iter().copied().filter(|id| id.to_string().starts_with(prefix)));
+        }
         if let (Some(prefix), Some(chat)) = (&prefix, chat) {
             found.extend(self.members_with_prefix(chat, prefix).await?);
         }
@@ -251,7 +262,7 @@ impl NameBook {
         }
     }
 
-    fn accepted(&self, fits: fn(&InboxRow) -> bool) -> Vec<ChatId> {
+    fn accepted(&self, fits: impl Fn(&InboxRow) -> bool) -> Vec<ChatId> {
         let rows = self.chats().into_iter().filter(|row| row.mark.is_some() && fits(row));
         rows.map(|row| row.chat).collect()
     }

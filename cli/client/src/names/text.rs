@@ -25,7 +25,7 @@ pub fn clean(name: &str) -> String {
 }
 
 /// Returns the form in which names are compared: without case, accents and joiners.
-pub(super) fn fold(name: &str) -> String {
+pub fn fold(name: &str) -> String {
     clean(&normalize(&clean(name)).replace(['\u{200c}', '\u{200d}', '\u{fe0f}'], ""))
 }
 

@@ -32,10 +32,15 @@ pub async fn run(command: BlocksCommand, context: &Context) -> CommandResult {
             context.done(&value, || format!("Blocked account {account}."))
         }
         BlocksCommand::Unblock { account } => {
-            let account = context.account(&account).await?;
+            let blocks = client.blocks().await?;
+            let listed = [blocks.accounts, blocks.incomplete].concat();
+            let account = context.account_among(None, &listed, &account).await?;
             client.unblock(account).await?;
             let value = json!({"account": account, "blocked": false});
-            context.done(&value, || format!("Account {account} is not blocked any more."))
+            context.done(&value, || match listed.contains(&account) {
+                true => format!("Unblocked account {account}."),
+                false => format!("Account {account} was not blocked."),
+            })
         }
         BlocksCommand::Blocks => {
             let (blocks, names) = (client.blocks().await?, context.names().await);

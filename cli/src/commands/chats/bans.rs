@@ -31,10 +31,17 @@ pub async fn run(command: BansCommand, context: &Context) -> CommandResult {
             })
         }
         BansCommand::Unban(member) => {
-            let (chat, account) = member.find(context).await?;
+            let chat = context.chat(&member.chat).await?;
+            let listed = client.bans_from(chat, &member.account.to_string()).await?;
+            let account = context.account_among(Some(chat), &listed, &member.account).await?;
+            let was_banned = listed.contains(&account)
+                || client.bans_from(chat, &account.to_string()).await?.contains(&account);
             client.unban(chat, account).await?;
             context.done(&json!({"chat": chat, "account": account, "banned": false}), || {
-                format!("Account {account} is not banned any more.")
+                match was_banned {
+                    true => format!("Lifted the ban of account {account}."),
+                    false => format!("Account {account} was not banned."),
+                }
             })
         }
         BansCommand::Bans { chat } => {

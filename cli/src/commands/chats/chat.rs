@@ -14,8 +14,8 @@ use quorate_client::client::{CHATS_PER_PAGE, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::idempotency_key;
 use quorate_client::names::{NameBook, clean};
-use quorate_core::types::ChatId;
 use quorate_core::types::content::{ContentView, TITLE};
+use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::{Chat, ChatList, Content};
 
 #[derive(Debug, clap::Subcommand)]
@@ -110,17 +110,43 @@ async fn chat_kind(
     }
 }
 
+/// Finds an untitled dialogue. A second one would make the partner's name ambiguous.
+async fn find_dialogue(with: AccountId, context: &Context) -> Result<Option<Chat>, Failure> {
+    let client = context.client()?;
+    let mut book = NameBook::open(&client).await?;
+    for id in book.untitled_dialogues(with).await? {
+        let chat = client.with_key_ceiling(id, 1)?.chat(&id.to_string(), false).await?;
+        if chat.pending_until_ms.is_none() {
+            return Ok(Some(Chat { id: id.to_string(), ..chat }));
+        }
+    }
+    Ok(None)
+}
+
 pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
     match command {
         ChatCommand::Create { title, profile, key, kind, with, public } => {
             let kind = chat_kind(kind, with.as_ref(), context).await?;
+            let partner = if let ChatKind::Dialogue { with } = &kind { Some(*with) } else { None };
             let mut profile = profile.map_or_else(|| Ok(Content::new()), |p| content(&p))?;
             profile.extend(title.map(|title| (TITLE.to_owned(), title.into())));
+            if let ChatKind::Dialogue { with } = &kind
+                && profile.is_empty()
+                && key.is_none()
+                && !public
+                && let Some(chat) = Box::pin(find_dialogue(*with, context)).await?
+            {
+                return context.done(&chat, || chat.id.clone());
+            }
             let key = key.unwrap_or_else(idempotency_key);
             let new = NewChat { idempotency_key: key.clone(), profile, kind, public, keep: true };
             let client = context.client()?;
             let chat = client.create_chat(&new).await.map_err(|e| with_key(e.into(), &key))?;
-            remember_profile(&client, chat.id.parse().map_err(Failure::bad_answer)?, &new.profile);
+            let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
+            remember_profile(&client, id, &new.profile);
+            if let Some(partner) = partner {
+                context.names().await.warn_of_other_dialogue(partner, id);
+            }
             context.done(&chat, || chat.id.clone())
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,

@@ -5,7 +5,7 @@ use crate::commands::names::AccountArg;
 use crate::output::table;
 use quorate_client::Contact;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::names::NameBook;
+use quorate_client::names::{NameBook, clean, fold};
 use quorate_protocol::code::ErrorCode;
 use serde_json::json;
 
@@ -37,15 +37,16 @@ pub enum ContactCommand {
 
 fn parse_name(text: &str) -> Result<String, String> {
     let name = text.trim();
-    match (1..=NAME_CHARS_MAX).contains(&name.chars().count()) && !name.contains(char::is_control) {
+    let fits = name.chars().count() <= NAME_CHARS_MAX && !fold(name).is_empty();
+    match fits && !name.contains(char::is_control) {
         true => Ok(name.to_owned()),
         false => Err(format!("write 1 to {NAME_CHARS_MAX} printable characters")),
     }
 }
 
-/// Removes spaces, brackets and hyphens.
+/// Removes spaces, brackets, hyphens and invisible characters, and converts digits to ASCII.
 fn parse_phone(text: &str) -> Result<String, String> {
-    let phone = text.replace([' ', '(', ')', '-'], "");
+    let phone = fold(text).replace([' ', '(', ')', '-', '\u{2010}'], "");
     let digits = phone.strip_prefix('+').unwrap_or(&phone);
     let fits = (1..=PHONE_DIGITS_MAX).contains(&digits.len());
     match fits && digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -60,6 +61,17 @@ pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
     match command {
         ContactCommand::Add { account, name, phone } => {
             let contact = Contact { account: context.account(&account).await?, name, phone };
+            let has_name =
+                |c: &Contact| c.account != contact.account && fold(&c.name) == fold(&contact.name);
+            if let Some(other) = settings.contacts().into_iter().find(has_name) {
+                let what = format!(
+                    "{} is already your name for account {}",
+                    clean(&other.name),
+                    other.account
+                );
+                let next = "choose another name, or delete that contact";
+                return Err(Failure::new(Exit::Conflict, "name_ambiguous", what, next));
+            }
             settings.save_contact(contact.clone()).await?;
             let Contact { account, name, .. } = &contact;
             context.done(&contact, || format!("Saved account {account} as {name}"))
@@ -84,5 +96,17 @@ pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
             let _ = NameBook::open(&client).await;
             context.done(&contact, || format!("Deleted contact {} ({account})", contact.name))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pasted_numbers_are_accepted_and_invisible_names_are_not() {
+        assert_eq!(parse_phone("\u{2068}+41\u{a0}\u{664}\u{664}-5\u{2069}").unwrap(), "+41445");
+        assert!(parse_name("\u{200b}\u{200d}").is_err());
+        assert!(parse_name("🐽").is_ok());
     }
 }

@@ -41,6 +41,11 @@ pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
     let client = context.client()?;
     let mut settings = client.settings(&client.inbox().await?).await?;
     match command {
+        DraftCommand::Save { chat, text, .. } if text.trim().is_empty() => {
+            let chat = context.chat_to_delete(&chat).await?;
+            settings.delete_drafts(chat).await?;
+            context.done(&json!({"chat": chat}), || "Deleted any draft".to_owned())
+        }
         DraftCommand::Save { chat, text, reply_to } => {
             let (chat, mut content) = (context.chat_to_delete(&chat).await?, text_message(&text));
             content.extend(reply_to.map(|id| (REPLY_TO.to_owned(), id.into())));
@@ -49,7 +54,7 @@ pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
         }
         DraftCommand::List => list(settings.drafts(), context).await,
         DraftCommand::Send { chat } => {
-            let chat = context.chat(&chat).await?;
+            let chat = context.chat_to_send(&chat).await?;
             let drafts = settings.drafts().iter().filter(|draft| draft.chat == chat);
             match &Vec::from_iter(drafts.cloned())[..] {
                 [] => Err(no_draft(chat)),
@@ -62,7 +67,8 @@ pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
             }
         }
         DraftCommand::Delete { chat } => {
-            let chat = context.chat_to_delete(&chat).await?;
+            let listed = Vec::from_iter(settings.drafts().iter().map(|draft| draft.chat));
+            let chat = context.chat_among(listed, &chat).await?;
             match settings.delete_drafts(chat).await? {
                 true => context.done(&json!({"chat": chat}), || "Deleted the draft".to_owned()),
                 false => Err(no_draft(chat)),

@@ -118,7 +118,11 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let names = context.names().await;
             context.done(&message, || {
                 let content = serde_json::to_string_pretty(&message.content).unwrap_or_default();
-                format!("{}\n{content}", names.line(&message))
+                format!(
+                    "{}\nWritten by account {}\n{content}",
+                    names.line(&message),
+                    message.account
+                )
             })
         }
     }
@@ -172,7 +176,9 @@ async fn edit(
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {
-            let now = client.message(&chat.to_string(), id).await?;
+            let mut now = client.message(&chat.to_string(), id).await?;
+            // The origin of a forward did not write the new text.
+            now.content.retain(|field, _| !field.starts_with("forwarded_"));
             let message = given.as_deref().map_or(Ok(now.content), content)?;
             (message, revision.unwrap_or(now.revision))
         }

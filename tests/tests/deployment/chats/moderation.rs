@@ -140,7 +140,7 @@ fn a_banned_account_reads_but_neither_writes_nor_joins() {
     s.ok(BO, &format!("message delete {chat} 1"));
     s.ok(BO, &format!("chat leave {chat}"));
     s.refused(BO, &format!("chat join {chat}"), "banned");
-    s.ok(ANNA, &format!("chat unban {chat} {bo}"));
+    s.ok(ANNA, &format!("chat unban {chat} {:.20}", bo.to_string()));
     s.ok(BO, &format!("chat join {chat}"));
     s.ok(BO, &format!("message send {chat} sorry"));
 }

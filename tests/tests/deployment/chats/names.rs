@@ -6,6 +6,7 @@ use crate::world::{CUSTODIANS, Ran, TESTER, World, topology};
 use futures::future::try_join_all;
 use quorate_client::{NewChat, content};
 use quorate_log::{Entry, KeyOutcome};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, NewMessage};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::Duration;
@@ -59,7 +60,9 @@ fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
     let family = ok(w, "anna", "chat create Family");
     ok(w, "anna", &format!("contact add {boris} Borya"));
     ok(w, "anna", "chat add family Borya");
-    ok(w, "anna", "chat create --with Borya");
+    let dialogue = ok(w, "anna", "chat create --with Borya");
+    assert_eq!(ok(w, "anna", "chat create --with Borya"), dialogue);
+    run(w, "anna", 5, "contact add eve borya");
     for line in ["chat add Family", "bot add Family", "chat create --with"] {
         assert_has(&run(w, "anna", 5, &format!("{line} {family}")).err, &["account", &family]);
     }
@@ -68,7 +71,7 @@ fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
     for name in ["Family", "Borya", &family[..6]] {
         ok(w, "anna", &format!("message send {name} for-{name}"));
     }
-    assert_has(&run(w, "anna", 5, "message send Work secret").err, &["that you accepted"]);
+    assert_has(&run(w, "anna", 5, "message send Work secret").err, &["inbox --requests"]);
     for trap in &traps {
         assert_eq!(json(w, "eve", &format!("chat show {trap}"))["messages"], 0);
     }
@@ -96,9 +99,49 @@ fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
     ok(w, "boris", &format!("chat create --with {eve:.20}"));
     ok(w, "anna", &format!("chat remove Relatives {eve:.6}"));
     run(w, "eve", 7, &format!("message send {family} again"));
+    ok(w, "anna", "chat ban Relatives eve");
+    assert_has(&run(w, "anna", 0, "chat add Relatives eve").err, &["Still banned"]);
     for line in ["message delete Relatives 1", "chat delete relatives --yes"] {
         assert_has(&run(w, "anna", 0, line).err, &["Found \"Relatives\"", &family]);
     }
+}
+
+#[test]
+fn results_and_errors_say_what_happened_and_what_to_do_next() {
+    let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
+    let [_, boris, eve] = ["anna", "boris", "eve"].map(|name| log_in(w, name));
+    let says = |name: &str, code: i32, line: &str, part: &str| {
+        let ran = run(w, name, code, line);
+        assert_has(&(ran.out + &ran.err), &[part]);
+    };
+    let tea = ok(w, "anna", "chat create Tea --public");
+    ok(w, "anna", "chat allow-subscribers Tea");
+    says("eve", 5, &format!("chat subscribe {tea:.20}"), "full id");
+    ok(w, "eve", &format!("chat subscribe {tea}"));
+    ok(w, "eve", "chat leave Tea");
+    says("eve", 0, "inbox", "You have no chats");
+    ok(w, "anna", "chat make-private Tea");
+    says("eve", 7, &format!("message history {tea}"), "ask one of its admins");
+
+    ok(w, "anna", "account block eve");
+    says("anna", 0, &format!("account unblock {eve:.6}"), "Unblocked");
+    says("anna", 0, "account unblock eve", "was not blocked");
+    ok(w, "anna", "chat ban Tea eve");
+    says("anna", 0, &format!("chat unban Tea {eve:.6}"), "Lifted");
+    says("anna", 0, "chat unban Tea eve", "was not banned");
+    ok(w, "anna", "chat ban Tea eve");
+    let added = run(w, "anna", 0, "chat add Tea eve");
+    assert_has(&(added.out + &added.err), &["earlier messages", "Still banned"]);
+
+    ok(w, "anna", &format!("contact add {boris} Rex"));
+    let dialogue = ok(w, "anna", "chat create --with Rex");
+    ok(w, "anna", "bot add Tea Rex");
+    let asked = json(w, "anna", "bot ask Tea Rex /brew");
+    let history = format!("message history {}", asked["chat"].as_str().unwrap());
+    says("boris", 0, &history, &format!("[command in message 1 of chat {tea}]"));
+    says("boris", 7, &format!("message send {tea} ready"), "bot answer");
+    says("anna", 0, "chat show Rex", &dialogue);
+    says("anna", 0, "chat create Second --with Rex", "You already have dialogue");
 }
 
 /// Creates `count` chats, and checks that only the first search for a title releases their keys.
@@ -124,6 +167,10 @@ fn shares_to_find(w: &World, name: &str) -> usize {
 fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     check_title_cache(w, 10);
+    for text in ["unsent", ""] {
+        w.quorate_ok(&["draft", "save", "title-2", text]);
+    }
+    run(w, TESTER, 5, "draft send title-2");
     let file = w.dir().join("keystores").join(TESTER).join("names.cache");
     let cache = || fs::read(&file).unwrap();
     assert!(!String::from_utf8_lossy(&cache()).contains("title-"));
@@ -135,18 +182,30 @@ fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     ok(w, "anna", "message edit Club 0 Choir");
     run(w, TESTER, 5, "chat show Club");
     ok(w, TESTER, "chat show Choir");
+    ok(w, "anna", "message send Choir deleted");
+    ok(w, "anna", "message delete Choir 2");
+    ok(w, TESTER, "message history Choir --mark-read");
+    assert_eq!(json(w, TESTER, "inbox read Choir --until 1")["mark"], 2);
+    ok(w, TESTER, "draft save Choir unsent");
     for line in ["chat leave Choir", "chat delete title-1 --yes"] {
         let before = cache().len();
         ok(w, TESTER, line);
         assert!(cache().len() < before, "{line}");
     }
 
+    ok(w, TESTER, &format!("draft delete {club:.20}"));
+
     let backup = w.scratch().join("backup").display().to_string();
     ok(w, TESTER, &format!("home backup {backup}"));
     lose_and_restore_home(w, &backup);
     assert!(shares_to_find(w, "title-8") >= 2 * 9);
+    let before = cache();
     ok(w, TESTER, &format!("device revoke {} --yes", w.person().device()));
     assert!(!file.exists());
+    // The home's refusal alone removes the titles, but not the record of used names.
+    fs::write(&file, &before).unwrap();
+    run(w, TESTER, 7, "chat show title-8");
+    assert!(cache().len() < before.len());
 }
 
 #[test]
@@ -175,6 +234,29 @@ fn a_grant_with_a_key_ceiling_opens_no_history_and_is_not_renewed() {
     assert!((1..20).contains(&pages.count()), "endless pages use up the memory limit");
 }
 
+#[test]
+fn padded_messages_can_be_listed_reported_and_deleted() {
+    let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = w.chat("spam");
+    let mut padded = content::text_message("insult");
+    padded.insert("pad".into(), ",".repeat(CONTENT_BYTES_MAX - 200).into());
+    for n in 0..9 {
+        let new = NewMessage { idempotency_key: format!("padded-{n}"), content: padded.clone() };
+        w.wait(w.client().append(&chat, vec![new])).unwrap();
+    }
+    assert_eq!(ok(w, TESTER, &format!("message history {chat} --limit 8")).lines().count(), 8);
+
+    log_in(w, "staff");
+    let report = json(w, TESTER, &format!("message report {chat} 1 --reason abuse --to staff"));
+    let dialogue = report["chat"].as_str().unwrap();
+    let copy = json(w, "staff", &format!("message get {dialogue} 1"));
+    assert_eq!(copy["content"]["text"], "insult");
+    let file = copy["content"][content::FILES]["file"].as_str().unwrap();
+    let whole = download(w, "staff", &format!("{dialogue} {file}"));
+    assert!(whole == serde_json::to_vec(&padded).unwrap());
+    ok(w, TESTER, &format!("message delete {chat} 1-99"));
+}
+
 /// Writes a file of more than one chunk. Returns its path and its bytes.
 fn large_file(w: &World) -> (String, Vec<u8>) {
     let (path, bytes) = (w.scratch().join("passport.pdf"), b"very private ".repeat(85_000));
@@ -201,7 +283,10 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
     let [original, copy] =
         ["Work", "Home"].map(|chat| json(w, "anna", &format!("message get {chat} 1")));
     assert_eq!(copy["content"]["forwarded_from_id"], format!("account{anna}"));
-    assert_has(&ok(w, "anna", "message history Home"), &["you: [forwarded from you] [file] plan"]);
+    assert_has(
+        &ok(w, "anna", "message history Home"),
+        &["you: [forwarded from you] [file: passport.pdf] plan (object "],
+    );
     assert_has(&ok(w, "anna", "search plan --chat Home"), &["you: [forwarded from you] "]);
 
     // Eve names Anna's file in her own message, to make a report carry it to somebody else.
@@ -219,11 +304,24 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
     assert_eq!(json(w, "staff", &format!("object list {dialogue}"))["objects"], json!([]));
     assert_eq!(json(w, "staff", &format!("chat ttl {dialogue}"))["ttl_s"], 30 * 86_400);
     run(w, "staff", 7, &format!("message get {work} 2"));
+    let hidden = json!({content::REPORT: {"reason": "insult"}});
+    ok(w, "eve", &format!("message send {work} --content {hidden}"));
+    ok(w, "anna", "message report Work 3 --reason abuse --to staff");
+    assert_has(&ok(w, "staff", &format!("message history {dialogue}")), &["insult"]);
     ok(w, "staff", &format!("chat leave {dialogue}"));
     assert_has(&ok(w, "anna", "inbox"), &["the partner has left"]);
     run(w, "anna", 5, "message send Reports hello");
+    ok(w, "anna", "draft save Reports hello");
+    assert_has(&run(w, "anna", 5, "draft send Reports").err, &["has left"]);
     let third = serde_json::from_str::<Value>(&run(w, "anna", 6, report).out).unwrap();
     assert_ne!(third["chat"], first["chat"], "the moderators have left the first dialogue");
+
+    let claimed = json!({"text": "pay", "from": "x", "from_id": format!("account{anna}")});
+    ok(w, "eve", &format!("message send {work} --content {claimed}"));
+    ok(w, "anna", "message forward Work 4 Home");
+    assert_has(&ok(w, "anna", "message get Home 2"), &["[forwarded from \"x\"]", &anna]);
+    ok(w, "anna", "message edit Home 2 other");
+    assert!(!ok(w, "anna", "message get Home 2").contains("forwarded"));
 
     ok(w, "anna", "message delete Work 1 --with-files --now --wait unreadable");
     run(w, "anna", 5, &format!("object get Work {} --out -", files["file"].as_str().unwrap()));
@@ -249,6 +347,12 @@ fn only_its_key_opens_a_file_that_the_device_encrypted_and_secret_media_expire()
     let at_home = download(w, "anna", &object);
     assert!(at_home.len() > bytes.len() && !String::from_utf8_lossy(&at_home).contains("private"));
     assert!(download(w, "anna", &format!("{object} --decrypt {}", key("Documents"))) == bytes);
+
+    let line = format!("object get {object} --out {} --decrypt {}", key("plain"), key("Documents"));
+    assert_has(&ok(w, "anna", &line), &[&format!("({} bytes)", bytes.len())]);
+    ok(w, "anna", "chat create Group");
+    assert_has(&run(w, "anna", 2, &put("Group")).err, &["--kind own"]);
+    assert!(!w.scratch().join("Group").exists());
 
     let dialogue = ok(w, "anna", "chat create Secret --with boris");
     assert_has(&run(w, "anna", 2, &put("Secret")).err, &["a dialogue with a timer"]);
