@@ -111,8 +111,7 @@ impl From<FileError> for Failure {
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.what)?;
-        // An empty step, or one that only repeats the error, helps nobody.
-        if !self.what.ends_with(&self.next) {
+        if !self.next.is_empty() {
             write!(f, "\n  next: {}", self.next)?;
         }
         Ok(())

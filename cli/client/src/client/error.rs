@@ -103,19 +103,6 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Replaces the home's next step for the refusals where it only restates the reason.
-fn next_step(p: &Problem) -> &str {
-    match p.code.to_string().as_str() {
-        "not_member" | "service_not_member" => {
-            "check the chat's id, or ask one of its admins to add the account"
-        }
-        "epoch_before_membership" => {
-            "`quorate chat members CHAT` shows what you may read; a bot reads nothing, and writes with `quorate bot answer`"
-        }
-        _ => &p.next_step,
-    }
-}
-
 fn problem_failure(p: &Problem) -> Failure {
     let lacks_quorum = matches!(
         p.code,
@@ -147,5 +134,5 @@ fn problem_failure(p: &Problem) -> Failure {
         }
     }
     let quorum = p.quorum.clone().map(Box::new);
-    Failure { quorum, ..Failure::new(exit, p.code.clone(), what, next_step(p)) }
+    Failure { quorum, ..Failure::new(exit, p.code.clone(), what, p.next_step.clone()) }
 }

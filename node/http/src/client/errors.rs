@@ -33,8 +33,15 @@ impl From<HomeError> for Failure {
             HomeError::NotFound { .. } => problem::NOT_FOUND.because(detail),
             HomeError::Denied { why, .. } => {
                 let (kind, code) = classify_grant(why);
-                let next_step =
-                    if code == ErrorCode::GrantMalformed { GRANT_FORMAT } else { why.text() };
+                let next_step = match why {
+                    _ if code == ErrorCode::GrantMalformed => GRANT_FORMAT,
+                    GrantRefusal::NotMember => "check the chat's id, or ask an admin to add you",
+                    GrantRefusal::EpochBeforeMembership => {
+                        "`quorate chat members CHAT` shows what you may read; \
+                         a bot reads nothing, and writes with `quorate bot answer`"
+                    }
+                    _ => why.text(),
+                };
                 kind.because(detail).code(code).next_step(next_step)
             }
             HomeError::GrantSecret => problem::GRANT_SECRET.because(detail),

@@ -121,7 +121,7 @@ fn results_and_errors_say_what_happened_and_what_to_do_next() {
     ok(w, "eve", "chat leave Tea");
     says("eve", 0, "inbox", "You have no chats");
     ok(w, "anna", "chat make-private Tea");
-    says("eve", 7, &format!("message history {tea}"), "ask one of its admins");
+    says("eve", 7, &format!("message history {tea}"), "ask an admin");
 
     ok(w, "anna", "account block eve");
     says("anna", 0, &format!("account unblock {eve:.6}"), "Unblocked");
