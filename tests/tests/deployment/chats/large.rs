@@ -90,6 +90,8 @@ fn lookups_to_read(world: &World, people: &[Person], chat: &str) -> u64 {
         let counts = metrics.lines().filter(of_kind).filter_map(|line| line.rsplit(' ').next());
         counts.map(|count| count.parse::<u64>().unwrap()).sum()
     };
+    // The home learns of a change from feeds, and custodians hold each poll for a second.
+    sleep(Duration::from_secs(4));
     let before = lookups();
     people.iter().for_each(|person| assert_eq!(read(world, person, chat), OK));
     lookups() - before
