@@ -103,7 +103,7 @@ fn allocated_mib(path: &Path) -> u64 {
 }
 
 /// Two chats fill a disk in turns, so that neither lies at the end of a file. One is deleted.
-fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64) {
+fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max: u64) {
     if skipped("full disk") {
         return;
     }
@@ -118,18 +118,33 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64) {
     let (kept, deleted, client) = (world.chat("kept"), world.chat("deleted"), world.client());
     let text = large_text();
     world.send(&kept, &["mistake".into()]);
-    let (written, error) = (0..300)
-        .find_map(|n| {
-            let chat = if n % 3 == 0 { &kept } else { &deleted };
-            Some((n, world.wait(client.append(chat, vec![message(&text)])).err()?))
-        })
-        .unwrap();
-    assert_disk_full(&error);
-    // The log swings by some mebibytes, which must not be what makes room.
-    if Space::of(&data).unwrap().has(28 << 20, 0) {
-        fill(&data.join("filler"), 25);
+    // sled deletes its directory while it rebuilds it, so only the peak size is reliable.
+    let (mut written, mut full_mib) = (0, 0);
+    while written < messages_max {
+        let chat = if written % 3 == 0 { &kept } else { &deleted };
+        let result = world.wait(client.append(chat, vec![message(&text)]));
+        full_mib = allocated_mib(&data.join("group-0")).max(full_mib);
+        if result.inspect_err(assert_disk_full).is_err() {
+            break;
+        }
+        written += 1;
     }
-    let full_mib = allocated_mib(&data.join("group-0"));
+    // The log swings by some mebibytes, which must not be what makes room.
+    let free_mib = disk_mib.saturating_sub(full_mib + allocated_mib(&data.join("wal")));
+    if free_mib > 29 {
+        std::fs::write(data.join("filler"), vec![0; (free_mib as usize - 27) << 20]).unwrap();
+    }
+    eventually(WAIT, || {
+        let gap = data.join("gap");
+        if Space::of(&data).unwrap().has(30 << 20, 0) {
+            fill(&gap, 25);
+        }
+        let result = world.wait(client.append(&deleted, vec![message("too much")]));
+        let _ = std::fs::remove_file(gap);
+        anyhow::ensure!(result.inspect_err(assert_disk_full).is_err(), "the disk is not full");
+        Ok(())
+    })
+    .unwrap();
     let wait = ["--now", "--wait", "unreadable"];
     world.quorate_ok(&[&["message", "delete", &kept, "1"], &wait[..]].concat());
     world.quorate_ok(&["chat", "delete", &deleted, "--yes"]);
@@ -159,12 +174,13 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64) {
 
 #[test]
 fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
-    a_full_home_deletes_and_writes_again("redb", 110);
+    a_full_home_deletes_and_writes_again("redb", 110, 300);
 }
 
 #[test]
 fn a_full_home_on_sled_finishes_deletions_and_then_accepts_writes() {
-    a_full_home_deletes_and_writes_again("sled", 160);
+    // During a rebuild the disk looks empty, so writing until a refusal can store more than fits.
+    a_full_home_deletes_and_writes_again("sled", 160, 30);
 }
 
 #[test]
