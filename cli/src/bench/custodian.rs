@@ -79,7 +79,7 @@ impl CustodianBench {
         let trusted = quorate_client::accounts::TrustedCustodians::of_layout(&layout)?;
         let policy = trusted.policies().iter().find(|p| p.custodians().contains(&custodian));
         let policy = policy.ok_or_else(|| failed(format!("no policy includes {name}")))?.id();
-        let key = home.custodians.sealing_key(&custodian).await.map_err(failed)?;
+        let key = home.sealing_key(&custodian).await.map_err(failed)?;
         let (id, version, expires_ms) = (SessionId(rand::random()), key.version, key.expires_ms);
         let info = deal_info(&home.deployment, &custodian, version);
         let (sender, encapsulated) =

@@ -56,7 +56,7 @@ pub async fn fill(dir: &Path, client: Client, load: Load, keys: usize) -> Result
 async fn sessions(home: &HomeNode, shard: &Shard) -> Result<Sessions, Failure> {
     let (policy, mut all) = (shard.view(read::current_policy).map_err(failed)?, Sessions::new());
     for id in policy.into_iter().flat_map(|(policy, _)| policy.custodians()) {
-        let key = home.custodians.sealing_key(&id).await.map_err(failed)?;
+        let key = home.sealing_key(&id).await.map_err(failed)?;
         let new =
             UncommittedSession::new(&home.deployment, &key, &mut rand::rng()).map_err(failed)?;
         let command = Command::SealSessions(vec![new.session().clone()]);

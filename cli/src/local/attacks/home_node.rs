@@ -15,7 +15,8 @@ use quorate_net::layout::Layout;
 use quorate_net::peer::{PeerClient, client::PeerClientOptions};
 use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::peer::{
-    CustodianRequest, KeyRef, Reason, ReleaseReply, ReleaseRequest, ShareResult, to_custodian,
+    CustodianRequest, KeyRef, Reason, ReleaseReply, ReleaseRequest, SealingKeyStatement,
+    ShareResult, to_custodian,
 };
 use quorate_protocol::request::Request;
 use std::error::Error;
@@ -59,6 +60,20 @@ impl HomeNode {
         request: R,
     ) -> Result<R::Reply, String> {
         self.custodians.ask(custodian, request, ANSWER_MS_MAX).await.map_err(|e| e.to_string())
+    }
+
+    /// Returns the custodian's verified sealing key.
+    ///
+    /// [`Custodians::sealing_key`] gives up early, because a home has a connection and an older key
+    /// to fall back on. A program that has just started has neither.
+    pub async fn sealing_key(
+        &self,
+        custodian: &CustodianId,
+    ) -> Result<SealingKeyStatement, String> {
+        let log_key = self.custodians.log_key(custodian).ok_or("the custodian has no log key")?;
+        let key = self.ask(custodian, to_custodian::SealingKey).await?;
+        key.verify(&self.deployment, custodian, &log_key, now_ms()).map_err(|e| e.to_string())?;
+        Ok(key)
     }
 
     /// Asks for the custodian's shares of `keys` under `grant`. Fails unless it releases all of them.

@@ -240,9 +240,11 @@ fn certificates_of_the_wrong_kind(world: &World) {
     let operator = ae.authority().danger_issue(&operator, &[], now, HOUR);
     refused("operator", operator.unwrap());
     // This certificate is valid when loaded but expired when presented.
-    let short = ae.authority().danger_issue(&home, &[], now, 2 * SECOND);
+    let short = ae.authority().danger_issue(&home, &[], SystemTime::now(), 8 * SECOND);
     let short = source(world, "short", &short.unwrap());
-    std::thread::sleep(4 * SECOND);
+    std::thread::sleep(
+        short.ends().duration_since(SystemTime::now()).unwrap_or_default() + SECOND * 2,
+    );
     let e = ask(world, HOME, short).unwrap_err();
     assert!(matches!(e, CallError::NotSent(_)), "expired: {e:?}");
     // Control: a valid certificate from the right CA, issued the same way.
