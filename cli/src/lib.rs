@@ -20,6 +20,7 @@ mod key_file;
 pub mod local;
 mod output;
 mod progress;
+mod prompt;
 pub mod sample;
 pub mod telegram;
 

@@ -13,7 +13,7 @@ cluster() { printf '%s\n' "$1" {name,jurisdiction,entity,provider,network}" = \"
     cluster '[home]' ae
     for name in $old nz; do cluster '[[custodian]]' "$name"; done
     printf '%s\n' '[policy.default]' 'threshold = 3' 'members = ["br", "ch", "de", "is", "sg"]' \
-        '[policy.next]' 'threshold = 3' 'members = ["br", "ch", "de", "is", "nz"]' '[options]' 'base_port = 14000'
+        '[options]' 'base_port = 14000'
 } >"$dir/topology.toml"
 quorate deploy init "$dir/q" --topology "$dir/topology.toml" >/dev/null
 quorate_up q 14000 $old nz
@@ -23,18 +23,20 @@ quorate bench fill-keys --keys "$keys" --chats $((keys < 100000 ? 10 : 1000))
 echo "Filled $keys keys in $((SECONDS - started)) s." >&2
 quorate_up q 14000 ae
 
-replace=(--json custodian replace sg --with nz ${RATE:+--rate "$RATE"})
-from=$(quorate "${replace[@]}" --out "$dir/new.toml" | jq -r '.from[0].id')
+hash=$(quorate --json --deployment "$dir/q/ae" setup revise --replace sg=nz --out "$dir/new.charter" | jq -r .hash)
+accept=(accept "$dir/new.charter" --hash "$hash")
+sign() { quorate --json officer "${accept[@]}" --custodian "$1" --key "$dir/q/officers/$2.key" | jq -r .signature; }
 for name in $old nz; do
-    quorate officer propose "$name" --reason benchmark approve-move --from "$from" "$dir/new.toml" --descriptors "$dir/q/ae/trust" >/dev/null
+    quorate --deployment "$dir/q/$name" setup "${accept[@]}" --signature "$(sign "$name" anna)" --signature "$(sign "$name" bo)" >/dev/null
 done
+quorate --deployment "$dir/q/ae" setup "${accept[@]}" >/dev/null
 
 sample=${SAMPLE:-3}
 p99() { quorate --json bench reads --clients 4 --chats 4 --time "$sample" | jq .p99_ms; }
 measure_idle() { for _ in 1 2 3; do p99; done | sort -n | sed -n 2p; }
 sync
 idle=$(measure_idle)
-await quorate "${replace[@]}" --yes --no-wait
+await quorate move start ${RATE:+--rate "$RATE"} --yes --no-wait
 started=$EPOCHREALTIME
 follow() {
     quorate --json move status --wait >"$dir/progress.json"

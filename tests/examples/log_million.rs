@@ -208,7 +208,7 @@ async fn start(dir: &Path, node: &Arc<OneNode>, stop: &CancellationToken) -> Cus
     ];
     let given = Dependencies {
         place: place(),
-        signing: SigningKeys { log: key(8), witness: key(9) },
+        signing: SigningKeys { log: key(8), witness: key(9) }.into(),
         consensus: node.clone(),
         peers: Arc::new(Nobody),
         homes: Arc::new(BTreeMap::new),

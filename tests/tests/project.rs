@@ -175,7 +175,7 @@ fn in_nodes_only_verified_documents_dereference_to_their_contents() {
         let derefs = impl_blocks(&text).filter(|(implemented, _)| *implemented == Some("Deref"));
         found.extend(derefs.map(|(_, of)| of.to_owned()));
     }
-    assert_eq!(Vec::from_iter(found), ["Bundle", "Descriptor"]);
+    assert_eq!(Vec::from_iter(found), ["Bundle", "Charter", "Descriptor"]);
 }
 
 #[test]

@@ -14,8 +14,13 @@ use crate::exit::{Exit, Failure};
 use crate::private_file;
 use crate::small_file::read_limited;
 use quorate_core::types::{AccountId, HomeId, Secret};
+use quorate_net::clock::system_clock;
 use quorate_net::layout::{ClusterLayout, Layout};
 use quorate_net::pki::TrustStore;
+use quorate_net::pki::charter::Charter;
+use quorate_net::pki::expiry::CredentialExpiry;
+use quorate_net::pki::person::Person;
+use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -38,7 +43,7 @@ pub struct ClientFile {
     /// The home's name; grants are valid there only.
     #[serde(default)]
     pub home: String,
-    /// Directory with the descriptors of the home and of every custodian, and policy.toml.
+    /// Directory with the descriptors of the home and of every custodian, and the charter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<PathBuf>,
     /// The account that gets reports of messages.
@@ -174,10 +179,28 @@ impl Deployment {
         self.file.operator.get(cluster).ok_or_else(|| Failure::usage(what, next))
     }
 
+    fn expiry_at(&self, cluster: &str) -> Option<CredentialExpiry> {
+        let pem = read_limited(&self.dir.join(&self.file.operator.get(cluster)?.certificate));
+        Some(CredentialExpiry::of_person(cluster, &Person::of_pem(&pem.ok()?)?))
+    }
+
+    /// Describes this user's operator certificates that are still valid, but expire soon.
+    pub fn expiry_warnings(&self) -> Vec<String> {
+        let now_ms = system_clock()();
+        let all = self.file.operator.keys().filter_map(|cluster| self.expiry_at(cluster));
+        all.filter(|e| !e.has_passed(now_ms)).filter_map(|e| e.warning(now_ms)).collect()
+    }
+
     fn operator_at(&self, cluster: &str, endpoints: &[String]) -> Result<Client, Failure> {
         let file = self.operator_file(cluster)?;
         let ca = self.read("the CA file", &file.ca)?;
         let certificate = self.read("the operator's certificate", &file.certificate)?;
+        let now_ms = system_clock()();
+        if let Some(expiry) = self.expiry_at(cluster).filter(|e| e.has_passed(now_ms)) {
+            let what = format!("{}; nothing was done", expiry.describe(now_ms));
+            let code = ErrorCode::CertificateExpired;
+            return Err(Failure::new(Exit::Denied, code, what, expiry.remedy));
+        }
         let key = Zeroizing::new(self.read("the operator's key", &file.key)?);
         tls_config(&ca, Some(Identity { certificate_pem: &certificate, key_pem: &key }))
             .and_then(|tls| Client::with_tls(endpoints, tls, ClientOptions::default()))
@@ -206,13 +229,13 @@ impl Deployment {
         Ok(embedded.map(|(trust, _)| trust))
     }
 
-    /// The policy file beside the descriptors of [`Self::trust`].
-    pub fn policy_file(&self, given: Option<&Path>) -> Result<Option<PathBuf>, Failure> {
+    /// The charter beside the descriptors of [`Self::trust`].
+    pub fn charter(&self, given: Option<&Path>) -> Result<Option<Charter>, Failure> {
         if let Some(dir) = self.trust_dir(given) {
-            return Ok(Some(dir.join("policy.toml")));
+            return trust::charter_of_dir(&dir).map(Some);
         }
         let embedded = self.layout()?.map(|l| trust::trust_of_layout(&l)).transpose()?;
-        Ok(embedded.map(|(_, policy)| policy))
+        embedded.map(|(_, dir)| trust::charter_of_dir(&dir)).transpose()
     }
 
     /// The custodians' keys and policies, from the same places as [`Self::trust`].

@@ -18,6 +18,7 @@ mod local;
 mod names;
 mod officers;
 mod operator;
+mod setup;
 mod transfer;
 
 use crate::output::Output;
@@ -31,7 +32,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 
 use accounts::{account, device, login, recover, secrets};
-use admin::{cluster, identity, moves, policy, status, trust};
+use admin::{cluster, identity, moves, person, policy, status};
 use audit::{log, receipt};
 use chats::{chat, deletion, message};
 use chats::{contact, draft, inbox, watch_all};
@@ -80,7 +81,7 @@ pub struct Global {
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = GRANT_LIFE_S,
         value_parser = clap::value_parser!(u64).range(2..=GRANT_LIFE_S))]
     pub grant_life: u64,
-    /// Directory with descriptors and policy.toml, to verify what custodians sign
+    /// Directory with the charter and descriptors, to verify what custodians sign
     #[arg(long, global = true, value_name = "DIR")]
     pub trust: Option<PathBuf>,
     /// Print JSON, one value per line; errors are JSON on standard error
@@ -202,29 +203,35 @@ impl ChattingCommand {
 /// Commands for the operators of homes, custodians and identity authorities.
 #[derive(Debug, Subcommand)]
 pub enum OperatingCommand {
+    /// Set up a deployment with other companies, and change its members or its policy
+    ///
+    /// Each company works in a directory of its own, which --deployment or QUORATE_DEPLOYMENT names. The guide is
+    /// docs/operations/join.md.
+    #[command(subcommand)]
+    Setup(Box<setup::SetupCommand>),
     /// Show the deployment's clusters, fault tolerance and warnings
     ///
     /// This needs the home's operator certificate or a login. Without either, it shows only whether the service is available.
     Status(status::StatusArgs),
-    /// Set up and operate a home
+    /// Operate a home
     #[command(subcommand)]
     Home(home::HomeCommand),
-    /// Set up and operate a custodian
+    /// Operate a custodian
     #[command(subcommand)]
     Custodian(custodian::CustodianCommand),
-    /// Set up and run an identity authority
+    /// Run an identity authority
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
-    /// Manage trust in homes, custodians and identity authorities
+    /// Give people certificates with roles, renew them and revoke them
     #[command(subcommand)]
-    Trust(trust::TrustCommand),
+    Person(person::PersonCommand),
     /// Manage a cluster's nodes and leaders
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Explain and check policies, and move keys to another one
+    /// Explain and check policies
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Follow, pause and resume a move of shares to other custodians
+    /// Start, follow, pause and resume a move of shares to other custodians
     #[command(subcommand)]
     Move(moves::MoveCommand),
 }
@@ -236,9 +243,10 @@ impl OperatingCommand {
             Self::Home(command) => home::run(command, context).await,
             Self::Custodian(command) => custodian::run(command, context).await,
             Self::Identity(command) => identity::run(command, context).await,
-            Self::Trust(command) => trust::run(&command, context).await,
+            Self::Setup(command) => setup::run(*command, context).await,
+            Self::Person(command) => person::run(command, context).await,
             Self::Cluster(command) => cluster::run(command, context).await,
-            Self::Policy(command) => policy::run(&command, context).await,
+            Self::Policy(command) => policy::run(&command, context),
             Self::Move(command) => moves::run(command, context).await,
         }
     }
@@ -332,15 +340,27 @@ pub struct Context {
     pub output: Output,
     /// The device's key, once a passphrase has decrypted it. A pipe gives a passphrase only once.
     opened_key: Arc<OnceLock<SigningKey>>,
+    /// Set once the user has been warned of certificates that expire.
+    warned: Arc<OnceLock<()>>,
 }
 
 impl Context {
     pub fn new(global: Global) -> Self {
-        Self { output: Output { json: global.json }, global, opened_key: Arc::default() }
+        Self {
+            output: Output { json: global.json },
+            global,
+            opened_key: Arc::default(),
+            warned: Arc::default(),
+        }
     }
 
     fn deployment(&self) -> Result<Deployment, Failure> {
         let found = Deployment::find(self.global.deployment.as_deref())?;
+        if !self.output.json && self.warned.set(()).is_ok() {
+            for warning in found.expiry_warnings() {
+                crate::output::remark(format!("warning: {warning}"));
+            }
+        }
         Ok(Deployment { grant_life_s: self.global.grant_life, ..found })
     }
 

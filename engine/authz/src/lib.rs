@@ -71,7 +71,7 @@ pub enum AuthError {
     Deployment { what: &'static str, got: DeploymentId, expected: DeploymentId },
     #[error("the request names {claimed}, but the peer certificate names {peer}")]
     NotThePeer { claimed: String, peer: String },
-    #[error("home {0} is not known here; import its descriptor with `quorate trust add`")]
+    #[error("home {0} is not known here; accept a charter that names it")]
     UnknownHome(HomeId),
 }
 

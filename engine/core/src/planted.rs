@@ -18,6 +18,8 @@ pub enum Fault {
     ApplySkips,
     /// A home serves a grant that comes without its secret.
     BareGrantAccepted,
+    /// A custodian accepts a charter revision that does not descend from the one in effect.
+    CharterAncestryUnchecked,
     /// A custodian deals wrong shares when keys move.
     DealerLies,
     /// A custodian destroys its share when it deals, before any new share is stored.

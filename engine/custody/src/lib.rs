@@ -23,7 +23,7 @@ mod state;
 pub mod unlock;
 
 pub use apply::{ABANDON_MS_MAX, Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
-pub use command::trust::{CUSTODIANS_MAX, Party, RecoverOfficers, Unapproved};
+pub use command::trust::{CUSTODIANS_MAX, Party, PeerLosses, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
 pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
 pub use leader::{departure::*, moves::*, possession::*, *};
@@ -32,18 +32,18 @@ pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
 pub use state::retention::{About, Expiry, FIELDS_KEEP_MS, Retention, TableRules};
 pub use state::rows::{
-    AccountRow, AuditedRow, ChatRow, ClosingKey, CosignedBy, CosignedRow, CustodiansRow,
-    DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow, HomeRow, LinkRow,
-    LostRow, PolicyRow, PrunedRow, ShareRow, Tombstone, TombstoneCause, VersionRow, VersionState,
-    WaitingRow, WitnessedRow,
+    AccountRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,
+    CustodiansRow, DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow,
+    HomeRow, LinkRow, LostRow, PolicyRow, PrunedRow, ShareRow, Tombstone, TombstoneCause,
+    VersionRow, VersionState, WaitingRow, WitnessedRow,
 };
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, audits::*, budget::*, chains::*, erasure::budget::*, erasure::holds::*,
-    erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*, erasure::*,
-    held_retirements::*, inherited_freezes::*, inventory::*, key_access::*, memberships::*,
-    moves::*, standings::*, takeovers::*, view::*, waiting::*, witness::*,
+    accounts::*, audits::*, budget::*, chains::*, charter::*, erasure::budget::*,
+    erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*,
+    erasure::*, held_retirements::*, inherited_freezes::*, inventory::*, key_access::*, losses::*,
+    memberships::*, moves::*, standings::*, takeovers::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

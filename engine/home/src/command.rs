@@ -265,8 +265,6 @@ pub struct StartMove {
     pub policy: SetPolicy,
     /// The policy in words.
     pub text: String,
-    /// The policy file, from which a later replacement is derived. If empty, the node's own.
-    pub file: String,
     /// Moves all keys again, even if a move to this policy has finished.
     pub refresh: bool,
     pub lost: BTreeSet<CustodianId>,
@@ -764,6 +762,6 @@ pub enum RestoreStep {
     Finish,
     /// Notes that custodians hold newer shares than the backup knows of.
     MissedMove,
-    /// Sends a move that ran during the backup to today's policy, if it had an earlier target.
-    RedirectMove(SetPolicy),
+    /// Sets the policy that the lost home used last, and sends an unfinished move there.
+    AdoptPolicy(SetPolicy),
 }

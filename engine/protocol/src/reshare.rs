@@ -292,11 +292,11 @@ pub struct StoredBatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MoveRefusal {
     #[error(
-        "its officers have not approved this move; they run `quorate officer propose … approve-move`"
+        "its officers have not approved this move; they sign a revision of the charter with this policy (`quorate officer accept`), and its operator runs `quorate setup accept`. An approval ends after 90 days"
     )]
     NotApproved,
     #[error(
-        "it does not trust {0} with the identity key that the policy names; import the descriptor, then run `quorate officer propose … approve-custodians`"
+        "it does not trust {0} with the identity key that the policy names; its operator runs `quorate setup status` to see what is missing"
     )]
     Untrusted(CustodianId),
     #[error("the statement or sealing key of {0} is missing, expired or not signed by it")]
@@ -317,7 +317,15 @@ pub enum MoveRefusal {
         as_arguments(.custodians)
     )]
     NotDeclaredLost { policy: PolicyId, custodians: BTreeSet<CustodianId> },
+    #[error(
+        "its officers have decided, but the decision waits for cosignatures; missing: {}. {LOST_WITNESS_ADVICE}",
+        as_arguments(.missing)
+    )]
+    Uncosigned { missing: BTreeSet<CustodianId> },
 }
+
+/// The next step when a decision waits for cosignatures.
+pub const LOST_WITNESS_ADVICE: &str = "If a witness is lost for good, the officers of custodians that together satisfy the policy each run `quorate officer propose CUSTODIAN --key FILE --reason TEXT declare-lost WITNESS`, or accept a revision that lists it as lost";
 
 fn as_arguments(set: &BTreeSet<CustodianId>) -> String {
     set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join(" ")

@@ -53,8 +53,8 @@ checks! {
     Policies [] "the home's policies", "the home's descriptor and journal", JOURNAL;
     Receipts [Entries, Policies] "the home's receipts", "the home's journal, log entries", JOURNAL;
     Register [Entries, Policies] "disclosures of metadata", "the home's register, log entries", JOURNAL;
-    Placement [Logs, Policies] "independence of the custodians", "descriptors, policy.toml",
-        "ask the home's operator for policy.toml, put it beside the descriptors, and run `quorate audit run --trust DIR`";
+    Placement [Logs, Policies] "independence of the custodians", "descriptors, the charter's policy",
+        "ask the home's operator for deployment.charter, put it beside the descriptors, and run `quorate audit run --trust DIR`";
     FaultTolerance [Entries, Policies] "fault tolerance", "the home's policies, complete and trusted logs", FETCH;
     OrderDocuments [Entries] "documents of executed orders", "the served documents, signed orders",
         "ask the custodian's officers for the served document, and add `--documents DIR` to `quorate audit run`";

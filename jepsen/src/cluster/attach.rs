@@ -29,11 +29,4 @@ impl Cluster {
         let cluster = Self::new(dir, layout, nodes, switch, Options::default())?;
         Ok(Self { keystores: run.join("keystores"), ..cluster })
     }
-
-    /// Reads the home's policy file.
-    pub fn policy_text(&self) -> anyhow::Result<String> {
-        let home = self.nodes.first().context("the cluster has no nodes")?;
-        let path = home.dir().join("policy.toml");
-        std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
-    }
 }

@@ -1,6 +1,7 @@
 //! A deployment of the shipped binaries: one network namespace and one disk for each node.
 
 pub mod attach;
+pub mod charter;
 pub mod fork;
 pub mod health;
 pub mod layout;

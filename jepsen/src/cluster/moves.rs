@@ -1,48 +1,43 @@
 //! An operator who keeps moving shares: a custodian is replaced by a spare, refreshed, and put back.
 
 use super::Cluster;
+use super::charter::{Companies, Revision};
 use super::quorate::{Quorate, retry};
-use crate::machine::{Ticker, poll, say, text};
+use crate::machine::{Ticker, poll, say};
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
-use quorate_protocol::api::moves::{MovePlan, MoveProgress, MoveState};
+use quorate_core::policy::rename_custodian;
+use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Added to the topology. The unused policy exists because a custodian without any is not ready.
+/// Added to the topology. It is a member of the charter, but not of the first policy.
 pub const SPARE: &str = r#"
 [[custodian]]
 name = "nl"
 jurisdiction = "nl"
 entity = "Sleutels BV"
 nodes = 1
-
-[policy.spare]
-threshold = 2
-members = ["ch", "is", "nl"]
 "#;
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 const MOVE_MAX: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
-    #[default]
     None,
     Noticed,
     Replacing,
     Replaced,
 }
 
-#[derive(Default)]
 struct Schedule {
+    companies: Companies,
     /// The custodian of the newest policy that is replaced next, and its replacement.
     pair: [String; 2],
     started: u64,
     loss: Loss,
-    /// The ids of the two policies that the keys move between.
-    policies: Vec<String>,
-    /// The custodians that are not lost.
-    custodians: Vec<String>,
+    /// The revision for the next replacement, once the home has written it.
+    revision: Option<Revision>,
 }
 
 fn progress(quorate: &Quorate) -> anyhow::Result<MoveProgress> {
@@ -52,22 +47,35 @@ fn progress(quorate: &Quorate) -> anyhow::Result<MoveProgress> {
 impl Schedule {
     /// Has the officers of all custodians make a decision.
     fn decide(&self, quorate: &Quorate, action: &[&str]) -> anyhow::Result<()> {
-        self.custodians.iter().try_for_each(|name| quorate.decide(name, action))
+        self.companies.custodians.iter().try_for_each(|name| quorate.decide(name, action))
+    }
+
+    /// Has all companies accept a revision in which the pair changes places. It can be repeated.
+    fn revise(&mut self) -> anyhow::Result<()> {
+        let [old, new] = &self.pair;
+        let revision = match &mut self.revision {
+            Some(revision) => revision,
+            none => {
+                let policy = self.companies.policy_text()?;
+                let policy = rename_custodian(&policy, &old.parse()?, &new.parse()?);
+                let lost = if self.loss == Loss::Noticed { vec!["--lost", old] } else { vec![] };
+                none.insert(self.companies.revise(&policy, &lost)?)
+            }
+        };
+        self.companies.accept(revision)
     }
 
     /// Starts the next move if one is due. After an error, the next call repeats the same command.
     fn advance(&mut self, quorate: &Quorate) -> anyhow::Result<()> {
-        let [old, new] = &self.pair.clone();
-        let start = |words: &[&str]| {
-            quorate.run(&[&["custodian"], words, &["--yes", "--no-wait"]].concat())?;
-            say(&format!("started: custodian {}", words.join(" ")));
+        let replacement = self.pair.join(" is replaced by ");
+        let start = |[noun, verb]: [&str; 2], what: &str| {
+            quorate.run(&[noun, verb, "--yes", "--no-wait"])?;
+            say(&format!("started a move: {what}"));
             anyhow::Ok(())
         };
         if self.loss == Loss::Noticed {
-            for policy in &self.policies {
-                self.decide(quorate, &["declare-lost", "--policy", policy, old])?;
-            }
-            start(&["replace", old, "--with", new, "--lost"])?;
+            self.revise()?;
+            start(["move", "start"], &replacement)?;
             self.loss = Loss::Replacing;
             return Ok(());
         }
@@ -84,10 +92,12 @@ impl Schedule {
         if self.loss == Loss::Replacing {
             self.loss = Loss::Replaced;
         } else if self.loss == Loss::None && self.started.is_multiple_of(2) {
-            start(&["replace", old, "--with", new])?;
+            self.revise()?;
+            start(["move", "start"], &replacement)?;
+            self.revision = None;
             self.pair.reverse();
         } else {
-            start(&["refresh"])?;
+            start(["custodian", "refresh"], "all shares are refreshed")?;
         }
         self.started += 1;
         Ok(())
@@ -101,25 +111,15 @@ pub struct Mover {
 }
 
 impl Mover {
-    /// Has all officers approve moves between the last two custodians, and starts moving.
+    /// Starts moving shares between the last two custodians.
     pub fn start(cluster: &Cluster) -> anyhow::Result<Self> {
         let (quorate, custodians) = (cluster.quorate.clone(), &cluster.layout.clusters[1..]);
         let pair = custodians.last_chunk::<2>().context("moves need two custodians")?;
         let pair = pair.clone().map(|custodian| custodian.name);
-        let (first, second) =
-            (cluster.nodes[0].dir().join("policy.toml"), cluster.dir.join("next-policy.toml"));
-        let plan = retry(|| quorate.json(&["custodian", "replace", &pair[0], "--with", &pair[1]]))?;
-        let plan: MovePlan = serde_json::from_value(plan)?;
-        std::fs::write(&second, &plan.policy_file)?;
-        let current = plan.from.first().context("the plan names no current policy")?;
-        for (from, to) in [(current.id.to_string(), &second), (plan.to.id.to_string(), &first)] {
-            let approve =
-                ["approve-move", "--from", &from, text(to)?, "--descriptors", text(&cluster.dir)?];
-            custodians.iter().try_for_each(|c| retry(|| quorate.decide(&c.name, &approve)))?;
-        }
-        let policies = vec![current.id.to_string(), plan.to.id.to_string()];
-        let custodians = custodians.iter().map(|custodian| custodian.name.clone()).collect();
-        let schedule = Schedule { pair, policies, custodians, ..Schedule::default() };
+        let companies = Companies::of(cluster);
+        let mut schedule =
+            Schedule { companies, pair, started: 0, loss: Loss::None, revision: None };
+        retry(|| schedule.revise())?;
         let schedule = Arc::new(Mutex::new(schedule));
         let (shared, operator) = (schedule.clone(), quorate.clone());
         let ticker = Ticker::start(CHECK_EVERY, move |_: &mut ()| {
@@ -141,8 +141,8 @@ impl Mover {
     pub fn replace_lost(&self, name: &str) -> anyhow::Result<()> {
         let mut schedule = self.schedule.lock();
         schedule.pair.sort_by_key(|custodian| custodian != name);
-        schedule.custodians.retain(|custodian| custodian != name);
-        schedule.loss = Loss::Noticed;
+        schedule.companies.custodians.retain(|custodian| custodian != name);
+        (schedule.loss, schedule.revision) = (Loss::Noticed, None);
         drop(schedule);
         let replaced = poll(MOVE_MAX, 200, || self.schedule.lock().loss == Loss::Replaced);
         ensure!(replaced, "{name} was not replaced: {}", self.quorate.run(&["move", "status"])?);

@@ -40,6 +40,12 @@ impl Quorate {
         Self { netns: Some(netns.to_owned()), ..self.clone() }
     }
 
+    /// Returns the program as a company's operator runs it, in that company's directory.
+    #[must_use]
+    pub fn of_company(&self, name: &str) -> Self {
+        Self { dir: self.dir.join(name), ..self.clone() }
+    }
+
     /// Runs a command and returns its standard output.
     pub fn run(&self, args: &[&str]) -> anyhow::Result<String> {
         let words = [&["--deployment", text(&self.dir)?], args].concat();

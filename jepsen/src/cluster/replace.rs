@@ -4,9 +4,11 @@ use super::layout::NodePlace;
 use super::quorate::retry;
 use super::{Cluster, IMAGE_MIB, health};
 use crate::machine::image::Image;
-use crate::machine::text;
+use crate::machine::process::binary;
+use crate::machine::{done, text};
 use anyhow::Context;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Text in the readiness response of a rolled-back node.
@@ -51,7 +53,7 @@ impl Cluster {
         self.kill_node(at);
         let node = &self.nodes[at];
         let (name, id) = (node.cluster.clone(), node.place.id.to_string());
-        let remove = ["cluster", "remove-node", &name, "--node", &id];
+        let remove = ["cluster", "remove-node", &name, "--node", &id, "--yes"];
         retry(|| self.quorate.run(&remove)).context("remove the node")?;
         self.prepare_replacement(at)?;
         self.start_node(at)?;
@@ -75,10 +77,14 @@ impl Cluster {
         };
         let listen = table(&old.config)?.remove("listen");
         self.nodes[at].image.detach()?;
-        let named = format!("{id}={}", old.peer);
-        let new = ["home", "new-node", text(entity)?, "--node", &named];
-        self.quorate.run(&new)?;
         let dir = entity.join(format!("node-{id}"));
+        let quorate_node = |args: &[&str]| {
+            done(Command::new(binary("quorate-node")?).args(args).arg("--dir").arg(&dir))
+        };
+        let request = String::from_utf8(quorate_node(&["prepare", &old.peer.to_string()])?.stdout)?;
+        let named = format!("{id}={}", request.trim());
+        retry(|| self.quorate.run(&["home", "new-node", text(entity)?, "--node", &named]))?;
+        quorate_node(&["enrol", text(&dir.with_extension("token"))?, "--no-start"])?;
         let config = dir.join("config.toml");
         // Reuse the old node's addresses.
         let mut fresh = table(&config)?;

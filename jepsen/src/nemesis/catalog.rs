@@ -63,7 +63,7 @@ nemeses! {
     "freeze-all" [] operators::Freeze::all(),
         "all custodians freeze everything, so that no key is available, and thaw later";
     "policy" [] operators::Policy::default(),
-        "new keys are split under another policy; needs four custodians";
+        "all keys move to another threshold; needs four custodians";
     "split-view" ["loop", "fsfreeze", "tun"] fork::Split::default(),
         "a custodian is forked, and one auditor is shown the fork's log";
     "rotate" [] operators::Rotate::default(),

@@ -1,8 +1,9 @@
 //! Administrative actions under load: restarts, upgrades, policy changes, rotation, replacement, freezes.
 
 use super::{Expect, Injection, Nemesis, Random, one_cluster, one_custodian};
+use crate::cluster::charter::Companies;
 use crate::cluster::quorate::retry;
-use crate::cluster::{Cluster, health};
+use crate::cluster::{Cluster, health, moves};
 use anyhow::{Context, ensure};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -230,7 +231,7 @@ impl Nemesis for Upgrade {
     }
 }
 
-/// Changes the policy for new keys: the custodians approve it, then the home restarts with it.
+/// Changes the threshold with a revision, and restarts the home while the keys move.
 #[derive(Default)]
 pub struct Policy {
     before: String,
@@ -259,8 +260,8 @@ impl Nemesis for Policy {
     }
 
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
-        let file = |cluster: &Cluster, at: usize| cluster.nodes[at].dir().join("policy.toml");
-        let mut all = table(&file(cluster, cluster.home()[0]))?;
+        let companies = Companies::of(cluster);
+        let mut all: toml::Table = companies.policy_text()?.parse()?;
         let policy = all.get_mut("policy").and_then(|p| p.get_mut("default"));
         let policy = policy.and_then(toml::Value::as_table_mut);
         let policy = policy.context("the home has no [policy.default]")?;
@@ -272,19 +273,14 @@ impl Nemesis for Policy {
         policy.insert("threshold".into(), next.into());
         let text = toml::to_string(&all)?;
         self.before = in_force(cluster);
-        let proposed = cluster.quorate.dir.join("next-policy.toml");
-        std::fs::write(&proposed, &text)?;
-        let (proposed, dir) =
-            (proposed.to_string_lossy(), cluster.quorate.dir.to_string_lossy().into_owned());
-        let approve = ["approve-policy", &proposed, "--descriptors", &dir];
-        for custodian in &cluster.layout.clusters[1..] {
-            retry(|| cluster.quorate.decide(&custodian.name, &approve))?;
-        }
+        let lower = "--lower-fault-tolerance";
+        let mut revision = companies.revise(&text, &[lower])?;
+        retry(|| companies.accept(&mut revision))?;
+        retry(|| cluster.quorate.run(&["move", "start", "--yes", "--no-wait", lower]))?;
         for at in nodes {
-            std::fs::write(file(cluster, *at), &text)?;
             restart(cluster, *at)?;
         }
-        Ok(format!("{next} of {members} custodians for new keys, not {threshold}").into())
+        Ok(format!("{next} of {members} custodians open a key, not {threshold}").into())
     }
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
@@ -295,7 +291,8 @@ impl Nemesis for Policy {
     }
 
     fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-        cluster.start_ended(nodes)
+        cluster.start_ended(nodes)?;
+        moves::wait_idle(&cluster.quorate)
     }
 }
 

@@ -17,6 +17,7 @@ mod stalls;
 
 use crate::analyze::{Analysis, Summary, analyze};
 use crate::cluster::attach::NEMESES;
+use crate::cluster::charter::Companies;
 use crate::cluster::moves::{Mover, SPARE};
 use crate::cluster::notes::Notes;
 use crate::cluster::quorum::Quorum;
@@ -455,7 +456,7 @@ fn set_up(options: Options, dir: &Path, spec: &Spec) -> anyhow::Result<(Cluster,
         }
         Some(theirs) => {
             let cluster = Cluster::attach(theirs, dir)?;
-            let quorum = Quorum::of_topology(&cluster.policy_text()?)?;
+            let quorum = Quorum::of_topology(&Companies::of(&cluster).policy_text()?)?;
             // Avoid collisions with existing accounts.
             let names = format!("jepsen-{:08x}-", rand::random::<u32>());
             (cluster, quorum, names)

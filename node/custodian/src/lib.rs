@@ -37,6 +37,7 @@ mod options;
 mod problem;
 mod requests;
 mod services;
+mod signing;
 mod statements;
 #[cfg(debug_assertions)]
 #[doc(hidden)]
@@ -49,7 +50,7 @@ pub use consensus::internal::{NodeReply, NodeRequest};
 pub use consensus::{Consensus, GROUP, Lead, Peers, SubmitError};
 pub use custodian::Custodian;
 pub use custodian::officers::{AtPosition, ScopedOrder};
-pub use custodian::open::{check_files, log_key, machine};
+pub use custodian::open::{check_files, machine};
 pub use custodian::operator::{CustodianStatus, Recorded};
 pub use custodian::start::Dependencies;
 pub use key_versions::ring::Ring;
@@ -57,8 +58,9 @@ pub use key_versions::vault::{Vault, VaultProblem};
 pub use log::cosigning::WitnessLag;
 pub use log::waiting::{COSIGNED_WAIT_MAX, Waiting};
 pub use open_problem::OpenProblem;
-pub use options::{CustodianOptions, SigningKeys};
+pub use options::CustodianOptions;
 pub use problem::OperatorProblem;
+pub use signing::{Signing, SigningKeys, log_key};
 pub use trust::messages::{ExchangeReply, ExchangeRequest};
 pub use trust::{PeerCustodian, TrustDirectory, TrustedHome};
 

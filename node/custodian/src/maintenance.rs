@@ -16,8 +16,10 @@ use crate::log::cosigning::Cosigning;
 use crate::options::{CustodianOptions, TaskResult};
 use crate::requests::departure::Gate;
 use crate::requests::possession::Scrubber;
+use crate::signing::Signing;
 use crate::trust::register::Registrar;
 use crate::unlock::ceremonies::Unlocking;
+use crate::unlock::signing_keys;
 use crate::unlock::transfer::Transfers;
 use quorate_custody::{Command, Effect, ExpireShares, KeyKind, Voters};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
@@ -43,6 +45,7 @@ struct Rounds {
 /// Runs the duties of the other parts in rounds.
 pub(crate) struct Maintenance {
     pub options: Arc<CustodianOptions>,
+    pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
@@ -106,6 +109,11 @@ impl Maintenance {
         // Unresponsive peers must not delay the round.
         let transfers = self.transfers.clone();
         tokio::spawn(async move { transfers.challenge_peers().await });
+        // This comes before the key versions, so a node that has those can replace any other.
+        if signing_keys::fetch_missing(&self.signing, &self.replica).await? && self.keys.unlocked()
+        {
+            self.replica.consensus.may_lead(true);
+        }
         if !self.keys.unlocked() {
             if self.transfers.request_handover().await {
                 return Ok(());

@@ -14,10 +14,10 @@ pub enum OpenProblem {
     Vault(#[from] VaultProblem),
     #[error("descriptor of {0}: not a custodian's; this node's role must be `custodian`")]
     NotCustodian(String),
-    #[error("{0}: missing; name the key file that `custodian init` made")]
+    #[error("keys.{0}_key: missing; set it to \"{0}.key\"")]
     NoKey(&'static str),
     #[error(
-        "{path}: not the {which} key in this custodian's descriptor; use the file `custodian init` made with it"
+        "{path}: not the {which} key in this custodian's descriptor; move the file away, and the node fetches the key from another node"
     )]
     OtherKey { which: &'static str, path: PathBuf },
     #[error(

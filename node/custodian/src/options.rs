@@ -1,6 +1,5 @@
-//! Settings, limits and signing keys, which several parts of a custodian need.
+//! Settings and limits, which several parts of a custodian need.
 
-use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
 use quorate_custody::HANDOVER_MS_MIN;
 use std::collections::BTreeMap;
@@ -61,14 +60,6 @@ impl Default for CustodianOptions {
             first_statements: Vec::new(),
         }
     }
-}
-
-/// The online signing keys. The descriptor certifies them, so the identity key stays offline.
-pub struct SigningKeys {
-    /// Signs checkpoints, receipts and sealing key statements.
-    pub log: SigningKey,
-    /// Only cosigns the checkpoints of peer custodians.
-    pub witness: SigningKey,
 }
 
 pub(crate) fn ms(d: Duration) -> u64 {

@@ -196,7 +196,7 @@ impl Perform<RenewStream> for Home {
         // Admit first, so that strangers cannot probe for streams.
         self.admitted(&caller).await?;
         let place = events::parse_stream_name(&operation.stream);
-        let known = place.filter(|(node, _)| self.parts.cx.config.nodes.contains(node));
+        let known = place.filter(|(node, _)| self.parts.cx.nodes().contains(node));
         let (node, id) = known.ok_or_else(|| not_found("the event stream"))?;
         if node == self.parts.cx.config.node {
             return self.events.renew(caller, id).await.map(without_position);
@@ -262,7 +262,7 @@ impl HomeApi for Home {
         if node == config.node {
             return self.browsers.grant(&hash, self.parts.cx.clock.wall());
         }
-        if !config.nodes.contains(&node) {
+        if !self.parts.cx.nodes().contains(&node) {
             return None;
         }
         self.ask(node, to_node::Session(hash), SESSION_MS_MAX).await.ok()?

@@ -310,8 +310,8 @@ impl Home {
     /// leader clears its cache. Without them, waits [`STANDING_MS`] for the caches to expire.
     pub(crate) async fn forget_everywhere(&self, chain: ChainId) {
         self.parts.access.directory.forget(&chain);
-        let config = &self.parts.cx.config;
-        let others = config.nodes.iter().filter(|n| **n != config.node);
+        let (config, nodes) = (&self.parts.cx.config, self.parts.cx.nodes());
+        let others = nodes.iter().filter(|n| **n != config.node);
 
         let answers = others.map(|n| self.ask(*n, to_node::Forget(chain), FORGET_MS));
         if join_all(answers).await.iter().all(Result::is_ok) {

@@ -46,7 +46,7 @@ mod tests;
 
 pub use admin::backup::Backups;
 pub use client_plane::client_plane;
-pub use context::{HomeConfig, custodians};
+pub use context::{HomeConfig, charter, custodians};
 pub use error::OperationError;
 pub use forward::{Home, Request as HomeRequest};
 pub use objects::CHUNKS_IN_FLIGHT_MAX;

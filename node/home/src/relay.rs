@@ -222,21 +222,32 @@ pub async fn check_account_statement(
 }
 
 /// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
+///
+/// Clients cannot know which of the charter's policies have keys, and want each one blocked. So the
+/// custodians of unused policies are asked too, but only their acknowledgements count.
 async fn collect<F>(active: &ActivePolicy, ask: impl Fn(CustodianId) -> F) -> StatementReplies
 where
     F: Future<Output = (Option<StatementReply>, CustodianId)>,
 {
     let all = &BTreeSet::from_iter(active.all().flat_map(|p| p.custodians())) - &active.lost;
     let mut replies = StatementReplies { silent: all.clone(), ..StatementReplies::default() };
-    let mut asked: FuturesUnordered<_> = all.into_iter().map(ask).collect();
-    let mut late: Option<Instant> = None;
+    let listed = || active.charter.all().map(|named| &named.policy);
+    let optional =
+        &BTreeSet::from_iter(listed().flat_map(Policy::custodians)) - &active.charter.lost;
+    let mut asked: FuturesUnordered<_> = all.union(&optional).cloned().map(ask).collect();
+    let (mut late, mut awaited) = (None, all);
     while let Some((reply, custodian)) = next_before(late, &mut asked).await {
-        if let Some(reply) = reply {
+        let is_required = awaited.remove(&custodian);
+        if let Some(reply) = reply.filter(|reply| is_required || reply.is_ok()) {
             replies.silent.remove(&custodian);
             match reply {
                 Ok(tip) => drop(replies.acks.insert(custodian, tip)),
                 Err(why) => drop(replies.refused.insert(custodian, why)),
             }
+        }
+        let is_blocked = |policy: &Policy| !policy.satisfied_by(&(&optional - &replies.accepted()));
+        if awaited.is_empty() && (replies.acks.is_empty() || listed().all(is_blocked)) {
+            break;
         }
         if late.is_none() && active.all().all(|policy| replies.is_effective(policy)) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));

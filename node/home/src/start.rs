@@ -26,6 +26,7 @@ impl Home {
         workers: Workers,
     ) -> std::io::Result<Arc<Self>> {
         let cx = Arc::new(Context::new(config, groups, transport, workers)?);
+        cx.update_active_policy().map_err(|e| std::io::Error::other(e.to_string()))?;
         let access = Arc::new(Access::new(cx.clone()));
         let (requests, waiting) = mpsc::channel(fetch::QUEUE_MAX);
         let (searches, searching) = mpsc::channel(fetch::QUEUE_MAX);

@@ -27,7 +27,9 @@ use quorate_custody::{
     AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
 };
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
-use quorate_protocol::api::audit::{self, BundleFields, SubmitRevocation, SubmittedOrders};
+use quorate_protocol::api::audit::{
+    self, BundleFields, CharterProgress, GetCharter, SubmitRevocation, SubmittedOrders,
+};
 use quorate_protocol::api::planes;
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
@@ -83,6 +85,8 @@ pub trait AuditApi: Send + Sync + 'static {
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>>;
     /// Returns all submitted disclosure orders with their signatures.
     fn orders(&self) -> AuditResult<SubmittedOrders>;
+    /// Returns which charter is in effect.
+    fn charter(&self) -> AuditResult<CharterProgress>;
     /// Submits a revocation or veto that bypasses the home. Idempotent.
     fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>>;
 }
@@ -223,6 +227,12 @@ impl Handlers for Operations {
 impl Handle<SubmitRevocation> for Operations {
     async fn handle(&self, (): (), submit: SubmitRevocation) -> HttpResult<AccountTip> {
         Ok(self.0.revocation(Envelope::from(&submit.body)).await?)
+    }
+}
+
+impl Handle<GetCharter> for Operations {
+    async fn handle(&self, (): (), _: GetCharter) -> HttpResult<CharterProgress> {
+        Ok(self.0.charter()?)
     }
 }
 

@@ -26,6 +26,7 @@ pub mod operator;
 mod places;
 pub mod problem;
 pub mod registry;
+mod roles;
 pub mod routes;
 pub mod serve;
 

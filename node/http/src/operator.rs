@@ -2,7 +2,8 @@
 //!
 //! The listener requires a client certificate from the cluster's own CA. As a second line of
 //! defence, this module checks that the certificate's SAN URI is
-//! `quorate://DEPLOYMENT/operator/CLUSTER/NUMBER` for this cluster.
+//! `quorate://DEPLOYMENT/operator/CLUSTER/NUMBER` for this cluster. It checks revocation, expiry
+//! and role for each request, because a connection can stay open for long.
 
 use crate::home_api::HomeError;
 use crate::middleware::{Limits, wrap};
@@ -10,7 +11,7 @@ use crate::openapi::Document;
 use crate::problem::responses::{OPERATOR, OPERATOR_BODY, OperatorProblems};
 use crate::problem::{self, Failure, HttpResult};
 use crate::serve::client_certificate;
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Redirect;
 use axum::routing::get;
@@ -18,7 +19,10 @@ use axum::{Json, Router};
 use quorate_core::types::{DeploymentId, NodeId, Outcome};
 use quorate_custody::Operator;
 use quorate_net::pki::CertRole;
+use quorate_net::pki::expiry::CredentialExpiry;
+use quorate_net::pki::person::{Person, PersonRole, Roles};
 use quorate_protocol::api::{self, planes};
+use std::sync::Arc;
 use utoipa::OpenApi;
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -48,17 +52,46 @@ pub enum OperatorError {
 pub type OperatorResult<T> = Result<T, OperatorError>;
 
 /// The cluster whose operators are admitted.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct OwnCluster {
     pub deployment: DeploymentId,
     pub cluster: String,
     /// The role in their certificates.
     pub role: CertRole,
+    /// Tells whether the person with this number is revoked now.
+    pub is_revoked: Arc<dyn Fn(u64) -> bool + Send + Sync>,
+}
+
+/// The authenticated sender of a request.
+#[derive(Clone, Debug)]
+pub struct OperatorCaller {
+    pub name: String,
+    /// Hash of the certificate.
+    pub certificate: [u8; 32],
+    pub roles: Roles,
+}
+
+impl OperatorCaller {
+    /// Refuses a caller who lacks the role.
+    pub fn require(&self, role: PersonRole) -> HttpResult<()> {
+        let Self { name, roles, .. } = self;
+        if roles.allow(role) {
+            return Ok(());
+        }
+        tracing::warn!(operator = name, %role, "refused a person who lacks a role");
+        let detail = format!("this needs the role {role}, and {name} has only {roles}");
+        Err(problem::ROLE_MISSING.because(detail))
+    }
+
+    /// Returns the caller as a custodian's log records them.
+    pub fn operator(&self) -> Operator {
+        Operator { name: self.name.clone(), certificate: self.certificate }
+    }
 }
 
 /// Adds the console and the document to `routes`, for operators of `own` only.
 ///
-/// Handlers get the caller as `Extension<Operator>`. The listener must verify client certificates.
+/// Handlers get the caller as `Extension<OperatorCaller>`. The listener must verify client certificates.
 pub fn router(routes: Router, own: OwnCluster) -> Router {
     let routes = routes
         .route("/console", get(async || Redirect::permanent("/console/")))
@@ -87,7 +120,7 @@ async fn serve_document() -> Json<utoipa::openapi::OpenApi> {
     info(
         title = "Quorate operator plane",
         description = "Operators manage the nodes of a home or a custodian here. \
-Callers need an operator's client certificate of the node's own cluster. \
+Callers need a personal certificate of the node's own cluster, with the role for the operation (docs/operations/people.md). \
 A node answers the operations of the other role with 409 `not_here`. \
 Errors are problem documents (RFC 9457): branch on `code`, follow `next_step`, and read `outcome` to learn whether the request had an effect."
     ),
@@ -101,15 +134,46 @@ Errors are problem documents (RFC 9457): branch on `code`, follow `next_step`, a
 )]
 struct OperatorDocument;
 
-async fn authenticate(State(own): State<OwnCluster>, mut request: Request) -> HttpResult<Request> {
-    let caller = client_certificate(request.extensions(), own.role, own.deployment);
-    let Some((identity, leaf)) = caller.filter(|(id, _)| id.cluster == own.cluster) else {
-        let detail = format!("this is not an operator certificate of cluster {}", own.cluster);
-        return Err(problem::NOT_OPERATOR.because(detail));
-    };
-    let certificate = blake3::hash(leaf).into();
-    request.extensions_mut().insert(Operator { name: identity.node.to_string(), certificate });
+async fn authenticate(
+    State(own): State<OwnCluster>,
+    route: MatchedPath,
+    mut request: Request,
+) -> HttpResult<Request> {
+    let (caller, route) = (identify(&own, &request)?, route.as_str());
+    let role = crate::roles::needed_for(request.method(), route);
+    caller.require(role)?;
+    // Views and the steps of a backup are too many to log each one.
+    if matches!(role, PersonRole::Operate | PersonRole::Freeze) {
+        tracing::info!(operator = caller.name, route, "received an operator's request");
+    }
+    request.extensions_mut().insert(caller);
     Ok(request)
+}
+
+fn identify(own: &OwnCluster, request: &Request) -> HttpResult<OperatorCaller> {
+    let cluster = &own.cluster;
+    let stranger = || {
+        let detail = format!("this is not an operator certificate of cluster {cluster}");
+        problem::NOT_OPERATOR.because(detail)
+    };
+    let shown = client_certificate(request.extensions(), own.role, own.deployment);
+    let (_, leaf) = shown.filter(|(id, _)| id.cluster == *cluster).ok_or_else(stranger)?;
+    let certificate = blake3::hash(leaf).into();
+    if own.role == CertRole::Drill {
+        return Ok(OperatorCaller { name: "drill".into(), certificate, roles: Roles::all() });
+    }
+    let person = Person::of_certificate(leaf).ok_or_else(stranger)?;
+    // A connection outlives its handshake, so this repeats the check of TLS with the same clock.
+    let now_ms = rustls::pki_types::UnixTime::now().as_secs() * 1_000;
+    let expiry = CredentialExpiry::of_person(cluster, &person);
+    if (own.is_revoked)(person.number) {
+        tracing::warn!(operator = person.name, "refused a revoked certificate");
+        return Err(problem::CERTIFICATE_REVOKED.because(format!("{} was revoked", expiry.subject)));
+    }
+    if expiry.has_passed(now_ms) {
+        return Err(problem::CERTIFICATE_EXPIRED.because(expiry.describe(now_ms)));
+    }
+    Ok(OperatorCaller { name: person.name, certificate, roles: person.roles })
 }
 
 impl From<OperatorError> for Failure {

@@ -16,9 +16,10 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome, RequestId};
-use quorate_net::pki::CertRole;
+use quorate_net::pki::{CertRole, Descriptor, TrustError, TrustStore};
 use quorate_protocol::api::registry::{
-    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount,
+    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount, PublishDescriptor,
+    SignedDescriptor, TrustedDescriptors,
 };
 use quorate_protocol::api::{self, planes};
 use quorate_protocol::code::StatementCode;
@@ -66,12 +67,13 @@ pub trait RegistryApi: Send + Sync + 'static {
 struct Registry {
     api: Arc<dyn RegistryApi>,
     own: DeploymentId,
+    trust: Arc<TrustStore>,
 }
 
 /// Builds the registry plane. The listener must verify client certificates.
-pub fn router(api: Arc<dyn RegistryApi>, own: DeploymentId) -> Router {
+pub fn router(api: Arc<dyn RegistryApi>, trust: Arc<TrustStore>) -> Router {
     let routes = planes::registry_operations(Routes::<Registry>::default())
-        .served_by(Arc::new(Registry { api, own }))
+        .served_by(Arc::new(Registry { api, own: trust.own().deployment, trust }))
         .route("/v1/openapi.json", get(serve_registry));
     wrap("registry", Limits::default(), routes)
 }
@@ -135,6 +137,39 @@ impl Handle<GetAccount> for Registry {
     }
 }
 
+impl Handle<PublishDescriptor> for Registry {
+    async fn handle(
+        &self,
+        by: CallingAuthority,
+        publish: PublishDescriptor,
+    ) -> HttpResult<TrustedDescriptors> {
+        let new: Descriptor = serde_json::from_str(publish.body.0.get())
+            .map_err(|e| problem::BODY_INVALID.because(format!("invalid body: {e}")))?;
+        if new.id != by.authority.as_str() {
+            return Err(problem::STATEMENT_INVALID.because("this is another company's descriptor"));
+        }
+        let (trust, revision) = (self.trust.clone(), new.revision);
+        let stored = quorate_net::platform::spawn_blocking(move || trust.update(&new)).await;
+        stored.map_err(Failure::unavailable)?.map_err(|e| match e {
+            TrustError::File(_) | TrustError::Descriptor(_) => {
+                tracing::error!("cannot store a descriptor: {e}");
+                Failure::unavailable("this node cannot store the descriptor")
+            }
+            _ => problem::STATEMENT_CONFLICT.because(e),
+        })?;
+        if self.trust.get(by.authority.as_str()).is_none_or(|known| known.revision != revision) {
+            return Err(problem::STATEMENT_CONFLICT.because("a later revision is known here"));
+        }
+        Ok(TrustedDescriptors { descriptors: signed_descriptors(&self.trust) })
+    }
+}
+
+/// Converts all trusted descriptors for a reply.
+pub fn signed_descriptors(trust: &TrustStore) -> Vec<SignedDescriptor> {
+    let all = trust.all().into_iter();
+    all.filter_map(|d| serde_json::value::to_raw_value(&*d).ok()).map(SignedDescriptor).collect()
+}
+
 /// Get this document.
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "accounts",
     responses((status = 200, body = Object, description = "OpenAPI 3.1"), RegistryProblems))]
@@ -154,6 +189,7 @@ Errors are problem documents (RFC 9457): branch on `code`."
     ),
     paths(serve_registry),
     components(schemas(api::Problem, api::QuorumProblem)),
-    tags((name = "accounts", description = "Accounts as chains of signed statements"))
+    tags((name = "accounts", description = "Accounts as chains of signed statements"),
+        (name = "authorities", description = "The keys of identity authorities"))
 )]
 struct RegistryDocument;

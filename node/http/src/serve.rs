@@ -130,7 +130,11 @@ async fn supervise(incoming: limits::Incoming, server: Arc<Server>) {
     let serving = async {
         if let Err(error) = serve_connection(&mut stream, &connection, &server).await {
             let address = connection.admission.address;
-            return tracing::debug!(%address, %error, "connection ended with an error");
+            tracing::debug!(%address, %error, "connection ended with an error");
+            // In TLS 1.3, a client sends its request before it learns that it is refused.
+            if !is_refused_certificate(&error) {
+                return;
+            }
         }
         // Closing with an unread body resets the connection, and the client may lose the refusal
         // that was just sent (RFC 9112 section 9.6).
@@ -151,6 +155,12 @@ async fn supervise(incoming: limits::Incoming, server: Arc<Server>) {
     let _ = stream.set_zero_linger();
 }
 
+fn is_refused_certificate(error: &axum::BoxError) -> bool {
+    use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    let tls = error.downcast_ref::<std::io::Error>().and_then(|e| e.get_ref()?.downcast_ref());
+    matches!(tls, Some(InvalidCertificate(_) | NoCertificatesPresented))
+}
+
 async fn serve_connection(
     stream: &mut TcpStream,
     connection: &Arc<Connection>,
@@ -164,9 +174,8 @@ async fn serve_connection(
     let handshake = Box::pin(tokio_rustls::TlsAcceptor::from(config).accept(stream));
     let deadline = Duration::from_millis(server.limits.handshake_ms_max);
     let stream = tokio::time::timeout(deadline, handshake).await.unwrap_or_else(|e| Err(e.into()));
-    let stream = stream.map(Box::new).map_err(|error| {
+    let stream = stream.map(Box::new).inspect_err(|_| {
         metrics::counter!("quorate_http_handshakes_failed_total").increment(1);
-        format!("TLS handshake failed: {error}")
     })?;
     let session = stream.get_ref().1;
     let leaf = session.peer_certificates().and_then(|chain| chain.first().cloned()).map(Arc::new);

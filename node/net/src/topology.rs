@@ -1,7 +1,7 @@
 //! `topology.toml`: a whole deployment in one file, for tests and demos.
 //!
-//! In production every entity makes its own keys with `quorate custodian init` or `quorate home init`,
-//! and imports the others' descriptors with `quorate trust add`. A topology makes all keys on one
+//! In production every entity makes its own keys with `quorate setup new` or `quorate setup join`,
+//! and accepts the charter with `quorate setup accept`. A topology makes all keys on one
 //! machine, which is what Quorate exists to avoid.
 
 use quorate_core::types::{AuthorityId, CustodianId, HomeId};

@@ -1,5 +1,6 @@
 //! `quorate-node` runs one node of a home or a custodian.
 
+mod enrol;
 mod log_throttle;
 
 use clap::{Parser, Subcommand};
@@ -48,6 +49,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Create this node's keys, and print its public request for the company's operator
+    Prepare(enrol::Prepare),
+    /// Install the certificate and settings from a token, and start the node
+    Enrol(enrol::Enrol),
     /// Show the structure of a stopped node's data directory, without any stored values
     Dump {
         /// The data directory
@@ -135,6 +140,11 @@ fn misconfigured(error: impl ToString) -> Exit {
 async fn run(cli: Cli) -> Result<(), Exit> {
     let load = |path: &Path| Config::load(path).map_err(misconfigured);
     match (cli.command, cli.config) {
+        (Some(Command::Prepare(command)), _) => command.run(),
+        (Some(Command::Enrol(command)), _) => match command.run()? {
+            Some(config) => serve(load(&config)?).await,
+            None => Ok(()),
+        },
         (Some(Command::Dump { dir, records, names, json }), _) => {
             let show = dump::DumpOptions { records, names, json };
             match dump::write(&dir, show, &mut std::io::stdout().lock()) {

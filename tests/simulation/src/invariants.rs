@@ -295,6 +295,32 @@ impl World {
         }
     }
 
+    /// Checks the revision and the officers in each custodian's store. Faults have ended.
+    pub fn check_charters(&mut self) {
+        for at in self.custodians() {
+            let stored = self.deployment.custodian_state(at, |kv| {
+                quorate_custody::charter(kv).unwrap().zip(quorate_custody::roster(kv).unwrap())
+            });
+            let Some((row, roster)) = stored.flatten() else { continue };
+            let officers = Vec::from_iter(roster.officers().keys().copied());
+            let (known, number) = (&mut self.model.charters, row.number);
+            let mut same_number = known.revisions.iter().filter(|other| other.revision == number);
+            let fault = if known.in_effect.insert(at, number) > Some(number) {
+                "after a later one"
+            } else if same_number.any(|other| other.hash() != row.hash) {
+                "but another revision has the same number"
+            } else if !known.signed.contains(&(at, row.hash)) {
+                "which is forged, or which its officers did not sign"
+            } else if *known.officers.entry(at).or_insert(officers.clone()) != officers {
+                "with other officers than before"
+            } else {
+                continue;
+            };
+            let what = format!("{at} has revision {number} in effect, {fault}");
+            self.violate(Invariant::Charter, None, what);
+        }
+    }
+
     /// Notes it as a misdeed of the home if a replaced custodian has got a new share.
     pub fn look_at_replaced_custodian(&mut self) {
         let Some(back_ms) = self.model.home_rolled_back_ms else { return };

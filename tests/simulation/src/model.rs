@@ -2,8 +2,10 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
+use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
-use quorate_core::types::{KeyId, RequestId};
+use quorate_core::types::{KeyId, OfficerId, RequestId};
+use quorate_net::pki::charter::Charter;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An index into [`Model::users`].
@@ -232,8 +234,30 @@ pub struct Restriction {
     pub since_ms: u64,
 }
 
+/// The honest revisions of the charter, and how far each company has followed them.
+#[derive(Default)]
+pub struct Charters {
+    /// Oldest first.
+    pub revisions: Vec<Charter>,
+    /// Each custodian, with each honest revision that a quorum of its officers has signed.
+    pub signed: BTreeSet<(&'static str, DocumentHash)>,
+    /// The companies that have yet to accept the newest revision.
+    pub behind: BTreeSet<&'static str>,
+    /// The number of the revision that was last seen in effect at each custodian.
+    pub in_effect: BTreeMap<&'static str, u64>,
+    /// The officers that each custodian had first. No action changes them.
+    pub officers: BTreeMap<&'static str, Vec<OfficerId>>,
+}
+
+impl Charters {
+    pub fn newest(&self) -> &Charter {
+        self.revisions.last().unwrap()
+    }
+}
+
 #[derive(Default)]
 pub struct Model {
+    pub charters: Charters,
     pub users: Vec<User>,
     pub lost_devices: Vec<LostDevice>,
     pub chats: Vec<Chat>,
@@ -269,7 +293,7 @@ pub struct Model {
     /// Unusual events of the whole deployment.
     pub incidents: BTreeSet<&'static str>,
     pub devices_renewed_ms: u64,
-    pub certificates_renewed_ms: u64,
+    pub operators_renewed_ms: u64,
     pub statement_keys_renewed_ms: u64,
     pub auditor_admitted_ms: u64,
 }

@@ -20,7 +20,9 @@ pub enum Invariant {
     Sync,
     /// Every share that leaves a custodian has an entry in its log.
     Logging,
-    /// Once faults end, nodes become ready, and restores, moves and renewals end.
+    /// Revisions take effect only with the officers' signatures, in order, and one for each number.
+    Charter,
+    /// Once faults end, nodes become ready, and restores, revisions, moves and renewals end.
     Progress,
     /// The audit of an honest history is clean.
     HonestAudit,

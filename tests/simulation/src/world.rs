@@ -1,6 +1,6 @@
 //! The state of one run, and the helpers that its actions share.
 
-use crate::deployment::{CLIENT, DAY_MS, Deployment, FIRST_CUSTODIANS, HOME, Reply, SPARE};
+use crate::deployment::{CLIENT, DAY_MS, DIR, Deployment, FIRST_CUSTODIANS, HOME, Reply, SPARE};
 use crate::machine::{Host, START_MS, now_ms};
 use crate::model::{ChatNo, Model, MoveStage, UserNo};
 use crate::violation::{Invariant, Violation};
@@ -126,6 +126,11 @@ impl World {
         self.deployment.quorate_at(CLIENT, &line.to_string())
     }
 
+    /// Runs a command in a company's own directory.
+    pub fn as_company(&mut self, company: &str, line: impl Display) -> Reply {
+        self.quorate(format!("--deployment {DIR}/{company} {line}"))
+    }
+
     pub fn as_user(&mut self, user: UserNo, line: impl Display) -> Reply {
         self.quorate(format!("--keystore {} {line}", self.model.users[user].keystore))
     }
@@ -162,6 +167,14 @@ impl World {
         match reply.is_done {
             true => self.tell(what),
             false => self.tell(format!("{what}, which fails: {:.100}", reply.last_line())),
+        }
+        reply.is_done.then_some(())
+    }
+
+    /// Reports `failure` as a lack of progress, unless the command succeeded.
+    pub fn require_done(&mut self, failure: impl Display, reply: &Reply) -> Option<()> {
+        if !reply.is_done {
+            self.violate(Invariant::Progress, None, format!("{failure}: {}", reply.last_line()));
         }
         reply.is_done.then_some(())
     }

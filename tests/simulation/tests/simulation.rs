@@ -64,8 +64,15 @@ const MODERATION: Planted = failpoint(
     "add-bot 1, block 1, ban 1, take-down 1, lift-restriction 1",
 );
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
+const CHARTER: Planted = planted(
+    "charter",
+    "charter-ancestry-unchecked",
+    "home-forks-charter 1, revise-charter 1, revise-charter 1, catch-up 1, home-replays-revision 1, \
+     home-replays-signatures 1, home-reuses-number 1, home-swaps-key 1, home-slips-in-officers 1, \
+     home-weakens-policy 1, home-brings-back-authority 1",
+);
 
-const ALL_PLANTED: [Planted; 17] = [
+const ALL_PLANTED: [Planted; 18] = [
     MISSED_CHANGE,
     LOWERED_MARK,
     MODERATION,
@@ -83,6 +90,7 @@ const ALL_PLANTED: [Planted; 17] = [
     SKIPPED_EPOCH,
     DELETED_CHAT,
     SUBSCRIBERS,
+    CHARTER,
 ];
 
 struct Ran {
@@ -187,6 +195,7 @@ finds_planted_fault! {
     a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
     a_panic_is_found: NO_CRASH,
     an_ignored_takedown_is_found: MODERATION,
+    a_fork_of_the_charter_is_found: CHARTER,
 }
 
 #[test]

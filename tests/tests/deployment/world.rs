@@ -8,8 +8,10 @@ use quorate_client::accounts::Signer;
 use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_client::deployment::Deployment as Reach;
 use quorate_core::types::kv::KvRead;
-use quorate_net::config::Config;
-use quorate_net::pki::Descriptor;
+use quorate_net::config::{ClusterRole, Config};
+use quorate_net::layout::{ClusterLayout, NodeLayout};
+use quorate_net::pki::approvals::LOCAL_OFFICERS;
+use quorate_net::pki::{Descriptor, enrolment};
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server;
 use quorate_protocol::api::{Content, NewMessage};
@@ -17,7 +19,7 @@ use quorate_tests::deployment::{Deployment, NodeName, binary, http_get};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -89,6 +91,14 @@ pub struct Ran {
     pub code: Option<i32>,
     pub out: String,
     pub err: String,
+}
+
+/// Returns a string from the JSON output of a successful command.
+#[track_caller]
+fn json_text(ran: &Ran, field: &str) -> String {
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    let value: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    value[field].as_str().unwrap().to_owned()
 }
 
 /// Runs a workspace binary. On timeout it is killed and has no exit code.
@@ -282,6 +292,108 @@ impl World {
         self.quorate_ok(
             &[&["officer", "propose", custodian, "--reason", "agreed"], action].concat(),
         )
+    }
+
+    /// Runs `quorate --json setup` as the operator of one company.
+    pub fn setup(&self, company: &str, args: &[&str]) -> Ran {
+        let dir = self.dir().join(company);
+        run(
+            "quorate",
+            &[&["--json", "--deployment", dir.to_str().unwrap(), "setup"], args].concat(),
+        )
+    }
+
+    /// Has the home write the charter's next revision. Returns its file and its hash.
+    #[track_caller]
+    pub fn revise(&self, args: &[&str]) -> (PathBuf, String) {
+        let ran = self.setup(HOME, &[&["revise"], args].concat());
+        (json_text(&ran, "charter").into(), json_text(&ran, "hash"))
+    }
+
+    /// Has a company's officers and operator accept a revision. Pushes it if a node of theirs runs.
+    #[track_caller]
+    pub fn accept(&self, company: &str, (file, hash): &(PathBuf, String)) -> Ran {
+        let mut args = vec!["accept", file.to_str().unwrap(), "--hash", hash];
+        let sign = |key: &String| {
+            let own = ["--key", key, "--custodian", company];
+            let ran = run("quorate", &[&["--json", "officer"], &args[..], &own].concat());
+            format!("--signature={}", json_text(&ran, "signature"))
+        };
+        let has_officers = company != HOME && self.d.layout.cluster(company).is_some();
+        let signatures =
+            Vec::from_iter(self.officer_keys().iter().filter(|_| has_officers).map(sign));
+        args.extend(signatures.iter().map(String::as_str));
+        let runs = simulated::is_active() || self.d.running.keys().any(|name| name.0 == company);
+        args.extend((!runs).then_some("--no-push"));
+        self.setup(company, &args)
+    }
+
+    fn officer_keys(&self) -> [String; 3] {
+        LOCAL_OFFICERS.map(|name| format!("{}/officers/{name}.key", self.dir().display()))
+    }
+
+    /// Creates a custodian with one prepared node and the local officers, and returns its answer.
+    ///
+    /// Once it has accepted a revision with that answer, call [`Self::start_joined`].
+    pub fn join_custodian(&mut self, name: &str) -> PathBuf {
+        let nodes = self.d.layout.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let last = nodes.filter_map(|node| node.audit).max().unwrap();
+        let [peer, operator, health, registry, audit] =
+            [1, 2, 3, 4, 5].map(|n| std::net::SocketAddr::new(last.ip(), last.port() + n));
+        let dir = self.dir().join(name);
+        let request = enrolment::prepare(&dir.join("node-1"), &peer.to_string()).unwrap();
+        let invitation = json_text(&self.setup(HOME, &["invite"]), "invitation");
+        let mut args = vec!["join".into(), invitation, name.into(), format!("--nodes={request}")];
+        args.extend(
+            ["entity", "jurisdiction", "provider", "network"].map(|f| format!("--{f}={name}")),
+        );
+        args.push("--keys=key-file".into());
+        for (officer, file) in LOCAL_OFFICERS.iter().zip(self.officer_keys()) {
+            let key: serde_json::Value =
+                serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+            args.push(format!("--officer={officer}={}", key["public"].as_str().unwrap()));
+        }
+        let joined = self.setup(name, &Vec::from_iter(args.iter().map(String::as_str)));
+        let (config, registry, audit) =
+            (dir.join("node-1/config.toml"), Some(registry), Some(audit));
+        let nodes = vec![NodeLayout {
+            id: 1,
+            config,
+            peer,
+            operator,
+            health,
+            client: None,
+            registry,
+            audit,
+        }];
+        let [ca, operator_cert, operator_key] =
+            ["ca.crt", "operator.crt", "operator.key"].map(|f| dir.join(f));
+        let (role, name) = (ClusterRole::Custodian, name.to_owned());
+        self.d.layout.clusters.push(ClusterLayout {
+            role,
+            name,
+            dir,
+            ca,
+            operator_cert,
+            operator_key,
+            nodes,
+        });
+        json_text(&joined, "answer").into()
+    }
+
+    /// Enrols and starts the node of [`Self::join_custodian`], and adds it to `layout.toml`.
+    pub fn start_joined(&mut self, name: &str) {
+        let dir = format!("{}/{name}/node-1", self.dir().display());
+        if !self.d.node(&node(name, 1)).config.exists() {
+            let ran = run(
+                "quorate-node",
+                &["enrol", &format!("{dir}.token"), "--dir", &dir, "--no-start"],
+            );
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+        }
+        std::fs::remove_file(self.dir().join("layout.toml")).unwrap();
+        self.d.layout.create_file().unwrap();
+        self.d.start_node(&node(name, 1)).unwrap();
     }
 
     /// Returns the node id of a custodian's leader.

@@ -208,7 +208,7 @@ fn script() -> Vec<Vec<u8>> {
     };
     let reason = || "why".to_owned();
     let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
-    let mut by_officers = officer_commands(&operator, key(0));
+    let mut by_officers = officer_commands(&operator, &policy, key(0));
     let mut commands = vec![
         vec![Command::Voters(Voters { voters: [1, 2, 3].into() }), attest(1), attest(2)],
         vec![Command::UseVersion(UseVersion { kind, version, fingerprint, statement: None })],
@@ -281,7 +281,7 @@ fn approved(custodian: &str, identity: u8) -> (CustodianId, ApprovedCustodian) {
 }
 
 /// First officers, proposals that two of them sign, an order, its approval, a release under it.
-fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
+fn officer_commands(operator: &Operator, policy: &Policy, key: KeyRef) -> Vec<Vec<Command>> {
     let signer = |n| SigningKey::from_seed(&Secret::take(&mut [n; 32]));
     let public = |n| OfficerKey(signer(n).public());
     let submit_signed = |statement: &Statement, by: &[u8]| {
@@ -315,7 +315,7 @@ fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
             number,
             act,
             reason: "agreed".into(),
-            by: public(21).id(),
+            by: Some(public(21).id()),
             signed_ms: START_MS,
             expires_ms: START_MS + 1_000_000,
         })
@@ -373,6 +373,16 @@ fn officer_commands(operator: &Operator, key: KeyRef) -> Vec<Vec<Command>> {
         vec![Command::RecoverOfficers(RecoverOfficers {
             submitted: submit_signed(&recovery, &[24, 25]),
             endorsed_by: [(name("is"), [3; 32])].into(),
+        })],
+        vec![by_quorum(operator, Action::AcceptCharter(testkit::revision(2, policy).into()))],
+        vec![by_quorum(
+            operator,
+            Action::DeclareLost { policy: None, custodians: [name("br")].into() },
+        )],
+        vec![Command::PeerLosses(PeerLosses {
+            peer: name("is"),
+            identity: [2; 32],
+            lost: [name("br")].into(),
         })],
     ]
 }

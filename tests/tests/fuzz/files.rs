@@ -1,15 +1,17 @@
-//! Fuzzes policies, configurations, topologies, descriptors and request bodies.
+//! Fuzzes policies, configurations, topologies, descriptors, charters, tokens and request bodies.
 
 use super::codec::name;
 use super::mutate::Kind;
 use super::run::Target;
-use quorate_authz::identity::AuthorityKey;
 use quorate_core::policy::{CustodianFacts, Facts, Policy, load};
-use quorate_core::types::{DeploymentId, Structure};
-use quorate_net::config::{ClusterRole, Config, example_custodian, example_home};
-use quorate_net::pki::Authority;
-use quorate_net::pki::descriptor::{Body, Descriptor, PublicKey};
-use quorate_net::pki::trust::bundle::{Bundle, Contents, Purpose};
+use quorate_core::types::Structure;
+use quorate_net::config::{Config, example_custodian, example_home};
+use quorate_net::peer::descriptors::DescriptorNews;
+use quorate_net::pki::charter::{Charter, Terms};
+use quorate_net::pki::enrolment::{self, NodeRequest, Token};
+use quorate_net::pki::trust::bundle::Bundle;
+use quorate_net::pki::{Descriptor, Entity};
+use quorate_node::embedded::layout::lay_out;
 use quorate_node::embedded::topology::Topology;
 use quorate_protocol::api::{Append, CreateChat, Edit, PostStatement, SearchRequest};
 use quorate_protocol::operation::RequestBody;
@@ -155,84 +157,85 @@ pub(crate) fn topology() -> Target {
     })
 }
 
+/// Creates a deployment with one node in each cluster, and returns its home.
+///
+/// Its keys are new in every run, so a failure is reproduced from the input that it prints.
+fn home() -> (tempfile::TempDir, Entity) {
+    let cluster =
+        |name| format!("name = {name:?}\njurisdiction = {name:?}\nentity = {name:?}\nnodes = 1\n");
+    let clusters = ["ae", "ch", "is", "sg"].map(cluster).join("[[custodian]]\n");
+    let text =
+        format!("[home]\n{clusters}[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']");
+    let dir = tempfile::tempdir().unwrap();
+    lay_out(&Topology::parse("t.toml", &text).unwrap(), dir.path()).unwrap();
+    let home = Entity::open(&dir.path().join("ae")).unwrap();
+    (dir, home)
+}
+
+fn accepted_bundle() -> Bundle {
+    let (_dir, home) = home();
+    home.accepted().unwrap()
+}
+
 /// No mutation yields a valid descriptor other than the signed one.
 pub(crate) fn descriptor() -> Target {
-    let texts: Vec<Vec<u8>> = [
-        descriptor_of(ClusterRole::Custodian, "ch"),
-        descriptor_of(ClusterRole::Home, "ae"),
-        descriptor_of(ClusterRole::Authority, "id-ee"),
-    ]
-    .into();
-    let signed: Vec<Descriptor> = texts
-        .iter()
-        .map(|t| Descriptor::from_json(t, Path::new("d.json")).expect("signed"))
-        .collect();
+    let signed = Vec::from_iter(accepted_bundle().members.values().map(|m| m.descriptor.clone()));
+    let texts = signed.iter().map(|d| d.to_json().into_bytes()).collect();
     target(Kind::Text, texts, 15_000, move |bytes| {
-        match Descriptor::from_json(bytes, Path::new("d.json")) {
-            Ok(d) => {
-                assert!(signed.contains(&d), "a descriptor nobody signed");
-                true
-            }
-            Err(_) => false,
-        }
+        let read = Descriptor::from_json(bytes, Path::new("d.json"));
+        read.inspect(|d| assert!(signed.contains(d), "a descriptor nobody signed")).is_ok()
     })
 }
 
 /// No mutation yields a valid trust bundle other than the signed one.
 pub(crate) fn trust_bundle() -> Target {
-    let mut contents = Contents {
-        purpose: Purpose::Offered,
-        issuer: "ch".into(),
-        issued_ms: 7,
-        members: [].into(),
+    let signed = accepted_bundle();
+    let fields = |b: &Bundle| {
+        let terms = b.charter.clone().map(Terms::from);
+        (terms, b.issuer.clone(), b.issued_ms, b.members.clone(), b.people.clone())
     };
-    for (role, id) in [(ClusterRole::Custodian, "ch"), (ClusterRole::Home, "ae")] {
-        let member = Descriptor::from_json(&descriptor_of(role, id), Path::new("d.json"));
-        contents.add(&member.expect("signed")).expect("a new member");
-    }
-    let identity = ed25519_dalek::SigningKey::from_bytes(&[1; 32]);
-    let signed = contents.sign(&identity).expect("valid");
-    let fields = |b: &Bundle| (b.purpose, b.issuer.clone(), b.issued_ms, b.members.clone());
-    target(Kind::Text, vec![signed.to_json()], 10_000, move |bytes| {
+    target(Kind::Text, vec![signed.to_json()], 2_000, move |bytes| {
         Bundle::from_json(bytes).inspect(|read| assert_eq!(fields(read), fields(&signed))).is_ok()
     })
 }
 
-/// The certificate in it is new in every run: `Authority` draws its key itself.
-fn descriptor_of(role: ClusterRole, id: &str) -> Vec<u8> {
-    let deployment = DeploymentId([1; 16]);
-    let key = |byte| ed25519_dalek::SigningKey::from_bytes(&[byte; 32]);
-    let (authority, _) = Authority::generate(deployment, role, id).expect("a new CA");
-    let custodian = role == ClusterRole::Custodian;
-    let body = Body {
-        deployment,
-        role,
-        id: id.into(),
-        revision: 3,
-        jurisdiction: id.into(),
-        legal_entity: format!("{id} foundation"),
-        provider: "cloud".into(),
-        network: "net".into(),
-        ca_pem: authority.cert_pem().to_owned(),
-        identity_key: PublicKey::of(&key(1)),
-        statement_keys: match role {
-            ClusterRole::Authority => vec![AuthorityKey {
-                version: 1,
-                public: quorate_core::types::PublicKey(PublicKey::of(&key(4)).0),
-                not_before_ms: 1,
-                not_after_ms: 2,
-            }],
-            _ => Vec::new(),
-        },
-        rotations: Vec::new(),
-        log_key: custodian.then(|| PublicKey::of(&key(2))),
-        witness_key: custodian.then(|| PublicKey::of(&key(3))),
-        endpoints: match role {
-            ClusterRole::Authority => [].into(),
-            _ => [(1, "a.example:7101".to_owned()), (2, "b.example:7101".to_owned())].into(),
-        },
-    };
-    Descriptor::sign(body, &key(1)).expect("valid").to_json().into_bytes()
+/// A changed charter has another hash, and only descriptors that their companies signed.
+pub(crate) fn charter() -> Target {
+    let first = accepted_bundle().charter.clone().unwrap();
+    let second = first.revised(Terms { lost: [name("sg")].into(), ..first.next(7) }).unwrap();
+    target(Kind::Text, vec![first.to_json(), second.to_json()], 2_000, move |bytes| {
+        let Ok(read) = Charter::from_json(bytes) else { return false };
+        assert!(read.members.iter().all(|(name, member)| first.members[name] == *member));
+        assert_eq!(Charter::from_json(&read.to_json()).unwrap().hash(), read.hash());
+        for known in [&first, &second] {
+            assert_eq!(read.hash() == known.hash(), *read == **known);
+            let descends = read.hash() == known.hash() || read.earlier.contains(&known.hash());
+            assert!(descends || read.check_follows(known).is_err(), "a fork is accepted");
+        }
+        read.statements(&name("ch")).is_ok()
+    })
+}
+
+/// No mutation yields a valid token other than the signed one.
+pub(crate) fn node_token() -> Target {
+    let (_dir, home) = home();
+    let text = std::fs::read(home.write_token(1).unwrap()).unwrap();
+    let signed = format!("{:?}", Token::parse(&text).unwrap());
+    target(Kind::Text, vec![text], 2_000, move |bytes| {
+        Token::parse(bytes).inspect(|read| assert_eq!(format!("{read:?}"), signed)).is_ok()
+    })
+}
+
+/// A node's request is refused if it was changed while it was copied.
+pub(crate) fn node_request() -> Target {
+    let dir = tempfile::tempdir().unwrap();
+    let addresses = ["ch1.example", "10.0.0.1:7201", "[fd00::1]:65531"];
+    let made = addresses.map(|address| enrolment::prepare(dir.path(), address).unwrap());
+    let texts = made.iter().map(|request| format!("{request}\n").into_bytes()).collect();
+    target(Kind::Text, texts, 20_000, move |bytes| {
+        let read = String::from_utf8_lossy(bytes).parse::<NodeRequest>();
+        read.inspect(|read| assert!(made.contains(read), "a request nobody made")).is_ok()
+    })
 }
 
 /// Accepted request bodies preserve their message content.
@@ -293,5 +296,19 @@ pub(crate) fn sync_cursors() -> Target {
         let cursor = text.parse::<SyncCursor>().map(|cursor| cursor.to_string());
         let written = cursor.or_else(|_| text.parse::<Cursor>().map(|at| at.to_string()));
         written.inspect(|written| assert_eq!(*written, text)).is_ok()
+    })
+}
+
+/// No mutation of an exchange between nodes yields a descriptor other than the signed one.
+pub(crate) fn descriptor_news() -> Target {
+    let signed = accepted_bundle().members["ch"].descriptor.clone();
+    let json = signed.to_json();
+    let news = |descriptors| DescriptorNews { revisions: [("ch".into(), 3)].into(), descriptors };
+    let corpus = vec![news(vec![]).encode(), news(vec![json]).encode()];
+    target(Kind::Binary, corpus, 5_000, move |bytes| {
+        let Ok(news) = DescriptorNews::decode(bytes) else { return false };
+        let mut valid = news.descriptors.iter().flat_map(|d| serde_json::from_str::<Descriptor>(d));
+        assert!(valid.all(|d| d == signed), "a descriptor nobody signed");
+        true
     })
 }

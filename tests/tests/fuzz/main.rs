@@ -56,7 +56,11 @@ targets! {
     node_config: files::node_config();
     topology: files::topology();
     descriptor: files::descriptor();
+    descriptor_news: files::descriptor_news();
     trust_bundle: files::trust_bundle();
+    charter: files::charter();
+    node_token: files::node_token();
+    node_request: files::node_request();
     reshare_request: lifecycle::reshare_request();
     reshare_reply: lifecycle::reshare_reply();
     backup_manifest: lifecycle::backup_manifest();

@@ -16,7 +16,8 @@ use quorate_net::layout::Layout;
 use quorate_net::pki::{CertSource, TrustStore, tls};
 use quorate_protocol::api::audit::SubmitRevocation;
 use quorate_protocol::api::registry::{
-    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount,
+    Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount, PublishDescriptor,
+    TrustedDescriptors,
 };
 use quorate_protocol::api::{Problem, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
@@ -54,7 +55,7 @@ pub struct RegistryClient {
 }
 
 fn unusable(what: impl std::fmt::Display) -> Failure {
-    let next = "name the directory that `quorate identity init` made, and trust every custodian's descriptor there";
+    let next = "name the authority's directory, in which `quorate setup accept` has run";
     Failure::new(Exit::Failed, "registry", what, next)
 }
 
@@ -97,12 +98,27 @@ impl RegistryClient {
     /// Connects as an authority of a local deployment.
     pub fn of_layout(layout: &Layout, authority: &Path) -> Result<Self, Failure> {
         let mut addresses = BTreeMap::new();
-        for cluster in layout.clusters.iter().skip(1) {
+        // The layout still lists the custodians that a revision has removed.
+        let is_member = |name: &str| authority.join(format!("trust/{name}.json")).exists();
+        for cluster in layout.clusters.iter().skip(1).filter(|c| is_member(&c.name)) {
             let custodian = CustodianId::new(&cluster.name).map_err(unusable)?;
             let nodes = cluster.nodes.iter().filter_map(|n| n.registry);
             addresses.insert(custodian, nodes.map(|a| format!("https://{a}")).collect());
         }
         Self::of(authority, &addresses)
+    }
+
+    /// Sends the authority's descriptor to every custodian. Yields the answers as they arrive.
+    pub fn publish<'a>(
+        &'a self,
+        operation: &'a PublishDescriptor,
+    ) -> impl futures::Stream<Item = (&'a CustodianId, Result<TrustedDescriptors, ClientError>)>
+    {
+        let calls = FuturesUnordered::new();
+        for (id, client) in &self.custodians {
+            calls.push(async move { (id, client.call(operation).await) });
+        }
+        calls
     }
 
     /// Submits a statement about `account`, or the genesis of a new one, to every custodian at once.

@@ -6,14 +6,14 @@
 
 use super::card::Tip;
 use crate::exit::{Exit, Failure};
-use crate::small_file::read_limited;
 use quorate_authz::chain::ChainId;
-use quorate_core::policy::{Policy, load};
+use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::layout::Layout;
 use quorate_net::pki::attest::{Attestation, attested_by};
-use quorate_net::pki::{Descriptor, TrustStore, facts};
+use quorate_net::pki::charter::Charter;
+use quorate_net::pki::{Descriptor, TrustStore};
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::SignedTip;
@@ -30,7 +30,10 @@ pub struct TrustedCustodians {
     deployment: DeploymentId,
     home: Option<Arc<Descriptor>>,
     log_keys: BTreeMap<CustodianId, [u8; 32]>,
+    /// The charter's policy, followed by its former ones.
     policies: Vec<Policy>,
+    /// Custodians that the charter has declared lost, and replaced.
+    lost: BTreeSet<CustodianId>,
 }
 
 /// What the custodians replied to a statement.
@@ -38,7 +41,7 @@ pub struct TrustedCustodians {
 pub struct Acceptance {
     /// A blocking set of custodians knows it: it is in force.
     pub done: bool,
-    /// Custodians who can open every key know it.
+    /// Custodians who satisfy one of the charter's policies know it.
     pub sufficient: bool,
     /// Custodians whose signed acknowledgement is valid.
     pub confirmed: Vec<String>,
@@ -51,19 +54,19 @@ pub struct Acceptance {
 }
 
 /// The next step where descriptors are missing or wrong.
-pub const TRUST_NEXT: &str = "name a directory with the descriptors of the home and of every custodian and policy.toml, as --trust DIR";
+pub const TRUST_NEXT: &str = "name a directory with deployment.charter and its members' descriptors, such as a copy of a company's trust/, as --trust DIR";
 
 fn unusable(what: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Usage, "trust", what.to_string(), TRUST_NEXT)
 }
 
-/// Reads the descriptors of a local deployment, and finds its policy file.
+/// Reads the descriptors of a local deployment, and returns their directory.
 pub(crate) fn trust_of_layout(layout: &Layout) -> Result<(Arc<TrustStore>, PathBuf), Failure> {
     let place = layout.home().nodes.first();
     let place = place.ok_or_else(|| unusable("layout.toml names no home node"))?;
     let config = Config::load(&place.config).map_err(unusable)?;
     let trust = TrustStore::load(&config.trust.own, &config.trust.dir).map_err(unusable)?;
-    Ok((trust, config.trust.policy.unwrap_or_default()))
+    Ok((trust, config.trust.dir))
 }
 
 /// Reads the descriptors (`*.json`) in a directory. The user has compared their fingerprints.
@@ -83,28 +86,35 @@ pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
     TrustStore::of(home, others).map_err(unusable)
 }
 
+pub(crate) fn charter_of_dir(dir: &Path) -> Result<Charter, Failure> {
+    Charter::in_dir(dir).map_err(unusable)
+}
+
 impl TrustedCustodians {
     /// Reads them from a local deployment.
     pub fn of_layout(layout: &Layout) -> Result<Self, Failure> {
-        let (trust, policy) = trust_of_layout(layout)?;
-        Self::of(&trust, &policy)
+        let (trust, dir) = trust_of_layout(layout)?;
+        Self::of(&trust, &dir)
     }
 
-    /// Reads them from a directory with descriptors (`*.json`) and `policy.toml`.
+    /// Reads them from a directory with descriptors (`*.json`) and the charter.
     pub fn of_dir(dir: &Path) -> Result<Self, Failure> {
-        Self::of(&*trust_of_dir(dir)?, &dir.join("policy.toml"))
+        Self::of(&*trust_of_dir(dir)?, dir)
     }
 
-    fn of(trust: &TrustStore, policy: &Path) -> Result<Self, Failure> {
-        let home = trust.own();
-        let text = read_limited(policy).map_err(|e| Failure::file("read", policy, &e))?;
-        let file = load(&String::from_utf8_lossy(&text), &facts(trust, home)).map_err(unusable)?;
+    fn of(trust: &TrustStore, dir: &Path) -> Result<Self, Failure> {
+        let (home, charter) = (trust.own(), charter_of_dir(dir)?);
+        if charter.home().fingerprint() != home.fingerprint() {
+            return Err(unusable(format!("the charter in {} is of another home", dir.display())));
+        }
+        let policies = [charter.policy()].into_iter().chain(charter.former());
         let key = |(id, d): (CustodianId, Arc<Descriptor>)| Some((id, d.log_key?.0));
         Ok(Self {
             deployment: home.deployment,
             home: Some(home.clone()),
             log_keys: trust.custodians().into_iter().filter_map(key).collect(),
-            policies: file.policies.into_values().map(|n| n.policy).collect(),
+            policies: policies.map(|named| named.policy.clone()).collect(),
+            lost: &charter.lost - &charter.policy().policy.custodians(),
         })
     }
 
@@ -113,7 +123,7 @@ impl TrustedCustodians {
         &self.deployment
     }
 
-    /// The policies that keys are split under.
+    /// The policies that keys may be split under: the charter's, and then its former ones.
     pub fn policies(&self) -> &[Policy] {
         &self.policies
     }
@@ -144,11 +154,12 @@ impl TrustedCustodians {
         let unblocked = self.unblocked(&confirmed);
         Acceptance {
             done: has_policy && unblocked.is_none(),
-            sufficient: has_policy && self.policies.iter().all(|p| p.satisfied_by(&confirmed)),
+            sufficient: self.policies.iter().any(|p| p.satisfied_by(&confirmed)),
             confirmed: confirmed.iter().map(ToString::to_string).collect(),
             refused,
             unreachable: acks.unreachable.clone(),
-            missing: unblocked.map_or_else(Vec::new, |policy| missing_sets(policy, &confirmed)),
+            missing: unblocked
+                .map_or_else(Vec::new, |policy| missing_sets(policy, &(&confirmed | &self.lost))),
         }
     }
 
@@ -189,9 +200,7 @@ impl TrustedCustodians {
 
     /// The first policy whose keys can be opened without the custodians in `set`.
     fn unblocked(&self, set: &BTreeSet<CustodianId>) -> Option<&Policy> {
-        self.policies
-            .iter()
-            .find(|p| p.satisfied_by(&p.custodians().difference(set).cloned().collect()))
+        self.policies.iter().find(|p| p.satisfied_by(&(&(&p.custodians() - set) - &self.lost)))
     }
 
     /// A smallest set of custodians without whom no key opens under any policy.
@@ -286,6 +295,7 @@ mod tests {
             home: None,
             log_keys: NAMES.iter().enumerate().map(log_key).collect(),
             policies: vec![Policy::new(structure, identities.collect()).unwrap()],
+            lost: BTreeSet::new(),
         }
     }
 
@@ -305,6 +315,20 @@ mod tests {
 
     fn said(acks: Vec<StatementAck>) -> StatementAcks {
         StatementAcks { acks, refused: Vec::new(), unreachable: Vec::new() }
+    }
+
+    #[test]
+    fn a_statement_must_also_block_what_is_left_of_a_former_policy() {
+        let (mut known, chain) = (known(), ChainId::Chat(ChatId([5; 32])));
+        let names = ["ch", "is", "nz"].map(id);
+        let children = names.iter().cloned().map(Structure::Leaf).collect();
+        let identities = names.into_iter().zip([[1; 32], [2; 32], [3; 32]]).collect();
+        let former = Policy::new(Structure::Gate { threshold: 2, children }, identities);
+        known.policies.push(former.unwrap());
+        let acks = said([0, 1].map(|n| ack(n, chain, (3, [8; 32]))).into());
+        assert!(!known.judge(chain, (3, StatementHash([8; 32])), &acks).done);
+        known.lost.insert(id("nz"));
+        assert!(known.judge(chain, (3, StatementHash([8; 32])), &acks).done);
     }
 
     #[test]

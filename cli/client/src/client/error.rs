@@ -1,6 +1,6 @@
 //! Errors of calls, and their exit codes.
 
-use super::transport::SendError;
+use super::transport::{CERTIFICATE_REFUSED, SendError};
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Outcome;
 use quorate_protocol::api::Problem;
@@ -81,6 +81,12 @@ impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
         let unavailable = |code, next| Self::new(Exit::Unavailable, code, &e, next);
         match &e {
+            ClientError::NotSent { detail } if detail.contains(CERTIFICATE_REFUSED) => Self::new(
+                Exit::Denied,
+                "certificate_refused",
+                format!("{detail}; nothing was done"),
+                "check the clocks and client.toml; `quorate person renew NAME` in the company's directory issues a new certificate",
+            ),
             ClientError::NotSent { detail } if detail.contains("invalid peer certificate") => {
                 unavailable(
                     "unreachable",

@@ -26,6 +26,9 @@ const HEARTBEAT_MS: u64 = 400;
 /// Most idle connections to one node.
 const IDLE_MAX: usize = 128;
 
+/// Part of the text of [`SendError::NotSent`] if a node does not accept the client's certificate.
+pub(super) const CERTIFICATE_REFUSED: &str = "refused your certificate";
+
 /// Why a client cannot be made.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SetupError {
@@ -92,6 +95,8 @@ struct Node {
     authority: String,
     server_name: ServerName<'static>,
     idle: Mutex<Vec<Sender>>,
+    /// Why the node last refused our certificate. hyper tells an unsent request only "closed".
+    refusal: Arc<Mutex<Option<&'static str>>>,
 }
 
 /// Connections to the nodes of one cluster.
@@ -227,7 +232,6 @@ impl Transport {
         bytes_max: usize,
     ) -> Result<Reply, SendError> {
         let mut request = request.map_err(SendError::NotSent)?;
-        let name = self.name(node);
         loop {
             let (mut sender, reused) = match self.idle(node) {
                 Some(sender) => (sender, true),
@@ -237,16 +241,33 @@ impl Transport {
                 if reused {
                     continue;
                 }
-                return Err(SendError::NotSent(format!("{name}: {e}")));
+                return Err(self.failure(node, &e, SendError::NotSent));
             }
             match sender.try_send_request(request).await {
                 Ok(response) => return self.read(node, sender, response, bytes_max).await,
                 Err(mut e) => match e.take_message() {
                     Some(unsent) if reused => request = unsent,
-                    Some(_) => return Err(SendError::NotSent(format!("{name}: {}", e.error()))),
-                    None => return Err(SendError::Unknown(format!("{name}: {}", e.error()))),
+                    Some(_) => return Err(self.failure(node, e.error(), SendError::NotSent)),
+                    None => return Err(self.failure(node, e.error(), SendError::Unknown)),
                 },
             }
+        }
+    }
+
+    /// Describes a failed exchange. It is of this `kind` unless the node refused our certificate.
+    fn failure(
+        &self,
+        node: usize,
+        error: &hyper::Error,
+        kind: fn(String) -> SendError,
+    ) -> SendError {
+        let (name, mut refusal) = (self.name(node), self.nodes[node].refusal.lock());
+        let now = certificate_refusal(error);
+        *refusal = now.or(*refusal);
+        let other = kind(format!("{name}: {error}"));
+        match refusal.filter(|_| now.is_some() || matches!(other, SendError::NotSent(_))) {
+            Some(why) => SendError::NotSent(format!("{name} {CERTIFICATE_REFUSED}: {why}")),
+            None => other,
         }
     }
 
@@ -336,12 +357,35 @@ impl Transport {
                 .await
                 .unwrap_or_else(|_| Err(format!("no connection within {limit_ms} ms").into()))
                 .map_err(|e| SendError::NotSent(format!("{}: {e}", node.authority)))?;
+        let refusal = node.refusal.clone();
         tokio::spawn(async move {
             if let Err(error) = connection.await {
+                *refusal.lock() = certificate_refusal(&error);
                 tracing::debug!(%error, "connection closed");
             }
         });
         Ok(sender)
+    }
+}
+
+/// Returns why the server refused the client's certificate, if that caused `error`.
+///
+/// In TLS 1.3 this alert can arrive after the request was written, but the server never read that.
+fn certificate_refusal(error: &hyper::Error) -> Option<&'static str> {
+    use rustls::AlertDescription::*;
+    let mut causes = std::iter::successors(std::error::Error::source(error), |e| e.source());
+    let tls = causes.find_map(|e| e.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())?;
+    let rustls::Error::AlertReceived(alert) = tls else { return None };
+    match alert {
+        CertificateExpired => Some("by the node's clock, it has expired or is not valid yet"),
+        UnknownCA | DecryptError => Some("the company's present CA did not issue it"),
+        BadCertificate
+        | UnsupportedCertificate
+        | CertificateRevoked
+        | CertificateUnknown
+        | CertificateRequired
+        | AccessDenied => Some("it is not valid at this address"),
+        _ => None,
     }
 }
 
@@ -357,7 +401,12 @@ fn parse_endpoint(text: &str) -> Result<Node, SetupError> {
     }
     let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let server_name = ServerName::try_from(name).map_err(|_| wrong())?;
-    Ok(Node { authority: format!("{host}:{port}"), server_name, idle: Mutex::default() })
+    Ok(Node {
+        authority: format!("{host}:{port}"),
+        server_name,
+        idle: Mutex::default(),
+        refusal: Arc::default(),
+    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ use log::KeptLog;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
-use quorate_client::small_file::read_limited;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
@@ -115,14 +114,10 @@ impl Collector<'_> {
         let (mut journal_ms, inputs) = before.map(|b| (b.journal_ms, b.inputs)).unwrap_or_default();
         let mut missing = Vec::new();
         let parties = self.descriptors(dir)?;
-        if let Some(path) = self.deployment.policy_file(self.trust)? {
-            match read_limited(&path) {
-                Ok(text) => dir.replace(POLICY_FILE, &text)?,
-                Err(e) => {
-                    let what = Failure::file("read", &path, &e).what;
-                    missing.push(Inconclusive::new(Check::Placement, "auditor", what));
-                }
-            }
+        match self.deployment.charter(self.trust) {
+            Ok(Some(charter)) => dir.replace(POLICY_FILE, charter.policy_file.as_bytes())?,
+            Ok(None) => {}
+            Err(e) => missing.push(Inconclusive::new(Check::Placement, "auditor", e.what)),
         }
         // Fetch receipts before logs, so that the logs must contain all their entries.
         let fetched_journal = match &self.journal {

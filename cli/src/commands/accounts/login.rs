@@ -129,12 +129,13 @@ fn complete(
     let chain = ChainId::Account(keystore.account);
     let acceptance = context.trusted(deployment)?.map(|trusted| trusted.judge(chain, tip, &acks));
     match &acceptance {
-        Some(acceptance) => acceptance.require_done("the enrolment", true)?,
-        None if acks.acks.is_empty() => {
-            let next = "ask the identity authority to send it to the custodians (`quorate identity enrol --registry …`)";
+        _ if acks.acks.is_empty() => {
+            let next =
+                "use the file that the identity authority returns after `quorate identity enrol`";
             let what = "no custodian has accepted it yet";
             return Err(Failure::new(Exit::Unavailable, "statement_not_done", what, next));
         }
+        Some(acceptance) => acceptance.require_done("the enrolment", true)?,
         None => {}
     }
     keystore.finish(&statement);

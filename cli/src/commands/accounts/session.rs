@@ -55,7 +55,7 @@ pub(crate) enum Sent {
 /// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
 pub fn unverified(name: &str) -> Failure {
     let what = format!("cannot verify the custodians' signatures for {name}");
-    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and policy.toml";
+    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and the charter";
     Failure::new(Exit::Unavailable, "unverified", what, next)
 }
 

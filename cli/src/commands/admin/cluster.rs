@@ -4,12 +4,19 @@ use crate::commands::Context;
 use crate::commands::custodian::status::group;
 use crate::commands::operator::operate;
 use crate::output::remark;
-use quorate_client::exit::{CommandResult, Failure};
+use crate::prompt::require_consent;
+use quorate_client::client::Client;
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::operator::{
-    AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster,
+    AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster, GetNodeStatus,
     RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
 };
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// How long `replace-node` waits for a custodian's new node to get its keys.
+const KEYS_WAIT_S: u32 = 30;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
@@ -36,8 +43,13 @@ pub enum ClusterCommand {
         /// The node to remove
         #[arg(long)]
         node: u64,
+        /// Do not ask, even if only one voter remains
+        #[arg(long)]
+        yes: bool,
     },
     /// Replace a node whose disk is lost or outdated with a running new node
+    ///
+    /// The old node is removed only after the new one has copied the data and votes.
     ReplaceNode {
         /// The cluster
         cluster: String,
@@ -50,6 +62,9 @@ pub enum ClusterCommand {
         /// HOST:PORT of the new node's peer plane
         #[arg(long)]
         address: String,
+        /// Do not ask, even if only one voter remains
+        #[arg(long)]
+        yes: bool,
     },
     /// Restart a cluster from one node after its majority is lost permanently
     ///
@@ -91,22 +106,39 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             context.done(&view, || text(&view))
         }
         ClusterCommand::AddNode { cluster, node, address } => {
+            if !context.output.json {
+                remark(format!(
+                    "Waiting for node {node}. It must run and, at a custodian, be approved by the officers."
+                ));
+            }
             operate(&cluster, &AddClusterNode { body: AddNode { node, address } }, context).await
         }
-        ClusterCommand::RemoveNode { cluster, node } => {
+        ClusterCommand::RemoveNode { cluster, node, yes } => {
+            let view = context.deployment()?.operator(&cluster)?.call(&GetCluster {}).await?;
+            confirm_removal(&view, node, None, yes)?;
             operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
         }
-        ClusterCommand::ReplaceNode { cluster, node, with, address } => {
+        ClusterCommand::ReplaceNode { cluster, node, with, address, yes } => {
+            if with == node {
+                let what = format!("node {node} cannot replace itself");
+                return Err(Failure::usage(what, "give --with the id of the new node"));
+            }
             let operator = context.deployment()?.operator(&cluster)?;
             let view = operator.call(&GetCluster {}).await?;
-            // If only the first half was done before, it continues with the second.
-            if view.members.iter().any(|m| m.node == node) {
-                let removed =
-                    operator.call(&RemoveClusterNode { body: RemoveNode { node } }).await?;
-                remark(removed.detail);
+            let add = AddClusterNode { body: AddNode { node: with, address } };
+            if view.members.iter().all(|m| m.node != node) {
+                remark(format!("Node {node} is not a member, so no node is removed."));
+                return operate(&cluster, &add, context).await;
             }
-            let body = AddNode { node: with, address };
-            operate(&cluster, &AddClusterNode { body }, context).await
+            confirm_removal(&view, node, Some(with), yes)?;
+            // Adding fails for a node that is unreachable or not approved. It can be repeated.
+            let added = operator.call(&add).await.map_err(|e| {
+                let e = Failure::from(e);
+                Failure { what: format!("node {node} stays a member: {}", e.what), ..e }
+            })?;
+            remark(added.detail);
+            wait_for_keys(&operator, node, with).await?;
+            operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
         }
         ClusterCommand::Recover { config, i_accept_losing_acknowledged_writes: accepted } => {
             recover(&config, accepted, context).await
@@ -118,6 +150,40 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             operate(&cluster, &ChangeLeader { body: TransferLeader { group, to } }, context).await
         }
     }
+}
+
+/// Waits until a custodian's new node has the key that wraps the shares. A locked one lacks it.
+async fn wait_for_keys(operator: &Client, old: u64, new: u64) -> Result<(), Failure> {
+    for _ in 0..KEYS_WAIT_S {
+        let status = operator.call(&GetNodeStatus {}).await?;
+        if status.versions.is_none_or(|versions| versions.holders.contains(&new)) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let what = format!("node {old} stays a member: node {new} has not received the keys yet");
+    let next = "unlock the new node with `quorate custodian unlock`, then repeat this command";
+    Err(Failure::new(Exit::Unavailable, "keys_missing", what, next))
+}
+
+/// Asks before the removal of `node` leaves any group with one voter.
+fn confirm_removal(
+    view: &ClusterView,
+    node: u64,
+    replacement: Option<u64>,
+    yes: bool,
+) -> Result<(), Failure> {
+    let mut groups = view.groups.iter().filter(|group| group.voters.contains(&node));
+    let alone = groups.find_map(|group| {
+        let others = group.voters.iter().copied().filter(|id| *id != node);
+        let left: BTreeSet<_> = others.chain(replacement).collect();
+        left.first().copied().filter(|_| left.len() == 1)
+    });
+    let (Some(last), cluster) = (alone, &view.cluster) else { return Ok(()) };
+    let risk = format!(
+        "without node {node}, node {last} is the only voter of {cluster}, and its disk has the only copy of the data"
+    );
+    require_consent(yes, &risk)
 }
 
 #[cfg(not(feature = "embedded"))]
@@ -140,7 +206,7 @@ async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResul
     }
     let done = quorate_node::server::recover_alone(&config).await.map_err(|e| {
         let next = "stop the node first; repeating is safe";
-        Failure::new(quorate_client::exit::Exit::Failed, "recover", e.to_string(), next)
+        Failure::new(Exit::Failed, "recover", e.to_string(), next)
     })?;
     context.done(&done, || {
         let lost: Vec<_> = done.given_up.iter().map(u64::to_string).collect();

@@ -2,71 +2,50 @@
 //! statements about user accounts. A genesis goes to each custodian's registry plane, and later
 //! statements go through the home.
 
+use super::authority::{AuthorityArgs, OwnAuthority, THOROUGH};
 use crate::commands::Context;
 use crate::commands::accounts::device::save_card;
 use crate::commands::accounts::session::BYPASSED;
 use crate::commands::accounts::{forks, recover};
-use crate::commands::entity::{SEND_DESCRIPTOR, failed, open};
-use crate::output::time;
+use crate::commands::entity::{failed, open};
+use crate::output::{remark, time};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
-use quorate_client::accounts::enrolment::{SigningRequest, sign_statement, statement_key};
-use quorate_client::accounts::submission::{PendingStatement, Submitter, refusal_code};
-use quorate_client::accounts::{RegistryClient, TrustedCustodians};
+use quorate_client::accounts::TrustedCustodians;
+use quorate_client::accounts::enrolment::{SigningRequest, sign_statement};
+use quorate_client::accounts::submission::{PendingStatement, refusal_code};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
-use quorate_core::types::{
-    AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, StatementHash,
-};
-use quorate_net::config::{ClusterRole, KeyProvider, RaftOptions, StoreKind};
-use quorate_net::pki::entity::{self, Entity, EntitySpec};
+use quorate_core::types::{AccountId, DeviceId, StatementHash};
+use quorate_net::config::ClusterRole;
 use quorate_net::pki::{ca, files};
 use quorate_protocol::api::StatementAcks;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IdentityCommand {
-    /// Create an authority's keys and client certificate, and print its descriptor's fingerprint
-    Init {
-        /// A new directory on the authority's own machine
-        #[arg(long)]
-        dir: PathBuf,
-        /// Name, unique in the deployment (id-ee, ...)
-        #[arg(long)]
-        name: AuthorityId,
-        /// Deployment id from `home init`
-        #[arg(long, value_name = "HEX")]
-        deployment_id: DeploymentId,
-        /// Jurisdiction, as a short code
-        #[arg(long)]
-        jurisdiction: String,
-        /// The legal entity that runs it
-        #[arg(long)]
-        entity: String,
-    },
     /// Show an authority's keys and when they expire
-    Show(AuthorityDir),
+    Show(AuthorityArgs),
     /// Renew the client certificate before it expires
-    Renew(AuthorityDir),
-    /// Create a new statement key, and name it in the next revision of the descriptor
+    Renew(AuthorityArgs),
+    /// Create a new statement key, and tell the custodians
     Rotate {
         #[command(flatten)]
-        authority: AuthorityDir,
-        /// The old key was stolen: entities with the new descriptor stop accepting it
+        authority: AuthorityArgs,
+        /// The old key was stolen: make custodians stop accepting it
         #[arg(long)]
         forget_old: bool,
+        /// Send nothing; `quorate identity publish` does that later
+        #[arg(long)]
+        no_push: bool,
     },
+    /// Send the descriptor to the custodians, and fetch everybody's newest addresses
+    Publish(AuthorityArgs),
     /// Sign a person's request and send it to the custodians; changes of an account go through the home of --deployment
-    Enrol {
-        #[command(flatten)]
-        sign: SignArgs,
-        #[command(flatten)]
-        registry: RegistryArgs,
-    },
+    Enrol(SignArgs),
     /// Sign a recovery that another authority will send to the custodians
     Attest(SignArgs),
     /// Write an account's card, for a person who has lost all devices
@@ -88,38 +67,20 @@ pub enum IdentityCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct AuthorityDir {
-    /// The authority's own directory, made by `identity init`
-    #[arg(long)]
-    dir: PathBuf,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct AccountArgs {
-    /// The authority's own directory, made by `identity init`
-    #[arg(long, value_name = "DIR")]
-    authority: PathBuf,
     #[command(flatten)]
-    registry: RegistryArgs,
+    authority: AuthorityArgs,
     /// The account
     #[arg(long)]
     account: AccountId,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct RegistryArgs {
-    /// A custodian's registry plane, as NAME=HOST:PORT[,HOST:PORT...]; repeat for each [default: those of the local deployment]
-    #[arg(long, value_name = "NAME=ADDRESSES")]
-    registry: Vec<String>,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct SignArgs {
     /// The file that `quorate login`, `quorate device` or `quorate recover begin` wrote
     request: PathBuf,
-    /// The authority's own directory, made by `identity init`
-    #[arg(long, value_name = "DIR")]
-    authority: PathBuf,
+    #[command(flatten)]
+    authority: AuthorityArgs,
     /// The device's id, as the person told you over another channel
     #[arg(long, value_name = "HEX")]
     device: DeviceId,
@@ -132,13 +93,13 @@ pub struct SignArgs {
 }
 
 pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
-    let authority = |dir: &Path| open(ClusterRole::Authority, dir);
+    let with_root_keys =
+        |args: &AuthorityArgs| open(ClusterRole::Authority, &args.load(context)?.dir);
     match command {
-        IdentityCommand::Enrol { sign, registry } => enrol(&sign, &registry, context).await,
+        IdentityCommand::Enrol(args) => enrol(&args, context).await,
         IdentityCommand::Attest(args) => attest(&args, context),
         IdentityCommand::Card { at, out } => {
-            authority(&at.authority)?;
-            let registry = at.registry.open(&at.authority, context)?.direct;
+            let registry = at.authority.load(context)?.submitter(context).await?.direct;
             let views = registry.views(&at.account).await?;
             let (fork, recovery) = (forks::describe(&views), recover::describe(&views));
             let next =
@@ -146,76 +107,36 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
             save_card(&registry.card_of(at.account, &views)?, &out, &next, context)
         }
         IdentityCommand::Revoke { at, device } => revoke(&at, device, context).await,
-        IdentityCommand::Init { dir, name, deployment_id, jurisdiction, entity } => {
-            let spec = EntitySpec {
-                deployment: deployment_id,
-                key_provider: KeyProvider::KeyFile,
-                role: ClusterRole::Authority,
-                id: name.to_string(),
-                jurisdiction,
-                legal_entity: entity,
-                provider: "undeclared".into(),
-                network: "undeclared".into(),
-                nodes: Vec::new(),
-                store: StoreKind::default(),
-                raft: RaftOptions::default(),
-                home: None,
-            };
-            let next = format!(
-                "\n{SEND_DESCRIPTOR}\n\
-                 Trust the custodians' descriptors here, too, before you enrol the first person.\n\
-                 The machine that signs needs only statement.key, authority.crt, authority.key, descriptor.json and trust/.\n\
-                 Keep ca.key and identity.key elsewhere."
-            );
-            show(&entity::init(&dir, &spec).map_err(failed)?, &next, context)
-        }
-        IdentityCommand::Show(AuthorityDir { dir }) => show(&authority(&dir)?, "", context),
-        IdentityCommand::Renew(AuthorityDir { dir }) => {
-            authority(&dir)?.issue_authority().map_err(failed)?;
-            let path = dir.join("authority.crt");
+        IdentityCommand::Show(args) => show(&args.load(context)?, &[], context),
+        IdentityCommand::Renew(args) => {
+            let entity = with_root_keys(&args)?;
+            entity.issue_authority().map_err(failed)?;
+            let path = entity.dir.join("authority.crt");
             context.done(&path, || format!("Renewed {}", path.display()))
         }
-        IdentityCommand::Rotate { authority: AuthorityDir { dir }, forget_old } => {
-            let mut entity = authority(&dir)?;
-            entity.rotate_statement_key(forget_old).map_err(failed)?;
-            let next = "\nEvery custodian and home needs the new descriptor.json (`quorate trust add`, same fingerprint).\n\
-                        Until a custodian has it, it refuses signatures of the new key.";
-            show(&entity, next, context)
+        IdentityCommand::Rotate { authority, forget_old, no_push } => {
+            with_root_keys(&authority)?.rotate_statement_key(forget_old).map_err(failed)?;
+            let authority = authority.load(context)?;
+            if no_push {
+                remark("Custodians learn of the new key with `quorate identity publish`.");
+                return show(&authority, &[], context);
+            }
+            show(&authority, &authority.publish(THOROUGH).await?, context)
         }
-    }
-}
-
-impl RegistryArgs {
-    /// Connects to the home and the custodians' registry planes, and loads the keys to verify their answers.
-    fn open(&self, authority: &Path, context: &Context) -> Result<Submitter, Failure> {
-        let next = "give each custodian's as --registry NAME=HOST:PORT,HOST:PORT";
-        let trusted = context.trusted(context.deployment().ok().as_ref())?;
-        let home = context.deployment().and_then(|deployment| deployment.client(None));
-        if self.registry.is_empty() {
-            let layout = context.deployment()?.layout()?;
-            let layout =
-                layout.ok_or_else(|| Failure::usage("no registry plane is known", next))?;
-            return Ok(Submitter {
-                home,
-                direct: RegistryClient::of_layout(&layout, authority)?,
-                trusted,
-            });
+        IdentityCommand::Publish(args) => {
+            let authority = args.load(context)?;
+            show(&authority, &authority.publish(THOROUGH).await?, context)
         }
-        let mut addresses = BTreeMap::new();
-        for text in &self.registry {
-            let invalid = || Failure::usage(format!("invalid registry plane: {text}"), next);
-            let (name, list) = text.split_once('=').ok_or_else(invalid)?;
-            let list = list.split(',').map(|address| format!("https://{address}"));
-            addresses.insert(CustodianId::new(name).map_err(|_| invalid())?, list.collect());
-        }
-        Ok(Submitter { home, direct: RegistryClient::of(authority, &addresses)?, trusted })
     }
 }
 
 impl SignArgs {
     /// Signs the request if it is about the device that the person named. Returns the change's name.
-    fn sign(&self, request: &mut SigningRequest) -> Result<&'static str, Failure> {
-        let authority = open(ClusterRole::Authority, &self.authority)?;
+    fn sign(
+        &self,
+        authority: &OwnAuthority,
+        request: &mut SigningRequest,
+    ) -> Result<&'static str, Failure> {
         if request.deployment != authority.descriptor.deployment {
             let what = format!("the request is for deployment {}", request.deployment);
             return Err(Failure::usage(what, "ask the person for a request for this deployment"));
@@ -238,7 +159,7 @@ impl SignArgs {
             let next = format!("ask the owner, not over the device; then add --confirm {change}");
             return Err(Failure::usage(what, next));
         }
-        request.sign(&statement_key(&authority)?);
+        request.sign(&authority.statement_key()?);
         Ok(change)
     }
 
@@ -266,11 +187,12 @@ fn risk_of(change: &AccountChange) -> Option<&'static str> {
     })
 }
 
-async fn enrol(args: &SignArgs, registry: &RegistryArgs, context: &Context) -> CommandResult {
+async fn enrol(args: &SignArgs, context: &Context) -> CommandResult {
     let mut request = SigningRequest::load(&args.request)?;
-    let change = args.sign(&mut request)?;
+    let authority = args.authority.load(context)?;
+    let change = args.sign(&authority, &mut request)?;
     let account = request.account.unwrap_or_else(|| account_id(&request.statement));
-    let submitter = registry.open(&args.authority, context)?;
+    let submitter = authority.submitter(context).await?;
     let acks = match request.account {
         None => submitter.direct.submit(None, &request.statement).await,
         Some(_) => submitter.submit(&request.statement, Instant::now()).await?.acks,
@@ -294,7 +216,7 @@ fn attest(args: &SignArgs, context: &Context) -> CommandResult {
         let next = "sign this one and send it to the custodians with `quorate identity enrol`";
         return Err(Failure::usage("only a recovery needs two authorities", next));
     }
-    let change = args.sign(&mut request)?;
+    let change = args.sign(&args.authority.load(context)?, &mut request)?;
     small_file::save(args.out(), &request)?;
     let (device, out) = (args.device, args.out());
     let value = json!({"account": request.account, "device": device, "change": change, "answer": out, "done": false});
@@ -330,11 +252,12 @@ fn confirmed(
 }
 
 async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> CommandResult {
-    let key = statement_key(&open(ClusterRole::Authority, &at.authority)?)?;
-    let submitter = at.registry.open(&at.authority, context)?;
+    let authority = at.authority.load(context)?;
+    let key = authority.statement_key()?;
+    let submitter = authority.submitter(context).await?;
     let (account, card) = (at.account, submitter.direct.card(at.account).await?);
     let change = AccountChange::Revoke { device };
-    let pending = PendingStatement::new(&at.authority, &account, &change);
+    let pending = PendingStatement::new(&authority.dir, &account, &change);
     let (mut earlier, started) = (pending.load(card.tip()), Instant::now());
     let sign = || sign_statement((card.deployment, account), card.tip(), change.clone(), &[&key]);
     let (signed, answer) = loop {
@@ -354,8 +277,8 @@ async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> Comman
 }
 
 /// Prints an authority's descriptor and keys.
-fn show(authority: &Entity, next: &str, context: &Context) -> CommandResult {
-    authority.statement_key().map_err(failed)?;
+fn show(authority: &OwnAuthority, sent_to: &[String], context: &Context) -> CommandResult {
+    authority.statement_key()?;
     let d = &authority.descriptor;
     let pem = files::read(&authority.dir.join("authority.crt")).map_err(failed)?;
     let expires = ca::not_after(&String::from_utf8_lossy(&pem)).map_err(failed)?;
@@ -365,9 +288,13 @@ fn show(authority: &Entity, next: &str, context: &Context) -> CommandResult {
         "name": d.id, "deployment": d.deployment, "revision": d.revision,
         "jurisdiction": d.jurisdiction, "legal_entity": d.legal_entity,
         "descriptor": path, "fingerprint": fingerprint,
-        "statement_keys": d.statement_keys, "certificate_expires_s": expires_s,
+        "statement_keys": d.statement_keys, "certificate_expires_s": expires_s, "sent_to": sent_to,
     });
     context.done(&value, || {
+        let next = match sent_to {
+            [] => String::new(),
+            _ => format!("\nSent the descriptor to {}. Their nodes pass it on.", sent_to.join(", ")),
+        };
         let (version, key_ms) = d.statement_keys.last().map_or((0, 0), |k| (k.version, k.not_after_ms));
         let (key, certificate, path) = (time(key_ms), time(expires_s * 1000), path.display());
         format!(

@@ -1,11 +1,13 @@
 //! Commands for operators that are not specific to a home or a custodian.
 
+mod authority;
 pub mod cluster;
 pub mod identity;
 pub mod moves;
+pub mod person;
 pub mod policy;
+pub mod revoke_node;
 pub mod status;
-pub mod trust;
 pub mod workers;
 
 fn span(ms: u64) -> String {

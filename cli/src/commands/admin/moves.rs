@@ -1,4 +1,4 @@
-//! `quorate move`, and the commands that start a move of shares.
+//! `quorate move`: start and follow a move of shares.
 
 use crate::commands::Context;
 use crate::output::{list, remark};
@@ -9,7 +9,6 @@ use quorate_protocol::api::moves::{
     GetMove, KEYS_PER_SECOND_DEFAULT, MovePace, MovePlan, MoveProgress, MoveRequest, MoveState,
     MoveTarget, PaceMove, PlanMove, PlannedPolicy, StartMove,
 };
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(250);
@@ -22,9 +21,6 @@ pub struct MoveArgs {
     /// Start the move. Without this, only its plan is shown
     #[arg(long)]
     yes: bool,
-    /// Write the new policy file here, for the custodians' officers and for clients
-    #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
     /// Return once the move has started. The home continues it in any case
     #[arg(long, requires = "yes")]
     no_wait: bool,
@@ -38,6 +34,16 @@ pub struct MoveArgs {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum MoveCommand {
+    /// Move the shares of all keys to the policy of the accepted charter
+    ///
+    /// No key is opened, and everything stays readable. The custodians must have accepted that revision.
+    Start {
+        /// Also go on without this custodian, which the charter does not declare lost; repeat for more
+        #[arg(long, value_name = "NAME")]
+        lost: Vec<CustodianId>,
+        #[command(flatten)]
+        args: MoveArgs,
+    },
     /// Show how far the latest move has come, and what it waits for
     Status {
         /// Show progress until the move has finished or is paused
@@ -62,6 +68,11 @@ fn home(context: &Context) -> Result<Client, Failure> {
 pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {
     let home = home(context)?;
     let pace = match command {
+        MoveCommand::Start { lost, args } => {
+            let charter = context.deployment()?.charter(context.global.trust.as_deref())?;
+            let revision = charter.map_or(0, |charter| charter.revision);
+            return start(MoveTarget::Charter { revision }, &lost, &args, context).await;
+        }
         MoveCommand::Status { wait } => {
             return follow(&home, home.call(&GetMove {}).await?, wait, context).await;
         }
@@ -69,6 +80,34 @@ pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {
         MoveCommand::Resume { rate } => MovePace { paused: false, keys_per_second: rate },
     };
     follow(&home, home.call(&PaceMove { body: pace }).await?, false, context).await
+}
+
+/// Fails while a move is unfinished, or while keys depend on `custodian`.
+pub async fn require_unneeded(home: &Client, custodian: &CustodianId) -> Result<(), Failure> {
+    let MoveProgress { state, needed, unproven, unmovable, .. } = home.call(&GetMove {}).await?;
+    let (why, next) = if state > MoveState::Finished {
+        ("a move of shares is unfinished".into(), "run `quorate move status --wait` first".into())
+    } else if !needed.contains(custodian) {
+        return Ok(());
+    } else if unproven + unmovable > 0 {
+        (
+            format!(
+                "keys still depend on it ({unproven} are unproven, {unmovable} could not move)"
+            ),
+            format!(
+                "see `quorate move status`; once the policy does not name it, `quorate move start --lost {custodian} --yes` gives up its shares"
+            ),
+        )
+    } else {
+        (
+            "keys still depend on it".into(),
+            format!(
+                "run `quorate move start --yes`; if the policy still names {custodian}, first have `quorate setup revise --replace {custodian}=NEW` accepted"
+            ),
+        )
+    };
+    let what = format!("{custodian} cannot be removed: {why}");
+    Err(Failure::new(Exit::Conflict, "custodian_needed", what, next))
 }
 
 /// Shows the plan and, with `--yes`, starts the move and follows it.
@@ -89,9 +128,6 @@ pub async fn start(
     let home = home(context)?;
     let plan = home.call(&PlanMove { body: request.clone() }).await?;
     context.show(&plan, || describe_plan(&plan, args.rate))?;
-    if let Some(path) = &args.out {
-        std::fs::write(path, &plan.policy_file).map_err(|e| Failure::file("write", path, &e))?;
-    }
     if !args.yes {
         let first = if plan.obstacles.is_empty() { "" } else { "remove the obstacles and " };
         remark(format!(
@@ -110,9 +146,7 @@ pub async fn start(
     }
     let progress = home.call(&StartMove { body: request }).await?;
     if changes_policy && !context.output.json {
-        remark(
-            "Started the move. Afterwards, install the new policy.toml and make a backup: see docs/operations/replace.md.",
-        );
+        remark("Started the move. Afterwards, make a backup: see docs/operations/replace.md.");
     }
     follow(&home, progress, !args.no_wait, context).await
 }

@@ -1,9 +1,8 @@
-//! `quorate policy explain|lint|migrate FILE`.
+//! `quorate policy explain|lint FILE`.
 //!
 //! What a policy means depends on who runs which custodian, and in which jurisdiction. This comes
 //! from descriptors or from a topology file. Without them, all custodians count as independent.
 
-use super::moves::{self, MoveArgs};
 use crate::commands::Context;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -13,10 +12,9 @@ use quorate_core::policy::{
 };
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::trust::bundle::Bundle;
+use quorate_net::pki::charter::Charter;
 use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_net::topology::Topology;
-use quorate_protocol::api::moves::MoveTarget;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,9 +25,9 @@ const DESCRIPTORS_MAX: usize = 1024;
 /// Where policies and the facts about custodians come from.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Input {
-    /// TOML file with [policy.NAME] and [bloc], or a whole topology
+    /// TOML file with [policy.NAME] and [bloc], a whole topology, or a charter
     file: PathBuf,
-    /// Trust bundle, or directory with the descriptors of home and custodians (*.json, or one directory for each)
+    /// Charter, or directory with the descriptors of home and custodians (*.json, or one directory for each)
     #[arg(long, value_name = "PATH")]
     descriptors: Option<PathBuf>,
 }
@@ -55,16 +53,6 @@ pub enum PolicyCommand {
         #[arg(long)]
         strict: bool,
     },
-    /// Move the shares of all keys to another policy, as the home's operator
-    Migrate {
-        /// TOML file whose [policy.default] becomes the home's policy
-        file: PathBuf,
-        /// Declare a custodian lost for good, and go on without it; repeat for more
-        #[arg(long, value_name = "NAME")]
-        lost: Vec<CustodianId>,
-        #[command(flatten)]
-        args: MoveArgs,
-    },
 }
 
 fn chance(text: &str) -> Result<Probability, String> {
@@ -72,17 +60,12 @@ fn chance(text: &str) -> Result<Probability, String> {
     chance.ok_or_else(|| "give a number between 0 and 1, such as 0.99".to_owned())
 }
 
-pub async fn run(command: &PolicyCommand, context: &Context) -> CommandResult {
+pub fn run(command: &PolicyCommand, context: &Context) -> CommandResult {
     match command {
         PolicyCommand::Explain { input, policy, availability } => {
             explain(input, policy.as_deref(), *availability, context)
         }
         PolicyCommand::Lint { input, strict } => lint(input, *strict, context),
-        PolicyCommand::Migrate { file, lost, args } => {
-            let bytes = read_limited(file).map_err(|e| Failure::file("read", file, &e))?;
-            let target = MoveTarget::Policy(String::from_utf8_lossy(&bytes).into_owned());
-            moves::start(target, lost, args, context).await
-        }
     }
 }
 
@@ -136,6 +119,12 @@ fn reports(file: &PolicyFile, facts: &Facts, chance: Option<Probability>) -> Vec
 pub(crate) fn read(input: &Input) -> Result<(PolicyFile, Facts), Failure> {
     let (path, name) = (&input.file, input.file.display().to_string());
     let bytes = read_limited(path).map_err(|e| Failure::file("read", path, &e))?;
+    // No TOML file starts like JSON.
+    if bytes.starts_with(b"{") {
+        let next = "give a charter, or a TOML file";
+        let charter = Charter::load(path).map_err(|e| Failure::usage(e, next))?;
+        return Ok((charter.policies().clone(), charter.facts().clone()));
+    }
     let text = String::from_utf8(bytes)
         .map_err(|_| Failure::usage(format!("{name} is not text"), "give a TOML file"))?;
     let (text, facts) = match (&input.descriptors, Topology::parse(&name, &text)) {
@@ -143,7 +132,7 @@ pub(crate) fn read(input: &Input) -> Result<(PolicyFile, Facts), Failure> {
         (None, Ok(topology)) => (topology.policy_toml.clone(), from_topology(&topology)?),
         (None, Err(_)) => {
             remark(
-                "note: no descriptors were given, so all custodians count as independent, and policy ids differ from the deployment's. Give --descriptors DIR",
+                "note: no descriptors were given, so all custodians count as independent, and policy ids differ from the deployment's. Give --descriptors CHARTER",
             );
             (text.clone(), assumed(&text))
         }
@@ -217,14 +206,12 @@ fn members(value: &toml::Value, names: &mut BTreeSet<String>) {
 
 fn from_descriptors(path: &Path) -> Result<Facts, Failure> {
     let next =
-        "give a trust bundle, or a directory with valid descriptors of the home and the custodians";
-    let mut all: Vec<Descriptor> = if path.is_file() {
-        let bundle = Bundle::load(path).map_err(|e| Failure::usage(e, next))?;
-        bundle.members.values().map(|member| member.descriptor.clone()).collect()
-    } else {
-        let loaded = descriptor_files(path)?.into_iter().map(|file| Descriptor::load(&file));
-        loaded.collect::<Result<_, _>>().map_err(|e| Failure::usage(e, next))?
-    };
+        "give a charter, or a directory with valid descriptors of the home and the custodians";
+    if path.is_file() {
+        return Ok(Charter::load(path).map_err(|e| Failure::usage(e, next))?.facts().clone());
+    }
+    let loaded = descriptor_files(path)?.into_iter().map(|file| Descriptor::load(&file));
+    let mut all: Vec<_> = loaded.collect::<Result<_, _>>().map_err(|e| Failure::usage(e, next))?;
     all.sort_by_key(|d| d.revision);
     let no_home =
         || Failure::usage(format!("{} has no descriptor of a home", path.display()), next);

@@ -159,11 +159,10 @@ pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     let (view, findings, mut inconclusive) =
         judge_drill(&report, &policies.iter().collect::<Vec<_>>());
     let unknown = used.iter().filter(|id| !policies.iter().any(|p| p.id() == **id));
-    inconclusive
-        .extend(unknown.map(|id| format!("policy {id} is not in the policy file known here")));
+    inconclusive.extend(unknown.map(|id| format!("policy {id} is not in the charter known here")));
     let explain = |what| {
         Inconclusive::new(Check::Drill, "auditor", what)
-            .with_next("ask the home's operator for its current policy.toml")
+            .with_next("ask the home's operator for the newest charter")
     };
     let inconclusive: Vec<_> = inconclusive.into_iter().map(explain).collect();
     let (chat, tries) = (report.chat, &report.tries);

@@ -12,10 +12,7 @@ use crate::commands::Context;
 use crate::output::{remark, time};
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::small_file::read_limited;
-use quorate_core::policy::{Facts, Policy, declared_blocs, load};
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::facts;
 use quorate_review::{
     ACKNOWLEDGEMENTS, Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView,
     Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line, renew,
@@ -26,7 +23,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 pub struct Placement {
-    /// A bundle, or the directory that `audit run` keeps [default: the descriptors and policy file known here]
+    /// A bundle, or the directory that `audit run` keeps [default: the descriptors and charter known here]
     #[arg(long, visible_alias = "keep", value_name = "PATH")]
     bundle: Option<PathBuf>,
 }
@@ -100,12 +97,7 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
             audit.findings.retain(|f| f.code.is_of_placement());
             (case.parties, audit.findings)
         }
-        None => {
-            let (policies, parties, text) = local_policies(context)?;
-            let findings =
-                lint_placement(policies, &parties, &declared_blocs(&text).map_err(unreadable)?);
-            (parties, findings)
-        }
+        None => local_placement(context)?,
     };
     let cluster = |p: &Party| {
         json!({
@@ -131,33 +123,22 @@ pub(crate) fn placement(args: &Placement, context: &Context) -> CommandResult {
     })
 }
 
-fn unreadable(e: impl std::fmt::Display) -> Failure {
-    Failure::usage(e.to_string(), "`quorate policy lint` shows the details")
-}
-
-type LocalPolicies = (Vec<(Policy, u8)>, Vec<Party>, String);
-
-/// Loads the local descriptors and policy file.
-///
-/// Loading would reject shared owners and countries. They are masked here, so that the placement
-/// check can report them as findings.
-fn local_policies(context: &Context) -> Result<LocalPolicies, Failure> {
+/// Checks the charter's policies against the local descriptors.
+fn local_placement(context: &Context) -> Result<(Vec<Party>, Vec<Finding>), Failure> {
     let (deployment, trust) = (context.deployment()?, context.global.trust.as_deref());
-    let none = || Failure::usage("no descriptors and no policy file are known here", TRUST_NEXT);
+    let none = || Failure::usage("no descriptors and no charter are known here", TRUST_NEXT);
     let store = deployment.trust(trust)?.ok_or_else(none)?;
-    let path = deployment.policy_file(trust)?.ok_or_else(none)?;
-    let text = read_limited(&path).map_err(|e| Failure::file("read", &path, &e))?;
-    let text = String::from_utf8_lossy(&text).into_owned();
+    let charter = deployment.charter(trust)?.ok_or_else(none)?;
     let all = [ClusterRole::Home, ClusterRole::Custodian].map(|role| store.of_role(role));
-    let parties = all.iter().flatten().map(|d| party(d)).collect::<Result<_, _>>()?;
-    let mut apart: Facts = facts(&store, all[0].first().ok_or_else(none)?);
-    for (id, facts) in &mut apart.custodians {
-        facts.entity = format!("owner of {id}");
-        facts.jurisdiction = format!("country of {id}");
-        (facts.provider, facts.network) = (None, None);
+    let parties: Vec<_> = all.iter().flatten().map(|d| party(d)).collect::<Result<_, _>>()?;
+    let file = charter.policies();
+    let described = store.custodians();
+    if let Some(id) = charter.facts().custodians.keys().find(|id| !described.contains_key(id)) {
+        return Err(Failure::usage(format!("the descriptor of {id} is missing"), TRUST_NEXT));
     }
-    let policies = load(&text, &apart).map_err(unreadable)?.policies.into_values();
-    Ok((policies.map(|p| (p.policy, p.margins.write_margin)).collect(), parties, text))
+    let policies = file.policies.values().map(|p| (p.policy.clone(), p.margins.write_margin));
+    let findings = lint_placement(Vec::from_iter(policies), &parties, &file.blocs);
+    Ok((parties, findings))
 }
 
 /// Shows each order's scope, approvals and releases.

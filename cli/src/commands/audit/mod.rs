@@ -136,7 +136,7 @@ fn logs(context: &Context) -> Result<Logs, Failure> {
     Logs::of(&context.deployment()?, context.global.trust.as_deref())
 }
 
-/// Returns the policies of the local policy file, if there is one.
+/// Returns the policies of the local charter, if there is one.
 fn known_policies(context: &Context) -> Result<Vec<Policy>, Failure> {
     let known = context.deployment()?.known(context.global.trust.as_deref())?;
     Ok(known.map_or_else(Vec::new, |k| k.policies().to_vec()))

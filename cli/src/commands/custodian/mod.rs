@@ -10,11 +10,12 @@ use super::entity::{self, EntityCommand};
 use super::officers::{propose::Proposer, statements::submit_and_show};
 use super::operator::operate;
 use crate::commands::Context;
+use crate::commands::admin::revoke_node::{self, RevokeNodeArgs};
 use crate::commands::admin::workers::WorkersArg;
 use keys::KeysCommand;
 use quorate_authz::officers::Action;
 use quorate_client::exit::CommandResult;
-use quorate_core::types::{ChatId, CustodianId};
+use quorate_core::types::ChatId;
 use quorate_net::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
 use quorate_protocol::api::moves::MoveTarget;
@@ -25,6 +26,8 @@ use quorate_protocol::peer::FreezeScope;
 pub enum CustodianCommand {
     #[command(flatten)]
     Entity(EntityCommand),
+    /// Make all companies refuse a node's certificate, after `cluster remove-node`
+    RevokeNode(RevokeNodeArgs),
     /// Show the status of a custodian's nodes
     Status {
         /// The custodian
@@ -65,21 +68,6 @@ pub enum CustodianCommand {
         #[command(flatten)]
         by: Proposer,
     },
-    /// Move the shares of all keys from one custodian to another, as the home's operator
-    ///
-    /// No key is opened, and everything stays readable. The officers of each custodian must approve the move first.
-    Replace {
-        /// The custodian that leaves the policy
-        old: CustodianId,
-        /// The custodian that takes its place, also in failure domains
-        #[arg(long = "with", value_name = "NEW")]
-        new: CustodianId,
-        /// Declare the old custodian lost for good, and go on without it
-        #[arg(long)]
-        lost: bool,
-        #[command(flatten)]
-        args: MoveArgs,
-    },
     /// Replace all shares with new ones, so that stolen shares become useless, as the home's operator
     Refresh(MoveArgs),
     /// Unlock nodes: with a passphrase, holders' shares, or the nodes' own provider
@@ -93,10 +81,11 @@ pub enum CustodianCommand {
 
 pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult {
     match command {
-        CustodianCommand::Entity(command) => entity::run(ClusterRole::Custodian, command, context),
-        CustodianCommand::Replace { old, new, lost, args } => {
-            let lost = lost.then(|| old.clone());
-            moves::start(MoveTarget::Replace { old, new }, lost.as_slice(), &args, context).await
+        CustodianCommand::RevokeNode(args) => {
+            revoke_node::run(ClusterRole::Custodian, args, context).await
+        }
+        CustodianCommand::Entity(command) => {
+            entity::run(ClusterRole::Custodian, command, context).await
         }
         CustodianCommand::Refresh(args) => {
             moves::start(MoveTarget::Refresh, &[], &args, context).await

@@ -8,6 +8,7 @@ pub(crate) mod takedowns;
 
 use super::entity::{self, EntityCommand};
 use crate::commands::Context;
+use crate::commands::admin::revoke_node::{self, RevokeNodeArgs};
 use disclosures::DisclosureCommand;
 use quorate_client::exit::CommandResult;
 use quorate_net::config::ClusterRole;
@@ -17,6 +18,8 @@ use services::ServiceCommand;
 pub enum HomeCommand {
     #[command(flatten)]
     Entity(EntityCommand),
+    /// Make all companies refuse a node's certificate, after `cluster remove-node`
+    RevokeNode(RevokeNodeArgs),
     /// Store large objects in an S3 bucket or on the nodes' disks
     #[command(subcommand)]
     Objects(objects::ObjectsCommand),
@@ -41,7 +44,8 @@ pub enum HomeCommand {
 
 pub async fn run(command: HomeCommand, context: &Context) -> CommandResult {
     match command {
-        HomeCommand::Entity(command) => entity::run(ClusterRole::Home, command, context),
+        HomeCommand::RevokeNode(args) => revoke_node::run(ClusterRole::Home, args, context).await,
+        HomeCommand::Entity(command) => entity::run(ClusterRole::Home, command, context).await,
         HomeCommand::Objects(command) => objects::run(command, context).await,
         HomeCommand::ServiceCredential(command) => services::run(command, context).await,
         HomeCommand::Takedown(command) => takedowns::run(command, context).await,

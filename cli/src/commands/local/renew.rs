@@ -28,20 +28,12 @@ fn certificate_is_due(path: &Path) -> Result<bool, EntityError> {
     Ok(expires < SystemTime::now() + Duration::from_millis(RENEW_BEFORE_MS))
 }
 
-/// Renews the certificates and statement keys that are due. Nodes need not run.
+/// Renews the certificates and statement keys that are due. Nodes renew their own.
 pub fn entities(layout: &Layout) -> Result<(), EntityError> {
     let mut renewed = Vec::new();
     for cluster in &layout.clusters {
-        let mut due = certificate_is_due(&cluster.operator_cert)?;
-        for node in &cluster.nodes {
-            due |= certificate_is_due(&node.config.with_file_name("node.crt"))?;
-        }
-        if due {
-            let entity = Entity::open(&cluster.dir)?;
-            for node in &cluster.nodes {
-                entity.renew(node.id, &[node.peer.ip().to_string(), "localhost".into()])?;
-            }
-            entity.issue_operator(1, "operator")?;
+        if certificate_is_due(&cluster.operator_cert)? {
+            Entity::open(&cluster.dir)?.reissue_local_operator()?;
             renewed.push(cluster.name.as_str());
         }
     }

@@ -1,6 +1,6 @@
 //! `quorate officer`: a custodian's officers and their proposals.
 
-use super::propose::{DAY_MS, ProposalArgs, Proposer, WaitsArgs, floor, officer};
+use super::propose::{DAY_MS, ProposalArgs, Proposer, officer};
 use super::statements::{
     add_signature, confirm, custodian_id, deployment_id, load, officer_of, officers, read_key,
     save, signed, submit_and_show, wrong,
@@ -8,11 +8,12 @@ use super::statements::{
 use super::text::{describe, describe_proposal};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
+use crate::commands::setup::{OfficerAcceptArgs, as_officer};
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Bootstrap, Floor, Officer, OfficerRefusal, RosterRecovery, Statement, Waits,
+    Bootstrap, Floor, Officer, OfficerRefusal, RosterRecovery, Statement,
 };
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::crypto::sign::SigningKey;
@@ -23,22 +24,14 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum OfficerCommand {
-    /// Create an officer's key in a new file that only its owner can read
+    /// Create an officer's key and print its public half. If the file exists, print that again
     InitKey {
         /// New file for the key, mode 0600
-        #[arg(long, value_name = "FILE")]
+        #[arg(id = "key_file", long = "out", value_name = "FILE")]
         out: PathBuf,
     },
-    /// Write a statement that appoints a custodian's first officers; all of them sign it before it is submitted
-    Bootstrap {
-        #[command(flatten)]
-        roster: RosterArgs,
-        #[command(flatten)]
-        waits: WaitsArgs,
-        /// Higher minimum for policies, as CUSTODIANS,ENTITIES,FAILURE-DOMAINS
-        #[arg(long, value_name = "N,N,N", value_parser = floor)]
-        floor: Option<Floor>,
-    },
+    /// Read a charter or a revision, and sign it for your custodian. This works offline
+    Accept(OfficerAcceptArgs),
     /// Write a statement that replaces officers who have lost their quorum for good
     ///
     /// Within 14 days, all new officers sign it, more than half of the other custodians endorse it
@@ -98,23 +91,20 @@ pub struct Propose {
 pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
     match command {
         OfficerCommand::InitKey { out } => {
-            let key = SigningKey::generate(&mut rand::rng());
-            key_file::create(&out, "officer", &key.public(), &key.seed())?;
+            let is_new = !out.exists();
+            if is_new {
+                let key = SigningKey::generate(&mut rand::rng());
+                key_file::create(&out, "officer", &key.public(), &key.seed())?;
+            }
+            let key = read_key(&out)?;
             let (id, public) = (officer_of(&key), hex::encode(key.public()));
             context.done(&json!({"officer": id, "public": public, "file": out}), || {
-                let out = out.display();
-                format!("Created officer {id}\n  public key {public}\n  key file   {out}; keep a copy in a safe")
+                let (verb, out) = (if is_new { "Created" } else { "Kept the existing" }, out.display());
+                format!("{verb} key file {out}; keep a copy in a safe. Send this public key to your operator:\n{public}")
             })
         }
-        OfficerCommand::Bootstrap { roster, waits, floor } => {
-            appoint(roster, floor, waits.waits(), None, context)
-        }
-        OfficerCommand::Recover(roster) => {
-            let current = officers(&roster.custodian, context).await?.roster;
-            let replaces = current.ok_or_else(|| wrong(OfficerRefusal::NoRoster))?.version;
-            let recovery = RosterRecovery { replaces, expires_ms: system_clock()() + 14 * DAY_MS };
-            appoint(roster, None, None, Some(recovery), context)
-        }
+        OfficerCommand::Accept(args) => as_officer(args, context),
+        OfficerCommand::Recover(roster) => recover(roster, context).await,
         OfficerCommand::List { custodian } => {
             let view = officers(&custodian, context).await?;
             let text = list(&view)?;
@@ -142,15 +132,13 @@ pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
     }
 }
 
-fn appoint(
-    RosterArgs { custodian, officers, quorum, out }: RosterArgs,
-    floor: Option<Floor>,
-    waits: Option<Waits>,
-    recovery: Option<RosterRecovery>,
-    context: &Context,
-) -> CommandResult {
+async fn recover(args: RosterArgs, context: &Context) -> CommandResult {
+    let current = officers(&args.custodian, context).await?.roster;
+    let replaces = current.ok_or_else(|| wrong(OfficerRefusal::NoRoster))?.version;
+    let recovery = Some(RosterRecovery { replaces, expires_ms: system_clock()() + 14 * DAY_MS });
+    let RosterArgs { custodian, officers, quorum, out } = args;
     let custodian = custodian_id(&custodian)?;
-    let bootstrap = Bootstrap { custodian, officers, quorum, floor, waits, recovery };
+    let bootstrap = Bootstrap { custodian, officers, quorum, floor: None, waits: None, recovery };
     write(&signed(&Statement::Bootstrap(bootstrap), &deployment_id(context)?, &[])?, &out, context)
 }
 
@@ -181,6 +169,11 @@ fn list(view: &OfficersView) -> Result<String, Failure> {
         "\nminimum for policies: {threshold} custodians, {entities} legal entities, {blocs} failure domains\n\
          approved orders wait {orders} minutes, account recoveries {recoveries} hours"
     );
+    out.extend(
+        view.charter
+            .iter()
+            .map(|c| format!("\ncharter in effect: revision {}, hash {}", c.number, c.hash)),
+    );
     for a in &view.auditors {
         out += &format!("\nauditor {} {} until {}", a.id, a.name, time(a.expires_ms));
     }
@@ -190,14 +183,9 @@ fn list(view: &OfficersView) -> Result<String, Failure> {
         format!("\nin effect: {} (the node that answered has no descriptor of it)", trusted(t))
     }));
     for t in of(TrustedState::Waits) {
-        let (verb, files) = match t.role {
-            TrustedRole::Home => ("approve-home", "its descriptor.json"),
-            TrustedRole::Authority => ("approve-authority", "its descriptor.json"),
-            TrustedRole::Custodian => ("approve-custodians", "every custodian's descriptor.json"),
-        };
         out += &format!(
             "\nWAITING FOR OFFICERS: {}\n  an operator added it to the trust directory; it has no effect yet\n  \
-             compare its fingerprint with its owner (`quorate trust show`), then run `quorate officer propose {custodian} … {verb}` with {files}",
+             it needs a revision of the charter that lists it, or readmits it after a withdrawal; `quorate setup status` shows the next step",
             trusted(t)
         );
     }

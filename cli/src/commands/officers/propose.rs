@@ -5,8 +5,8 @@ use super::statements::{
     signed, wrong,
 };
 use super::text::describe;
+use crate::commands::Context;
 use crate::commands::args::{At, pair};
-use crate::commands::{Context, policy};
 use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
@@ -20,10 +20,8 @@ use quorate_core::types::{
     AccountId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, LogRoot, OfficerId,
     PublicKey, StatementHash,
 };
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::{Descriptor, approvals};
 use quorate_protocol::api::officers::{OfficersView, TrustedRole};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
@@ -65,7 +63,7 @@ impl Proposer {
             number: proposal_number(),
             act,
             reason: at.reason.clone(),
-            by: officer_of(&keys[0]),
+            by: Some(officer_of(&keys[0])),
             signed_ms: now_ms(),
             expires_ms: now_ms().saturating_add(self.days.saturating_mul(DAY_MS)),
         };
@@ -150,33 +148,16 @@ pub enum ProposalArgs {
         /// How many. With half or fewer, two different logs could both be cosigned [default: more than half]
         witnesses: Option<std::num::NonZeroU8>,
     },
-    /// Accept keys split under a policy; legal entities come from descriptors, failure domains from the file
-    ApprovePolicy {
-        #[command(flatten)]
-        input: policy::Input,
-        /// Name of the policy in the file
-        #[arg(long, value_name = "NAME", default_value = "default")]
-        policy: String,
-    },
-    /// Let shares move from an old policy to a new one for 90 days, and accept keys split under the new one
-    ApproveMove {
-        /// Id of the old policy, as the plan of the move shows it
-        #[arg(long, value_name = "ID")]
-        from: quorate_core::types::PolicyId,
-        #[command(flatten)]
-        input: policy::Input,
-        /// Name of the new policy in the file
-        #[arg(long, value_name = "NAME", default_value = "default")]
-        policy: String,
-    },
-    /// Let keys move for 90 days although lost custodians leave no spare dealer
+    /// Declare custodians lost for 90 days, so that decisions and moves continue without them
     ///
-    /// The home and one lying custodian can then ruin these keys. First verify the loss with somebody other than the home.
+    /// They stop counting as witnesses once the officers of custodians that together satisfy the policy have declared this.
+    /// Keys can then move without a spare dealer, so the home and one lying custodian can ruin them.
+    /// First verify the loss with somebody other than the home.
     DeclareLost {
-        /// Id of the old policy, as the plan of the move shows it
+        /// Id of the only policy whose keys may move without them [default: all policies of the charter]
         #[arg(long, value_name = "ID")]
-        policy: quorate_core::types::PolicyId,
-        /// All its custodians that are gone or have lost shares. Name none to withdraw the declaration
+        policy: Option<quorate_core::types::PolicyId>,
+        /// All custodians that are gone or have lost shares. Name none to withdraw the declaration
         #[arg(value_name = "NAME")]
         lost: Vec<CustodianId>,
     },
@@ -260,22 +241,12 @@ pub enum ProposalArgs {
         /// The file from its `officer recover`, signed by the new officers
         statement: PathBuf,
     },
-    /// Store and release shares for a home. Compare the descriptor's fingerprint with its owner first
-    ApproveHome {
-        /// Its descriptor.json
-        descriptor: PathBuf,
-    },
-    /// Stop serving a home
+    /// Stop serving a home, until a later revision of the charter readmits it
     WithdrawHome {
         /// Its name
         home: HomeId,
     },
-    /// Accept accounts that an identity authority vouches for. Compare the descriptor's fingerprint with its owner first
-    ApproveAuthority {
-        /// Its descriptor.json
-        descriptor: PathBuf,
-    },
-    /// Stop accepting signatures of an identity authority
+    /// Stop accepting signatures of an identity authority, until a later revision of the charter readmits it
     WithdrawAuthority {
         /// Its name
         authority: AuthorityId,
@@ -300,12 +271,6 @@ pub enum ProposalArgs {
         /// The slot's name
         slot: CustodianId,
     },
-    /// Accept statements about accounts and chats only from these custodians
-    ApproveCustodians {
-        /// The descriptor.json of every custodian, this one's as well
-        #[arg(required = true)]
-        descriptors: Vec<PathBuf>,
-    },
 }
 
 fn named<K: std::str::FromStr>(text: &str) -> Result<(String, K), String> {
@@ -327,15 +292,6 @@ pub(crate) fn floor(text: &str) -> Result<Floor, String> {
     };
     let floor = Floor { threshold, entities, blocs };
     floor.check().map(|()| floor).map_err(|e| e.to_string())
-}
-
-fn descriptor(path: &Path, role: ClusterRole) -> Result<Descriptor, Failure> {
-    let d = Descriptor::load(path).map_err(wrong)?;
-    if d.role != role {
-        let path = path.display();
-        return Err(wrong(format!("{path} is the descriptor of a {}, not of a {role}", d.role)));
-    }
-    Ok(d)
 }
 
 /// The officer of this name or id.
@@ -385,10 +341,6 @@ impl ProposalArgs {
             Self::RaiseFloor { threshold, entities, blocs } => {
                 Action::RaiseFloor { floor: Floor { threshold, entities, blocs } }
             }
-            Self::ApprovePolicy { input, policy } => approve_policy(&input, &policy)?,
-            Self::ApproveMove { from, input, policy } => {
-                approve_policy(&input, &policy)?.moving_from(from)
-            }
             Self::DeclareLost { policy, lost } => {
                 Action::DeclareLost { policy, custodians: lost.into_iter().collect() }
             }
@@ -422,9 +374,6 @@ impl ProposalArgs {
             Self::AcceptCheckpoint { log, size, root } => {
                 Action::AcceptCheckpoint { checkpoint: CheckpointRef { log, size, root } }
             }
-            Self::ApproveHome { descriptor: path } => {
-                approvals::approve_home(&descriptor(&path, ClusterRole::Home)?).map_err(wrong)?
-            }
             Self::SettleChat { chat, from, keep } => {
                 Action::SettleChat(ChatBranch { chat, from, keep })
             }
@@ -432,11 +381,6 @@ impl ProposalArgs {
                 Action::SettleFork { account, discard: discard.into_iter().collect() }
             }
             Self::WithdrawHome { home } => Action::WithdrawHome { home },
-            Self::ApproveAuthority { descriptor: path } => {
-                let record = descriptor(&path, ClusterRole::Authority)?.authority();
-                let none = || wrong("the descriptor names no authority");
-                Action::ApproveAuthority { record: record.ok_or_else(none)? }
-            }
             Self::WithdrawAuthority { authority } => Action::WithdrawAuthority { authority },
             Self::ApproveNode { node, fingerprint } => {
                 Action::ApproveNode { node, key: fingerprint }
@@ -445,17 +389,6 @@ impl ProposalArgs {
                 Action::ApproveSlot { slot, keys: fingerprints.into_iter().collect() }
             }
             Self::ApproveSlotRemoval { slot } => Action::ApproveSlot { slot, keys: [].into() },
-            Self::ApproveCustodians { descriptors } => {
-                let all = descriptors.iter().map(|path| descriptor(path, ClusterRole::Custodian));
-                approvals::approve_custodians(&all.collect::<Result<Vec<_>, _>>()?)
-            }
         })
     }
-}
-
-fn approve_policy(input: &policy::Input, name: &str) -> Result<Action, Failure> {
-    let (file, facts) = policy::read(input)?;
-    let named = file.policies.get(name);
-    let named = named.ok_or_else(|| wrong(format!("the file has no policy \"{name}\"")))?;
-    Ok(approvals::approve_policy(&named.policy, &file, &facts))
 }

@@ -4,11 +4,12 @@ use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, ErasureScope, Floor, Order, Statement, Subject, ThawScope, Verdict, Waits,
+    Action, Bootstrap, CharterRevision, ErasureScope, Floor, Order, Statement, Subject, ThawScope,
+    Verdict, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
-use quorate_core::types::{OfficerId, Structure};
+use quorate_core::types::{OfficerId, PolicyId, Structure};
 use quorate_protocol::api::officers::{OfficersView, ProposalView};
 
 /// An officer's name, if `view` has it; else the beginning of the id.
@@ -55,11 +56,11 @@ pub(crate) fn describe(
     Ok(match statement {
         Statement::Bootstrap(b) => bootstrap(&b),
         Statement::Proposal(p) => format!(
-            "Officers of {}: {}\n  reason: {}\n  proposed by {} at {}, to be decided before {}",
+            "Officers of {}: {}\n  reason: {}\n  proposed{} at {}, to be decided before {}",
             p.custodian,
             action(&p.act, &name)?,
             p.reason,
-            name(&p.by),
+            p.by.map(|by| format!(" by {}", name(&by))).unwrap_or_default(),
             time(p.signed_ms),
             time(p.expires_ms)
         ),
@@ -165,12 +166,14 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             out
         }
         Action::DeclareLost { policy, custodians } if custodians.is_empty() => {
-            format!("withdraw the declaration of lost custodians of policy {policy}")
+            format!("withdraw the declaration of lost custodians of {}", policies(policy.as_ref()))
         }
         Action::DeclareLost { policy, custodians } => format!(
-            "declare {} lost: for 90 days, keys of policy {policy} can move without a spare dealer. Warning: the home and one lying custodian can then ruin these keys",
-            Vec::from_iter(custodians.iter().map(ToString::to_string)).join(", ")
+            "declare {} lost: for 90 days, they stop counting as witnesses if custodians that satisfy the policy agree, and keys of {} can move without a spare dealer. Warning: the home and one lying custodian can then ruin these keys",
+            Vec::from_iter(custodians.iter().map(ToString::to_string)).join(", "),
+            policies(policy.as_ref())
         ),
+        Action::AcceptCharter(accepted) => revision(accepted)?,
         Action::Thaw { scope: ThawScope::All } => "end the freeze of everything".into(),
         Action::Thaw { scope: ThawScope::Chat(chat) } => format!("end the freeze of chat {chat}"),
         Action::Hold { chat } => format!(
@@ -253,6 +256,40 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             )
         }
     })
+}
+
+fn policies(policy: Option<&PolicyId>) -> String {
+    policy.map_or_else(|| "all policies".into(), |id| format!("policy {id}"))
+}
+
+fn revision(revision: &CharterRevision) -> Result<String, Failure> {
+    let CharterRevision { number, hash, readmitted, .. } = revision;
+    let mut lines = vec![format!("accept revision {number} of the charter, with hash {hash}")];
+    for part in revision.parts() {
+        lines.push(match part {
+            // The charter's hash covers the keys, and it is the only value that people compare.
+            Action::ApproveHome { home, entity, .. } => format!("store and release shares for home {home} of {entity}"),
+            Action::ApproveAuthority { record } => format!(
+                "accept accounts that identity authority {} of {} vouches for",
+                record.id, record.entity
+            ),
+            Action::ApproveCustodians { custodians } => {
+                let all = custodians.iter().map(|(id, c)| format!("\n    {id} of {}", c.entity));
+                format!("accept statements and cosignatures of these custodians:{}", String::from_iter(all))
+            }
+            Action::ApproveMove { from, .. } => format!(
+                "for 90 days, let all keys of policy {from} move to it; freezes that block that policy also bind the new custodians"
+            ),
+            other => action(&other, &ToString::to_string)?,
+        });
+    }
+    lines.push("stop trusting every other home, identity authority and custodian".into());
+    lines.extend(
+        readmitted
+            .iter()
+            .map(|name| format!("UNDO your earlier withdrawal concerning {}", name.escape_debug())),
+    );
+    Ok(lines.join("\n  - "))
 }
 
 fn structure(s: &Structure) -> String {

@@ -1,6 +1,6 @@
 //! The actions that officers can propose.
 
-use super::{Bootstrap, Dependence, Floor, KeyHash, Officer, OfficerKey, Waits};
+use super::{Bootstrap, CharterRevision, Dependence, Floor, KeyHash, Officer, OfficerKey, Waits};
 use crate::auditor::Auditor;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
@@ -67,8 +67,10 @@ pub enum Action {
     /// Lets keys of `policy` move without a spare dealer for [`MOVE_MS`](super::MOVE_MS), if only these do not deal.
     ///
     /// It replaces the policy's earlier declaration, so an empty set withdraws that.
+    /// They also stop counting as witnesses, once custodians that satisfy the policy in effect agree.
     DeclareLost {
-        policy: PolicyId,
+        /// `None` means all policies of the charter.
+        policy: Option<PolicyId>,
         custodians: BTreeSet<CustodianId>,
     },
     Thaw {
@@ -152,6 +154,10 @@ pub enum Action {
         home: HomeId,
         budget: ErasureBudget,
     },
+    /// Approves all parts of a revision, and withdraws the parties that it does not list.
+    ///
+    /// Afterwards, only revisions approve homes, authorities, custodians, policies and moves.
+    AcceptCharter(Box<CharterRevision>),
 }
 
 /// How many keys a home may have destroyed in a day. The larger of the two numbers applies.

@@ -41,8 +41,15 @@ impl Keyring {
     pub fn decide(&self, act: Action, reason: &str, number: u64, now_ms: WallMs) -> Envelope {
         let (custodian, by) = (self.custodian.clone(), OfficerKey(self.keys[0].1.public()).id());
         let (reason, expires_ms) = (reason.to_owned(), now_ms.saturating_add(LIFE_MS));
-        let proposal =
-            Proposal { custodian, number, act, reason, by, signed_ms: now_ms, expires_ms };
+        let proposal = Proposal {
+            custodian,
+            number,
+            act,
+            reason,
+            by: Some(by),
+            signed_ms: now_ms,
+            expires_ms,
+        };
         self.sign(&Statement::Proposal(proposal), QUORUM.into())
     }
 

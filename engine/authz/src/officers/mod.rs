@@ -11,6 +11,7 @@
 
 mod action;
 mod bootstrap;
+mod charter;
 mod floor;
 mod keyring;
 mod order;
@@ -21,6 +22,7 @@ pub use action::{
     Action, ApprovedCustodian, ChatBranch, ErasureBudget, ErasureScope, ShredKey, ThawScope,
 };
 pub use bootstrap::{Bootstrap, Officer, RosterRecovery, WAIT_MS_MAX, Waits};
+pub use charter::{CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX};
 pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
 pub use order::{COOL_OFF_MS_MIN, Order, OrderScope};
@@ -167,7 +169,9 @@ pub enum OfficerRefusal {
         "this custodian has officers already; its roster changes by their quorum (`quorate approve`)"
     )]
     AlreadyBootstrapped,
-    #[error("this custodian has no officers yet; begin with `quorate officer bootstrap`")]
+    #[error(
+        "this custodian has no officers yet; they sign the charter with `quorate officer accept`, then an operator runs `quorate setup accept`"
+    )]
     NoRoster,
     #[error("{0} officers; 2 to 16 are allowed")]
     OfficerCount(usize),

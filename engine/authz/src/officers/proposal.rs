@@ -33,7 +33,9 @@ pub struct Proposal {
     /// Recorded in the log; 1 to 1,024 printable bytes.
     pub reason: String,
     /// The proposer, whose signature counts as an approval.
-    pub by: OfficerId,
+    ///
+    /// With `None`, officers sign the same bytes independently, and a quorum must have signed.
+    pub by: Option<OfficerId>,
     /// When it was proposed. A permission does not undo a restriction that came later.
     pub signed_ms: WallMs,
     pub expires_ms: WallMs,
@@ -52,7 +54,7 @@ pub enum Verdict {
     Approve,
     /// Also revokes the officer's own earlier approval.
     Reject,
-    /// Only the proposer or submitter may withdraw.
+    /// Only the proposer or submitter may withdraw. Without a proposer, each signer may.
     Withdraw,
 }
 
@@ -123,7 +125,7 @@ pub enum ProposalOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposalState {
     pub envelope: Envelope,
-    pub by: OfficerId,
+    pub by: Option<OfficerId>,
     pub expires_ms: WallMs,
     /// Includes the proposer.
     pub approvals: BTreeSet<OfficerId>,
@@ -181,16 +183,20 @@ pub fn propose(
     if let Some(stranger) = signed.iter().find(|id| !roster.has(id)) {
         return Err(OfficerRefusal::NotAnOfficer(*stranger));
     }
-    if !roster.has(&p.by) {
-        return Err(OfficerRefusal::NotAnOfficer(p.by));
-    }
-    match signed.first() {
-        None => return Err(OfficerRefusal::Signers(0)),
-        Some(other) if !signed.contains(&p.by) => {
-            let (named, signed) = (p.by, *other);
-            return Err(OfficerRefusal::NotTheSigner { named, signed });
+    match (p.by, signed.first()) {
+        (Some(by), _) if !roster.has(&by) => return Err(OfficerRefusal::NotAnOfficer(by)),
+        (_, None) => return Err(OfficerRefusal::Signers(0)),
+        (Some(named), Some(other)) if !signed.contains(&named) => {
+            return Err(OfficerRefusal::NotTheSigner { named, signed: *other });
         }
-        Some(_) => {}
+        // If it were stored, the same bytes with enough signatures would be refused as a replay.
+        (None, _) if roster.count(&signed, p.act.concerned()) < roster.quorum() => {
+            let (have, needed) = (roster.count(&signed, p.act.concerned()), roster.quorum());
+            return Err(OfficerRefusal::Action(format!(
+                "{needed} officers must sign, but only {have} did; submit it again with more signatures"
+            )));
+        }
+        _ => {}
     }
     // Refuse an impossible action now, before more officers sign it.
     roster.after(&p.act)?;
@@ -238,8 +244,8 @@ pub fn decide(
     if state.outcome == ProposalOutcome::Open && !state.open(at.now_ms) {
         return Err(OfficerRefusal::Expired { expires_ms: state.expires_ms, now_ms: at.now_ms });
     }
-    if !roster.has(&state.by) {
-        return Err(OfficerRefusal::ProposerGone(state.by));
+    if let Some(by) = state.by.filter(|by| !roster.has(by)) {
+        return Err(OfficerRefusal::ProposerGone(by));
     }
     let mut next = state.clone();
     match d.verdict {
@@ -260,11 +266,16 @@ pub fn decide(
                 next.outcome = ProposalOutcome::Rejected;
             }
         }
-        Verdict::Withdraw if d.officer == state.by => next.outcome = ProposalOutcome::Withdrawn,
-        Verdict::Withdraw => {
-            let (named, signed) = (state.by, d.officer);
-            return Err(OfficerRefusal::NotTheSigner { named, signed });
-        }
+        Verdict::Withdraw => match state.by {
+            Some(named) if named != d.officer => {
+                return Err(OfficerRefusal::NotTheSigner { named, signed: d.officer });
+            }
+            None if !state.approvals.contains(&d.officer) => {
+                let why = "only an officer who signed it can withdraw it";
+                return Err(OfficerRefusal::Action(why.into()));
+            }
+            _ => next.outcome = ProposalOutcome::Withdrawn,
+        },
     }
     Ok(next)
 }

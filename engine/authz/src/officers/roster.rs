@@ -36,6 +36,17 @@ impl Roster {
     /// Creates the first roster. The caller must refuse if there is one already.
     pub fn bootstrap(envelope: &Envelope, at: &Context<'_>) -> Result<Self, OfficerRefusal> {
         let b = Bootstrap::read(envelope)?;
+        Self::without_officers(&b)?.appoint(b, envelope, at)
+    }
+
+    /// Checks the appointment of the first officers, before they have signed it.
+    pub fn check_first(b: &Bootstrap) -> Result<(), OfficerRefusal> {
+        let mut roster = Self::without_officers(b)?;
+        b.officers.iter().try_for_each(|officer| roster.admit(officer.clone()))?;
+        roster.valid().map(drop)
+    }
+
+    fn without_officers(b: &Bootstrap) -> Result<Self, OfficerRefusal> {
         if b.recovery.is_some() {
             return Err(OfficerRefusal::NoRoster);
         }
@@ -52,7 +63,7 @@ impl Roster {
         if let Some(waits) = b.waits {
             out = out.waiting(waits)?;
         }
-        out.appoint(b, envelope, at)
+        Ok(out)
     }
 
     /// Replaces the officers without their quorum. The rules that they set stay.

@@ -73,3 +73,27 @@ pub fn approve_home(name: &str, entity: &str, ca: [u8; 32]) -> Action {
     let home = quorate_core::types::HomeId::new(name).unwrap();
     Action::ApproveHome { home, entity: entity.into(), ca: KeyHash(ca) }
 }
+/// Revision `number` of a charter of home `ae`. Each revision's hash repeats its number.
+pub fn revision(number: u8, policy: &quorate_core::policy::Policy) -> CharterRevision {
+    let (Action::ApprovePolicy { canonical, members }, Action::ApproveCustodians { custodians }) =
+        (approve_policy(policy), approve_custodians(policy))
+    else {
+        unreachable!()
+    };
+    let earlier = (1..number).rev().take(EARLIER_REVISIONS_MAX).rev();
+    CharterRevision {
+        number: number.into(),
+        hash: DocumentHash([number; 32]),
+        earlier: earlier.map(|n| DocumentHash([n; 32])).collect(),
+        home: quorate_core::types::HomeId::new("ae").unwrap(),
+        home_entity: "Home LLC".into(),
+        home_ca: KeyHash([0xca; 32]),
+        authorities: Vec::new(),
+        custodians,
+        policy: canonical,
+        members,
+        moves_from: [].into(),
+        lost: [].into(),
+        readmitted: [].into(),
+    }
+}

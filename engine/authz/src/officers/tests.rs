@@ -18,7 +18,7 @@ fn proposal(act: Action, by: u8) -> Proposal {
         number: 1,
         act,
         reason: "agreed".into(),
-        by: id(by),
+        by: Some(id(by)),
         signed_ms: T0,
         expires_ms: T0 + DAY,
     }

@@ -45,7 +45,7 @@ fn expected() -> String {
                 number,
                 act,
                 reason: "agreed".into(),
-                by: id(1),
+                by: Some(id(1)),
                 signed_ms: T0,
                 expires_ms: T0 + 1000,
             }),

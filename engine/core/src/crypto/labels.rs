@@ -65,6 +65,10 @@ labels! {
     SIGN_DESCRIPTOR = "quorate/descriptor/1";
     /// A set of descriptors, signed by an identity key.
     SIGN_TRUST_BUNDLE = "quorate/trust-bundle/1";
+    /// A node's enrolment token, signed by an identity key.
+    SIGN_NODE_TOKEN = "quorate/node-token/1";
+    /// The hash of a charter, which people compare.
+    CHARTER_HASH = "quorate/charter/1";
     /// The fingerprint of a descriptor that people compare.
     DESCRIPTOR_FINGERPRINT = "quorate/fingerprint/1";
     /// Hash of an identity key, as policies name custodians.
@@ -141,6 +145,8 @@ labels! {
     KEY_HELD = "quorate/key-held/1";
     /// HPKE `info` of key versions that one node of a custodian sends to another.
     SEAL_TRANSFER = "quorate/seal/transfer/1";
+    /// HPKE `info` of the log and witness keys, from one node of a custodian to another.
+    SEAL_SIGNING_KEYS = "quorate/seal/signing-keys/1";
     /// Seed of a custodian node's signing key, derived from that of its transfer key.
     NODE_KEY = "quorate/node/key/1";
     /// Hash of both public keys of a custodian's node.

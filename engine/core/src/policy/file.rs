@@ -99,7 +99,7 @@ pub enum Problem {
     )]
     BlocDiffers { at: String, name: String },
     #[error(
-        "{at}: no descriptor of custodian {custodian} is imported; import it or correct the name"
+        "{at}: no descriptor of custodian {custodian} is known; add its answer or correct the name"
     )]
     NoDescriptor { at: String, custodian: CustodianId },
     #[error("{at}: the descriptor of {custodian} names no {what}; ask for a complete one")]
@@ -176,6 +176,15 @@ pub fn declared_blocs(text: &str) -> Result<BTreeMap<String, BTreeSet<CustodianI
         (bloc, members.collect())
     };
     Ok(read_raw(text)?.bloc.into_iter().map(named).collect())
+}
+
+/// Puts `new` in the place of `old` in a policy file's text, which keeps its layout.
+///
+/// The result is not validated. It equals `text` if that does not name `old`.
+pub fn rename_custodian(text: &str, old: &CustodianId, new: &CustodianId) -> String {
+    ['"', '\''].iter().fold(text.to_owned(), |text, quote| {
+        text.replace(&format!("{quote}{old}{quote}"), &format!("{quote}{new}{quote}"))
+    })
 }
 
 fn read_raw(text: &str) -> Result<RawFile, LoadError> {

@@ -28,7 +28,7 @@ pub use canonical::{
 };
 pub use file::{
     CustodianFacts, Facts, LoadError, NamedPolicy, POLICIES_MAX, POLICY_FILE_BYTES_MAX, PolicyFile,
-    Problem, declared_blocs, load, normal,
+    Problem, declared_blocs, load, normal, rename_custodian,
 };
 
 use crate::types::{CustodianId, PolicyId, Structure};

@@ -9,6 +9,7 @@ use crate::command::trust::RecoverOfficers;
 use crate::state::budget::ORDER_BUDGET;
 use crate::state::chains::custodians;
 use crate::state::{memberships, tables, view};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, Context, Decision, ErasureScope, OfficerRefusal, OrderScope,
@@ -162,13 +163,21 @@ impl<'a> Run<'a> {
         }
         let state = propose(roster, envelope, at)?;
         let p = state.proposal().map_err(|e| damaged(&e))?;
-        draft.entry.officer = Some(p.by);
+        draft.entry.officer = p.by;
         draft.entry.reason = Some(p.reason);
         draft.entry.acts.push(p.act.name().into());
         let open = view::proposals_open(self.kv, at.now_ms)?.len();
         // A proposal with a quorum takes no place, so one officer cannot block the others.
         if open >= PROPOSALS_OPEN_MAX && !state.stands(roster)? {
             return Err(OfficerRefusal::TooMany(open).into());
+        }
+        // A date in the future would outrank later withdrawals.
+        if matches!(p.act, Action::AcceptCharter(_))
+            && p.signed_ms > at.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX)
+        {
+            return Err(impossible(
+                "the revision is dated in the future; check the clocks of this custodian and of the home",
+            ));
         }
         // Refuse an impossible action now, before more officers sign it.
         self.check_action(draft, roster, &p.act)?;
@@ -273,7 +282,7 @@ impl<'a> Run<'a> {
             let proposal = state.proposal().map_err(|e| damaged(&e))?;
             let result = self
                 .require_no_later_restriction(&proposal, roster)
-                .and_then(|()| self.permit(draft, roster, &proposal.act, id));
+                .and_then(|()| self.permit(draft, roster, &proposal, id));
             effect = conclude(draft, result)?;
             let (outcome, name) = match effect {
                 Effect::Refused { .. } | Effect::OverBudget { .. } => {

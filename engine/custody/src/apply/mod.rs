@@ -2,11 +2,13 @@
 //! releases and statements about accounts and chats only within a budget.
 
 mod audits;
+mod charter;
 mod decisions;
 mod destroy;
 mod disclose;
 mod grant;
 mod keys;
+mod losses;
 mod mandate;
 mod moves;
 mod officers;
@@ -279,6 +281,7 @@ impl Run<'_> {
             Command::Witness(_)
             | Command::Cosigned(_)
             | Command::PeerFreezes(_)
+            | Command::PeerLosses(_)
             | Command::KeepDeletions(_)
             | Command::ForgetDeletions => {
                 Ok(draft.refuse("this command must not have a log entry"))

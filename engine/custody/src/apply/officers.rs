@@ -5,12 +5,12 @@ use super::{Draft, Run};
 use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseFields, Freeze, Operator};
+use crate::state::charter::charter;
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::frozen_periods;
 use crate::state::moves::{homes_that_left, is_source};
 use crate::state::rows::{
-    self, Cancellation, FreezeKind, FreezeOrigin, FreezeRow, HoldRow, LossDeclaration,
-    MoveApproval, PolicyRow,
+    self, Cancellation, FreezeKind, FreezeOrigin, FreezeRow, HoldRow, MoveApproval, PolicyRow,
 };
 use crate::state::{tables, view};
 use quorate_authz::auditor::AUDITORS_MAX;
@@ -18,6 +18,7 @@ use quorate_authz::officers::{
     Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, Roster, ShredKey, ThawScope,
 };
 use quorate_core::policy::Policy;
+use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 use quorate_log::Subject;
 use quorate_protocol::peer::{FreezeScope, KeyRef};
@@ -82,7 +83,12 @@ impl Run<'_> {
     }
 
     /// Parses a policy from hex, and checks that it names this custodian with its identity key.
-    fn policy(&self, draft: &mut Draft<'_>, act: &Action, canonical: &str) -> ActionResult<Policy> {
+    pub(super) fn policy(
+        &self,
+        draft: &mut Draft<'_>,
+        act: &Action,
+        canonical: &str,
+    ) -> ActionResult<Policy> {
         let bytes = hex::decode(canonical)
             .map_err(|e| impossible(format!("the policy is not hex: {e}")))?;
         let policy =
@@ -90,9 +96,11 @@ impl Run<'_> {
         draft.entry.policy = Some(policy.id());
         match policy.identities().get(&self.custody.custodian) {
             // A custodian that leaves approves the move, too.
-            None if matches!(act, Action::ApproveMove { .. }) => Ok(policy),
+            None if matches!(act, Action::ApproveMove { .. } | Action::AcceptCharter(_)) => {
+                Ok(policy)
+            }
             None => Err(impossible(
-                "this custodian is not in the policy; to join it, approve a move with `approve-move`",
+                "this custodian is not in the policy; to join it, accept a revision of the charter that names it",
             )),
             Some(hash) if *hash == self.custody.identity => Ok(policy),
             Some(_) => Err(impossible("the policy names another identity key for this custodian")),
@@ -128,6 +136,23 @@ impl Run<'_> {
                 false => Err(impossible(format!("no {what} is approved here"))),
             };
         match act {
+            Action::AcceptCharter(revision) => {
+                let policy = self.policy(draft, act, &revision.policy)?;
+                self.check_succession(revision, draft.entry.index)?;
+                self.check_revision(revision, &policy, &floor)
+            }
+            Action::ApproveHome { .. }
+            | Action::ApproveAuthority { .. }
+            | Action::ApproveCustodians { .. }
+            | Action::ApprovePolicy { .. }
+            | Action::ApproveMove { .. }
+                if charter(self.kv)?.is_some() =>
+            {
+                Err(impossible(
+                    "a charter is in effect, and only its next revision can approve this; the home runs `quorate setup revise`",
+                ))
+            }
+            Action::DeclareLost { policy: None, custodians } => self.check_losses(custodians),
             Action::ApprovePolicy { canonical, members }
             | Action::ApproveMove { canonical, members, .. } => {
                 let policy = self.policy(draft, act, canonical)?;
@@ -175,9 +200,14 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         roster: &Roster,
         act: &Action,
+        signed_ms: WallMs,
     ) -> ActionResult {
         let entry = draft.entry.index;
         match act {
+            Action::AcceptCharter(revision) => {
+                let policy = self.policy(draft, act, &revision.policy)?;
+                self.accept_revision(draft, roster, (revision, &policy), signed_ms)?;
+            }
             Action::ApprovePolicy { canonical, .. } => {
                 let policy = self.policy(draft, act, canonical)?;
                 return Ok(self.approve_policy(entry, &policy)?);
@@ -193,9 +223,7 @@ impl Run<'_> {
                 }
             }
             Action::DeclareLost { policy, custodians } => {
-                let (custodians, end_ms) = (custodians.clone(), draft.time_ms() + MOVE_MS);
-                let row = LossDeclaration { custodians, end_ms };
-                tables::DECLARED_LOST.put(self.kv, policy, &row)?;
+                self.declare_lost(*policy, custodians, draft.time_ms())?;
             }
             Action::Thaw { scope } => self.thaw(&freeze_scope(scope), draft.time_ms())?,
             Action::Hold { chat } => {
@@ -243,6 +271,7 @@ impl Run<'_> {
             Action::ApproveCustodians { custodians } => {
                 let mut others = custodians.clone();
                 others.remove(&self.custody.custodian);
+                self.forget_losses_of_replaced(&others)?;
                 tables::CUSTODIANS.put(self.kv, (), &rows::CustodiansRow { others, entry })?;
             }
             Action::ApproveNode { node, key } => {

@@ -71,11 +71,12 @@ impl Run<'_> {
         }
         // This custodian's clock may be ahead of the officer's.
         let since_ms = proposal.signed_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
-        let outdated = |event: &str| {
-            Err(impossible(format!(
-                "{event} after this was proposed; propose it again if it still applies"
-            )))
+        let next = match proposal.act {
+            Action::AcceptCharter(_) => "ask the home for a new revision (`quorate setup revise`)",
+            _ => "propose it again if it still applies",
         };
+        let outdated =
+            |event: &str| Err(impossible(format!("{event} after this was proposed; {next}")));
         if lost(self.kv)?.is_some_and(|lost| lost.noticed_ms >= since_ms) {
             return outdated("this custodian lost a part of its log");
         }
@@ -104,14 +105,15 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
         roster: &Roster,
-        act: &Action,
+        Proposal { act, signed_ms, .. }: &Proposal,
         proposal: ProposalId,
     ) -> ActionResult {
         self.check_action(draft, roster, act)?;
         record_subject(draft, act);
         if !is_permission(act, roster) {
+            self.record_withdrawal(act, draft.time_ms())?;
             self.cancel_waiting(|_, waiting| revokes(act, waiting))?;
-            return self.perform(draft, roster, act);
+            return self.perform(draft, roster, act, *signed_ms);
         }
         let in_effect = match act {
             Action::Thaw { scope } => {
@@ -125,8 +127,8 @@ impl Run<'_> {
         if in_effect {
             return Ok(Effect::Unchanged);
         }
-        let WaitsFor::Witnesses(witnesses) = waits_for(self.kv)? else {
-            return self.perform(draft, roster, act);
+        let WaitsFor::Witnesses(mut witnesses) = waits_for(self.kv)? else {
+            return self.perform(draft, roster, act, *signed_ms);
         };
         let text = serde_json::to_string(act).map_err(|e| KvError(e.to_string()))?;
         let (all, time_ms) = (waiting(self.kv)?, draft.time_ms());
@@ -135,11 +137,20 @@ impl Run<'_> {
         };
         if matches!(act, Action::ApproveCustodians { .. }) && all.iter().any(overdue) {
             // The custodians that should have cosigned it are gone.
-            let effect = self.perform(draft, roster, act)?;
+            let effect = self.perform(draft, roster, act, *signed_ms)?;
             self.perform_cosigned(draft.randomness, time_ms)?;
             return Ok(effect);
         }
-        if all.len() >= WAITING_MAX {
+        if let Action::AcceptCharter(revision) = act
+            && self.repeats_overdue_custodians(revision, time_ms)?
+        {
+            // Only the witnesses change now. The rest of the revision waits for the new ones.
+            self.cancel_waiting(|_, waiting| matches!(waiting, Action::AcceptCharter(_)))?;
+            self.perform(draft, roster, &revision.approve_custodians(), *signed_ms)?;
+            if let WaitsFor::Witnesses(new) = waits_for(self.kv)? {
+                witnesses = new;
+            }
+        } else if all.len() >= WAITING_MAX {
             return Err(impossible(format!(
                 "{WAITING_MAX} permissions wait for cosignatures already"
             )));
@@ -165,9 +176,15 @@ impl Run<'_> {
     }
 
     pub(super) fn revokes_waiting(&self, act: &Action) -> Result<bool, KvError> {
-        waiting(self.kv)?
-            .iter()
-            .try_fold(false, |any, (_, row)| Ok(any || revokes(act, &row.act()?)))
+        waiting(self.kv)?.iter().try_fold(false, |any, (_, row)| {
+            Ok(any
+                || match row.act()? {
+                    Action::AcceptCharter(revision) => {
+                        revision.parts().iter().any(|part| revokes(act, part))
+                    }
+                    waiting => revokes(act, &waiting),
+                })
+        })
     }
 
     /// Carries out the waiting permissions that have enough cosignatures, oldest first.
@@ -185,9 +202,9 @@ impl Run<'_> {
             // This draft is never appended: the deciding entry already records the action.
             let mut draft = self.draft(randomness, entry, time_ms, EntryKind::OfficerDecision);
             let result = self.current_roster().and_then(|roster| {
-                self.check_approvals(&row.proposal, &roster)?;
+                let signed_ms = self.check_approvals(&row.proposal, &roster)?;
                 self.check_action(&mut draft, &roster, &act)?;
-                self.perform(&mut draft, &roster, &act)
+                self.perform(&mut draft, &roster, &act, signed_ms)
             });
             let outcome = match conclude(&mut draft, result)? {
                 Effect::Refused { .. } => ProposalOutcome::Failed,
@@ -199,9 +216,11 @@ impl Run<'_> {
     }
 
     /// Counts the approvals again: officers may have left, or the quorum may have risen.
-    fn check_approvals(&self, id: &ProposalId, roster: &Roster) -> ActionResult<()> {
+    ///
+    /// Returns the proposal's date.
+    fn check_approvals(&self, id: &ProposalId, roster: &Roster) -> ActionResult<WallMs> {
         match view::proposal(self.kv, id)? {
-            Some(state) if state.has_quorum(roster)? => Ok(()),
+            Some(state) if state.has_quorum(roster)? => Ok(state.proposal()?.signed_ms),
             _ => Err(impossible("the officers who approved it are no longer a quorum")),
         }
     }

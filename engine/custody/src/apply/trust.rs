@@ -18,13 +18,13 @@ use quorate_protocol::code::StatementCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most approved homes, and most approved authorities.
-const APPROVED_MAX: usize = 64;
+pub(super) const APPROVED_MAX: usize = 64;
 
-fn require(condition: bool, otherwise: impl std::fmt::Display) -> ActionResult<()> {
+pub(super) fn require(condition: bool, otherwise: impl std::fmt::Display) -> ActionResult<()> {
     if condition { Ok(()) } else { Err(impossible(otherwise)) }
 }
 
-fn check_entity(name: &str) -> ActionResult<()> {
+pub(super) fn check_entity(name: &str) -> ActionResult<()> {
     let fits = (1..=ENTITY_BYTES_MAX).contains(&name.len());
     require(fits, format!("an entity's name must have 1 to {ENTITY_BYTES_MAX} bytes"))
 }
@@ -37,9 +37,9 @@ pub(super) fn unapproved(draft: &mut Draft<'_>, c: &Unapproved) -> Effect {
         Party::Authority(id) => draft.entry.identity_authority = Some(id.clone()),
         Party::Custodian(_) => {}
     }
-    let ((role, id, command), entity) = (c.party.describe(), &c.entity);
+    let ((role, id), entity) = (c.party.describe(), &c.entity);
     draft.refuse(format!(
-        "{role}_not_approved: {role} {id} of {entity} waits for this custodian's officers; it needs their quorum (`quorate officer propose … {command}`)"
+        "{role}_not_approved: {role} {id} of {entity} waits for this custodian's officers; their quorum must accept a revision of the charter that admits it (`quorate officer accept`)"
     ))
 }
 

@@ -37,6 +37,11 @@ impl Run<'_> {
                 self.perform_cosigned(&stamped.randomness, time_ms)?;
                 effect
             }
+            (Ok(()), Command::PeerLosses(c)) => {
+                let effect = self.store_peer_losses(c, time_ms)?;
+                self.perform_cosigned(&stamped.randomness, time_ms)?;
+                effect
+            }
             (Ok(()), Command::PeerFreezes(c)) => self.store_peer_freezes(c)?,
             (Ok(()), Command::KeepDeletions(c)) => self.keep_deletions(c, time_ms)?,
             (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,

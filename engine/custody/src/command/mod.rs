@@ -142,6 +142,7 @@ pub enum Command {
     ForgetDeletions,
     /// The leader verifies it with the identity key in the home's descriptor.
     Takeover(Box<SignedTakeover>),
+    PeerLosses(trust::PeerLosses),
 }
 
 /// Keeps deletion statements for a home's restore.
@@ -325,6 +326,7 @@ impl Command {
             Command::Witness(_)
             | Command::Cosigned(_)
             | Command::PeerFreezes(_)
+            | Command::PeerLosses(_)
             | Command::KeepDeletions(_)
             | Command::ForgetDeletions => return None,
             Command::LoseCheckpoint(_) | Command::RecoverAlone { .. } => EntryKind::CheckpointLost,
@@ -377,6 +379,7 @@ impl Command {
                 enveloped(&c.envelope)
             }
             Command::CloseAccount(c) => at_most("custodians", c.agreed.len(), CUSTODIANS_MAX),
+            Command::PeerLosses(c) => fewer("custodians", c.lost.len(), CUSTODIANS_MAX),
             Command::PeerFreezes(c) => fewer("freezes", c.frozen.len(), FREEZES_MAX + 1),
             Command::InheritFreeze(c) => at_most("custodians", c.by.len(), CUSTODIANS_MAX),
             Command::Rewrap(c) => wrapped(c.items.iter().map(|i| &i.wrapped)),

@@ -1,9 +1,9 @@
-//! Commands that report on other entities: their endorsements, and unapproved descriptors.
+//! Commands that report on other entities: their decisions, and unapproved descriptors.
 
 use super::{Officers, Operator};
 use quorate_core::types::{AuthorityId, CustodianId, HomeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most custodians in a deployment.
 pub const CUSTODIANS_MAX: usize = 64;
@@ -15,6 +15,15 @@ pub struct RecoverOfficers {
     /// The custodians that confirmed their endorsement to the leader, with the hash of the
     /// identity key under which each was authenticated.
     pub endorsed_by: BTreeMap<CustodianId, [u8; 32]>,
+}
+
+/// Stores which witnesses a peer's officers have declared lost. It replaces the earlier report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerLosses {
+    pub peer: CustodianId,
+    /// The hash of the identity key under which the leader authenticated the peer.
+    pub identity: [u8; 32],
+    pub lost: BTreeSet<CustodianId>,
 }
 
 /// Logs that the leader's trust directory has a descriptor that the officers did not approve.
@@ -34,12 +43,12 @@ pub enum Party {
 }
 
 impl Party {
-    /// Returns its role, its name, and the subcommand of `officer propose` that approves it.
-    pub fn describe(&self) -> (&'static str, &str, &'static str) {
+    /// Returns its role and its name.
+    pub fn describe(&self) -> (&'static str, &str) {
         match self {
-            Self::Home(id) => ("home", id.as_str(), "approve-home"),
-            Self::Authority(id) => ("authority", id.as_str(), "approve-authority"),
-            Self::Custodian(id) => ("custodian", id.as_str(), "approve-custodians"),
+            Self::Home(id) => ("home", id.as_str()),
+            Self::Authority(id) => ("authority", id.as_str()),
+            Self::Custodian(id) => ("custodian", id.as_str()),
         }
     }
 }

@@ -5,6 +5,8 @@ use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::rows::{MoveApproval, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
+use crate::state::waiting::{WaitsFor, waiting, waits_for};
+use quorate_authz::officers::Action;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
@@ -111,6 +113,23 @@ pub(crate) fn is_same_key(row: &ShareRow, home: &HomeId, key: &MovedKey) -> bool
     (&row.home, row.chat, row.epoch, row.origin) == (home, key.chat, key.epoch, key.origin)
 }
 
+/// Returns the refusal for a step whose permission is decided, and waits for cosignatures.
+fn uncosigned(
+    kv: &dyn KvRead,
+    permits: impl Fn(&Action) -> bool,
+) -> Result<Option<MoveRefusal>, KvError> {
+    for (entry, row) in waiting(kv)? {
+        let is_decided = match row.act()? {
+            Action::AcceptCharter(revision) => revision.parts().iter().any(&permits),
+            act => permits(&act),
+        };
+        if is_decided && let WaitsFor::Witnesses(witnesses) = waits_for(kv)? {
+            return Ok(Some(MoveRefusal::Uncosigned { missing: witnesses.missing(entry) }));
+        }
+    }
+    Ok(None)
+}
+
 impl Route {
     /// Parses two canonical policies.
     pub fn parse(from: &[u8], to: &[u8]) -> Result<Self, MoveRefusal> {
@@ -121,7 +140,19 @@ impl Route {
     pub fn require_approval(&self, kv: &dyn KvRead, at_ms: WallMs) -> Result<(), MoveError> {
         match approved_until(kv, &self.from.id(), &self.to.id())? {
             Some(end_ms) if at_ms < end_ms => Ok(()),
-            _ => Err(MoveRefusal::NotApproved.into()),
+            _ => {
+                let (old, new) = (self.from.id(), hex::encode(self.to.canonical()));
+                let approves = |act: &Action| match act {
+                    Action::ApproveMove { from, canonical, .. } => {
+                        (*from, canonical) == (old, &new)
+                    }
+                    Action::ApprovePolicy { canonical, .. } => {
+                        self.from == self.to && *canonical == new
+                    }
+                    _ => false,
+                };
+                Err(uncosigned(kv, approves)?.unwrap_or(MoveRefusal::NotApproved).into())
+            }
         }
     }
 
@@ -143,6 +174,13 @@ impl Route {
         let lost = declared.filter(|row| at_ms < row.end_ms).unwrap_or_default().custodians;
         if absent.is_subset(&lost) {
             return Ok(());
+        }
+        let declares = |act: &Action| {
+            matches!(act, Action::DeclareLost { policy: of, custodians }
+                if of.is_none_or(|of| of == policy) && absent.is_subset(custodians))
+        };
+        if let Some(waits) = uncosigned(kv, declares)? {
+            return Err(waits.into());
         }
         let declare = &(&absent | &lost) & &self.from.custodians();
         Err(MoveRefusal::NotDeclaredLost { policy, custodians: declare }.into())

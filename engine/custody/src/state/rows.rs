@@ -7,13 +7,13 @@ use crate::command::{NewerShare, Operator, Wrapped};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
-use quorate_authz::officers::{Action, ApprovedCustodian, OrderScope, ProposalId};
+use quorate_authz::officers::{Action, ApprovedCustodian, DocumentHash, OrderScope, ProposalId};
 use quorate_authz::standing::Role;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AccountId, AuditorId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo, GrantId, HomeId,
-    KeyEpoch, KeyId, NodeId, PolicyId, StatementHash, WallMs,
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
+    GrantId, HomeId, KeyEpoch, KeyId, NodeId, PolicyId, StatementHash, WallMs,
 };
 use quorate_log::Hash;
 use quorate_log::publish::SeenCheckpoint;
@@ -499,6 +499,40 @@ pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
 pub(crate) struct LossDeclaration {
     pub custodians: BTreeSet<CustodianId>,
     pub end_ms: WallMs,
+}
+
+/// The witnesses that a peer's officers have declared lost.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LossReport {
+    /// The hash of the identity key under which the peer was authenticated.
+    pub identity: [u8; 32],
+    pub lost: BTreeSet<CustodianId>,
+    pub time_ms: WallMs,
+}
+
+/// The revision of the charter that is in effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CharterRow {
+    /// The name of this custodian.
+    pub custodian: CustodianId,
+    pub number: u64,
+    pub hash: DocumentHash,
+    /// In canonical form.
+    #[serde(with = "serde_bytes")]
+    pub policy: Vec<u8>,
+    /// The ids of this policy and of the former ones.
+    pub policies: BTreeSet<PolicyId>,
+    pub lost: BTreeSet<CustodianId>,
+}
+
+/// When the officers withdrew each approval or declaration that a revision could bring back.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Withdrawals {
+    pub homes: BTreeMap<HomeId, WallMs>,
+    pub authorities: BTreeMap<AuthorityId, WallMs>,
+    pub losses: BTreeMap<CustodianId, WallMs>,
+    /// When they last declared that nobody is lost. An older revision declares no loss.
+    pub no_losses_ms: Option<WallMs>,
 }
 
 /// An approved permission that waits for cosignatures, stored under its entry's index.

@@ -9,12 +9,12 @@ use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
-    AcceptedErasure, AccountRow, AuditedRow, BucketRow, Cancellation, ChatRow, ClosingKey,
-    CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FormerWriter,
-    FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey,
-    LinkRow, LossDeclaration, LostRow, MandateRow, MembershipPeriod, MoveApproval, PendingPeriod,
-    PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestRow, ShareRow, Spender, SweepRow,
-    Tombstone, UnloggedRow, VersionRow, WaitingRow, WitnessedRow,
+    AcceptedErasure, AccountRow, AuditedRow, BucketRow, Cancellation, CharterRow, ChatRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
+    FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
+    KeptDeletionKey, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod,
+    MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestRow, ShareRow,
+    Spender, SweepRow, Tombstone, UnloggedRow, VersionRow, WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::{KeyKind, Move};
 use quorate_authz::auditor::Auditor;
@@ -334,6 +334,15 @@ quorate_core::tables! {
 
     // Approved parties
 
+    /// The revision of the charter that is in effect.
+    pub(crate) CHARTER: Table<(), CharterRow> = Table::new(0xd3, "charter"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The homes, authorities and losses that officers withdrew.
+    pub(crate) WITHDRAWALS: Table<(), Withdrawals> = Table::new(0xd4, "withdrawals"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The witnesses that each peer's officers have declared lost.
+    pub(crate) PEER_LOSSES: Table<CustodianId, LossReport> = Table::new(0xd5, "peer-losses"),
+        { about: About::Custodian, kept: until("the peer reports none, or is removed") };
     /// The approved homes.
     pub(crate) HOME: Table<HomeId, HomeRow> = Table::new(0x3e, "home"),
         { about: About::Home, kept: until("officers withdraw the home") };

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
 //! both be cosigned. Officers can choose another number, which is itself a permission.
+//! A witness that is [declared lost](super::losses) does not count. If fewer than that number
+//! remain, all of them must cosign.
 //! Nothing waits if there are no others, or before the first share is stored:
 //! a custodian can be set up while the others do not run yet.
 //!
@@ -20,6 +22,7 @@
 
 use super::rows::WaitingRow;
 use crate::state::chains::custodians;
+use crate::state::losses::lost_witnesses;
 use crate::state::tables;
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
@@ -40,6 +43,8 @@ pub struct Witnesses {
     pub needed: usize,
     /// The log size that each has cosigned.
     pub seen: BTreeMap<CustodianId, u64>,
+    /// Those that do not count, and are not in `seen`.
+    pub lost: BTreeSet<CustodianId>,
 }
 
 impl Witnesses {
@@ -95,15 +100,16 @@ pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
         return Ok(WaitsFor::NothingYet);
     }
     let by = cosigned(kv)?.map(|row| row.by).unwrap_or_default();
-    let seen = others.into_keys().map(|id| {
+    let (lost, majority) = (lost_witnesses(kv, &others)?, others.len() / 2 + 1);
+    let seen = others.into_keys().filter(|id| !lost.contains(id)).map(|id| {
         let size = by.get(&id).map_or(0, |b| b.size);
         (id, size)
     });
     let seen: BTreeMap<_, _> = seen.collect();
     let roster = tables::ROSTER.get(kv, ())?;
     // The set of custodians may have shrunk since the officers chose the number.
-    let needed = roster.and_then(|r| r.witnesses()).unwrap_or(seen.len() / 2 + 1).min(seen.len());
-    Ok(WaitsFor::Witnesses(Witnesses { needed, seen }))
+    let needed = roster.and_then(|r| r.witnesses()).unwrap_or(majority).min(seen.len());
+    Ok(WaitsFor::Witnesses(Witnesses { needed, seen, lost }))
 }
 
 /// Returns the waiting permissions with their entry indexes, oldest first.
@@ -154,6 +160,7 @@ pub(crate) fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::Hold { .. }
         | Action::CancelErasures { .. }
         | Action::SetErasureBudget { .. }
+        | Action::AcceptCharter(_)
         | Action::ApprovePolicy { .. }
         | Action::ApproveMove { .. }
         | Action::ApproveHome { .. }
@@ -201,7 +208,9 @@ pub(crate) fn revokes(restriction: &Action, permission: &Action) -> bool {
             *id == auditor.id()
         }
         (Action::EndHold { chat: id }, Action::Hold { chat }) => id == chat,
-        (Action::DeclareLost { policy: a, .. }, Action::DeclareLost { policy: b, .. }) => a == b,
+        (Action::DeclareLost { policy: a, .. }, Action::DeclareLost { policy: b, .. }) => {
+            a == b || a.is_none() || b.is_none()
+        }
         (Action::SetQuorum { .. }, Action::SetQuorum { .. }) => true,
         (Action::SetWaits { waits: new }, Action::SetWaits { waits: old }) => {
             new.cool_off_ms.and(old.cool_off_ms).or(new.recovery_ms.and(old.recovery_ms)).is_some()

@@ -57,7 +57,7 @@ fn a_home_of_an_operators_own_gets_nothing_until_a_quorum_approved_it() {
     b.effect(dealt("ae", CA, 1));
     assert_eq!(results(&b.effect(asked("ae", CA, 1, 1))), [Ok(1)]);
     let own = refused(&b.effect(unapproved(Party::Home(home("yy")), "Other LLC")));
-    assert!(own.starts_with("home_not_approved: ") && own.contains("approve-home"));
+    assert!(own.starts_with("home_not_approved: ") && own.contains("officer accept"));
     assert!(!homes(&b.kv).unwrap().contains_key(&home("yy")));
 
     let not_stored = Effect::Stored(vec![StoreOutcome::HomeNotApproved]);
@@ -106,7 +106,7 @@ fn another_ca_of_an_approved_home_needs_another_approval() {
     assert_eq!(results(&b.effect(asked("ae", OTHER_CA, 1, 1))), not_released);
     assert!(b.last_entry().refused.unwrap().contains("another CA"));
     let swapped = b.effect(unapproved(Party::Home(home("ae")), "Home LLC"));
-    assert!(refused(&swapped).contains("approve-home"));
+    assert!(refused(&swapped).contains("officer accept"));
     assert_eq!(results(&b.effect(asked("ae", CA, 2, 1))), [Ok(1)]);
     decided(&mut b, 1, approve_home("ae", OTHER_CA));
     assert_eq!(results(&b.effect(asked("ae", OTHER_CA, 3, 1))), [Ok(1)]);

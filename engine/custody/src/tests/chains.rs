@@ -448,7 +448,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
             number,
             act,
             reason: "agreed".into(),
-            by: kit::id(1),
+            by: Some(kit::id(1)),
             signed_ms: w.b.clock,
             expires_ms: w.b.clock + DAY,
         });

@@ -3,9 +3,11 @@
 mod audits;
 mod believed;
 mod chains;
+mod charter;
 mod custody_of_keys;
 mod departure;
 mod grants;
+mod losses;
 mod mandates;
 mod model;
 mod moves;

@@ -21,7 +21,7 @@ fn proposal(number: u64, act: Action) -> Proposal {
         number,
         act,
         reason: "agreed".into(),
-        by: kit::id(1),
+        by: Some(kit::id(1)),
         signed_ms: T0,
         expires_ms: T0 + 20 * DAY,
     }
@@ -54,7 +54,7 @@ fn before_there_are_officers_operators_can_only_freeze() {
     assert!(refused(&b.effect(thaw(FreezeScope::All))).contains("no officers yet"));
     let early =
         b.effect(submit_signed(signed_statement(1, Action::SetQuorum { quorum: 2 }, &[1, 2])));
-    assert!(refused(&early).contains("officer bootstrap"));
+    assert!(refused(&early).contains("officer accept"));
 }
 
 #[test]
@@ -197,8 +197,10 @@ fn a_removed_officers_approval_is_gone_with_her() {
     let mut b = Bench::ready();
     b.effect(freeze(FreezeScope::All));
     let act = Action::Thaw { scope: ThawScope::All };
-    let open =
-        kit::sign(&Statement::Proposal(Proposal { by: kit::id(3), ..proposal(1, act) }), &[3]);
+    let open = kit::sign(
+        &Statement::Proposal(Proposal { by: Some(kit::id(3)), ..proposal(1, act) }),
+        &[3],
+    );
     let subject = Subject::Proposal(ProposalId(open.hash()));
     b.effect(submit_signed(open));
     let remove = Action::RemoveOfficer { officer: kit::id(3) };

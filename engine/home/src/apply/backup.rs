@@ -128,7 +128,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
         RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
-        RestoreStep::RedirectMove(policy) => return moves::redirect(cx, policy),
+        RestoreStep::AdoptPolicy(policy) => return moves::adopt_policy(cx, policy),
         RestoreStep::Finish => {
             // Only the lost home knew which credentials were revoked after the backup.
             for row in read::services(cx.kv)? {

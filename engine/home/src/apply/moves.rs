@@ -31,34 +31,35 @@ fn use_policy(cx: &mut Context<'_>, id: PolicyId, c: SetPolicy) -> KvResult<Repl
     table::POLICY.put(cx.kv, id, &row).map(|()| Reply::Done)
 }
 
-/// Sets the policy from a leader's file. A policy that a move has replaced does not come back.
+/// Sets a shard's first policy. Only a move or a restore changes it.
 pub(super) fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {
     let id = match parse(&c.canonical) {
         Ok(policy) => policy.id(),
         Err(reply) => return Ok(reply),
     };
-    if state::latest(cx.kv)?.is_some_and(|job| job.replaced.contains(&id)) {
+    if cx.meta.policy.is_some() {
         return Ok(Reply::Done);
     }
     use_policy(cx, id, c)
 }
 
-/// Replaces a restored, unfinished move by one to today's policy, if that is a later one.
+/// Gives a restored shard today's policy, unless one of its moves has replaced that.
 ///
-/// The restored move would otherwise try to bring the keys back to their former custodians.
-pub(super) fn redirect(cx: &mut Context<'_>, policy: SetPolicy) -> KvResult<Reply> {
+/// An unfinished move gets the new target too, or it would bring keys back to former custodians.
+pub(super) fn adopt_policy(cx: &mut Context<'_>, policy: SetPolicy) -> KvResult<Reply> {
     let today = match parse(&policy.canonical) {
         Ok(today) => today,
         Err(reply) => return Ok(reply),
     };
-    let is_outdated = |job: &MoveRow| job.to != today.id() && !job.replaced.contains(&today.id());
-    let Some(job) = state::latest(cx.kv)?.filter(is_outdated) else { return Ok(Reply::Done) };
-    if state::progress(cx.kv)?.remaining == 0 {
-        return Ok(Reply::Done);
+    match state::latest(cx.kv)? {
+        Some(job) if job.replaced.contains(&today.id()) => Ok(Reply::Done),
+        Some(job) if job.to != today.id() && state::progress(cx.kv)?.remaining > 0 => {
+            // The id only has to differ from the restored one, and to be the same in all shards.
+            let (id, text) = (!job.start.id, today.to_string());
+            start(cx, StartMove { id, policy, text, ..job.start.clone() }, Some(job))
+        }
+        _ => use_policy(cx, today.id(), policy),
     }
-    // The id only has to differ from the restored one, and to be the same in all shards.
-    let (id, text, file) = (!job.start.id, today.to_string(), String::new());
-    start(cx, StartMove { id, policy, text, file, ..job.start.clone() }, Some(job))
 }
 
 pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {

@@ -91,6 +91,42 @@ pub fn newer_holders(
     blocks(policy, &holders).then_some(holders)
 }
 
+/// Finds the policy that the lost home used last, from the holdings of a sample of `keys`.
+///
+/// `charter` lists the charter's policies, oldest first. The home may have accepted the last one
+/// without starting the move to it. Returns an index, or `None` if too few custodians answered.
+pub fn last_used_policy(
+    charter: &[&Policy],
+    restored: &Policy,
+    keys: &[EpochRow],
+    answers: &Answers<Vec<Option<Holding>>>,
+) -> Option<usize> {
+    let at = charter.iter().position(|policy| *policy == restored);
+    let has_keys = |n: &usize| {
+        let is_news = |row: &EpochRow, newest, under| {
+            newest > row.history.generation && under == charter[*n].id()
+        };
+        newer_holders(charter[*n], keys, answers, is_news).is_some()
+    };
+    let moved_to = (at.map_or(0, |at| at + 1)..charter.len()).rfind(has_keys);
+    let newest = charter.len().checked_sub(1);
+    if moved_to.is_some() || at.is_none() {
+        return moved_to.or(newest);
+    }
+    let holders = those(answers, |held| {
+        let latest = |(row, held): (&EpochRow, &Option<Holding>)| {
+            let &(_, under, _) = held.as_ref()?.shares.last()?;
+            Some(under == row.policy || under == restored.id())
+        };
+        let unmoved = Vec::from_iter(keys.iter().zip(held).filter_map(latest));
+        keys.is_empty() || (!unmoved.is_empty() && !unmoved.contains(&false))
+    });
+    if restored.satisfied_by(&holders) {
+        return at;
+    }
+    newest.filter(|_| keys.is_empty() || suffice(restored, &answers.keys().cloned().collect()))
+}
+
 /// Returns the cursor before all deletions that a backup may lack.
 pub fn first_deletion(backup_ms: WallMs) -> DeletionCursor {
     // A home accepts a statement for a day after its date.

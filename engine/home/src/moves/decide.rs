@@ -50,7 +50,7 @@ pub fn plan(from: &[(Policy, u64)], to: &Policy, lost: &Set, may_lower: bool) ->
             ));
         }
     }
-    MovePlan { from, to, policy_file: String::new(), warnings, obstacles }
+    MovePlan { from, to, warnings, obstacles }
 }
 
 /// What to do with a key after custodians refused some keys of its batch.

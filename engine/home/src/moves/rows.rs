@@ -16,7 +16,7 @@ pub struct MoveRow {
     pub previous: Option<PolicyId>,
     /// The policies under which interrupted batches may have left shares of unmoved keys.
     pub attempted: BTreeSet<PolicyId>,
-    /// All policies that moves have replaced. A policy file cannot bring them back.
+    /// All policies that moves have replaced. A restore cannot bring them back.
     pub replaced: BTreeSet<PolicyId>,
     pub paused: bool,
     pub moved: u64,

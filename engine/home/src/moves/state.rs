@@ -166,7 +166,25 @@ pub fn policies_with_old_shares(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>>
     Ok(all)
 }
 
-/// Reports the latest move, without what only the leader knows.
+/// Returns the custodians that keys or the latest move depend on, except those declared lost.
+///
+/// While a key is unproven, all replaced policies count, to avoid reading every key.
+pub fn needed_custodians(kv: &dyn KvRead) -> KvResult<BTreeSet<CustodianId>> {
+    let (replaced, lost) =
+        latest(kv)?.map(|job| (job.replaced, job.start.lost)).unwrap_or_default();
+    let mut policies = BTreeSet::from_iter(read::meta(kv)?.policy);
+    for (class, _) in key_counts(kv)? {
+        policies.insert(class.policy);
+        policies.extend(replaced.iter().filter(|_| class.unproven));
+    }
+    let mut needed = BTreeSet::from_iter(retiring(kv)?);
+    for policy in &policies {
+        needed.extend(custodians(kv, policy)?);
+    }
+    Ok(&needed - &lost)
+}
+
+/// Reports the latest move, without [`needed_custodians`] and what only the leader knows.
 pub fn progress(kv: &dyn KvRead) -> KvResult<MoveProgress> {
     let Some(MoveRow { start, paused, moved, findings, .. }) = latest(kv)? else {
         return Ok(MoveProgress::default());
@@ -192,6 +210,7 @@ pub fn progress(kv: &dyn KvRead) -> KvResult<MoveProgress> {
         unmovable: count(&|c| c.mark == MoveMark { move_number: number, unmovable: true }),
         seconds_left: None,
         lost: start.lost,
+        needed: BTreeSet::new(),
         waits_for: awaited.map(|c| format!("{c} has not destroyed all its old shares")).collect(),
         findings,
     })

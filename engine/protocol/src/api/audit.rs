@@ -48,3 +48,20 @@ operation! {
     body: Statement,
     reply: 200 AccountTip, "The tip, signed by the custodian",
 }
+
+/// How far a custodian's node has come with the charter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct CharterProgress {
+    pub in_effect: Option<super::officers::CharterView>,
+    /// Whether the officers have accepted a revision that waits for cosignatures.
+    pub is_waiting: bool,
+    /// Whether the node has the keys to store shares.
+    pub is_ready: bool,
+}
+
+operation! {
+    /// Get the number and hash of the charter that is in effect. They are public.
+    GetCharter "charter" GET "/charter" {}
+    tag: "custodian",
+    reply: 200 CharterProgress, "The charter as this node has applied it",
+}

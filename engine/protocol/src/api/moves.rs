@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// Most bytes of a [`MoveRequest`].
-pub const MOVE_BODY_BYTES_MAX: usize = 64 << 10;
 /// The default limit for a whole home: a million keys in less than nine minutes.
 pub const KEYS_PER_SECOND_DEFAULT: u32 = 2_000;
 
@@ -15,16 +13,9 @@ pub const KEYS_PER_SECOND_DEFAULT: u32 = 2_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MoveTarget {
-    /// The current policy with one custodian exchanged.
-    Replace {
-        #[schema(value_type = String)]
-        old: CustodianId,
-        #[schema(value_type = String)]
-        new: CustodianId,
-    },
-    /// `[policy.default]` of this TOML text.
-    Policy(String),
-    /// The current policy.
+    /// The policy of the node's charter, which must have at least this revision.
+    Charter { revision: u64 },
+    /// The policy in use.
     Refresh,
 }
 
@@ -35,7 +26,7 @@ pub struct MoveRequest {
     /// A random number. A repeated request starts no second move.
     pub id: u64,
     pub target: MoveTarget,
-    /// Custodians that take no part, and that the move does not wait for.
+    /// Custodians that take no part, and that the move does not wait for, besides the charter's.
     #[serde(default)]
     #[schema(value_type = BTreeSet<String>)]
     pub lost: BTreeSet<CustodianId>,
@@ -70,8 +61,6 @@ pub struct MovePlan {
     /// The policies that keys are split under now.
     pub from: Vec<PlannedPolicy>,
     pub to: PlannedPolicy,
-    /// The new `policy.toml`.
-    pub policy_file: String,
     pub warnings: Vec<String>,
     /// Why the move cannot start. Empty if it can.
     pub obstacles: Vec<String>,
@@ -109,6 +98,9 @@ pub struct MoveProgress {
     pub seconds_left: Option<u64>,
     #[schema(value_type = BTreeSet<String>)]
     pub lost: BTreeSet<CustodianId>,
+    /// The custodians that keys or the move depend on.
+    #[schema(value_type = BTreeSet<String>)]
+    pub needed: BTreeSet<CustodianId>,
     pub waits_for: BTreeSet<String>,
     /// Custodians that lied, or lack shares.
     pub findings: BTreeSet<String>,
@@ -129,13 +121,14 @@ impl MoveProgress {
         self.unmovable += other.unmovable;
         self.seconds_left = self.seconds_left.max(other.seconds_left);
         self.lost.extend(other.lost);
+        self.needed.extend(other.needed);
         self.waits_for.extend(other.waits_for);
         self.findings.extend(other.findings);
         self
     }
 }
 
-request_bodies!(MOVE_BODY_BYTES_MAX => MoveRequest);
+request_bodies!(OPERATOR_BODY_BYTES_MAX => MoveRequest);
 request_bodies!(OPERATOR_BODY_BYTES_MAX => MovePace);
 
 operation! {

@@ -35,6 +35,16 @@ pub struct OfficersView {
     pub auditors: Vec<AuditorView>,
     /// Homes, identity authorities and peer custodians, whether approved or not.
     pub trusted: Vec<TrustedView>,
+    /// The revision in effect. One that waits for cosignatures is not shown here.
+    pub charter: Option<CharterView>,
+}
+
+/// A revision of the charter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CharterView {
+    pub number: u64,
+    /// The charter's hash, hex.
+    pub hash: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

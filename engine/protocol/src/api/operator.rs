@@ -148,6 +148,9 @@ pub struct VersionsStatus {
     pub shares_left: u64,
     /// Voters that have not confirmed the current wrapping version. Older ones are kept until then.
     pub lacking: Vec<u64>,
+    /// Voters that have confirmed the current wrapping version.
+    #[serde(default)]
+    pub holders: Vec<u64>,
 }
 
 /// One raft group as this node sees it.
@@ -340,6 +343,16 @@ pub struct PlacementView {
 #[schema(value_type = Object)]
 pub struct TrustBundle(pub Box<RawValue>);
 
+/// Whom one node trusts.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TrustView {
+    pub node: u64,
+    /// The newest descriptor of each company, including the node's own.
+    pub descriptors: Vec<super::registry::SignedDescriptor>,
+    /// The charter in the node's accepted bundle.
+    pub charter: Option<super::officers::CharterView>,
+}
+
 request_bodies!(OPERATOR_BODY_BYTES_MAX => AddNode, RemoveNode, FinalizeUpgrade, TransferLeader);
 request_bodies!(OPERATOR_BODY_BYTES_MAX => TrustBundle, FreezeRequest, MoveObjects);
 
@@ -387,6 +400,13 @@ operation! {
     tag: "cluster",
     body: TransferLeader,
     reply: 200 OperatorReply, "The voter leads the group",
+}
+
+operation! {
+    /// Get the descriptors that this node trusts, and the revision of its charter.
+    GetTrust "trust" GET "/v1/trust" {}
+    tag: "cluster",
+    reply: 200 TrustView, "Whom the node trusts",
 }
 
 operation! {

@@ -56,7 +56,7 @@ planes! {
         // At every node
         operator::GetNodeStatus, operator::GetCluster, operator::InstallTrust,
         operator::AddClusterNode, operator::RemoveClusterNode, operator::RaiseFeatureLevel,
-        operator::ChangeLeader,
+        operator::ChangeLeader, operator::GetTrust,
         // At a custodian
         operator::FreezeShares,
         erasures::ListErasures, erasures::ListErasuresAfter,
@@ -77,9 +77,10 @@ planes! {
     /// Adds the operations of identity authorities, whose handlers are in `node/http`.
     registry_operations {
         registry::CreateAccount, registry::AdvanceAccount, registry::GetAccount,
+        registry::PublishDescriptor,
     }
     /// Adds the operations of the audit plane, whose handlers are in `node/http`.
     audit_operations {
-        audit::SubmitRevocation,
+        audit::GetCharter, audit::SubmitRevocation,
     }
 }

@@ -6,6 +6,7 @@ use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStat
 use quorate_core::types::{AccountId, DeviceId};
 use quorate_log::LoggedName;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 pub const REGISTRY_BODY_BYTES_MAX: usize = 32 << 10;
@@ -228,7 +229,26 @@ pub struct AccountRecovery {
     pub begun_ms: u64,
 }
 
-request_bodies!(REGISTRY_BODY_BYTES_MAX => Statement);
+/// The content of a `descriptor.json`. The receiver verifies its signature.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(value_type = Object)]
+pub struct SignedDescriptor(pub Box<RawValue>);
+
+/// The newest descriptor that a node has of each company.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TrustedDescriptors {
+    pub descriptors: Vec<SignedDescriptor>,
+}
+
+request_bodies!(REGISTRY_BODY_BYTES_MAX => Statement, SignedDescriptor);
+
+operation! {
+    /// Submit the calling authority's newest descriptor. The node passes it on to all others.
+    PublishDescriptor "publish_descriptor" POST "/v1/descriptor" {}
+    tag: "authorities",
+    body: SignedDescriptor,
+    reply: 200 TrustedDescriptors, "The node has stored it",
+}
 
 operation! {
     /// Create an account from a genesis, signed by an authority and the device.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `about.json` | [`AuditInfo`] |
 //! | `descriptors/NAME.json` | each cluster's signed descriptor |
-//! | `policy.toml` | the policy file, for its declared failure domains |
+//! | `policy.toml` | the charter's policy, for its declared failure domains |
 //! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
 //! | `logs/CUSTODIAN/witnessed/NAME` | [`WitnessAnswer`](crate::WitnessAnswer) |
 //! | `home/policies.json` | [`HomePolicies`] |

@@ -121,10 +121,23 @@ impl Names {
                 let to = decode_policy(canonical).map(|p| format!("{}: {p}", short(&p.id())));
                 format!("approved moving shares from policy {} to policy {}", short(from), list(to))
             }
-            Action::DeclareLost { policy, custodians } if custodians.is_empty() => {
+            Action::AcceptCharter(revision) => {
+                let mut parts =
+                    Vec::from_iter(revision.parts().iter().map(|part| self.describe(part)));
+                parts.extend(revision.readmitted.iter().map(|name| format!("readmitted {name}")));
+                let (number, hash) = (revision.number, short(&revision.hash));
+                format!("accepted revision {number} of the charter ({hash}): {}", parts.join("; "))
+            }
+            Action::DeclareLost { policy: None, custodians } if custodians.is_empty() => {
+                "withdrew all declarations of lost custodians".into()
+            }
+            Action::DeclareLost { policy: None, custodians } => {
+                format!("declared {} lost, as a witness and as a dealer", list(custodians))
+            }
+            Action::DeclareLost { policy: Some(policy), custodians } if custodians.is_empty() => {
                 format!("withdrew the declaration of lost custodians of policy {}", short(policy))
             }
-            Action::DeclareLost { policy, custodians } => format!(
+            Action::DeclareLost { policy: Some(policy), custodians } => format!(
                 "declared {} lost, so that keys of policy {} move without a spare dealer",
                 list(custodians),
                 short(policy)

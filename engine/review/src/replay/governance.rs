@@ -274,6 +274,9 @@ impl Governance {
             Some(
                 Action::ApprovePolicy { canonical, .. } | Action::ApproveMove { canonical, .. },
             ) => decode_policy(canonical).map(|p| p.id()),
+            Some(Action::AcceptCharter(revision)) => {
+                decode_policy(&revision.policy).map(|p| p.id())
+            }
             _ => None,
         };
         let cancelled_home = match &action {
@@ -306,6 +309,9 @@ impl Governance {
     fn apply(&mut self, action: Action, change: &Change) {
         let lowest = |old: usize, new: usize| if change.waited { old.min(new) } else { new };
         match action {
+            Action::AcceptCharter(revision) => {
+                revision.parts().into_iter().for_each(|part| self.apply(part, change));
+            }
             Action::AddOfficer { officer } => {
                 // If this key was to replace another one, that never took effect.
                 self.replaced.remove(&officer.public.id());

@@ -1,6 +1,7 @@
 //! Findings about a refresh of key 3.
 
 use super::world::*;
+use quorate_authz::officers::{Action, CharterRevision, testkit};
 use quorate_core::types::PolicyId;
 use quorate_log::{Entry, EntryKind, HexBytes, KeyOutcome};
 use std::collections::BTreeMap;
@@ -48,6 +49,23 @@ fn an_audit_finds_unapproved_moves_and_old_shares_that_go_too_early_or_stay() {
         step(log, EntryKind::MoveDeal, KeyOutcome::Dealt);
         last(log).policy = Some(PolicyId([1; 32]));
     });
+}
+
+#[test]
+fn a_revision_of_the_charter_approves_only_its_own_moves() {
+    let codes = |from: u8, by: &[u8]| {
+        let mut w = World::honest();
+        let moves_from = [PolicyId([1; 32])].into();
+        let revision = CharterRevision { moves_from, ..testkit::revision(1, &policy()) };
+        let log = &mut w.logs[0];
+        log.decide(LATE, Action::AcceptCharter(revision.into()), by).policy = Some(policy().id());
+        step(log, EntryKind::MoveDeal, KeyOutcome::Dealt);
+        last(log).from_policy = Some(PolicyId([from; 32]));
+        w.codes()
+    };
+    assert!(codes(1, &[1, 2]).is_empty());
+    assert!(!codes(1, &[1]).is_empty());
+    assert_eq!(codes(2, &[1, 2]), ["release_unjustified"]);
 }
 
 #[test]

@@ -199,7 +199,7 @@ impl Made {
             number: self.lines.len() as u64,
             act,
             reason: "agreed".into(),
-            by: kit::id(by[0]),
+            by: Some(kit::id(by[0])),
             signed_ms: at_ms,
             expires_ms: at_ms + DAY,
         };

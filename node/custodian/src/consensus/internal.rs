@@ -59,6 +59,8 @@ quorate_protocol::requests! {
     Versions => Versions(BTreeSet<(KeyKind, u32)>),
     /// Say, as the leader, whether this is allowed.
     Allows(access: KeyAccess) => Allows(bool),
+    /// Send the log and witness keys, sealed to this one-time key.
+    SigningKeys(to: RecipientPublic) => SigningKeys(SealedKeys),
 }
 
 /// A fact about a node that it asks the leader to record.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::officers::Action;
 use quorate_core::types::AuditorId;
 use quorate_core::types::kv::KvRead;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
@@ -13,7 +14,8 @@ use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
 use quorate_log::publish::{Tile, WIDTH, WitnessRefusal};
 use quorate_log::{Log, disclosed_fields};
-use quorate_protocol::api::audit::{BundleFields, EntryFields, SubmittedOrders};
+use quorate_protocol::api::audit::{BundleFields, CharterProgress, EntryFields, SubmittedOrders};
+use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::atomic::Ordering;
 
@@ -115,6 +117,20 @@ impl AuditApi for Custodian {
 
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>> {
         Box::pin(self.audits.audit_signed_anywhere(note))
+    }
+
+    fn charter(&self) -> AuditResult<CharterProgress> {
+        let is_unlocked = self.unlocked();
+        let read = |kv: &dyn KvRead| {
+            let mut waiting = quorate_custody::waiting(kv)?.into_iter().map(|(_, row)| row.act());
+            Ok(CharterProgress {
+                in_effect: quorate_custody::charter(kv)?
+                    .map(|row| CharterView { number: row.number, hash: row.hash.to_string() }),
+                is_waiting: waiting.any(|act| matches!(act, Ok(Action::AcceptCharter(_)))),
+                is_ready: is_unlocked && quorate_custody::sealing_statement(kv)?.is_some(),
+            })
+        };
+        self.replica.view(read).map_err(unavailable)
     }
 
     fn orders(&self) -> AuditResult<SubmittedOrders> {

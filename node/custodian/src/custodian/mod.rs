@@ -67,6 +67,11 @@ impl Custodian {
         self.keys.unlocked()
     }
 
+    /// Fails, with the next step, while this node lacks the log and witness keys.
+    pub fn require_signing_keys(&self) -> Result<(), String> {
+        self.publisher.signing.keys().map(drop).map_err(|e| e.0)
+    }
+
     pub fn home_service(&self) -> Arc<HomeService> {
         self.home_service.clone()
     }

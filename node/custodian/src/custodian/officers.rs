@@ -18,6 +18,7 @@ use quorate_custody::{
 };
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
+use quorate_protocol::reshare::LOST_WITNESS_ADVICE;
 use std::collections::BTreeMap;
 
 /// Pages of erasures that are read to say what a cancellation did.
@@ -169,7 +170,7 @@ impl Custodian {
                 format!("proposal {id} was cancelled while it waited for cosignatures: {name}")
             }
             (Effect::Waits { needed, of }, None | Some(ProposalOutcome::Decided)) => format!(
-                "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this"
+                "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this. {LOST_WITNESS_ADVICE}"
             ),
             _ => match act {
                 Action::CancelErasures { scope } => {
@@ -207,6 +208,11 @@ impl Custodian {
         self.seen(|kv, now_ms| {
             Ok((quorate_custody::roster(kv)?, quorate_custody::proposals_open(kv, now_ms)?))
         })
+    }
+
+    /// Returns the revision of the charter that is in effect.
+    pub fn charter(&self) -> Result<Option<quorate_custody::CharterRow>, String> {
+        Ok(self.seen(|kv, _| quorate_custody::charter(kv))?.value)
     }
 
     pub fn auditors(&self) -> Result<Vec<Auditor>, String> {

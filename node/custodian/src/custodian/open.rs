@@ -7,7 +7,8 @@ use crate::custodian::start::Dependencies;
 use crate::custodian::webhook::{self, Webhook};
 use crate::key_versions::vault::{Vault, VaultProblem};
 use crate::open_problem::OpenProblem;
-use crate::options::{CustodianOptions, SigningKeys};
+use crate::options::CustodianOptions;
+use crate::signing::{Signing, SigningKeyFile};
 use crate::statements::exchange::EXCHANGE_EVERY;
 use crate::trust::{PeerCustodian, TrustDirectory, TrustedHome};
 use crate::unlock::provider::{KeyFile, OwnProvider};
@@ -15,7 +16,6 @@ use crate::unlock::token::Token;
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
-use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::unlock::Provider;
 use quorate_custody::{Custody, Place};
@@ -30,7 +30,6 @@ use quorate_net::pki::files::{self, FileError};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +70,7 @@ impl Custodian {
         let trust = client.trust().clone();
         let own = trust.own();
         let place = Place { deployment: config.deployment, custodian: custodian(own)? };
-        let signing =
-            SigningKeys { log: log_key(config, own)?, witness: witness_key(config, own)? };
+        let signing = Signing::load(config, own)?;
         let mut vault = Vault::load(&config.data_dir, &place, config.node)?;
         let provider = own_provider(config);
         let open = match &provider {
@@ -213,10 +211,14 @@ pub fn check_files(config: &Config, own: Option<&Descriptor>) -> Vec<OpenProblem
             checked.transpose().map_err(|e| unlock_problem(e, config))
         };
         problems.extend(check_vault().err());
-        problems.extend(log_key(config, own).err());
-        problems.extend(witness_key(config, own).err());
+        match SigningKeyFile::both(config, own) {
+            Ok(both) => {
+                problems.extend(both.iter().filter_map(|file| file.read_if_present().err()))
+            }
+            Err(e) => problems.push(e),
+        }
     } else {
-        let paths = keys.log_key.iter().chain(&keys.witness_key);
+        let paths = keys.log_key.iter().chain(&keys.witness_key).filter(|path| path.exists());
         unreadable.extend(paths.filter_map(|path| files::read_secret32(path).err()));
     }
     if let Some(token) = &keys.pkcs11 {
@@ -231,30 +233,6 @@ pub fn check_files(config: &Config, own: Option<&Descriptor>) -> Vec<OpenProblem
         config.webhook.as_ref().and_then(|w| Webhook::of(w).err()).map(OpenProblem::Webhook),
     );
     problems
-}
-
-/// Reads the log key and checks it against the descriptor `own`.
-pub fn log_key(config: &Config, own: &Descriptor) -> Result<SigningKey, OpenProblem> {
-    signing_key("log", "keys.log_key", config.keys.log_key.as_deref(), own.log_key.map(|k| k.0))
-}
-
-fn witness_key(config: &Config, own: &Descriptor) -> Result<SigningKey, OpenProblem> {
-    let path = config.keys.witness_key.as_deref();
-    signing_key("witness", "keys.witness_key", path, own.witness_key.map(|k| k.0))
-}
-
-fn signing_key(
-    which: &'static str,
-    setting: &'static str,
-    path: Option<&Path>,
-    described: Option<[u8; 32]>,
-) -> Result<SigningKey, OpenProblem> {
-    let path = path.ok_or(OpenProblem::NoKey(setting))?;
-    let key = SigningKey::from_seed(&files::read_secret32(path)?);
-    if described != Some(key.public()) {
-        return Err(OpenProblem::OtherKey { which, path: path.to_owned() });
-    }
-    Ok(key)
 }
 
 fn first_statements(config: &Config) -> Result<Vec<Envelope>, FileError> {

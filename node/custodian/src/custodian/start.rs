@@ -12,7 +12,7 @@ use crate::log::publish::Publisher;
 use crate::log::witness::Witnessing;
 use crate::maintenance::Maintenance;
 use crate::metrics;
-use crate::options::{CustodianOptions, KnownHomes, SigningKeys};
+use crate::options::{CustodianOptions, KnownHomes};
 use crate::requests::cache::Cache;
 use crate::requests::departure::Gate;
 use crate::requests::erase::Erasures;
@@ -24,6 +24,7 @@ use crate::requests::service::{HomeService, Shares};
 use crate::requests::takeover::ServedClusters;
 use crate::services::custodians::ExchangeService;
 use crate::services::nodes::InternalService;
+use crate::signing::Signing;
 use crate::statements::chains::{Chains, Registry};
 use crate::statements::closing::Closing;
 use crate::statements::exchange::Exchange;
@@ -45,7 +46,7 @@ use tokio::sync::Semaphore;
 /// What a [`Custodian`] is given at its start.
 pub struct Dependencies {
     pub place: Place,
-    pub signing: SigningKeys,
+    pub signing: Signing,
     pub consensus: Arc<dyn Consensus>,
     pub peers: Arc<dyn Peers>,
     pub homes: KnownHomes,
@@ -81,7 +82,7 @@ impl Custodian {
         let (options, signing) = (Arc::new(given.options), Arc::new(given.signing));
         let (gate, cache, pool) = (Gate::new(), Arc::new(Cache::default()), Arc::new(Pool::new()));
         let keys = Arc::new(LoadedKeys::new(given.vault, given.provider));
-        given.consensus.may_lead(keys.unlocked());
+        given.consensus.may_lead(keys.unlocked() && signing.keys().is_ok());
         let stop = workers.stop_token();
         let replica =
             Arc::new(Replica::start(given.place, given.consensus, given.peers, given.clock, stop));
@@ -143,6 +144,7 @@ impl Custodian {
         let scrubber = part!(Scrubber { options, pool, replica, keys } default { scrub });
         let maintenance = part!(Maintenance {
             options,
+            signing,
             gate,
             replica,
             proposer,
@@ -164,7 +166,7 @@ impl Custodian {
             default { limits }
         );
         let internal_service =
-            part!(InternalService { replica, proposer, keys, transfers, witness, audits });
+            part!(InternalService { signing, replica, proposer, keys, transfers, witness, audits });
         let exchange_service =
             part!(ExchangeService { replica, trust, witness, freezes, exchange, takeovers, moves });
 
@@ -173,6 +175,7 @@ impl Custodian {
         statements::closing::start(&closing, workers);
         crate::requests::takeover::start(&takeovers, workers);
         log::cosigning::start(&cosigning, workers);
+        log::losses::start(&cosigning, workers);
         consensus::clock::start(&replica, workers);
         if let Some(config) = given.config {
             log::started::start(&proposer, workers, config);

@@ -6,9 +6,10 @@ use crate::consensus::{Lead, PEER_WAIT_MAX};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::ring::fingerprint_of;
 use crate::key_versions::vault;
-use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
+use crate::options::{CustodianOptions, TaskResult, ms};
 use crate::problem::OperatorProblem;
 use crate::requests::cache::Cache;
+use crate::signing::Signing;
 use crate::unlock::transfer::Transfers;
 use parking_lot::Mutex;
 use quorate_core::types::{KeyId, NodeId};
@@ -54,7 +55,7 @@ fn expired(row: &VersionRow, now_ms: u64, grace_ms: u64) -> bool {
 /// Brings key versions into use, and out of use again.
 pub(crate) struct Rotation {
     pub options: Arc<CustodianOptions>,
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub cache: Arc<Cache>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
@@ -289,7 +290,7 @@ impl Rotation {
             version,
             key.public(),
             self.replica.now().saturating_add(life),
-            &self.signing.log,
+            &self.signing.keys()?.log,
         ))
     }
 

@@ -14,7 +14,8 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy};
 use crate::log::publish::{Publisher, SignedCheckpoint};
 use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
-use crate::options::{CustodianOptions, SigningKeys, TaskResult, ms};
+use crate::options::{CustodianOptions, TaskResult, ms};
+use crate::signing::Signing;
 use crate::trust::PeerCustodian;
 use crate::trust::approved::Trust;
 use crate::trust::messages::{Cosignature, to_peer};
@@ -69,7 +70,7 @@ pub(crate) struct WitnessState {
 /// Collects cosignatures of this custodian's log, and waits for them.
 pub(crate) struct Cosigning {
     pub options: Arc<CustodianOptions>,
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
     pub trust: Arc<Trust>,
@@ -115,6 +116,8 @@ pub(crate) fn start(cosigning: &Arc<Cosigning>, workers: &Workers) {
     let grown = signals.tables(&[quorate_log::TIP.id], DELAY_MS.0);
     let collector = Collector { cosigning: cosigning.clone(), round: None };
     let worker = workers.add("collect-cosignatures").woken_by(urgent).woken_by(grown);
+    // A permission that takes effect can add a witness without adding an entry.
+    let worker = worker.woken_by([signals.applied.wakeup(DELAY_MS.1)]);
     // A new leader releases nothing until a round has succeeded.
     worker.backoff_max(POLL_EVERY).spawn(collector);
     let worker = workers.add("update-gauges").woken_by([signals.applied.wakeup(DELAY_MS.1)]);
@@ -175,6 +178,7 @@ impl Cosigning {
         }
         let published = self.publisher.publish()?;
         let mut others = self.trust.directory.custodians();
+        self.forget_unrecorded()?;
         others.retain(|n| fresh || self.is_due(&n.id, published.checkpoint.size));
         let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &published))).await;
         if fresh {
@@ -186,6 +190,20 @@ impl Cosigning {
             self.keep_cosigned(&published, lines).await?;
         }
         Ok(!others.is_empty())
+    }
+
+    /// Makes witnesses due whose last cosignature was dropped, because they were not yet approved.
+    fn forget_unrecorded(&self) -> Result<(), KvError> {
+        let recorded =
+            self.replica.view(quorate_custody::cosigned)?.map(|row| row.by).unwrap_or_default();
+        for peer in self.trust.approved_peers() {
+            if let Some(witness) = self.others.lock().get_mut(&peer.id) {
+                witness
+                    .done
+                    .take_if(|(size, _)| recorded.get(&peer.id).is_none_or(|by| by.size < *size));
+            }
+        }
+        Ok(())
     }
 
     fn is_due(&self, witness: &CustodianId, size: u64) -> bool {
@@ -298,7 +316,7 @@ impl Cosigning {
 
     fn own_checkpoint(&self, text: &str) -> Option<Checkpoint> {
         let place = &self.replica.place;
-        let public = self.signing.log.public();
+        let public = self.signing.keys().ok()?.log.public();
         let own = log_vkey(&place.deployment, &place.custodian, public);
         let note = Note::parse(text.as_bytes()).ok()?;
         let checkpoint = Checkpoint::parse(note.text()).ok()?;
@@ -333,6 +351,9 @@ impl Cosigning {
         // A signer counts only with the identity key that the officers approved.
         let approved_peers = self.trust.approved_peers();
         by.retain(|id, _| approved_peers.iter().any(|n| n.id == *id));
+        if by.is_empty() {
+            return Ok(());
+        }
         self.proposer.execute(Command::Cosigned(Cosigned { note, by })).await?;
         self.asked.wake();
         // The cosignatures may have put a thaw into effect.

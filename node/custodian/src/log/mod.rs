@@ -2,6 +2,7 @@
 
 pub(crate) mod audits;
 pub(crate) mod cosigning;
+pub(crate) mod losses;
 pub(crate) mod publish;
 pub(crate) mod started;
 pub(crate) mod waiters;

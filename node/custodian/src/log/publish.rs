@@ -6,7 +6,7 @@
 
 use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy, invalid};
-use crate::options::SigningKeys;
+use crate::signing::Signing;
 use crate::trust::approved::Trust;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -31,7 +31,7 @@ pub(crate) struct SignedCheckpoint {
 
 /// Signs checkpoints of the log, and serves its tiles and proofs.
 pub(crate) struct Publisher {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub replica: Arc<Replica>,
     pub trust: Arc<Trust>,
     pub newest: RwLock<Option<Arc<SignedCheckpoint>>>,
@@ -51,7 +51,7 @@ impl Publisher {
         let checkpoint = Checkpoint::new(&name, log.size(), log.root())
             .reopened_at(lost.and_then(|lost| lost.reopened_ms));
         let mut note = checkpoint.to_note().map_err(|e| KvError(e.to_string()))?;
-        let line = note.sign(&name, &self.signing.log);
+        let line = note.sign(&name, &self.signing.keys()?.log);
         note.add(line).map_err(|e| KvError(e.to_string()))?;
         let published = Arc::new(SignedCheckpoint { checkpoint, note });
         let mut newest = self.newest.write();

@@ -7,6 +7,7 @@ use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_custody::{WaitsFor, Witnesses};
+use quorate_protocol::reshare::LOST_WITNESS_ADVICE;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -109,12 +110,33 @@ impl Cosigning {
             WaitsFor::Nobody => "not needed: no other custodian is approved".into(),
             WaitsFor::NothingYet => "not waited for before the first share is stored here".into(),
             WaitsFor::Witnesses(w) => format!(
-                "of {} of {} other custodians, complete up to entry {}; permissions take effect and restrictions are confirmed with them; releases do not wait",
+                "of {} of {} other custodians, complete up to entry {}; permissions take effect and restrictions are confirmed with them; releases do not wait{}",
                 w.needed,
                 w.seen.len(),
-                w.size()
+                w.size(),
+                self.describe_losses(&w)?
             ),
         })
+    }
+
+    fn describe_losses(&self, witnesses: &Witnesses) -> Result<String, KvError> {
+        let mut text = String::new();
+        if !witnesses.lost.is_empty() {
+            text += &format!("; declared lost and not counted: {}", named(&witnesses.lost, &[]));
+        }
+        let mut own =
+            self.replica.view(|kv| quorate_custody::declared_lost(kv, self.replica.now()))?;
+        own.retain(|id| witnesses.seen.contains_key(id));
+        if !own.is_empty() {
+            text += &format!(
+                "; declared lost here, but by too few other custodians: {}",
+                named(&own, &[])
+            );
+        }
+        if !self.replica.view(quorate_custody::waiting)?.is_empty() {
+            text += &format!(". {LOST_WITNESS_ADVICE}");
+        }
+        Ok(text)
     }
 
     /// Warns of permissions that have waited too long, and of too few witnesses.
@@ -122,7 +144,7 @@ impl Cosigning {
         let limit = u64::try_from(COSIGNING_LAG_WARN.as_millis()).unwrap_or(u64::MAX);
         let one = |w: &Waiting| {
             format!(
-                "{} of entry {} waits for {} s: {} of {} custodians that must have cosigned it; missing: {}",
+                "{} of entry {} waits for {} s: {} of {} custodians that must have cosigned it; missing: {}. {LOST_WITNESS_ADVICE}",
                 w.what,
                 w.entry,
                 w.age_ms / 1000,
@@ -133,7 +155,7 @@ impl Cosigning {
         };
         let late = waiting.iter().filter(|w| w.age_ms > limit);
         let mut warnings: Vec<_> = late.map(one).collect();
-        if let Ok(WaitsFor::Witnesses(Witnesses { needed, seen })) = self.waits_for()
+        if let Ok(WaitsFor::Witnesses(Witnesses { needed, seen, .. })) = self.waits_for()
             && needed <= seen.len() / 2
         {
             warnings.push(format!(

@@ -7,7 +7,7 @@ use crate::consensus::internal::{ask, to_node};
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid, unexpected};
 use crate::log::cosigning::Cosigning;
-use crate::options::SigningKeys;
+use crate::signing::Signing;
 use crate::trust::approved::Trust;
 use crate::trust::messages::Cosignature;
 use quorate_core::types::CustodianId;
@@ -23,7 +23,7 @@ const FRESH_S: u64 = 60;
 
 /// Cosigns the logs of peer custodians.
 pub(crate) struct Witnessing {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
     pub trust: Arc<Trust>,
@@ -119,7 +119,7 @@ impl Witnessing {
     fn cosignature(&self, checkpoint: &SeenCheckpoint, note: &Note) -> RequestResult<Cosignature> {
         let place = &self.replica.place;
         let name = witness_name(&place.deployment, &place.custodian);
-        let line = checkpoint.cosign(note, &name, &self.signing.witness);
+        let line = checkpoint.cosign(note, &name, &self.signing.keys()?.witness);
         Ok(Ok(line.ok_or_else(|| invalid("another checkpoint was recorded"))?.to_string()))
     }
 

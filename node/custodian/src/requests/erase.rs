@@ -5,8 +5,8 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy, invalid, unexpected};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::log::cosigning::Cosigning;
-use crate::options::SigningKeys;
 use crate::requests::departure::Gate;
+use crate::signing::Signing;
 use crate::statements::chains::Chains;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
@@ -26,7 +26,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Destroys shares for homes.
 pub(crate) struct Erasures {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub replica: Arc<Replica>,
     pub keys: Arc<LoadedKeys>,
@@ -59,10 +59,11 @@ impl Erasures {
         self.gate.confirmed(term).await;
         let purged_before = self.purged_on_all_nodes(oldest).await?;
         self.replica.view(|kv| add_remaining_keys(kv, (who.home(), &chat), &mut outcomes))?;
+        let log_key = &self.signing.keys()?.log;
         let sign = |outcome| match outcome {
             EraseOutcome::Destroyed(a) => EraseOutcome::Destroyed(
                 Attestation { purged: a.entry < purged_before, ..a }
-                    .sign(&self.replica.place.deployment, &self.signing.log),
+                    .sign(&self.replica.place.deployment, log_key),
             ),
             kept => kept,
         };

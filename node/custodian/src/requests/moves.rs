@@ -4,9 +4,9 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::log::cosigning::Cosigning;
-use crate::options::SigningKeys;
 use crate::requests::departure::{Gate, ReleaseGuard};
 use crate::requests::pool::Pool;
+use crate::signing::Signing;
 use crate::statements::chains::Chains;
 use crate::statements::exchange::Exchange;
 use crate::trust::approved::Trust;
@@ -42,7 +42,7 @@ type MoveCall = Arc<(ReshareCall, Route)>;
 
 /// Takes this custodian's steps in moves and repairs of shares.
 pub(crate) struct Moves {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub pool: Arc<Pool>,
     pub replica: Arc<Replica>,
@@ -284,10 +284,15 @@ impl Moves {
         }
     }
 
-    fn with_mover<T>(&self, route: &Route, work: impl FnOnce(&Mover<'_>) -> T) -> T {
+    fn with_mover<T>(
+        &self,
+        route: &Route,
+        work: impl FnOnce(&Mover<'_>) -> StepResult<T>,
+    ) -> StepResult<T> {
         let peers = self.trust.approved_peers().into_iter();
         let peers = &peers.map(|peer| ((peer.id, peer.identity), *peer.log.public())).collect();
-        let (place, log_key) = (&self.replica.place, &self.signing.log);
+        let (place, log_key) =
+            (&self.replica.place, &self.signing.keys().map_err(SubmitError::from)?.log);
         work(&Mover {
             place,
             keys: &*self.keys.ring(),

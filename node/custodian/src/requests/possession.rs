@@ -8,9 +8,10 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::metrics::UNSOUND;
-use crate::options::{CustodianOptions, SigningKeys, TaskResult};
+use crate::options::{CustodianOptions, TaskResult};
 use crate::requests::pool::Pool;
 use crate::requests::readiness::Readiness;
+use crate::signing::Signing;
 use parking_lot::Mutex;
 use quorate_authz::auditor::{AuditorRefusal, AuditorToken};
 use quorate_core::types::KeyId;
@@ -50,7 +51,7 @@ impl From<SubmitError> for AuditError {
 
 /// Verifies the shares that an auditor names.
 pub(crate) struct PossessionChecks {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub pool: Arc<Pool>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
@@ -96,7 +97,8 @@ impl PossessionChecks {
             let held: Vec<_> = this.replica.view(|kv| {
                 asked.keys.iter().map(|key| Ok((*key, quorate_custody::share(kv, key)?))).collect()
             })?;
-            let (place, key, entry) = (&this.replica.place, &this.signing.log, &applied.entry);
+            let (place, key, entry) =
+                (&this.replica.place, &this.signing.keys()?.log, &applied.entry);
             let found = look_for(place, &*this.keys.ring(), &asked.nonce, &held);
             let (custodian, asked) = (place.custodian.clone(), (auditor, &asked));
             Ok(PossessionAnswer::sign(&place.deployment, custodian, asked, entry, found, key))

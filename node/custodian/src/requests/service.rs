@@ -6,7 +6,7 @@ use crate::key_versions::loaded::LoadedKeys;
 use crate::log::cosigning::Cosigning;
 use crate::log::publish::Publisher;
 use crate::metrics::refusal_label;
-use crate::options::{DRILL_REQUESTS_MAX, KnownHomes, REQUESTS_MAX, RETRY_MS, SigningKeys};
+use crate::options::{DRILL_REQUESTS_MAX, KnownHomes, REQUESTS_MAX, RETRY_MS};
 use crate::requests::cache::Cache;
 use crate::requests::departure::{Gate, ReleaseGuard};
 use crate::requests::erase::Erasures;
@@ -15,6 +15,7 @@ use crate::requests::pool::{INLINE_SHARES_MAX, Pool};
 use crate::requests::readiness::Readiness;
 use crate::requests::takeover::ServedClusters;
 use crate::requests::{cache, drill};
+use crate::signing::Signing;
 use crate::statements::chains::{Chains, Kind, by_client};
 use crate::trust::approved::Trust;
 use async_trait::async_trait;
@@ -493,7 +494,7 @@ impl HomeService {
 
 /// Stores, releases and abandons shares.
 pub(crate) struct Shares {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub cache: Arc<Cache>,
     pub pool: Arc<Pool>,
@@ -636,7 +637,7 @@ impl Shares {
                     made
                 }
             };
-            let (place, log) = (&this.replica.place, &this.signing.log);
+            let (place, log) = (&this.replica.place, &this.signing.keys()?.log);
             Ok(finish_release(place, &*this.keys.ring(), &granted, &lease, log, rng))
         };
         let reply = self.pool.run(small, work).await.map_err(busy)??;

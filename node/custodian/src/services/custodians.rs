@@ -87,6 +87,9 @@ impl ExchangeService {
             ExchangeCall::Lacks(asked, reply) => {
                 reply.send(self.moves.answer_lack(&asked.0, &asked.1).await?)
             }
+            ExchangeCall::DeclaredLost(reply) => {
+                reply.send(self.witness.cosigning.report_losses().await?)
+            }
             ExchangeCall::Endorsed(reply) => {
                 let caller = CustodianId::new(&from.cluster).map_err(busy)?;
                 reply.send(self.replica.view(|kv| quorate_custody::endorsed(kv, &caller))?)

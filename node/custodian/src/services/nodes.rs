@@ -7,6 +7,8 @@ use crate::key_versions::ring::fingerprint_of;
 use crate::log::audits::AuditRecords;
 use crate::log::witness::Witnessing;
 use crate::options::TaskResult;
+use crate::signing::Signing;
+use crate::unlock::signing_keys;
 use crate::unlock::transfer::Transfers;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 
 /// Serves this custodian's other nodes. Register it only with `Allow::SameCluster`.
 pub struct InternalService {
+    pub(crate) signing: Arc<Signing>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) keys: Arc<LoadedKeys>,
@@ -42,9 +45,14 @@ impl InternalService {
         request: NodeRequest,
     ) -> TaskResult<Replied<NodeReply>> {
         // A removed node keeps a valid certificate for some time, and must get no keys with it.
-        if !self.replica.consensus.members().contains(&from)
-            && !matches!(request, NodeRequest::Clock)
-        {
+        let is_allowed = match request {
+            NodeRequest::Clock => true,
+            NodeRequest::SigningKeys(_) => {
+                signing_keys::holders(&self.signing, &self.replica).contains(&from)
+            }
+            _ => self.replica.consensus.members().contains(&from),
+        };
+        if !is_allowed {
             return Err(format!("node {from} is not a member of this cluster").into());
         }
         Ok(match request.into() {
@@ -74,9 +82,12 @@ impl InternalService {
                 reply.send(self.witness.add_checkpoint(&body).await?)
             }
             NodeCall::AuditSigned(note, reply) => reply.send(self.audits.audit_signed(note).await?),
+            NodeCall::SigningKeys(to, reply) => reply.send(signing_keys::seal(&self.signing, &to)?),
             NodeCall::Versions(reply) => reply.send(self.keys.vault.lock().stored_versions()),
             NodeCall::IsUnlocked(reply) => reply.send(self.keys.unlocked()),
             NodeCall::Keep(sealed, reply) => {
+                // A node with key versions counts as a full copy, so it needs these keys first.
+                self.signing.keys().map_err(|e| e.0)?;
                 let ((kind, version), key) = self.transfers.accept_key(from, &sealed).await?;
                 let fingerprint = fingerprint_of(kind, &key);
                 self.keys.with_vault(move |vault| vault.keep(kind, version, key)).await?;

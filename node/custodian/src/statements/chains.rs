@@ -6,8 +6,9 @@
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::log::cosigning::Cosigning;
-use crate::options::{RETRY_MS, SigningKeys};
+use crate::options::RETRY_MS;
 use crate::requests::departure::Gate;
+use crate::signing::Signing;
 use crate::statements::reservations::Reservations;
 use crate::trust::approved::Trust;
 use futures::future::BoxFuture;
@@ -104,7 +105,7 @@ fn refused(code: StatementCode, reason: impl Into<String>) -> StatementRefused {
 
 /// Accepts statements about accounts and chats, and knows if peers have newer ones.
 pub(crate) struct Chains {
-    pub signing: Arc<SigningKeys>,
+    pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub replica: Arc<Replica>,
     pub cosigning: Arc<Cosigning>,
@@ -174,7 +175,7 @@ impl Chains {
         let logged = applied.is_logged();
         let answer = match applied.effect {
             Effect::Chained { chain, number, hash } => {
-                Ok(self.sign_tip(chain, (number, hash.0), &applied.entry))
+                Ok(self.sign_tip(chain, (number, hash.0), &applied.entry)?)
             }
             Effect::Unchanged => self.acknowledge_again(&place, &hash)?,
             Effect::Behind { have, got } => {
@@ -238,7 +239,7 @@ impl Chains {
         let link = self.replica.view(|kv| quorate_custody::account_link(kv, &account, hash))?;
         let link = link.ok_or_else(|| KvError("an accepted statement is missing".into()))?;
         let entry = EntryRef { index: link.entry, time_ms: link.time_ms, leaf: [0; 32] };
-        Ok(Ok(self.sign_tip(place.chain, (place.number, hash.0), &entry)))
+        Ok(Ok(self.sign_tip(place.chain, (place.number, hash.0), &entry)?))
     }
 
     fn sign_present_tip(
@@ -247,7 +248,7 @@ impl Chains {
     ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
         let tip = self.replica.view(|kv| quorate_custody::chain_tip(kv, chain))?;
         let unknown = || refused(StatementCode::Refused, "the chain is unknown");
-        Ok(tip.map(|tip| self.sign_stored_tip(&tip)).ok_or_else(unknown))
+        Ok(tip.map(|tip| self.sign_stored_tip(&tip)).transpose()?.ok_or_else(unknown))
     }
 
     /// Waits until this leader has asked its peers for revocations that it missed. Returns its term.
@@ -320,12 +321,17 @@ impl Chains {
         self.replica.metrics.statement(kind.as_str(), code);
     }
 
-    fn sign_tip(&self, chain: ChainId, tip: (u64, [u8; 32]), entry: &EntryRef) -> SignedTip {
-        let (place, key) = (&self.replica.place, &self.signing.log);
-        SignedTip::sign(&place.deployment, place.custodian.clone(), chain, tip, entry, key)
+    fn sign_tip(
+        &self,
+        chain: ChainId,
+        tip: (u64, [u8; 32]),
+        entry: &EntryRef,
+    ) -> Result<SignedTip, KvError> {
+        let (place, key) = (&self.replica.place, &self.signing.keys()?.log);
+        Ok(SignedTip::sign(&place.deployment, place.custodian.clone(), chain, tip, entry, key))
     }
 
-    fn sign_stored_tip(&self, tip: &ChainTip) -> SignedTip {
+    fn sign_stored_tip(&self, tip: &ChainTip) -> Result<SignedTip, KvError> {
         // The signature does not cover the leaf hash.
         let entry = EntryRef { index: tip.entry, time_ms: tip.time_ms, leaf: [0; 32] };
         self.sign_tip(tip.chain, (tip.number, tip.hash.0), &entry)
@@ -370,7 +376,7 @@ impl Chains {
                 return Ok(None);
             };
             Ok(Some(ChainReply {
-                tip: self.sign_stored_tip(&tip),
+                tip: self.sign_stored_tip(&tip)?,
                 state: Box::new(AccountState::clone(&history)),
                 statements: quorate_custody::account_branch(kv, &history, r.from)?,
             }))

@@ -237,7 +237,7 @@ impl Bench {
         let believed = self.around.clone();
         let given = Dependencies {
             place: self.place.clone(),
-            signing: signing(),
+            signing: signing().into(),
             consensus: Arc::new(OneLog(node, self.shared.clone())),
             peers: Arc::new(From(node, self.wire.clone())),
             homes: Arc::new(move || {

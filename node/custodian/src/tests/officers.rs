@@ -44,7 +44,7 @@ fn thaw_proposed_by(by: &[u8]) -> Envelope {
         number: 1,
         act: Action::Thaw { scope: ThawScope::All },
         reason: "the court lifted it".into(),
-        by: public_of(by[0]).id(),
+        by: Some(public_of(by[0]).id()),
         signed_ms: T0,
         expires_ms: T0 + DAY,
     });

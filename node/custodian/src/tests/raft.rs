@@ -99,8 +99,8 @@ impl RaftWorld {
         let file = quorate_core::policy::load(POLICY, &facts).unwrap();
         let policy = &file.policies["default"].policy;
         let actions = vec![
-            approvals::approve_home(&ae.descriptor).unwrap(),
-            approvals::approve_policy(policy, &file, &facts),
+            kit::approve_home("ae", &ae.descriptor.legal_entity, ae.descriptor.ca_hash()),
+            kit::approve_policy(policy),
         ];
         let signed =
             kit::keyring(place().deployment, &place().custodian).set_up(actions, system_clock()());
@@ -110,6 +110,10 @@ impl RaftWorld {
                 serde_json::to_vec(&signed).unwrap(),
             )
             .unwrap();
+        }
+        // Only the node that starts last has both keys. Node 2 was interrupted while it stored them.
+        for (n, file) in [(1, "log.key"), (1, "witness.key"), (2, "witness.key")] {
+            std::fs::remove_file(ch.node_dir(n).join(file)).unwrap();
         }
         let mut listeners = Vec::new();
         let mut all = BTreeMap::new();
@@ -216,4 +220,24 @@ async fn shares_survive_their_leader() {
         node.stop.cancel();
         node.cluster.shutdown().await;
     }
+}
+
+#[test]
+fn a_node_stores_only_the_signing_keys_of_its_descriptor() {
+    let dir = tempfile::tempdir().unwrap();
+    let ch = entity(dir.path(), ClusterRole::Custodian, "ch", 1);
+    let config = Config::load(&ch.config_path(1)).unwrap();
+    let paths = ["log.key", "witness.key"].map(|file| ch.node_dir(1).join(file));
+    let seeds = paths.each_ref().map(|path| quorate_net::pki::files::read_secret32(path).unwrap());
+    paths.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    assert!(check_files(&config, Some(&ch.descriptor)).is_empty());
+
+    let load = || Signing::load(&config, &ch.descriptor).unwrap();
+    let signing = load();
+    for seed in &seeds {
+        signing.store(&[seed.duplicate(), seed.duplicate()]).unwrap_err();
+        assert!(signing.keys().is_err() && load().keys().is_err());
+    }
+    signing.store(&seeds).unwrap();
+    assert!(signing.keys().is_ok() && load().keys().is_ok());
 }

@@ -134,7 +134,7 @@ async fn what_an_operator_alone_puts_into_the_trust_directory_takes_no_effect() 
         number: 1,
         act,
         reason: "compared the fingerprint".into(),
-        by: public_of(1).id(),
+        by: Some(public_of(1).id()),
         signed_ms: T0,
         expires_ms: T0 + DAY,
     });

@@ -119,7 +119,7 @@ impl Trust {
             _ => Err(refused(
                 StatementCode::AuthorityNotApproved,
                 format!(
-                    "this custodian's officers did not approve authority {id}; ask them to run `quorate officer propose … approve-authority`"
+                    "this custodian's officers did not approve authority {id}; they must accept a revision of the charter that admits it (`quorate officer accept`)"
                 ),
             )),
         }
@@ -136,9 +136,9 @@ impl Trust {
 
     pub(crate) fn trust_warnings(&self) -> Vec<String> {
         let warning = |(party, TrustedView { entity, .. }): (Party, _)| {
-            let (role, id, command) = party.describe();
+            let (role, id) = party.describe();
             format!(
-                "{role} {id} of {entity} is in the trust directory and not approved, so it has no effect; officers compare its fingerprint with its owner, then run `quorate officer propose … {command}`"
+                "{role} {id} of {entity} is in the trust directory and not approved, so it has no effect; a revision of the charter that admits it must take effect here (`quorate setup status`). If the officers withdrew it, the home runs `quorate setup revise --readmit {id}`"
             )
         };
         self.unapproved().unwrap_or_default().into_iter().map(warning).collect()

@@ -2,13 +2,14 @@
 
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::{AccountId, NodeId};
+use quorate_core::types::{AccountId, CustodianId, NodeId};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_log::publish::WitnessRefusal;
 use quorate_protocol::peer::SealingKeyStatement;
 use quorate_protocol::reshare::{Batch, MoveRefusal};
 use quorate_protocol::takeover::SignedTakeover;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub(crate) const FORMAT: u8 = 1;
 
@@ -50,4 +51,6 @@ quorate_protocol::requests! {
     Takeovers => Takeovers(Vec<SignedTakeover>),
     /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
     Lacks(asked: Box<(Batch, SealingKeyStatement)>) => Lacking(Result<(), MoveRefusal>),
+    /// Asks which custodians the receiver's officers have declared lost.
+    DeclaredLost => DeclaredLost(BTreeSet<CustodianId>),
 }

@@ -3,5 +3,6 @@
 pub(crate) mod ceremonies;
 pub(crate) mod handover;
 pub(crate) mod provider;
+pub(crate) mod signing_keys;
 pub(crate) mod token;
 pub(crate) mod transfer;

@@ -1,18 +1,18 @@
 //! Plans, starts and reports moves of shares for operators. Any node can do it.
 
 use crate::context::Context;
+use crate::context::charter::CharterPolicies;
 use crate::error::{Result, invalid, not_done};
 use crate::forward::{Home, internal_caller};
 use crate::operations::admin::{ChangeMove, ReadMove, ShardMove};
 use futures::future::{join_all, try_join_all};
-use quorate_core::policy::{NamedPolicy, Policy, load};
+use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
 use quorate_home::command::{MoveStep, SetPolicy, StartMove};
 use quorate_home::moves::{decide, state};
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
-use quorate_net::pki::{Descriptor, TrustStore, facts};
 use quorate_protocol::api::moves::{
     MovePace, MovePlan, MoveProgress, MoveRequest, MoveState, MoveTarget,
 };
@@ -45,13 +45,9 @@ impl Home {
         self.change_move(MoveStep::Pace(pace)).await
     }
 
-    /// Starts a move unless its plan has obstacles. `own_file` is the text of this node's policy file.
-    pub async fn start_move(
-        &self,
-        request: MoveRequest,
-        own_file: String,
-    ) -> Result<MoveProgress, HomeError> {
-        let (plan, start) = self.plan_move(request, own_file).await?;
+    /// Starts a move unless its plan has obstacles.
+    pub async fn start_move(&self, request: MoveRequest) -> Result<MoveProgress, HomeError> {
+        let (plan, start) = self.plan_move(request).await?;
         if !plan.obstacles.is_empty() {
             return Err(
                 invalid(format!("the move cannot start: {}", plan.obstacles.join("; "))).into()
@@ -64,13 +60,14 @@ impl Home {
     pub async fn plan_move(
         &self,
         request: MoveRequest,
-        own_file: String,
     ) -> Result<(MovePlan, StartMove), HomeError> {
         let (cx, shards) = (&self.parts.cx, self.shard_moves().await?);
         let MoveRequest { id, target, lost, lower_fault_tolerance, keys_per_second } = request;
         let first = shards.first().ok_or_else(|| not_done("the home has no shard"))?;
-        let (file, named) = target_policy(cx, &target, first, own_file)?;
-        let (to, mut counts) = (&named.policy, BTreeMap::<_, u64>::new());
+        let charter = cx.config.charter.policies();
+        let policy = target_policy(&charter, &target, first)?;
+        let to = Policy::from_canonical(&policy.canonical).map_err(not_done)?;
+        let (to, mut counts) = (&to, BTreeMap::<_, u64>::new());
         for (canonical, keys) in shards.iter().flat_map(|shard| &shard.keys) {
             *counts.entry(canonical).or_default() += keys;
         }
@@ -88,7 +85,7 @@ impl Home {
             );
         }
         let mut lost = &lost | &(&first.progress.lost - &to.custodians());
-        lost.extend(&involved - &trusted);
+        lost.extend(&(&involved - &trusted) | &charter.lost);
         let mut plan = decide::plan(&from, to, &lost, lower_fault_tolerance);
         let mut questions = Vec::new();
         for (from, _) in from.iter().filter(|(_, keys)| *keys > 0 || plan.to.keys == 0) {
@@ -97,61 +94,43 @@ impl Home {
         }
         let obstacles = BTreeSet::from_iter(join_all(questions).await.into_iter().flatten());
         plan.obstacles.extend(obstacles);
-        (plan.policy_file, plan.to.text) = (file.clone(), named.in_words());
-        let policy = SetPolicy { canonical: to.canonical(), margins: named.margins };
-        let (text, refresh) = (named.in_words(), target == MoveTarget::Refresh);
-        Ok((plan, StartMove { id, policy, text, file, refresh, lost, keys_per_second }))
+        let (text, refresh) = (charter.in_words(to), target == MoveTarget::Refresh);
+        plan.to.text.clone_from(&text);
+        Ok((plan, StartMove { id, policy, text, refresh, lost, keys_per_second }))
+    }
+
+    /// Returns the trusted custodians that keys depend on, according to this node's own state.
+    pub fn needed_custodians(&self) -> Result<BTreeSet<CustodianId>, HomeError> {
+        let (cx, mut needed) = (&self.parts.cx, BTreeSet::new());
+        for shard in &cx.shards {
+            // A restore needs today's charter, whatever the backup or the empty home knows.
+            if !shard.is_restoring() && !shard.view(read::meta)?.is_unused() {
+                needed.extend(shard.view(state::needed_custodians)?);
+            }
+        }
+        needed.retain(|id| cx.custodians.descriptor(id).is_ok());
+        Ok(needed)
     }
 }
 
-/// Returns the new policy file, and its default policy.
 fn target_policy(
-    cx: &Context,
+    charter: &CharterPolicies,
     target: &MoveTarget,
     shard: &ShardMove,
-    own_file: String,
-) -> Result<(String, NamedPolicy)> {
-    let current = shard.keys.first().ok_or_else(|| not_done("no policy is set yet"))?;
-    let current = Policy::from_canonical(&current.0).map_err(not_done)?;
-    let (mut file, mut expected) =
-        (shard.file.clone().unwrap_or(own_file), Some(current.custodians()));
-    match target {
-        MoveTarget::Policy(text) => (file, expected) = (text.clone(), None),
-        MoveTarget::Refresh => {}
-        MoveTarget::Replace { old, new } => match [old, new]
-            .map(|id| current.identities().contains_key(id))
-        {
-            [true, false] => {
-                for quote in ['"', '\''] {
-                    file = file
-                        .replace(&format!("{quote}{old}{quote}"), &format!("{quote}{new}{quote}"));
-                }
-                expected = expected.map(|set| &set ^ &[old.clone(), new.clone()].into());
-            }
-            // The command is repeated.
-            [false, true] if shard.file.is_some() => {}
-            _ => {
-                return Err(invalid(format!(
-                    "the policy must name {old} and not {new}, but it is {current}"
-                )));
-            }
-        },
+) -> Result<SetPolicy> {
+    let in_use = shard.keys.first().zip(shard.margins);
+    let ((canonical, _), margins) = in_use.ok_or_else(|| not_done("no policy is set yet"))?;
+    match *target {
+        MoveTarget::Refresh => Ok(SetPolicy { canonical: canonical.clone(), margins }),
+        MoveTarget::Charter { revision } if revision > charter.revision => Err(invalid(format!(
+            "this node has revision {} of the charter, and you have {revision}; run `quorate setup push`",
+            charter.revision
+        ))),
+        MoveTarget::Charter { .. } => {
+            let named = &charter.target;
+            Ok(SetPolicy { canonical: named.policy.canonical(), margins: named.margins })
+        }
     }
-    let own =
-        cx.transport.own_descriptor().ok_or_else(|| not_done("the home has no descriptor"))?;
-    let others = cx.transport.custodians().into_values().map(|d| Descriptor::clone(&d));
-    let trust = TrustStore::of(Descriptor::clone(&own), others.collect()).map_err(not_done)?;
-    let named = load(&file, &facts(&trust, &own)).map_err(invalid)?.policies.remove("default");
-    let named = named.ok_or_else(|| invalid("the policy file has no [policy.default]"))?;
-    let is_unchanged = expected == Some(current.custodians());
-    if expected.is_some_and(|set| set != named.policy.custodians())
-        || (is_unchanged && named.policy != current)
-    {
-        return Err(invalid(format!(
-            "this node's policy.toml does not have the policy in force, {current}; use `quorate policy migrate FILE`"
-        )));
-    }
-    Ok((file, named))
 }
 
 async fn obstacle(
@@ -168,7 +147,9 @@ async fn obstacle(
         Ok(Err(why)) => Some(format!("{id} refuses: {why}")),
 
         Err(e) if to.identities().contains_key(&id) => Some(e.to_string()),
-        Err(e) => Some(format!("{e}; if it will not come back, declare that with --lost")),
+        Err(e) => Some(format!(
+            "{e}; if it will not come back, declare that with `quorate setup revise --lost {id}`"
+        )),
     }
 }
 
@@ -185,9 +166,22 @@ pub fn update_gauges(cx: &Context) {
     metrics::gauge!("quorate_home_move_findings").set(findings.len() as f64);
 }
 
+fn charter_warning(cx: &Context) -> Option<String> {
+    let CharterPolicies { revision, target, .. } = &*cx.config.charter.policies();
+    let serving = cx.shards.iter().filter(|shard| !shard.is_restoring());
+    let mut in_use = serving.filter_map(|shard| shard.view(read::current_policy).ok()?);
+    in_use.any(|(policy, margins)| policy != target.policy || margins != target.margins).then(|| {
+        format!(
+            "the policy of charter revision {revision}, {}, is not in use; when the custodians have accepted it, run `quorate move start`",
+            target.in_words()
+        )
+    })
+}
+
 pub fn warnings(cx: &Context) -> Vec<String> {
     let MoveProgress { state, remaining, unproven, findings, .. } = local_progress(cx);
     let mut all = Vec::from_iter(findings.iter().map(|text| format!("moving shares: {text}")));
+    all.extend(charter_warning(cx));
     if state > MoveState::Finished {
         all.push(format!(
             "a move of shares is unfinished (keys left: {remaining}): see `quorate move status`"

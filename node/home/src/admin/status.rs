@@ -113,7 +113,7 @@ async fn home_cluster(
     warnings: &mut Vec<String>,
 ) -> ClusterStatus {
     let cx = &home.parts.cx;
-    let nodes = &cx.config.nodes;
+    let nodes = cx.nodes();
     let reports = join_all(nodes.iter().map(|n| home.node_status(*n))).await;
     let mut lags: BTreeMap<NodeId, Option<u64>> = BTreeMap::new();
     for (node, lag) in reports.iter().flatten().flat_map(|report| &report.lags) {

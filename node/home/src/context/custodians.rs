@@ -59,6 +59,10 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the descriptors of the trusted custodians.
     fn custodians(&self) -> BTreeMap<CustodianId, Arc<Descriptor>>;
     fn own_descriptor(&self) -> Option<Arc<Descriptor>>;
+    /// Returns the nodes in this home's newest descriptor.
+    fn own_nodes(&self) -> Option<Vec<NodeId>> {
+        None
+    }
     /// Signs with this node's certificate.
     fn attest(&self, _bytes: &[u8]) -> Result<Attestation, AttestError> {
         Err(AttestError("this transport has no certificate".into()))
@@ -89,6 +93,9 @@ impl Transport for PeerClient {
     fn own_descriptor(&self) -> Option<Arc<Descriptor>> {
         Some(self.trust().own().clone())
     }
+    fn own_nodes(&self) -> Option<Vec<NodeId>> {
+        Some(self.trust().newest_own().endpoints.keys().copied().collect())
+    }
     fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
         self.certs().attest(bytes)
     }
@@ -105,7 +112,7 @@ impl Transport for PeerClient {
 /// Why a custodian gave no usable answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    #[error("custodian {0} is not known here; import its descriptor with `trust add`")]
+    #[error("custodian {0} is not known here; accept a charter that names it")]
     Unknown(CustodianId),
     #[error("custodian {custodian} did not answer: {last}")]
     Unreachable { custodian: CustodianId, last: String },

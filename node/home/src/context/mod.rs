@@ -4,6 +4,7 @@
 //! further fields. A function takes the smallest part that is enough for it.
 
 pub mod availability;
+pub mod charter;
 pub mod custodians;
 mod drill;
 pub mod large_reads;
@@ -17,11 +18,12 @@ mod takeovers;
 use crate::context::custodians::{AskError, Custodians, Transport};
 use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Clock, Shard, ShardGroup, shard_of, sleep_ms};
+use charter::CharterSource;
 use leases::{LeasedKey, Leases};
 use moves::{ActivePolicy, MoveNotes};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::message::record_keys::RecordKey;
-use quorate_core::policy::{Margins, Policy};
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeId, NodeId, PolicyId,
@@ -52,15 +54,11 @@ pub struct HomeConfig {
     pub deployment: DeploymentId,
     pub home: HomeId,
     pub node: NodeId,
-    /// All nodes of this home.
+    /// All nodes of this home when this one started.
     pub nodes: Vec<NodeId>,
     /// Whether this is the node of a restore drill.
     pub is_drill: bool,
-    /// The policy in this node's file. A move may have replaced it.
-    pub policy: Policy,
-    /// The policy as the status shows it.
-    pub policy_text: String,
-    pub margins: Margins,
+    pub charter: Arc<dyn CharterSource>,
     pub leases: LeaseLimits,
     /// How long an opening waits for the write margin.
     pub margin_wait_ms: u64,
@@ -127,7 +125,9 @@ impl Context {
             stop: workers.stop_token(),
             workers,
             move_notes,
-            active_policy: RwLock::new(Arc::new(ActivePolicy::of_file(&config))),
+            active_policy: RwLock::new(Arc::new(ActivePolicy::of_charter(
+                config.charter.policies(),
+            ))),
             policies: Mutex::default(),
             config,
             clock,
@@ -148,6 +148,12 @@ impl Context {
         let latest =
             |ms: u64, shard: &Shard| Ok(ms.max(shard.view(read::meta)?.backup.restored_ms));
         self.shards.iter().try_fold(0, latest)
+    }
+
+    /// Returns all nodes of this home.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let described = self.transport.own_nodes().filter(|_| !self.config.is_drill);
+        described.unwrap_or_else(|| self.config.nodes.clone())
     }
 
     /// Addresses another node of this home.

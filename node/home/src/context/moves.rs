@@ -1,6 +1,7 @@
 //! The policies in force, and what the parts of a node tell each other about a move.
 
-use crate::context::{Context, HomeConfig};
+use crate::context::Context;
+use crate::context::charter::CharterPolicies;
 use crate::error::{Result, not_done};
 use crate::shard::Shard;
 use futures::future::join_all;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const NOTED_KEYS_MAX: usize = 1_024;
 const HOLDINGS_MS_MAX: u64 = 2_000;
 
-/// The policy for new epochs: that of the latest move, or else that of the node's file.
+/// The policy for new epochs: that of the shards, or the charter's until they have one.
 pub struct ActivePolicy {
     pub policy: Arc<Policy>,
     /// The previous policy, until a first batch shows that the new custodians know all accounts.
@@ -30,18 +31,21 @@ pub struct ActivePolicy {
     /// Other policies under which shares may exist. Their custodians still get statements.
     pub former: Vec<Arc<Policy>>,
     pub lost: BTreeSet<CustodianId>,
+    /// The charter when this was computed.
+    pub charter: Arc<CharterPolicies>,
 }
 
 impl ActivePolicy {
-    pub(super) fn of_file(config: &HomeConfig) -> Self {
-        let (policy, text) = (Arc::new(config.policy.clone()), config.policy_text.clone());
+    pub(super) fn of_charter(charter: Arc<CharterPolicies>) -> Self {
+        let (policy, text) = (Arc::new(charter.target.policy.clone()), charter.target.in_words());
         Self {
             policy,
             consulted: None,
-            margins: config.margins,
+            margins: charter.target.margins,
             text,
             former: Vec::new(),
             lost: BTreeSet::new(),
+            charter,
         }
     }
 
@@ -101,17 +105,24 @@ impl Context {
 
     /// Takes the policies in force from this node's applied state.
     pub fn update_active_policy(&self) -> Result<()> {
-        let (mut active, mut in_use) = (ActivePolicy::of_file(&self.config), BTreeMap::new());
+        let mut active = ActivePolicy::of_charter(self.config.charter.policies());
+        let mut in_use = BTreeMap::new();
+        let is_loaded_drill = self.config.is_drill && self.require_loaded_drill().is_ok();
         let (mut previous, mut moved) = (None, 0);
         let mut unretired = BTreeMap::<PolicyId, Arc<Policy>>::new();
         // A move starts in shard 0, so that shard has the last word.
         for shard in self.shards.iter().rev() {
-            let Some(job) = shard.view(state::latest)? else { continue };
             let Some((policy, margins)) = shard.view(read::current_policy)? else { continue };
-            (previous, moved) = (job.previous, moved + job.moved);
-            active.text = if policy.id() == job.to { job.start.text } else { policy.to_string() };
-            active.lost = &job.start.lost - &policy.custodians();
+            let job = shard.view(state::latest)?;
+            // The custodians of a backup's policy may have left since.
+            if job.is_none() && shard.is_restoring() && !is_loaded_drill {
+                continue;
+            }
+            active.text = active.charter.in_words(&policy);
             (active.policy, active.margins) = (Arc::new(policy), margins);
+            let Some(job) = job else { continue };
+            (previous, moved) = (job.previous, moved + job.moved);
+            active.lost = &job.start.lost - &active.policy.custodians();
             for id in shard.view(state::policies_with_old_shares)? {
                 unretired.extend(shard.view(|kv| self.policy(kv, &id))?.map(|policy| (id, policy)));
             }

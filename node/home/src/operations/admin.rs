@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::{Result, invalid, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::Shard;
+use quorate_core::policy::Margins;
 use quorate_core::types::codec;
 use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
 use quorate_home::moves::state;
@@ -169,8 +170,8 @@ pub struct ShardMove {
     pub progress: MoveProgress,
     /// Canonical policies with numbers of keys. The first is the policy for new epochs.
     pub keys: Vec<(Vec<u8>, u64)>,
-    /// The file of that policy, if a move has set it.
-    pub file: Option<String>,
+    /// The margins of that policy.
+    pub margins: Option<Margins>,
 }
 
 impl LeaderOperation for ReadMove {
@@ -181,14 +182,16 @@ impl LeaderOperation for ReadMove {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (shard, mut keys) = (&leader.shard, Vec::new());
-        let (mut progress, job, counts, current) = shard.view(|kv| {
+        let (mut progress, needed, counts, current) = shard.view(|kv| {
             Ok((
                 state::progress(kv)?,
-                state::latest(kv)?,
+                state::needed_custodians(kv)?,
                 state::key_counts(kv)?,
-                read::meta(kv)?.policy,
+                read::current_policy(kv)?,
             ))
         })?;
+        progress.needed = needed;
+        let (current, margins) = current.map(|(policy, margins)| (policy.id(), margins)).unzip();
         let counts = counts.into_iter().map(|(class, count)| (class.policy, count));
         for (policy, count) in current.map(|id| (id, 0)).into_iter().chain(counts) {
             keys.push((leader.cx.known_policy(shard, &policy)?.canonical(), count));
@@ -205,8 +208,6 @@ impl LeaderOperation for ReadMove {
             progress.seconds_left = work.checked_div(1_000 * progress.moved.saturating_sub(before));
             progress.waits_for.extend(notes.waits_for.clone());
         }
-        let file = job.filter(|job| Some(job.to) == current).map(|job| job.start.file);
-        let file = file.filter(|file| !file.is_empty());
-        Ok((leader.index, ShardMove { progress, keys, file }))
+        Ok((leader.index, ShardMove { progress, keys, margins }))
     }
 }

@@ -13,7 +13,7 @@ async fn commands_share_a_batch_and_keep_their_own_results() {
     let invalid = |bytes| {
         Command::SetPolicy(SetPolicy {
             canonical: vec![0; bytes],
-            margins: parts.cx.config.margins,
+            margins: parts.cx.active_policy().margins,
         })
     };
     // The command over the size limit splits the others into two batches.

@@ -91,7 +91,8 @@ impl TestCustodian {
         let given = Dependencies {
             vault: Vault::open(&dir, &place, LEADER, Secret::take(&mut [9; 32])).unwrap(),
             place,
-            signing: SigningKeys { log: SigningKey::from_seed(&log_key.seed()), witness: key() },
+            signing: SigningKeys { log: SigningKey::from_seed(&log_key.seed()), witness: key() }
+                .into(),
             consensus: Arc::new(OneLog(LEADER, log.clone())),
             peers: Arc::new(Nobody),
             homes: Arc::new(|| [(home(), HOME_CA)].into()),
@@ -285,6 +286,10 @@ fn descriptor(id: &CustodianId, log_key: PublicKey) -> Descriptor {
         rotations: Vec::new(),
         log_key: Some(log_key),
         witness_key: Some(log_key),
+        ports: Default::default(),
+        first_officers: None,
+        removed_nodes: Default::default(),
+        revoked_people: Default::default(),
         endpoints: (1..=3).map(|n| (n, format!("127.0.0.1:{n}"))).collect(),
     };
     Descriptor::sign(body, &identity).unwrap()

@@ -5,12 +5,13 @@ pub use super::accounts::caller;
 pub use super::custodians::Mode;
 use super::custodians::{LEADER, TestCustodian, home_node};
 use super::fixtures::{DEPLOYMENT, content, id, policy, until, wall};
+use crate::context::charter::{CharterPolicies, CharterSource};
 use crate::context::custodians::Transport;
 use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use quorate_core::policy::Margins;
+use quorate_core::policy::{Margins, NamedPolicy};
 use quorate_core::types::kv::{Kv, KvError, KvRead, MemKv, Row};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, HomeId, NodeId, codec};
@@ -100,6 +101,21 @@ impl Transport for Link {
     }
     fn own_descriptor(&self) -> Option<Arc<Descriptor>> {
         None
+    }
+}
+
+#[derive(Debug)]
+struct FirstCharter;
+
+impl CharterSource for FirstCharter {
+    fn policies(&self) -> Arc<CharterPolicies> {
+        let target = NamedPolicy {
+            name: "default".into(),
+            policy: policy(),
+            margins: Margins { write_margin: 1, require_margin: false },
+            inner_blocs: [("eu".into(), [id("de"), id("nl")].into())].into(),
+        };
+        Arc::new(CharterPolicies { revision: 1, target, former: Vec::new(), lost: BTreeSet::new() })
     }
 }
 
@@ -284,9 +300,7 @@ impl World {
                 node,
                 nodes: vec![1, 2],
                 is_drill: false,
-                policy: policy(),
-                policy_text: "any 3 of br, ch, eu(any 1 of de, nl), is, sg".into(),
-                margins: Margins { write_margin: 1, require_margin: false },
+                charter: Arc::new(FirstCharter),
                 leases: LeaseLimits::default(),
                 margin_wait_ms: 200,
                 bucket_credentials: dir.path().join("bucket.env"),

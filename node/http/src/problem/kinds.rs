@@ -120,6 +120,12 @@ kinds! {
     // Operator plane
     NOT_OPERATOR = 403, NotOperator, "Not an operator of this cluster",
         "use an operator certificate that this cluster's CA issued";
+    ROLE_MISSING = 403, RoleMissing, "The certificate lacks a role",
+        "ask a person who has this role; `quorate person list` in the company's directory shows who";
+    CERTIFICATE_REVOKED = 403, CertificateRevoked, "The certificate was revoked",
+        "ask for a new one with `quorate person request`";
+    CERTIFICATE_EXPIRED = 403, CertificateExpired, "The certificate has expired",
+        "ask the holder of the root key to run `quorate person renew NAME`";
     NOT_SUBMITTED = 404, NotFound, "Not found",
         "check the id; GET /v1/officers lists proposals, and GET /v1/orders lists orders";
     WRONG_ROLE = 409, NotHere, "Not for this kind of node", "send it to the right cluster";
@@ -130,7 +136,7 @@ kinds! {
 
     // Registry plane
     NOT_AUTHORITY = 403, NotAuthority, "Not an identity authority",
-        "use authority.crt from the directory that `quorate identity init` created";
+        "use authority.crt from the directory that `quorate setup join` created";
     ACCOUNT_UNKNOWN = 404, NotFound, "Not found",
         "check the id; if this custodian was offline, send it the account's statements in order";
 

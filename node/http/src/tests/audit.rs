@@ -10,7 +10,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::AuditorId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleFields, SubmittedOrders};
+use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::Arc;
 use tower::ServiceExt;
@@ -51,6 +51,9 @@ impl AuditApi for FakeLog {
     }
     fn audit_signed(&self, _: String) -> Answer<'_, ()> {
         unreachable!()
+    }
+    fn charter(&self) -> AuditResult<CharterProgress> {
+        Ok(CharterProgress::default())
     }
     fn orders(&self) -> AuditResult<SubmittedOrders> {
         unreachable!()

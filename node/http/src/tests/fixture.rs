@@ -487,8 +487,13 @@ impl Ca {
     }
     /// A leaf for `localhost` with these SAN URIs.
     pub(super) fn issue(&self, uris: &[&str]) -> Identity {
+        self.issue_with_roles(uris, "view,backup,operate,freeze")
+    }
+    pub(super) fn issue_with_roles(&self, uris: &[&str], roles: &str) -> Identity {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "ada");
+        params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, roles);
         for uri in uris {
             params.subject_alt_names.push(SanType::URI((*uri).try_into().unwrap()));
         }

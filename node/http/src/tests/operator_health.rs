@@ -3,25 +3,30 @@
 use super::fixture::{Ca, Identity, Reply, connect, request, send, start};
 use super::tls;
 use crate::health::{self, GroupHash, HealthApi};
-use crate::operator::{self, OperatorError, OwnCluster};
+use crate::operator::{self, OperatorCaller, OperatorError, OwnCluster};
 use crate::problem::HttpResult;
 use crate::serve::{Listener, ServeLimits};
 use axum::extract::State;
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use quorate_core::types::{DeploymentId, Outcome};
-use quorate_custody::Operator;
 use quorate_net::pki::CertRole;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 
+const SEVEN: &[&str] = &["quorate://0d0d0d0d0d0d0d0d0d0d0d0d0d0d0d0d/operator/ch/7"];
+
 #[derive(Default)]
 struct FakeNode {
+    revoked: Mutex<Option<u64>>,
     done: Mutex<Vec<String>>,
     fails: Mutex<Option<OperatorError>>,
 }
 
-async fn record(node: State<Arc<FakeNode>>, Extension(by): Extension<Operator>) -> HttpResult<()> {
+async fn record(
+    node: State<Arc<FakeNode>>,
+    Extension(by): Extension<OperatorCaller>,
+) -> HttpResult<()> {
     if let Some(error) = node.fails.lock().unwrap().clone() {
         return Err(error.into());
     }
@@ -37,6 +42,11 @@ struct Plane {
 
 impl Plane {
     async fn new() -> Self {
+        let routes =
+            Router::new().route("/v1/status", get(async || ())).route("/v1/freeze", post(record));
+        Self::serving(routes).await
+    }
+    async fn serving(routes: Router<Arc<FakeNode>>) -> Self {
         let (node, ca) = (Arc::new(FakeNode::default()), Ca::new());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier =
@@ -45,13 +55,13 @@ impl Plane {
                 .unwrap();
         let (chain, key) = ca.issue(&[]);
         let config = tls::server_config(chain, key, Some(verifier)).unwrap();
+        let shared = node.clone();
         let own = OwnCluster {
             deployment: DeploymentId([0x0d; 16]),
             cluster: "ch".into(),
             role: CertRole::Operator,
+            is_revoked: Arc::new(move |number| *shared.revoked.lock().unwrap() == Some(number)),
         };
-        let routes =
-            Router::new().route("/v1/status", get(async || ())).route("/v1/freeze", post(record));
         let router = operator::router(routes.with_state(node.clone()), own);
         let running = start(router, Some(tls::fixed(config)), ServeLimits::default()).await;
         Self { node, ca, running }
@@ -62,7 +72,7 @@ impl Plane {
         send(stream, request(method, path, body, &[])).await
     }
     async fn call(&self, method: &str, path: &str, body: &str) -> Reply {
-        let seven = self.ca.issue(&["quorate://0d0d0d0d0d0d0d0d0d0d0d0d0d0d0d0d/operator/ch/7"]);
+        let seven = self.ca.issue(SEVEN);
         self.call_as(seven, method, path, body).await
     }
 }
@@ -71,8 +81,59 @@ impl Plane {
 async fn handlers_learn_which_operator_calls() {
     let plane = Plane::new().await;
     assert_eq!(plane.call("POST", "/v1/freeze", "").await.status, 200);
-    assert_eq!(*plane.node.done.lock().unwrap(), ["7"]);
+    assert_eq!(*plane.node.done.lock().unwrap(), ["ada"]);
     plane.call("GET", "/v1/freeze", "").await.problem(405, "method_not_allowed");
+}
+
+#[tokio::test]
+async fn each_role_reaches_exactly_its_operations() {
+    let document = serde_json::to_value(operator::document()).unwrap();
+    let (mut routes, mut calls) = (Router::new(), vec![("GET".to_owned(), "/console/")]);
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        if path != "/v1/openapi.json" {
+            routes = routes.route(path, any(record));
+        }
+        calls
+            .extend(methods.as_object().unwrap().keys().map(|m| (m.to_uppercase(), path.as_str())));
+    }
+    assert!(calls.len() > 40);
+    let plane = Plane::serving(routes).await;
+    for (method, path) in calls {
+        let allowed: &[&str] = match (method.as_str(), path) {
+            ("GET", _) => &["view", "operate", "freeze"],
+            (_, "/v1/backup") => &["backup"],
+            (_, "/v1/freeze") => &["freeze"],
+            _ => &["operate"],
+        };
+        for role in ["view", "backup", "operate", "freeze"] {
+            let who = plane.ca.issue_with_roles(SEVEN, role);
+            let reply = plane.call_as(who, &method, &path.replace(['{', '}'], ""), "").await;
+            assert_eq!(reply.status == 200, allowed.contains(&role), "{role}: {method} {path}");
+            if reply.status != 200 {
+                reply.problem(403, "role_missing");
+            }
+        }
+    }
+    let unknown = plane.ca.issue_with_roles(SEVEN, "root");
+    plane.call_as(unknown, "GET", "/v1/status", "").await.problem(403, "not_operator");
+}
+
+#[tokio::test]
+async fn a_revocation_applies_to_a_connection_that_is_already_open() {
+    let plane = Plane::new().await;
+    let config = plane.ca.connector(Some(plane.ca.issue(SEVEN)));
+    let stream =
+        hyper_util::rt::TokioIo::new(connect(plane.running.address, config).await.unwrap());
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    for (revoked, status) in [(8, 200), (7, 403)] {
+        *plane.node.revoked.lock().unwrap() = Some(revoked);
+        sender.ready().await.unwrap();
+        let reply = sender.send_request(request("POST", "/v1/freeze", "", &[])).await.unwrap();
+        assert_eq!(reply.status(), status);
+    }
+    plane.call("GET", "/console/", "").await.problem(403, "certificate_revoked");
+    assert_eq!(plane.node.done.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::testkit::{self, DEPLOYMENT, entity, forged, source, trust};
+use quorate_net::pki::testkit::{self, entity, forged, source, trust};
 use quorate_net::pki::{CertRole, CertSource, Entity, tls};
 use quorate_protocol::api::registry::{Account, AccountTip, REGISTRY_BODY_BYTES_MAX};
 use rustls_pki_types::ServerName;
@@ -89,7 +89,7 @@ impl RegistryPlane {
         let api = Arc::new(FakeRegistry::default());
         let store = trust(&ch, &[&ae, &id]);
         let config = tls::registry_server(&store, &testkit::certs(&ch, 1));
-        let router = registry::router(api.clone(), DEPLOYMENT);
+        let router = registry::router(api.clone(), store);
         let running = start(router, Some(watch::channel(config).1), ServeLimits::default()).await;
         Self { dir, api, ch, ae, id, running }
     }
@@ -142,11 +142,12 @@ async fn authorities_reach_every_route() {
         ("/v1/accounts", "post"),
         ("/v1/accounts/{account}", "get"),
         ("/v1/accounts/{account}/statements", "post"),
+        ("/v1/descriptor", "post"),
         ("/v1/openapi.json", "get"),
     ] {
         assert!(document["paths"][path][method].is_object(), "{path}");
     }
-    assert_eq!(document["paths"].as_object().unwrap().len(), 4);
+    assert_eq!(document["paths"].as_object().unwrap().len(), 5);
     assert_eq!(super::openapi::dangling(&document), Vec::<String>::new());
 }
 
@@ -210,4 +211,21 @@ async fn nobody_else_gets_through_the_handshake() {
     assert_eq!(plane.call("GET", "/v1/openapi.json", "").await.status, 200);
     let other = plane.connect(&plane.id, &plane.authority(), "is").await;
     assert!(other.is_err());
+}
+
+#[tokio::test]
+async fn an_authority_publishes_only_its_own_newest_descriptor() {
+    let mut plane = RegistryPlane::new().await;
+    let first = plane.id.descriptor.to_json();
+    plane.id.rotate_statement_key(true).unwrap();
+    let newest = plane.id.descriptor.to_json();
+    for _ in 0..2 {
+        let reply = plane.call("POST", "/v1/descriptor", &newest).await.json();
+        assert_eq!(reply["descriptors"][2]["descriptor"]["revision"], 2, "{reply}");
+    }
+    let forged = newest.replace("\"revision\": 2", "\"revision\": 3");
+    for refused in [first, forged, plane.ae.descriptor.to_json()] {
+        let reply = plane.call("POST", "/v1/descriptor", &refused).await;
+        assert!(reply.status.is_client_error(), "{reply:?}");
+    }
 }

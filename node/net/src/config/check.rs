@@ -58,7 +58,7 @@ pub(super) fn format_first(text: &str) -> Result<(), String> {
         None => Err(format!("format: missing; begin the file with `format = {CONFIG_FORMAT}`")),
         Some(toml::Value::Integer(n)) if n == i64::from(CONFIG_FORMAT) => Ok(()),
         Some(other) => Err(format!(
-            "format: {other}, this build reads {CONFIG_FORMAT}; use the release that wrote the file, or `init` a new one"
+            "format: {other}, this build reads {CONFIG_FORMAT}; use the release that wrote the file"
         )),
     }
 }
@@ -112,7 +112,6 @@ fn check_role(c: &Config, out: &mut Problems) {
                 c.tls.client_cert.is_some() && c.tls.client_key.is_some(),
                 "a home needs a server certificate for its client plane",
             );
-            out.require("trust.policy", c.trust.policy.is_some(), "name the policy file");
             out.forbid("listen.registry", c.listen.registry.is_some(), Custodian);
             out.forbid("listen.audit", c.listen.audit.is_some(), Custodian);
             out.forbid("webhook", c.webhook.is_some(), Custodian);

@@ -288,11 +288,8 @@ impl Default for Possession {
 pub struct Trust {
     /// This cluster's own descriptor.
     pub own: PathBuf,
-    /// Directory of other clusters' descriptors (`*.json`), added after comparing fingerprints.
+    /// Directory with the accepted charter and its members' descriptors (`*.json`).
     pub dir: PathBuf,
-    /// The policy file. Required at a home.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub policy: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -481,7 +478,6 @@ impl Config {
             &mut self.keys.key_file,
             &mut self.keys.log_key,
             &mut self.keys.witness_key,
-            &mut self.trust.policy,
         ] {
             if let Some(p) = p.as_mut() {
                 abs(p);

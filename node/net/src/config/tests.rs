@@ -78,15 +78,10 @@ fn every_problem_is_listed_at_once_with_its_key() {
 
 #[test]
 fn roles_have_their_own_keys() {
-    let e = refused(
-        &example_custodian()
-            .replace("role = \"custodian\"", "role = \"home\"")
-            .replace("policy = \"policy.toml\"", ""),
-    );
+    let e = refused(&example_custodian().replace("role = \"custodian\"", "role = \"home\""));
     for key in [
         "listen.client",
         "tls.client_cert",
-        "trust.policy",
         "listen.registry",
         "listen.audit",
         "keys.rotation",

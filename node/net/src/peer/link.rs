@@ -162,6 +162,7 @@ async fn run(
             continue;
         };
         let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connect(&strong, &target)).await;
+        let trust = strong.trust.clone();
         drop(strong);
         let stream = match connected.unwrap_or_else(|_| Err("connecting timed out".into())) {
             Ok(stream) => stream,
@@ -179,7 +180,9 @@ async fn run(
         metrics::counter!("quorate_peer_connects_total", "cluster" => target.cluster.clone())
             .increment(1);
         let began = Instant::now();
-        let why = serve(stream, first, &mut queue, &hang_up, &cluster.revoked).await;
+        let removed = trust.wait_removed(&target.cluster, target.node);
+        let revoked = cluster.revoked.run_until_cancelled(removed);
+        let why = serve(stream, first, &mut queue, &hang_up, revoked).await;
         tracing::debug!(%target, "peer connection ended: {why}");
         if hang_up.is_cancelled() {
             return;
@@ -240,7 +243,7 @@ async fn serve(
     first: Outgoing,
     queue: &mut mpsc::Receiver<Outgoing>,
     hang_up: &CancellationToken,
-    revoked: &CancellationToken,
+    revoked: impl Future,
 ) -> String {
     let (mut reader, writer) = tokio::io::split(stream);
     let waiting: Waiting = Arc::default();
@@ -262,9 +265,9 @@ async fn serve(
     };
     let why = tokio::select! {
         biased;
-        () = revoked.cancelled() => {
+        _ = revoked => {
             read.abort();
-            "its descriptor was removed or replaced".to_owned()
+            "it was revoked, or its descriptor was removed or replaced".to_owned()
         }
         () = hang_up.cancelled() => {
             read.abort();

@@ -10,6 +10,7 @@
 //! caller knows whether repeating it is safe.
 
 pub mod client;
+pub mod descriptors;
 pub mod frame;
 mod guard;
 mod link;
@@ -57,6 +58,8 @@ pub mod services {
     pub const TRUST: ServiceId = 12;
     /// Between the nodes of one custodian: the first request of each connection.
     pub const NODE_KEY: ServiceId = 13;
+    /// Between all nodes: newer revisions of descriptors.
+    pub const DESCRIPTORS: ServiceId = 20;
 }
 
 /// A peer's identity, taken from its certificate.

@@ -194,9 +194,12 @@ impl PeerServer {
                 ended = write(writer, queue) => ended,
             }
         };
+        let removed = self.trust.wait_removed(&peer.who.cluster, peer.who.node);
         let ended = tokio::select! {
             biased;
             () = cluster.revoked.cancelled() => "its descriptor was removed or replaced".into(),
+            // A drill only borrows the number of a node.
+            () = removed, if !peer.is_drill => "its company has revoked it".into(),
             () = displaced.cancelled() => "another cluster needs its place".into(),
             ended = serving => ended,
         };

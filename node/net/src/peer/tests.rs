@@ -1,6 +1,7 @@
 //! Tests of the peer plane over real TLS: calls, deadlines, limits, untrusted peers.
 
 mod answers;
+mod spreading;
 
 use super::*;
 use crate::pki::testkit::{certs, entity, forged, source, trust};
@@ -58,7 +59,8 @@ async fn start(e: &Entity, trust: Arc<TrustStore>, certs: Arc<CertSource>, at: &
     let address = listener.local_addr().unwrap().to_string();
     let echo = Arc::new(Echo::default());
     let node = certs.identity().node;
-    let server = PeerServer::new(trust, certs, ServerOptions::default());
+    let server = PeerServer::new(trust.clone(), certs, ServerOptions::default());
+    descriptors::register(&server, &trust);
     server.register(services::RAFT, Allow::SameCluster, 64, echo.clone());
     server.register(services::CUSTODIAN, Allow::Homes, 2, echo.clone());
     let stop = CancellationToken::new();
@@ -460,7 +462,7 @@ async fn rotation_under_traffic_and_an_expired_connection() {
     ask(&home).await.unwrap();
     let before = ch1.ends();
     tokio::time::sleep(Duration::from_millis(1_100)).await; // X.509 counts seconds.
-    w.ch.renew(1, &[]).unwrap();
+    crate::pki::renewal::issue_leaves(&w.ch.node_dir(1)).unwrap();
     assert!(ch1.reload().unwrap());
     assert!(ch1.ends() > before);
     ask(&home).await.expect("the connection made before lives on");

@@ -1,43 +1,51 @@
-//! Builds officers' approvals from descriptors and policy files.
+//! Records in an entity's directory that its operator and its officers have accepted a charter.
 
-use super::Descriptor;
-use super::trust::ca_hash;
-use quorate_authz::officers::{Action, ApprovedCustodian, Dependence, KeyHash};
-use quorate_core::policy::{Facts, Policy, PolicyFile};
-use quorate_core::types::{CustodianId, HomeId};
+use super::charter::{Charter, CharterError};
+use super::entity::{Entity, EntityError, Skipped};
+use super::files::{self, Access};
+use super::trust::TrustError;
+use quorate_authz::envelope::Envelope;
 
-/// Signed statements that a custodian submits at its first start. Stored next to its descriptor.
-pub const FIRST_STATEMENTS_FILE: &str = "officers.json";
+pub use super::enrolment::FIRST_STATEMENTS_FILE;
+
 /// The directory of a local deployment that has a file `NAME.key` for each of [`LOCAL_OFFICERS`].
 pub const LOCAL_OFFICERS_DIR: &str = "officers";
 /// The officers of every custodian in a local deployment.
 pub const LOCAL_OFFICERS: [&str; 3] = ["anna", "bo", "cy"];
 
-pub fn approve_home(home: &Descriptor) -> Result<Action, String> {
-    Ok(Action::ApproveHome {
-        home: HomeId::new(&home.id).map_err(|e| e.to_string())?,
-        entity: home.legal_entity.clone(),
-        ca: KeyHash(ca_hash(home).map_err(|e| e.to_string())?),
-    })
-}
+impl Entity {
+    /// Checks that `charter` has this entity, and takes back nothing that it has accepted.
+    pub fn check_charter(&self, charter: &Charter) -> Result<(), EntityError> {
+        let (accepted, own) = (self.accepted()?, &self.descriptor);
+        let check = || {
+            charter.members.get(&own.id).ok_or_else(|| CharterError::NoMember(own.id.clone()))?;
+            charter.check_agrees_with(own)?;
+            accepted.charter.iter().try_for_each(|known| charter.check_follows(known))
+        };
+        Ok(check().map_err(TrustError::Charter)?)
+    }
 
-/// Approves the custodians among `descriptors`.
-pub fn approve_custodians(descriptors: &[Descriptor]) -> Action {
-    let custodian = |d: &Descriptor| {
-        let (entity, identity) = (d.legal_entity.clone(), KeyHash(d.identity_hash()));
-        Some((d.custodian()?, ApprovedCustodian { entity, identity }))
-    };
-    Action::ApproveCustodians { custodians: descriptors.iter().filter_map(custodian).collect() }
-}
-
-/// Approves a policy of `file`, which was loaded with `facts`.
-pub fn approve_policy(policy: &Policy, file: &PolicyFile, facts: &Facts) -> Action {
-    let member = |id: CustodianId| {
-        let entity = facts.custodians.get(&id)?.entity.clone();
-        let blocs = file.blocs.iter().filter(|(_, members)| members.contains(&id));
-        let blocs = blocs.map(|(bloc, _)| bloc.clone()).collect();
-        Some((id, Dependence { entity, blocs }))
-    };
-    let members = policy.custodians().into_iter().filter_map(member).collect();
-    Action::ApprovePolicy { canonical: hex::encode(policy.canonical()), members }
+    /// Trusts exactly the members of `charter`. A custodian passes its officers' `statements`.
+    pub fn accept_charter(
+        &self,
+        charter: &Charter,
+        statements: &[Envelope],
+    ) -> Result<Skipped, EntityError> {
+        self.check_charter(charter)?;
+        let mut draft = self.draft()?;
+        draft.members.retain(|name, _| charter.members.contains_key(name));
+        for descriptor in charter.members.values() {
+            match draft.add(descriptor) {
+                // Its company has changed its nodes since the home wrote the charter.
+                Err(TrustError::Older { .. }) => {}
+                added => added?,
+            }
+        }
+        draft.charter = Some(charter.clone());
+        if !statements.is_empty() {
+            let json = serde_json::to_vec_pretty(statements).expect("strings only");
+            files::replace(&self.dir.join(FIRST_STATEMENTS_FILE), &json, Access::Public)?;
+        }
+        self.accept(draft)
+    }
 }

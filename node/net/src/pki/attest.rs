@@ -27,7 +27,7 @@ pub const CERTIFICATE_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attestation {
-    /// The node's certificate, DER.
+    /// The node's certificate, followed by its issuing certificate, both DER.
     pub certificate: Vec<u8>,
     /// ECDSA P-256 with SHA-256, ASN.1.
     pub signature: Vec<u8>,
@@ -43,10 +43,12 @@ fn verify_chain(
     intermediates: &[CertificateDer<'_>],
     at: UnixTime,
 ) -> Result<(), rustls::Error> {
+    let who =
+        CertIdentity::of_certificate(leaf).map_err(|e| rustls::Error::General(e.to_string()))?;
     rustls::client::verify_server_cert_signed_by_trust_anchor(
         &rustls::server::ParsedCertificate::try_from(leaf)?,
         &roots_of(cluster).map_err(|e| rustls::Error::General(e.to_string()))?,
-        intermediates,
+        &who.own_issuers(intermediates),
         at,
         super::tls::hybrid_provider().signature_verification_algorithms.all,
     )
@@ -57,7 +59,12 @@ impl CertSource {
     pub fn verify_issuer(&self, cluster: &Descriptor) -> Result<(), AttestError> {
         let certified = self.certified();
         verify_chain(cluster, &certified.cert[0], &certified.cert[1..], UnixTime::now()).map_err(
-            |e| AttestError(format!("not valid under the CA of {} ({e}); renew it", cluster.id)),
+            |e| {
+                AttestError(format!(
+                    "not valid under the CA of {} ({e}); enrol the node again",
+                    cluster.id
+                ))
+            },
         )
     }
 
@@ -67,7 +74,7 @@ impl CertSource {
         let other = || AttestError("the certificate's key is not P-256; issue a new one".into());
         let signer = certified.key.choose_scheme(&[scheme()]).ok_or_else(other)?;
         let signature = signer.sign(bytes).map_err(|e| AttestError(e.to_string()))?;
-        let certificate = certified.cert.first().ok_or_else(other)?.to_vec();
+        let certificate = certified.cert.iter().take(2).flat_map(|der| der.to_vec()).collect();
         Ok(Attestation { certificate, signature })
     }
 }
@@ -83,7 +90,9 @@ pub fn attested_by(
     if attestation.certificate.len() > CERTIFICATE_BYTES_MAX {
         return Err(wrong(&"the certificate is too long"));
     }
-    let der = CertificateDer::from(attestation.certificate.as_slice());
+    let chain = attestation.certificate.as_slice();
+    let (issuer, x509) = X509Certificate::from_der(chain).map_err(|e| wrong(&e))?;
+    let der = CertificateDer::from(&chain[..chain.len() - issuer.len()]);
     let who = CertIdentity::of_certificate(&der).map_err(|e| wrong(&e))?;
     let claimed = (who.deployment, who.role, who.cluster.as_str());
     let own = (cluster.deployment, CertRole::from(cluster.role), cluster.id.as_str());
@@ -93,10 +102,10 @@ pub fn attested_by(
             cluster.role, cluster.id
         )));
     }
-    verify_chain(cluster, &der, &[], UnixTime::since_unix_epoch(Duration::from_millis(made_ms)))
+    let made = UnixTime::since_unix_epoch(Duration::from_millis(made_ms));
+    verify_chain(cluster, &der, &[issuer.into()], made)
         .map_err(|e| wrong(&format_args!("the certificate of {who}: {e}")))?;
     let algorithms = super::tls::hybrid_provider().signature_verification_algorithms;
-    let (_, x509) = X509Certificate::from_der(&der).map_err(|e| wrong(&e))?;
     let key = &x509.public_key().subject_public_key.data;
     let of_scheme = algorithms.mapping.iter().find(|(s, _)| *s == scheme());
     let holds = of_scheme

@@ -3,10 +3,11 @@
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
 use crate::config::ClusterRole;
-use quorate_core::types::DeploymentId;
+use quorate_core::types::{DeploymentId, NodeId};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
+    PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -20,7 +21,10 @@ use zeroize::Zeroizing;
 pub const CA_DAYS: u64 = 3_650;
 pub const NODE_CERT_DAYS: u64 = 90;
 pub const OPERATOR_CERT_DAYS: u64 = 90;
+/// The life of an identity authority's statement key and of its client certificate.
+pub const AUTHORITY_DAYS: u64 = 366;
 pub const DRILL_CERT_DAYS: u64 = 7;
+pub(super) const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 /// Certificates are valid from this long before they were issued, for clocks that lag.
 pub const BACKDATE: Duration = Duration::from_secs(300);
 
@@ -34,7 +38,7 @@ pub enum PkiError {
     NotOurs { role: ClusterRole, cluster: String, wanted: String },
 }
 
-fn cert_error<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> PkiError {
+pub(super) fn cert_error<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> PkiError {
     move |e| PkiError::Cert { what, reason: e.to_string() }
 }
 
@@ -86,8 +90,8 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("Quorate CA {role} {cluster}"));
         params.distinguished_name.push(DnType::OrganizationName, deployment.to_string());
-        // One level: it signs leaves, never another CA.
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        // The only CAs below it are the nodes' issuing certificates.
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.serial_number = Some(random_serial());
         validity(&mut params, SystemTime::now(), Duration::from_secs(CA_DAYS * 86_400));
@@ -111,12 +115,13 @@ impl Authority {
     ) -> Result<Self, PkiError> {
         let cert_pem = String::from_utf8(files::read(cert)?)
             .map_err(cert_error("reading the CA certificate"))?;
-        let key_bytes = files::read_secret(key)?;
-        let key_text = std::str::from_utf8(&key_bytes).map_err(cert_error("reading the CA key"))?;
-        let key = KeyPair::from_pem(key_text).map_err(cert_error("reading the CA key"))?;
-        let issuer = Issuer::from_ca_cert_pem(&cert_pem, key)
+        let issuer = Issuer::from_ca_cert_pem(&cert_pem, read_key(key)?)
             .map_err(cert_error("reading the CA certificate"))?;
         Ok(Self { deployment, role, cluster: cluster.into(), cert_pem, issuer })
+    }
+
+    pub(super) fn issuer(&self) -> &Issuer<'static, KeyPair> {
+        &self.issuer
     }
 
     pub fn cert_pem(&self) -> &str {
@@ -141,6 +146,7 @@ impl Authority {
         let days = match who.role {
             CertRole::Operator => OPERATOR_CERT_DAYS,
             CertRole::Drill => DRILL_CERT_DAYS,
+            CertRole::Authority => AUTHORITY_DAYS,
             _ => NODE_CERT_DAYS,
         };
         self.danger_issue(who, names, SystemTime::now(), Duration::from_secs(days * 86_400))
@@ -154,43 +160,105 @@ impl Authority {
         from: SystemTime,
         life: Duration,
     ) -> Result<Issued, PkiError> {
-        let key = generate_key().map_err(cert_error("generating a key"))?;
-        let mut params = CertificateParams::default();
-        params
-            .distinguished_name
-            .push(DnType::CommonName, format!("{} {}/{}", who.role, who.cluster, who.node));
-        let uri = who.uri().try_into().map_err(cert_error("encoding the SAN URI"))?;
-        params.subject_alt_names.push(SanType::URI(uri));
-        for name in names {
-            params.subject_alt_names.push(match name.parse::<IpAddr>() {
-                Ok(ip) => SanType::IpAddress(ip),
-                Err(_) => SanType::DnsName(
-                    name.as_str().try_into().map_err(cert_error("encoding a DNS name"))?,
-                ),
-            });
-        }
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match who.role {
-            CertRole::Home | CertRole::Custodian | CertRole::Drill => {
-                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
-            }
-            CertRole::Operator | CertRole::Authority => vec![ExtendedKeyUsagePurpose::ClientAuth],
-            CertRole::ClientPlane => vec![ExtendedKeyUsagePurpose::ServerAuth],
-        };
-        params.serial_number = Some(random_serial());
-        validity(&mut params, from, life);
-        let cert =
-            params.signed_by(&key, &self.issuer).map_err(cert_error("signing a certificate"))?;
-        Ok(Issued { cert_pem: cert.pem(), key_pem: Zeroizing::new(key.serialize_pem()) })
+        sign_leaf(leaf_params(who, names, from, life)?, &self.issuer)
     }
+
+    /// Returns a node's issuing certificate as PEM. It ends when the CA does.
+    ///
+    /// Name constraints limit it to `names`. Verifiers limit it to the node in its SAN URI.
+    pub(super) fn certify_node(
+        &self,
+        node: NodeId,
+        names: &[String],
+        public_key: &[u8],
+    ) -> Result<String, PkiError> {
+        let Self { deployment, role, cluster, .. } = self;
+        let name = format!("Quorate issuer {role} {cluster}/{node}");
+        let who = CertIdentity {
+            deployment: *deployment,
+            role: (*role).into(),
+            cluster: cluster.clone(),
+            node,
+        };
+        let mut params = leaf_params(&who, names, SystemTime::now(), Duration::ZERO)?;
+        params.not_after = not_after(&self.cert_pem)?.into();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let subtree = |name: &str| match name.parse::<IpAddr>() {
+            Ok(ip) => {
+                let bits = if ip.is_ipv4() { 32 } else { 128 };
+                GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(ip, bits))
+            }
+            Err(_) => GeneralSubtree::DnsName(name.into()),
+        };
+        // A kind of name that has no entry would be unconstrained (RFC 5280 section 4.2.1.10).
+        let names: BTreeSet<_> = names.iter().map(String::as_str).chain(LOOPBACK_NAMES).collect();
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: names.into_iter().map(subtree).collect(),
+            excluded_subtrees: Vec::new(),
+        });
+        let key = SubjectPublicKeyInfo::from_der(public_key)
+            .map_err(cert_error("reading a node's key"))?;
+        Ok(params.signed_by(&key, &self.issuer).map_err(cert_error("signing a certificate"))?.pem())
+    }
+}
+
+pub(super) fn leaf_params(
+    who: &CertIdentity,
+    names: &[String],
+    from: SystemTime,
+    life: Duration,
+) -> Result<CertificateParams, PkiError> {
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("{} {}/{}", who.role, who.cluster, who.node));
+    let uri = who.uri().try_into().map_err(cert_error("encoding the SAN URI"))?;
+    params.subject_alt_names.push(SanType::URI(uri));
+    for name in names {
+        params.subject_alt_names.push(match name.parse::<IpAddr>() {
+            Ok(ip) => SanType::IpAddress(ip),
+            Err(_) => SanType::DnsName(
+                name.as_str().try_into().map_err(cert_error("encoding a DNS name"))?,
+            ),
+        });
+    }
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = match who.role {
+        CertRole::Home | CertRole::Custodian | CertRole::Drill => {
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+        }
+        CertRole::Operator | CertRole::Authority => vec![ExtendedKeyUsagePurpose::ClientAuth],
+        CertRole::ClientPlane => vec![ExtendedKeyUsagePurpose::ServerAuth],
+    };
+    params.serial_number = Some(random_serial());
+    validity(&mut params, from, life);
+    Ok(params)
+}
+
+/// Generates a key and signs its certificate.
+pub(super) fn sign_leaf(
+    params: CertificateParams,
+    issuer: &Issuer<'_, KeyPair>,
+) -> Result<Issued, PkiError> {
+    let key = generate_key().map_err(cert_error("generating a key"))?;
+    let cert = params.signed_by(&key, issuer).map_err(cert_error("signing a certificate"))?;
+    Ok(Issued { cert_pem: cert.pem(), key_pem: Zeroizing::new(key.serialize_pem()) })
+}
+
+pub(super) fn read_key(path: &Path) -> Result<KeyPair, FileError> {
+    let bytes = files::read_secret(path)?;
+    let key = std::str::from_utf8(&bytes).ok().and_then(|pem| KeyPair::from_pem(pem).ok());
+    key.ok_or_else(|| files::content(path, "not a private key in PEM"))
 }
 
 /// Generates a P-256 key, which every browser accepts.
 ///
 /// A simulation gets an Ed25519 key, because no seed repeats the keys and signatures of ECDSA.
-fn generate_key() -> Result<KeyPair, rcgen::Error> {
+pub(super) fn generate_key() -> Result<KeyPair, rcgen::Error> {
     /// The PKCS #8 encoding of an Ed25519 key, up to its seed (RFC 8410 section 7).
     const ED25519_PREFIX: &[u8] =
         b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -200,14 +268,14 @@ fn generate_key() -> Result<KeyPair, rcgen::Error> {
     }
 }
 
-fn random_serial() -> SerialNumber {
+pub(super) fn random_serial() -> SerialNumber {
     let mut bytes: [u8; 16] = rand::random();
     bytes[0] &= 0x7f; // RFC 5280: positive.
     bytes[0] |= 0x40;
     SerialNumber::from_slice(&bytes)
 }
 
-fn validity(params: &mut CertificateParams, from: SystemTime, life: Duration) {
+pub(super) fn validity(params: &mut CertificateParams, from: SystemTime, life: Duration) {
     params.not_before = (from - BACKDATE).into();
     params.not_after = (from + life).into();
 }

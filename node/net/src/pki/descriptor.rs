@@ -1,20 +1,22 @@
 //! A cluster's public description, signed by its long-lived identity key.
 //!
-//! Entities exchange descriptors as JSON files and compare *fingerprints* out
-//! of band. The fingerprint covers deployment, role, name and identity key, so
-//! it stays the same when endpoints change or the CA is renewed; everything
-//! else is covered by the identity key's signature. A higher `revision`
-//! replaces a lower one, never the other way round.
+//! A company learns the others' descriptors from the [charter](super::charter). The *fingerprint*
+//! covers deployment, role, name and identity key, so it stays the same when nodes or the CA change.
+//! The identity key's signature covers everything else. A higher `revision` replaces a lower one,
+//! never the other way round.
 
 use super::files::{self, Access, FileError};
 use crate::config::ClusterRole;
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AUTHORITY_KEYS_MAX, AuthorityKey, AuthorityRecord};
+use quorate_authz::officers::{Bootstrap, NAME_BYTES_MAX};
 use quorate_core::crypto::labels;
 use quorate_core::types::{AuthorityId, CustodianId, DeploymentId, NodeId, codec};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 pub const DESCRIPTOR_FORMAT: u32 = 1;
@@ -23,12 +25,14 @@ const FINGERPRINT_BYTES: usize = 20;
 /// Longest free text (legal entity, provider, network), bytes.
 const TEXT_BYTES_MAX: usize = 200;
 const ENDPOINTS_MAX: usize = 32;
+/// Keeps one company from filling the charter, or the trust bundles of the others.
+const BODY_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorError {
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("descriptor {path}: {reason}; ask its owner for the file `init` printed")]
+    #[error("descriptor {path}: {reason}; ask its owner for a fresh copy")]
     Parse { path: PathBuf, reason: String },
     #[error(
         "descriptor {path}: format {got}, this build reads {DESCRIPTOR_FORMAT}; use a release that reads it"
@@ -82,6 +86,15 @@ impl<'de> Deserialize<'de> for PublicKey {
     }
 }
 
+/// The ports on which a node serves people outside its company, on the host of its peer address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PublicPorts {
+    pub client: Option<u16>,
+    pub registry: Option<u16>,
+    pub audit: Option<u16>,
+}
+
 /// The signed part of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -106,6 +119,13 @@ pub struct Body {
     pub witness_key: Option<PublicKey>,
     /// Peer addresses, `host:port`, by node id; an authority has none.
     pub endpoints: BTreeMap<NodeId, String>,
+    pub ports: BTreeMap<NodeId, PublicPorts>,
+    /// A custodian's officers when it joined. Later changes are only in its log.
+    pub first_officers: Option<Bootstrap>,
+    /// Nodes whose certificates are no longer valid.
+    pub removed_nodes: BTreeSet<NodeId>,
+    /// The numbers of the people whose certificates are no longer valid.
+    pub revoked_people: BTreeSet<u64>,
     /// The keys that sign statements about accounts; identity authorities only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub statement_keys: Vec<AuthorityKey>,
@@ -168,8 +188,53 @@ impl Body {
         // The label provides domain separation.
         let mut out = labels::SIGN_DESCRIPTOR.as_bytes().to_vec();
         out.push(0);
-        out.extend_from_slice(&codec::encode(1, self));
+        serde_json::to_writer(&mut out, self).expect("strings and numbers only");
         out
+    }
+
+    /// Returns whether both agree in everything that only a revision of the charter can change.
+    pub fn has_terms_of(&self, other: &Self) -> bool {
+        self.terms() == other.terms()
+    }
+
+    /// Returns whether every node, person and statement key that `older` revokes stays revoked.
+    pub fn has_revocations_of(&self, older: &Self) -> bool {
+        let oldest_key = |body: &Self| body.statement_keys.first().map(|key| key.version);
+        self.removed_nodes.is_superset(&older.removed_nodes)
+            && self.revoked_people.is_superset(&older.revoked_people)
+            && oldest_key(self) >= oldest_key(older)
+    }
+
+    /// Returns a copy without the fields that a company can change by itself.
+    pub fn terms(&self) -> Self {
+        Self {
+            revision: 0,
+            endpoints: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            removed_nodes: BTreeSet::new(),
+            revoked_people: BTreeSet::new(),
+            statement_keys: Vec::new(),
+            rotations: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns `host:port` of one plane, for each node that has it and was not removed.
+    pub fn addresses(&self, plane: impl Fn(&PublicPorts) -> Option<u16>) -> Vec<String> {
+        let address = |(id, peer): (&NodeId, &String)| {
+            let ports = self.ports.get(id).filter(|_| !self.removed_nodes.contains(id))?;
+            Some(format!("{}:{}", peer.rsplit_once(':')?.0, plane(ports)?))
+        };
+        self.endpoints.iter().filter_map(address).collect()
+    }
+
+    /// Returns the BLAKE3 hash of the CA certificates (DER), by which officers approve a home.
+    pub fn ca_hash(&self) -> [u8; 32] {
+        let mut hash = blake3::Hasher::new();
+        for der in CertificateDer::pem_slice_iter(self.ca_pem.as_bytes()).flatten() {
+            hash.update(&der);
+        }
+        hash.finalize().into()
     }
 }
 
@@ -272,12 +337,21 @@ fn check(b: &Body) -> Result<(), DescriptorError> {
             ));
         }
     }
+    if b.signed_bytes().len() > BODY_BYTES_MAX {
+        return Err(invalid(b, format!("it is larger than {BODY_BYTES_MAX} bytes")));
+    }
+    for officer in b.first_officers.iter().flat_map(|first| &first.officers) {
+        if officer.name.len() > NAME_BYTES_MAX || officer.name.chars().any(char::is_control) {
+            return Err(invalid(b, "an officer's name is too long, or not plain text"));
+        }
+    }
     if b.endpoints.len() > ENDPOINTS_MAX {
         return Err(invalid(b, format!("more than {ENDPOINTS_MAX} endpoints")));
     }
     for (id, at) in &b.endpoints {
         let port = at.rsplit_once(':').map(|(_, p)| p.parse::<u16>());
-        if *id == 0 || at.len() > TEXT_BYTES_MAX || !matches!(port, Some(Ok(_))) {
+        let is_plain = at.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:[]".contains(c));
+        if *id == 0 || at.len() > TEXT_BYTES_MAX || !is_plain || !matches!(port, Some(Ok(_))) {
             return Err(invalid(b, format!("endpoint {id} is not host:port")));
         }
     }

@@ -41,11 +41,7 @@ impl Entity {
             },
             // A home's node does not read this file.
             keys: Keys { key_file: Some("root.key".into()), ..like.keys.clone() },
-            trust: Trust {
-                own: "descriptor.json".into(),
-                dir: "trust".into(),
-                policy: Some("policy.toml".into()),
-            },
+            trust: Trust { own: "descriptor.json".into(), dir: "trust".into() },
             nodes: vec![ClusterNode { id: NODE, peer: local(0).to_string() }],
             home: Some(HomeOptions { shards: like.groups(), drill: true, ..Default::default() }),
             limits: Limits { cert_warn_days: 1, ..Limits::default() },
@@ -56,9 +52,6 @@ impl Entity {
         files::create(&dir.join("ca.crt"), self.authority().cert_pem().as_bytes(), Access::Public)?;
         own.save(&dir.join("descriptor.json"))?;
         self.accepted()?.write_to(&dir.join("trust"))?;
-        if let Some(policy) = like.trust.policy.as_deref().filter(|path| path.exists()) {
-            files::create(&dir.join("policy.toml"), &files::read(policy)?, Access::Public)?;
-        }
         issued.write(&dir.join(cert), &dir.join(key))?;
         Ok(config)
     }

@@ -1,40 +1,39 @@
-//! Creates all keys, certificates and configurations of one entity.
+//! A company's directory: its root keys, its descriptor, and whom it trusts.
 //!
 //! ```text
-//!  DIR/ca.crt ca.key identity.key log.key witness.key descriptor.json operator.crt operator.key trust/
-//!  DIR/ca.crt ca.key identity.key statement.key descriptor.json authority.crt authority.key trust/   (an authority)
-//!  DIR/node-N/ node.crt node.key ca.crt root.key descriptor.json trust/ config.toml
-//!              (home: client-plane.crt client-plane.key policy.toml)
-//!              (custodian: log.key witness.key)
+//!  ca.crt ca.key identity.key descriptor.json trust/
+//!  operator.crt operator.key nodes/N.json node-N.token    (a home or custodian)
+//!  statement.key authority.crt authority.key              (an identity authority)
+//!  node-N/                                                (only if the node runs on this machine)
 //! ```
 //!
-//! Only a node's directory is copied to its machine, so `ca.key` and `identity.key` stay offline.
-//! The identity key is needed only to sign descriptors and bundles. All nodes of a custodian share the log
-//! and witness keys, because any of them can become leader and sign. An identity authority has no
-//! nodes: its tool holds the statement key and a client certificate.
+//! `ca.key` and `identity.key` stay offline. Nodes make their own keys: see [`super::enrolment`].
 
-use super::ca::{Authority, BACKDATE, PkiError};
-use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey};
+use super::ca::{AUTHORITY_DAYS, Authority, BACKDATE, LOOPBACK_NAMES, PkiError};
+use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey, PublicPorts};
+use super::enrolment::{EnrolError, NodeRequest};
 use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
+use super::renewal::ISSUER_CERT;
 use super::trust::TrustError;
-use super::trust::bundle::{Bundle, Contents, Purpose};
+use super::trust::bundle::{Bundle, Contents};
 use crate::clock::system_clock;
 use crate::config::{
-    CONFIG_FORMAT, ClusterNode, ClusterRole, Config, HomeOptions, KeyProvider, Keys, Limits,
-    Listen, Pkcs11, RaftOptions, Store, StoreKind, Tls, Trust,
+    CLUSTER_NODES_MAX, ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,
 };
 use ed25519_dalek::SigningKey;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AUTHORITY_KEYS_MAX, AuthorityKey, AuthorityKeys};
+use quorate_authz::officers::Bootstrap;
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::sign as crypto;
 use quorate_core::types::{AuthorityId, DeploymentId, NodeId, Secret};
 use rand::TryRng;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub const STATEMENT_KEY_DAYS: u64 = 366;
+pub const STATEMENT_KEY_DAYS: u64 = AUTHORITY_DAYS;
 const STATEMENT_KEY: &str = "statement.key";
 /// The new statement key during a rotation.
 const STATEMENT_KEY_NEXT: &str = "statement.key.next";
@@ -52,7 +51,7 @@ pub enum EntityError {
     #[error("the system's random generator failed: {0}")]
     Random(String),
     #[error(
-        "{role} {cluster} with {nodes} nodes: an identity authority has none, a home or custodian at least one"
+        "{role} {cluster} with {nodes} nodes: an identity authority has none, a home or custodian 1 to {CLUSTER_NODES_MAX}"
     )]
     Nodes { role: ClusterRole, cluster: String, nodes: usize },
     #[error("{0} is not an identity authority and has no statement key")]
@@ -61,6 +60,28 @@ pub enum EntityError {
     NodeExists { cluster: String, node: NodeId },
     #[error("{cluster} has no node {node}")]
     NoNode { cluster: String, node: NodeId },
+    #[error(transparent)]
+    Enrol(#[from] EnrolError),
+    #[error(
+        "nodes {0} and {1} have the same key; run `quorate-node prepare` in an empty directory for each node"
+    )]
+    SameKey(NodeId, NodeId),
+    #[error(
+        "nodes {0} and {1} would both listen on {2}; a node uses five consecutive ports, so run `quorate-node prepare` with another host or port"
+    )]
+    SamePort(NodeId, NodeId, String),
+    #[error(
+        "the key of node {node} is older than the CA; run `quorate-node prepare {address} --new-key` on the node, and then `quorate {role} token DIR --node {node} --request REQUEST`"
+    )]
+    OldKey { role: ClusterRole, node: NodeId, address: String },
+    #[error(
+        "node {node} is at {address}, and the request has another address; run `quorate {role} move-node DIR --node {node}=REQUEST`"
+    )]
+    OtherAddress { role: ClusterRole, node: NodeId, address: String },
+    #[error(
+        "ca.crt is not the CA in descriptor.json; if `quorate {0} replace-ca DIR --yes` was interrupted, run it again"
+    )]
+    OtherCa(ClusterRole),
 }
 
 /// Why some nodes' directories were not updated. The change itself is complete.
@@ -74,6 +95,59 @@ pub struct NodeSpec {
     pub listen: Listen,
     /// DNS names and IP addresses for the certificates of the client and operator planes.
     pub names: Vec<String>,
+    pub request: NodeRequest,
+}
+
+impl NodeSpec {
+    /// Describes a node whose other planes use the ports after its peer plane's.
+    ///
+    /// Only the health plane, which has no TLS, is limited to loopback.
+    pub fn of_request(role: ClusterRole, id: NodeId, request: NodeRequest) -> Self {
+        let wildcard = match request.host.contains(':') {
+            true => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+            false => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        };
+        let any = |offset: u16| SocketAddr::new(wildcard, request.port + offset);
+        let is_home = role == ClusterRole::Home;
+        let listen = Listen {
+            peer: any(0),
+            operator: any(1),
+            health: (Ipv4Addr::LOCALHOST, request.port + 2).into(),
+            client: is_home.then(|| any(3)),
+            registry: (!is_home).then(|| any(3)),
+            audit: (!is_home).then(|| any(4)),
+        };
+        let mut names = vec![request.host.clone()];
+        names.extend(LOOPBACK_NAMES.map(String::from).into_iter().filter(|n| *n != request.host));
+        Self { id, peer: request.address(), listen, names, request }
+    }
+
+    pub(super) fn host(&self) -> &str {
+        self.peer.rsplit_once(':').map_or(&self.peer, |(host, _)| host)
+    }
+
+    pub(super) fn public_ports(&self) -> PublicPorts {
+        let port = |plane: Option<SocketAddr>| plane.map(|at| at.port());
+        let Listen { client, registry, audit, .. } = self.listen;
+        PublicPorts { client: port(client), registry: port(registry), audit: port(audit) }
+    }
+
+    fn ports(&self) -> impl Iterator<Item = u16> {
+        let Listen { peer, operator, health, client, registry, audit } = self.listen;
+        let all = [peer, operator, health].into_iter().chain(client).chain(registry).chain(audit);
+        all.map(|at| at.port()).filter(|port| *port != 0)
+    }
+}
+
+/// Refuses two nodes that share a key, or a port of one host.
+pub(super) fn check_distinct(a: &NodeSpec, b: &NodeSpec) -> Result<(), EntityError> {
+    if a.request.issuer_key == b.request.issuer_key {
+        return Err(EntityError::SameKey(a.id, b.id));
+    }
+    match a.ports().find(|port| a.host() == b.host() && b.ports().any(|other| other == *port)) {
+        Some(port) => Err(EntityError::SamePort(a.id, b.id, format!("{}:{port}", a.host()))),
+        None => Ok(()),
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +166,10 @@ pub struct EntitySpec {
     /// Home only; defaults when absent.
     pub home: Option<HomeOptions>,
     pub key_provider: KeyProvider,
+    /// Custodian only.
+    pub first_officers: Option<Bootstrap>,
+    /// The name of the person who gets the first operator certificate.
+    pub operator: String,
 }
 
 /// An entity's directory with its CA and identity key loaded.
@@ -100,29 +178,13 @@ pub struct Entity {
     pub dir: PathBuf,
     pub descriptor: Descriptor,
     authority: Authority,
-    identity: SigningKey,
+    pub(super) identity: SigningKey,
 }
 
 pub fn new_deployment() -> Result<DeploymentId, EntityError> {
     let mut id = [0u8; 16];
-    fill(&mut id)?;
+    rand::rngs::SysRng.try_fill_bytes(&mut id).map_err(|e| EntityError::Random(e.to_string()))?;
     Ok(DeploymentId(id))
-}
-
-fn fill(bytes: &mut [u8]) -> Result<(), EntityError> {
-    rand::rngs::SysRng.try_fill_bytes(bytes).map_err(|e| EntityError::Random(e.to_string()))
-}
-
-fn new_secret() -> Result<Secret<32>, EntityError> {
-    let mut bytes = [0u8; 32];
-    fill(&mut bytes)?;
-    Ok(Secret::take(&mut bytes))
-}
-
-fn new_signing_key(path: &Path) -> Result<SigningKey, EntityError> {
-    let seed = new_secret()?;
-    files::create_secret32(path, &seed)?;
-    Ok(SigningKey::from_bytes(seed.expose()))
 }
 
 /// Describes a statement key that is valid from now, backdated like a certificate.
@@ -139,25 +201,34 @@ fn statement_key(version: u32, public: PublicKey) -> AuthorityKey {
 }
 
 /// Creates an entity in `dir`. Never overwrites existing keys.
+///
+/// It writes `descriptor.json` last, and can be repeated until that file exists.
 pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
-    if spec.nodes.is_empty() != (spec.role == ClusterRole::Authority) {
+    if spec.nodes.is_empty() != (spec.role == ClusterRole::Authority)
+        || spec.nodes.len() > CLUSTER_NODES_MAX
+    {
         return Err(EntityError::Nodes {
             role: spec.role,
             cluster: spec.id.clone(),
             nodes: spec.nodes.len(),
         });
     }
+    for (i, node) in spec.nodes.iter().enumerate() {
+        spec.nodes[..i].iter().try_for_each(|other| check_distinct(other, node))?;
+    }
+    let path = dir.join("descriptor.json");
+    if path.exists() {
+        return Err(FileError::Exists { path }.into());
+    }
     files::make_dir(dir)?;
-    let (authority, ca_key) = Authority::generate(spec.deployment, spec.role, &spec.id)?;
-    files::create(&dir.join("ca.key"), ca_key.as_bytes(), Access::Secret)?;
-    files::create(&dir.join("ca.crt"), authority.cert_pem().as_bytes(), Access::Public)?;
-    let identity = new_signing_key(&dir.join("identity.key"))?;
-    let extra = |of: ClusterRole, name: &str| -> Result<Option<PublicKey>, EntityError> {
-        Ok(match spec.role == of {
-            true => Some(PublicKey::of(&new_signing_key(&dir.join(name))?)),
-            false => None,
-        })
-    };
+    let authority = ensure_ca(dir, spec)?;
+    let identity = files::ensure_signing_key(&dir.join("identity.key"))?;
+    let first_node = spec.nodes.first().filter(|_| spec.role == ClusterRole::Custodian);
+    let mut statement_keys = Vec::new();
+    if spec.role == ClusterRole::Authority {
+        let key = files::ensure_signing_key(&dir.join(STATEMENT_KEY))?;
+        statement_keys.push(statement_key(1, PublicKey::of(&key)));
+    }
     let body = Body {
         deployment: spec.deployment,
         role: spec.role,
@@ -169,72 +240,73 @@ pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
         network: spec.network.clone(),
         ca_pem: authority.cert_pem().to_owned(),
         identity_key: PublicKey::of(&identity),
-        log_key: extra(ClusterRole::Custodian, "log.key")?,
-        witness_key: extra(ClusterRole::Custodian, "witness.key")?,
+        log_key: first_node.map(|node| node.request.log_key),
+        witness_key: first_node.map(|node| node.request.witness_key),
         endpoints: spec.nodes.iter().map(|n| (n.id, n.peer.clone())).collect(),
-        statement_keys: match extra(ClusterRole::Authority, STATEMENT_KEY)? {
-            Some(key) => vec![statement_key(1, key)],
-            None => Vec::new(),
-        },
+        ports: spec.nodes.iter().map(|n| (n.id, n.public_ports())).collect(),
+        first_officers: spec.first_officers.clone(),
+        removed_nodes: Default::default(),
+        revoked_people: Default::default(),
+        statement_keys,
         rotations: Vec::new(),
     };
     let descriptor = Descriptor::sign(body, &identity)?;
-    descriptor.save(&dir.join("descriptor.json"))?;
+    let interrupted = Bundle::accepted(&dir.join("trust"), &descriptor).ok();
+    // An entity that trusts others is in use, and has only lost its descriptor.
+    if interrupted.as_ref().is_some_and(|bundle| bundle.members.len() > 1) {
+        return Err(FileError::Exists { path: dir.join("identity.key") }.into());
+    }
     let mut first = Contents {
-        purpose: Purpose::Accepted,
+        charter: None,
         issuer: spec.id.clone(),
-        issued_ms: system_clock()(),
+        issued_ms: system_clock()().max(interrupted.map_or(0, |bundle| bundle.issued_ms + 1)),
         members: Default::default(),
+        people: Vec::new(),
     };
     first.add(&descriptor)?;
     first.sign(&identity)?.write_to(&dir.join("trust"))?;
     let entity = Entity { dir: dir.to_owned(), descriptor, authority, identity };
     match spec.role {
         ClusterRole::Authority => entity.issue_authority()?,
-        ClusterRole::Home | ClusterRole::Custodian => entity.issue_operator(1, "operator")?,
+        ClusterRole::Home | ClusterRole::Custodian => {
+            entity.appoint_first_operator(&spec.operator)?
+        }
     }
-    let all: Vec<ClusterNode> =
-        spec.nodes.iter().map(|n| ClusterNode { id: n.id, peer: n.peer.clone() }).collect();
-    for node in &spec.nodes {
-        entity.write_node(
-            node,
-            &all,
-            spec.store,
-            &spec.raft,
-            spec.home.as_ref(),
-            (spec.key_provider, None),
-        )?;
-    }
+    entity.record_founding_nodes(spec)?;
+    entity.descriptor.save(&path)?;
     Ok(entity)
 }
 
-/// Writes the address of `moved` into the configuration in `dir`, if that changes it.
-fn write_address(dir: &Path, moved: &NodeSpec) -> Result<(), EntityError> {
-    let path = dir.join("config.toml");
-    // `Config::load` would make the paths absolute.
-    let mut config: Config = toml::from_str(&String::from_utf8_lossy(&files::read(&path)?))
-        .map_err(|e| FileError::Content { path: path.clone(), what: e.message().into() })?;
-    let before = config.to_toml();
-    for node in config.nodes.iter_mut().filter(|node| node.id == moved.id) {
-        node.peer.clone_from(&moved.peer);
+/// Loads the CA, after creating it if it has no key yet.
+fn ensure_ca(dir: &Path, spec: &EntitySpec) -> Result<Authority, PkiError> {
+    let (cert, key) = (dir.join("ca.crt"), dir.join("ca.key"));
+    if !key.exists() {
+        let (authority, pem) = Authority::generate(spec.deployment, spec.role, &spec.id)?;
+        files::replace(&cert, authority.cert_pem().as_bytes(), Access::Public)?;
+        files::replace(&key, pem.as_bytes(), Access::Secret)?;
     }
-    if config.node == moved.id {
-        let Listen { peer, client, registry, audit, .. } = &mut config.listen;
-        for plane in [client, registry, audit].into_iter().flatten() {
-            if plane.ip() == peer.ip() && !plane.ip().is_loopback() {
-                plane.set_ip(moved.listen.peer.ip());
-            }
+    Authority::load(spec.deployment, spec.role, &spec.id, &cert, &key)
+}
+
+/// Loads the newest statement key that `own` names. It needs no root key.
+pub fn read_statement_key(dir: &Path, own: &Descriptor) -> Result<SigningKey, EntityError> {
+    let named = own.statement_keys.last();
+    let named = named.ok_or_else(|| EntityError::NoAuthority(own.id.clone()))?;
+    let path = dir.join(STATEMENT_KEY);
+    // After an interrupted rotation, the current key still has its temporary name.
+    let next = dir.join(STATEMENT_KEY_NEXT);
+    for path in [&path, &next].into_iter().filter(|p| p.exists()) {
+        let key = files::read_signing_key(path)?;
+        if PublicKey::of(&key).0 == named.public.0 {
+            return Ok(key);
         }
-        *peer = moved.listen.peer;
     }
-    let after = config.to_toml();
-    if after != before {
-        files::replace(&path, after.as_bytes(), Access::Public)?;
-    }
-    Ok(())
+    let what = "not the newest statement key that descriptor.json names".into();
+    Err(FileError::Content { path, what }.into())
 }
 
 impl Entity {
+    /// Loads the root keys, and finishes an interrupted [`Self::publish`].
     pub fn open(dir: &Path) -> Result<Self, EntityError> {
         let descriptor = Descriptor::load(&dir.join("descriptor.json"))?;
         let authority = Authority::load(
@@ -245,7 +317,13 @@ impl Entity {
             &dir.join("ca.key"),
         )?;
         let identity = files::read_signing_key(&dir.join("identity.key"))?;
-        Ok(Self { dir: dir.to_owned(), descriptor, authority, identity })
+        let entity = Self { dir: dir.to_owned(), descriptor, authority, identity };
+        let own = &entity.descriptor;
+        if entity.accepted().is_ok_and(|b| b.members[&b.issuer].descriptor.revision < own.revision)
+        {
+            entity.trust(own)?;
+        }
+        Ok(entity)
     }
 
     pub fn authority(&self) -> &Authority {
@@ -260,34 +338,12 @@ impl Entity {
         self.node_dir(node).join("config.toml")
     }
 
-    fn who(&self, role: CertRole, node: u64) -> CertIdentity {
-        CertIdentity {
-            deployment: self.descriptor.deployment,
-            role,
-            cluster: self.descriptor.id.clone(),
-            node,
-        }
-    }
-
-    /// Issues an operator's certificate as `NAME.crt` and `NAME.key` in the entity's directory.
-    pub fn issue_operator(&self, number: u64, name: &str) -> Result<(), EntityError> {
-        self.issue_to(&self.dir, name, &self.who(CertRole::Operator, number), &[])
-    }
-
-    fn issue_to(
-        &self,
-        dir: &Path,
-        stem: &str,
-        who: &CertIdentity,
-        names: &[String],
-    ) -> Result<(), EntityError> {
-        let issued = self.authority.issue(who, names)?;
-        Ok(issued.write(&dir.join(format!("{stem}.crt")), &dir.join(format!("{stem}.key")))?)
-    }
-
     /// Issues or renews an identity authority's client certificate for registry planes.
     pub fn issue_authority(&self) -> Result<(), EntityError> {
-        self.issue_to(&self.dir, "authority", &self.who(CertRole::Authority, 1), &[])
+        let (deployment, cluster) = (self.descriptor.deployment, self.descriptor.id.clone());
+        let who = CertIdentity { deployment, role: CertRole::Authority, cluster, node: 1 };
+        let issued = self.authority.issue(&who, &[])?;
+        Ok(issued.write(&self.dir.join("authority.crt"), &self.dir.join("authority.key"))?)
     }
 
     fn authority_id(&self) -> Result<AuthorityId, EntityError> {
@@ -298,19 +354,7 @@ impl Entity {
 
     /// Loads the newest statement key that this identity authority's descriptor names.
     pub fn statement_key(&self) -> Result<SigningKey, EntityError> {
-        let named = self.descriptor.statement_keys.last();
-        let named = named.ok_or_else(|| EntityError::NoAuthority(self.descriptor.id.clone()))?;
-        let path = self.dir.join(STATEMENT_KEY);
-        // After an interrupted rotation, the current key still has its temporary name.
-        let next = self.dir.join(STATEMENT_KEY_NEXT);
-        for path in [&path, &next].into_iter().filter(|p| p.exists()) {
-            let key = files::read_signing_key(path)?;
-            if PublicKey::of(&key).0 == named.public.0 {
-                return Ok(key);
-            }
-        }
-        let what = "not the newest statement key that descriptor.json names".into();
-        Err(FileError::Content { path, what }.into())
+        read_statement_key(&self.dir, &self.descriptor)
     }
 
     /// Generates a statement key and publishes it in a new revision of the descriptor.
@@ -321,10 +365,7 @@ impl Entity {
         let path = self.dir.join(STATEMENT_KEY);
         let next = self.dir.join(STATEMENT_KEY_NEXT);
         // Resume an interrupted rotation.
-        let key = match next.exists() {
-            true => files::read_signing_key(&next)?,
-            false => new_signing_key(&next)?,
-        };
+        let key = files::ensure_signing_key(&next)?;
         let public = PublicKey::of(&key);
         let newest = self.descriptor.statement_keys.last();
         if newest.is_none_or(|k| k.public.0 != public.0) {
@@ -351,68 +392,9 @@ impl Entity {
             body.rotations.push(signed);
             self.publish(body)?;
         }
+        self.issue_authority()?;
         std::fs::rename(&next, &path).map_err(|source| FileError::Io { path, source })?;
         Ok(())
-    }
-
-    /// Renews a node's certificates. A running node loads them within two seconds.
-    pub fn renew(&self, node: NodeId, names: &[String]) -> Result<(), EntityError> {
-        let dir = self.node_dir(node);
-        let role = CertRole::from(self.descriptor.role);
-        self.issue_to(&dir, "node", &self.who(role, node), names)?;
-        if self.descriptor.role == ClusterRole::Home {
-            self.issue_to(&dir, "client-plane", &self.who(CertRole::ClientPlane, node), names)?;
-        }
-        Ok(())
-    }
-
-    /// Creates a new node's directory and adds its endpoint to the descriptor.
-    ///
-    /// # Errors
-    /// [`EntityError::NodeExists`] for an id that is or was in use.
-    pub fn add_node(&mut self, node: &NodeSpec, like: &Config) -> Result<Skipped, EntityError> {
-        let known = self.descriptor.endpoints.contains_key(&node.id);
-        if known || self.node_dir(node.id).exists() {
-            return Err(EntityError::NodeExists {
-                cluster: self.descriptor.id.clone(),
-                node: node.id,
-            });
-        }
-        let mut body = (*self.descriptor).clone();
-        body.endpoints.insert(node.id, node.peer.clone());
-        let skipped = self.publish(body)?;
-        // No `nodes`: a joining node waits to be added and never forms a cluster by itself.
-        self.write_node(
-            node,
-            &[],
-            like.store.kind,
-            &like.raft,
-            like.home.as_ref(),
-            (like.keys.provider, like.keys.pkcs11.clone()),
-        )?;
-        // A home node does not start without its own copy of the policy.
-        if let Some(policy) = like.trust.policy.as_deref().filter(|p| p.exists()) {
-            let text = std::fs::read(policy)
-                .map_err(|source| FileError::Io { path: policy.to_owned(), source })?;
-            let path = self.node_dir(node.id).join("policy.toml");
-            files::replace(&path, &text, Access::Public)?;
-        }
-        Ok(skipped)
-    }
-
-    /// Gives a node a new address in its certificates, the configurations and the descriptor.
-    ///
-    /// Of `node.listen`, only the peer plane is used. The other planes keep their ports.
-    pub fn move_node(&mut self, node: &NodeSpec) -> Result<Skipped, EntityError> {
-        let mut body = (*self.descriptor).clone();
-        if body.endpoints.insert(node.id, node.peer.clone()).is_none() {
-            return Err(EntityError::NoNode { cluster: body.id, node: node.id });
-        }
-        write_address(&self.node_dir(node.id), node)?;
-        self.renew(node.id, &node.names)?;
-        let mut skipped = self.publish(body)?;
-        skipped.extend(self.update_nodes(|dir| write_address(dir, node))?);
-        Ok(skipped)
     }
 
     /// Signs `body` as the next revision and writes it here and to every node's directory.
@@ -421,6 +403,8 @@ impl Entity {
         body.revision = self.descriptor.revision + 1;
         let next = Descriptor::sign(body, &self.identity)?;
         trusted.add(&next)?;
+        // A descriptor that fits into no bundle must not be saved.
+        trusted.clone().sign(&self.identity)?;
         self.descriptor = next;
         self.descriptor.save(&self.dir.join("descriptor.json"))?;
         let mut skipped = self.accept(trusted)?;
@@ -430,7 +414,7 @@ impl Entity {
         Ok(skipped)
     }
 
-    /// Replaces the CA, which invalidates all certificates. The caller must issue new ones.
+    /// Replaces the CA, which invalidates all certificates. Nodes must enrol with new keys.
     ///
     /// Keeps the old descriptor, which verifies earlier backups and disclosure results.
     pub fn replace_ca(&mut self) -> Result<Skipped, EntityError> {
@@ -441,12 +425,10 @@ impl Entity {
         body.ca_pem = authority.cert_pem().to_owned();
         let mut skipped = self.publish(body)?;
         self.authority = authority;
-        let write = |dir: &Path| {
-            files::replace(&dir.join("ca.crt"), self.descriptor.ca_pem.as_bytes(), Access::Public)
-        };
         files::replace(&self.dir.join("ca.key"), key.as_bytes(), Access::Secret)?;
-        write(&self.dir)?;
-        skipped.extend(self.update_nodes(|dir| Ok(write(dir)?))?);
+        let cert = self.descriptor.ca_pem.as_bytes();
+        files::replace(&self.dir.join("ca.crt"), cert, Access::Public)?;
+        skipped.extend(self.rekey_local_nodes());
         Ok(skipped)
     }
 
@@ -481,13 +463,8 @@ impl Entity {
         Ok(draft)
     }
 
-    /// Signs a bundle for others, with the trusted entities and `more`. Trust does not change.
-    pub fn offer(&self, more: &[Descriptor]) -> Result<Bundle, EntityError> {
-        Ok(Contents { purpose: Purpose::Offered, ..self.draft_with(more)? }.sign(&self.identity)?)
-    }
-
     /// Continues after errors, because a node's broken disk must not prevent its replacement.
-    fn update_nodes(
+    pub(super) fn update_nodes(
         &self,
         update: impl Fn(&Path) -> Result<(), EntityError>,
     ) -> Result<Skipped, EntityError> {
@@ -500,81 +477,13 @@ impl Entity {
         for e in std::fs::read_dir(&self.dir).map_err(io)? {
             let path = e.map_err(io)?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if name.starts_with("node-") && path.is_dir() {
+            // A node that is only prepared gets everything from its token.
+            let is_enrolled = path.join(ISSUER_CERT).try_exists().unwrap_or(true);
+            if name.starts_with("node-") && path.is_dir() && is_enrolled {
                 out.push(path);
             }
         }
         out.sort();
         Ok(out)
-    }
-
-    fn write_node(
-        &self,
-        node: &NodeSpec,
-        all: &[ClusterNode],
-        store: StoreKind,
-        raft: &RaftOptions,
-        home: Option<&HomeOptions>,
-        (provider, pkcs11): (KeyProvider, Option<Pkcs11>),
-    ) -> Result<(), EntityError> {
-        let dir = self.node_dir(node.id);
-        files::make_dir(&dir)?;
-        self.accepted()?.write_to(&dir.join("trust"))?;
-        let key_file = (provider == KeyProvider::KeyFile).then(|| PathBuf::from("root.key"));
-        if let Some(name) = &key_file {
-            files::create_secret32(&dir.join(name), &new_secret()?)?;
-        }
-        files::create(&dir.join("ca.crt"), self.authority.cert_pem().as_bytes(), Access::Public)?;
-        self.descriptor.save(&dir.join("descriptor.json"))?;
-        self.renew(node.id, &node.names)?;
-        let is_home = self.descriptor.role == ClusterRole::Home;
-        if !is_home {
-            for name in ["log.key", "witness.key"] {
-                let secret = files::read_secret32(&self.dir.join(name))?;
-                files::create_secret32(&dir.join(name), &secret)?;
-            }
-        }
-        let custodian_file = |name: &str| (!is_home).then(|| PathBuf::from(name));
-        let home_file = |name: &str| is_home.then(|| PathBuf::from(name));
-        let config = Config {
-            format: CONFIG_FORMAT,
-            role: self.descriptor.role,
-            deployment: self.descriptor.deployment,
-            cluster: self.descriptor.id.clone(),
-            node: node.id,
-            data_dir: "data".into(),
-            listen: node.listen.clone(),
-            tls: Tls {
-                cert: "node.crt".into(),
-                key: "node.key".into(),
-                ca: "ca.crt".into(),
-                client_cert: home_file("client-plane.crt"),
-                client_key: home_file("client-plane.key"),
-            },
-            keys: Keys {
-                provider,
-                key_file,
-                pkcs11,
-                log_key: custodian_file("log.key"),
-                witness_key: custodian_file("witness.key"),
-                rotation: None,
-            },
-            trust: Trust {
-                own: "descriptor.json".into(),
-                dir: "trust".into(),
-                policy: (self.descriptor.role == ClusterRole::Home).then(|| "policy.toml".into()),
-            },
-            nodes: all.to_vec(),
-            store: Store { kind: store },
-            raft: raft.clone(),
-            home: is_home.then(|| home.cloned().unwrap_or_default()),
-            possession: None,
-            webhook: None,
-            retention: None,
-            limits: Limits::default(),
-            file_hash: [0; 32],
-        };
-        files::create(&dir.join("config.toml"), config.to_toml().as_bytes(), Access::Public)?;
-        Ok(())
     }
 }

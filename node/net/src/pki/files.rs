@@ -2,6 +2,9 @@
 
 use ed25519_dalek::SigningKey;
 use quorate_core::types::Secret;
+use rand::TryRng;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -45,6 +48,20 @@ pub fn make_dir(path: &Path) -> Result<(), FileError> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(io_at(path))
 }
 
+/// Keeps other commands out of a directory until the result is dropped.
+pub(super) fn lock_dir(path: &Path) -> Result<fs::File, FileError> {
+    fs::File::open(path).and_then(|dir| dir.lock().map(|()| dir)).map_err(io_at(path))
+}
+
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
+    serde_json::from_slice(&read(path)?).map_err(|e| content(path, e.to_string()))
+}
+
+pub(super) fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
+    let json = serde_json::to_vec_pretty(value).map_err(|e| content(path, e.to_string()))?;
+    replace(path, &json, Access::Public)
+}
+
 /// Writes a new file and syncs it; refuses to overwrite.
 pub fn create(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError> {
     let mut file = fs::OpenOptions::new()
@@ -65,12 +82,10 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileErro
     name.push(".new");
     let temp = path.with_file_name(name);
     let write = || -> io::Result<()> {
-        let mut file = fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(access as u32)
-            .open(&temp)?;
+        // A leftover file would keep its mode, and a link would redirect the write.
+        let _ = fs::remove_file(&temp);
+        let mut file =
+            fs::OpenOptions::new().write(true).create_new(true).mode(access as u32).open(&temp)?;
         file.write_all(bytes)?;
         rename_durably(&temp, path)
     };
@@ -112,12 +127,35 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
     read(path).map(Zeroizing::new)
 }
 
+fn hex_line(secret: &Secret<32>) -> Zeroizing<[u8; 65]> {
+    let mut text = Zeroizing::new([b'\n'; 65]);
+    hex::encode_to_slice(secret.expose(), &mut text[..64]).expect("64 characters hold 32 bytes");
+    text
+}
+
 /// Writes 32 secret bytes as one line of hex, mode 0600.
 pub fn create_secret32(path: &Path, secret: &Secret<32>) -> Result<(), FileError> {
-    let mut text = Zeroizing::new([0u8; 65]);
-    hex::encode_to_slice(secret.expose(), &mut text[..64]).expect("64 characters hold 32 bytes");
-    text[64] = b'\n';
-    create(path, text.as_ref(), Access::Secret)
+    create(path, hex_line(secret).as_ref(), Access::Secret)
+}
+
+/// Like [`create_secret32`], but atomic, and replaces an existing file.
+pub fn replace_secret32(path: &Path, secret: &Secret<32>) -> Result<(), FileError> {
+    replace(path, hex_line(secret).as_ref(), Access::Secret)
+}
+
+/// Reads a secret, after generating it if the file does not exist.
+pub(super) fn ensure_secret32(path: &Path) -> Result<Secret<32>, FileError> {
+    if !path.try_exists().map_err(io_at(path))? {
+        let mut bytes = [0u8; 32];
+        let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
+        filled.map_err(|e| content(path, format!("the system's random generator failed: {e}")))?;
+        replace_secret32(path, &Secret::take(&mut bytes))?;
+    }
+    read_secret32(path)
+}
+
+pub(super) fn ensure_signing_key(path: &Path) -> Result<SigningKey, FileError> {
+    ensure_secret32(path).map(|seed| SigningKey::from_bytes(seed.expose()))
 }
 
 /// Reads a file written by [`create_secret32`].
@@ -155,6 +193,7 @@ mod tests {
         assert!(e.contains("640") && e.contains("chmod 600") && !e.contains("a7a7"), "{e}");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
 
+        create(&path.with_extension("key.new"), b"leftover", Access::Public).unwrap();
         replace(&path, &[b'a'; 63], Access::Secret).unwrap();
         let e = read_secret32(&path).unwrap_err().to_string();
         assert!(e.contains("64 hex") && !e.contains("aaaa"), "{e}");

@@ -5,6 +5,7 @@
 
 use crate::config::ClusterRole;
 use quorate_core::types::{CustodianId, DeploymentId};
+use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -78,9 +79,7 @@ impl From<ClusterRole> for CertRole {
 pub enum IdentityError {
     #[error("not an X.509 certificate: {0}")]
     NotX509(String),
-    #[error(
-        "{0} SAN URIs, a Quorate certificate has exactly one; issue it with `quorate custodian init` or `home init`"
-    )]
+    #[error("{0} SAN URIs, a Quorate certificate has exactly one")]
     Count(usize),
     #[error("SAN URI {uri:?}: {why}; expected quorate://DEPLOYMENT/ROLE/CLUSTER/NODE")]
     Uri { uri: String, why: String },
@@ -98,6 +97,21 @@ pub struct CertIdentity {
 impl CertIdentity {
     pub fn uri(&self) -> String {
         format!("{SCHEME}{}/{}/{}/{}", self.deployment, self.role, self.cluster, self.node)
+    }
+
+    /// Keeps the intermediates that may vouch for this identity: those of the same node.
+    ///
+    /// Every chain must pass through here before it is verified. X.509 cannot constrain the path of
+    /// a URI, so a node's issuing key could otherwise sign for an operator or another node.
+    /// Other certificates are dropped and not refused, because OpenSSL also sends the root.
+    pub(super) fn own_issuers<'a>(&self, chain: &[CertificateDer<'a>]) -> Vec<CertificateDer<'a>> {
+        let role = match self.role {
+            CertRole::Home | CertRole::ClientPlane => CertRole::Home,
+            CertRole::Custodian => CertRole::Custodian,
+            CertRole::Operator | CertRole::Authority | CertRole::Drill => return Vec::new(),
+        };
+        let node = Ok(Self { role, ..self.clone() });
+        chain.iter().filter(|cert| Self::of_certificate(cert) == node).cloned().collect()
     }
 
     /// Reads the SAN URI of a DER certificate. Does not verify the certificate.

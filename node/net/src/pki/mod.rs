@@ -1,7 +1,7 @@
 //! Certificates, descriptors and trust.
 //!
 //! ```text
-//!  entity::init ─▶ ca.crt, identity.key, descriptor.json, node-N/{node.crt, node.key, root.key, config.toml}
+//!  entity::init ─▶ ca.crt, identity.key, descriptor.json ──token──▶ enrolment ─▶ issuer.crt ─▶ node.crt
 //!  descriptor ──(fingerprint compared out of band)──▶ trust/ ─▶ TrustStore ─▶ tls::{server, client}
 //! ```
 //!
@@ -12,12 +12,20 @@
 pub mod approvals;
 pub mod attest;
 pub mod ca;
+pub mod charter;
 pub mod descriptor;
 mod drill;
+pub mod enrolment;
 pub mod entity;
+pub mod expiry;
 mod facts;
 pub mod files;
 pub mod identity;
+mod nodes;
+pub mod people;
+pub mod person;
+pub mod renewal;
+mod revoke;
 pub mod rotate;
 pub mod tls;
 pub mod trust;

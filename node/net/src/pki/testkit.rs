@@ -1,17 +1,48 @@
 //! Entities for tests: made by the same `entity::init` as real ones.
 #![expect(clippy::unwrap_used, reason = "for tests only")]
 
+use super::descriptor::PublicKey;
+use super::enrolment::{self, NodeRequest};
 use super::entity::{self, Entity, EntitySpec, NodeSpec};
 use super::{CertIdentity, CertRole, CertSource, Descriptor, Issued, TrustStore};
 use crate::config::{ClusterRole, Listen, RaftOptions, StoreKind};
 use quorate_core::types::DeploymentId;
+use rcgen::PublicKeyData;
 use std::path::Path;
 use std::sync::Arc;
 
 pub const DEPLOYMENT: DeploymentId = DeploymentId([0x51; 16]);
 
-pub fn spec(role: ClusterRole, id: &str, nodes: u64) -> EntitySpec {
+fn node_spec(role: ClusterRole, id: u64, request: NodeRequest) -> NodeSpec {
     let any: std::net::SocketAddr = "127.0.0.1:0".parse().unwrap();
+    let listen = Listen {
+        peer: any,
+        client: (role == ClusterRole::Home).then_some(any),
+        registry: (role == ClusterRole::Custodian).then_some(any),
+        audit: (role == ClusterRole::Custodian).then_some(any),
+        operator: any,
+        health: any,
+    };
+    NodeSpec { listen, ..NodeSpec::of_request(role, id, request) }
+}
+
+/// Prepares a node inside its entity's directory.
+pub fn node(entity_dir: &Path, role: ClusterRole, id: u64) -> NodeSpec {
+    let (dir, address) =
+        (entity_dir.join(format!("node-{id}")), format!("127.0.0.1:{}", 20_000 + id));
+    node_spec(role, id, enrolment::prepare(&dir, &address).unwrap())
+}
+
+/// Describes an entity whose nodes have no directories.
+pub fn spec(role: ClusterRole, id: &str, nodes: u64) -> EntitySpec {
+    let key = || PublicKey::of(&ed25519_dalek::SigningKey::from_bytes(&rand::random()));
+    let request = |node: u64| NodeRequest {
+        host: "127.0.0.1".into(),
+        port: 20_000 + node as u16,
+        issuer_key: super::ca::generate_key().unwrap().subject_public_key_info(),
+        log_key: key(),
+        witness_key: key(),
+    };
     EntitySpec {
         key_provider: crate::config::KeyProvider::KeyFile,
         deployment: DEPLOYMENT,
@@ -21,21 +52,9 @@ pub fn spec(role: ClusterRole, id: &str, nodes: u64) -> EntitySpec {
         legal_entity: format!("{id} foundation"),
         provider: format!("{id} hosting"),
         network: format!("{id} network"),
-        nodes: (1..=nodes)
-            .map(|n| NodeSpec {
-                id: n,
-                peer: format!("127.0.0.1:{}", 20_000 + n),
-                listen: Listen {
-                    peer: any,
-                    client: (role == ClusterRole::Home).then_some(any),
-                    registry: (role == ClusterRole::Custodian).then_some(any),
-                    audit: (role == ClusterRole::Custodian).then_some(any),
-                    operator: any,
-                    health: any,
-                },
-                names: vec!["127.0.0.1".into(), "localhost".into()],
-            })
-            .collect(),
+        nodes: (1..=nodes).map(|n| node_spec(role, n, request(n))).collect(),
+        first_officers: None,
+        operator: "operator".into(),
         store: StoreKind::Memory,
         raft: RaftOptions::default(),
         home: None,
@@ -43,7 +62,11 @@ pub fn spec(role: ClusterRole, id: &str, nodes: u64) -> EntitySpec {
 }
 
 pub fn entity(dir: &Path, role: ClusterRole, id: &str, nodes: u64) -> Entity {
-    entity::init(&dir.join(id), &spec(role, id, nodes)).unwrap()
+    let dir = dir.join(id);
+    let nodes = (1..=nodes).map(|n| node(&dir, role, n)).collect();
+    let entity = entity::init(&dir, &EntitySpec { nodes, ..spec(role, id, 0) }).unwrap();
+    entity.enrol_local_nodes().unwrap();
+    entity
 }
 
 pub fn trust(own: &Entity, others: &[&Entity]) -> Arc<TrustStore> {

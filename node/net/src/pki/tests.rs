@@ -19,12 +19,13 @@ fn mode(path: &Path) -> u32 {
 fn init_makes_everything_once_and_secrets_are_private() {
     let dir = tempfile::tempdir().unwrap();
     let ch = entity(dir.path(), ClusterRole::Custodian, "ch", 3);
-    for name in ["ca.key", "identity.key", "log.key", "witness.key", "operator.key"] {
+    assert!(!ch.dir.join("log.key").exists() && !ch.dir.join("witness.key").exists());
+    for name in ["ca.key", "identity.key", "operator.key"] {
         assert_eq!(mode(&ch.dir.join(name)), 0o600, "{name}");
     }
     for node in 1..=3 {
         let nd = ch.node_dir(node);
-        for name in ["node.key", "root.key", "log.key", "witness.key"] {
+        for name in ["issuer.key", "node.key", "root.key", "log.key", "witness.key"] {
             assert_eq!(mode(&nd.join(name)), 0o600, "{name}");
         }
         assert!(!nd.join("ca.key").exists() && !nd.join("identity.key").exists());
@@ -127,7 +128,9 @@ fn an_opened_entity_adds_nodes_and_never_reuses_an_id() {
     let mut ch = Entity::open(&dir.path().join("ch")).unwrap();
     ch.trust(&is.descriptor).unwrap();
     let like = Config::load(&ch.config_path(1)).unwrap();
-    let mut node = spec(ClusterRole::Custodian, "ch", 4).nodes.remove(3);
+    let mut node = testkit::node(&ch.dir, ClusterRole::Custodian, 4);
+    ch.add_node(&node, &like).unwrap();
+    // Repeating it publishes no further revision.
     ch.add_node(&node, &like).unwrap();
     let config = Config::load(&ch.config_path(4)).unwrap();
     assert!(config.nodes.is_empty(), "a joining node does not form a cluster");

@@ -3,7 +3,8 @@
 //! 1. Read the SAN URI.
 //! 2. Find the cluster it names among the trusted ones.
 //! 3. Its descriptor's role must be able to issue such a certificate.
-//! 4. Verify the chain under that cluster's CA alone.
+//! 4. Verify the chain under that cluster's CA alone. A node's issuing certificate counts only for
+//!    that node.
 //! 5. The identity must be one that this connection accepts.
 //!
 //! A CA that vouches for another cluster fails at 4; a custodian's CA that
@@ -48,10 +49,11 @@ pub enum Rejection {
     #[error("{who} belongs to deployment {}, but this is {own}", who.deployment)]
     Deployment { who: CertIdentity, own: DeploymentId },
     #[error(
-        "{0}: its cluster is not trusted here; run `quorate trust add` after comparing the \
-         fingerprint"
+        "{0}: its cluster is not in the charter that was accepted here; see `quorate setup status`"
     )]
     UnknownCluster(CertIdentity),
+    #[error("{0}: its company has revoked this node")]
+    RemovedNode(CertIdentity),
     #[error("{who}: its cluster is a {role} and cannot hold such a certificate")]
     RoleOfCluster { who: CertIdentity, role: ClusterRole },
     #[error("{who} is not accepted here: {expected} expected")]
@@ -132,6 +134,7 @@ impl Verifier {
         if !who.role.issued_by(entry.descriptor.role) {
             return Err(Rejection::RoleOfCluster { role: entry.descriptor.role, who }.into());
         }
+        let intermediates = &who.own_issuers(intermediates);
         match usage {
             Usage::Client => {
                 WebPkiClientVerifier::builder_with_provider(entry.roots, self.provider.clone())
@@ -150,6 +153,10 @@ impl Verifier {
                     self.provider.signature_verification_algorithms.all,
                 )?;
             }
+        }
+        let is_node = matches!(who.role, CertRole::Home | CertRole::Custodian);
+        if is_node && entry.descriptor.removed_nodes.contains(&who.node) {
+            return Err(Rejection::RemovedNode(who).into());
         }
         self.accepts(&who)?;
         Ok(who)

@@ -66,6 +66,7 @@ fn candidates(router: &Router, node: NodeId, lists: &AddressLists, joined_at: &s
         None => return Vec::new(),
     };
     let listed = lists.iter().map(|list| list.get(&node).cloned());
+    let listed = [router.updated_address(node)].into_iter().chain(listed);
     let mut distinct = Vec::new();
     for address in reported.into_iter().chain(listed).flatten().chain([joined_at.to_owned()]) {
         if !distinct.contains(&address) {

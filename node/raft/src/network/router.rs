@@ -116,6 +116,13 @@ impl Router {
         self.addresses.lock().get(&node).cloned()
     }
 
+    /// Returns the descriptor's address of `node`, if it has changed since this process started.
+    pub fn updated_address(&self, node: NodeId) -> Option<String> {
+        let trust = self.client.trust();
+        let newest = trust.endpoint(&self.own.cluster, node);
+        newest.filter(|address| trust.own().endpoints.get(&node) != Some(address))
+    }
+
     pub fn set_address(&self, node: NodeId, address: &str) {
         if !address.is_empty() {
             let mut addresses = self.addresses.lock();

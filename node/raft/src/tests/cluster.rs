@@ -13,7 +13,7 @@ use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_net::config::{ClusterRole, RaftOptions};
 use quorate_net::peer::{PeerClient, PeerClientOptions, PeerServer, ServerOptions};
-use quorate_net::pki::entity::{Entity, NodeSpec};
+use quorate_net::pki::entity::Entity;
 use quorate_net::pki::{TrustStore, testkit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -179,9 +179,9 @@ impl World {
     }
 
     pub(super) fn add_entity_node(&mut self, id: NodeId) {
-        let spec = testkit::spec(ClusterRole::Custodian, "ch", id).nodes.pop().unwrap();
+        let spec = testkit::node(&self.entity.dir, ClusterRole::Custodian, id);
         let like = quorate_net::config::Config::load(&self.entity.config_path(1)).unwrap();
-        self.entity.add_node(&NodeSpec { id, ..spec }, &like).unwrap();
+        self.entity.add_node(&spec, &like).unwrap();
     }
 }
 

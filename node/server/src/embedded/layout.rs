@@ -1,4 +1,4 @@
-//! Creates the files of a local deployment, in which all entities trust each other.
+//! Creates the files of a local deployment, whose entities have all accepted its charter.
 //!
 //! ```text
 //!  DIR/layout.toml
@@ -8,12 +8,16 @@
 //!  DIR/AUTHORITY/         an identity authority's keys, descriptor.json, authority.crt
 //! ```
 
+use super::officers::LocalOfficers;
 use super::topology::{self, Topology};
 use quorate_core::types::{DeploymentId, NodeId};
+use quorate_net::clock::system_clock;
 use quorate_net::config::{ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind};
 pub use quorate_net::layout::{AuthorityLayout, ClusterLayout, Layout, NodeLayout};
+use quorate_net::pki::charter::{Charter, CharterError, Terms};
+use quorate_net::pki::enrolment;
 use quorate_net::pki::entity::{self, Entity, EntityError, NodeSpec};
-use quorate_net::pki::files::{self, Access, FileError};
+use quorate_net::pki::files::{self, FileError};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
@@ -22,6 +26,8 @@ const PORT_FIRST: u16 = 20_000;
 const PORT_LAST: u16 = 31_999;
 /// First port of a node with an address of its own, unless the topology sets `base_port`.
 const OWN_HOST_PORT: u16 = 7_001;
+/// The name in each entity's first personal certificate.
+const OPERATOR: &str = "operator";
 
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
@@ -36,7 +42,7 @@ pub enum LayoutError {
     #[error("topology options: {0}")]
     Option(String),
     #[error("the officers cannot approve the topology: {0}")]
-    Approvals(String),
+    Charter(#[from] CharterError),
     #[error(
         "no free TCP ports between {PORT_FIRST} and {PORT_LAST} on {0}; stop what listens there, or set options.base_port"
     )]
@@ -87,12 +93,14 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     let host = options.host.as_deref().unwrap_or("127.0.0.1");
     let mut ports = Ports::new(address(host)?, options.base_port);
     let deployment = entity::new_deployment()?;
+    let officers = LocalOfficers::create(&dir)?;
     let mut entities = Vec::new();
     let mut clusters = Vec::new();
     let all = std::iter::once((ClusterRole::Home, &topology.home))
         .chain(topology.custodians.iter().map(|c| (ClusterRole::Custodian, c)));
     for (role, spec) in all {
-        let (entity, cluster) = entity_of(topology, &dir, deployment, role, spec, &mut ports)?;
+        let (entity, cluster) =
+            entity_of(topology, &dir, deployment, role, spec, &officers, &mut ports)?;
         entities.push(entity);
         clusters.push(cluster);
     }
@@ -104,12 +112,13 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         authorities.push(AuthorityLayout { name, dir });
     }
     let descriptors: Vec<_> = entities.iter().map(|entity| entity.descriptor.clone()).collect();
+    let charter =
+        Charter::try_from(Terms::first(&descriptors, &topology.policy_toml, system_clock()()))?;
     for entity in &entities {
-        entity.accept(entity.draft_with(&descriptors)?)?;
+        entity.accept_charter(&charter, &officers.sign(&charter, &entity.descriptor)?)?;
+        entity.enrol_local_nodes()?;
     }
     let layout = Layout { deployment, dir, clusters, authorities };
-    super::officers::appoint(&layout, &descriptors, &topology.policy_toml)
-        .map_err(|e| LayoutError::Approvals(e.to_string()))?;
     layout.create_file()?;
     Ok(layout)
 }
@@ -139,6 +148,8 @@ fn authority_of(
             store: StoreKind::default(),
             raft: RaftOptions::default(),
             home: None,
+            first_officers: None,
+            operator: OPERATOR.into(),
         },
     )
 }
@@ -149,6 +160,7 @@ fn entity_of(
     deployment: DeploymentId,
     role: ClusterRole,
     spec: &topology::ClusterSpec,
+    officers: &LocalOfficers,
     ports: &mut Ports,
 ) -> Result<(Entity, ClusterLayout), LayoutError> {
     let options = &topology.options;
@@ -197,7 +209,15 @@ fn entity_of(
             audit: listen.audit,
         });
         let names = vec![ports.host.to_string(), "localhost".to_owned()];
-        nodes.push(NodeSpec { id, peer: listen.peer.to_string(), listen, names });
+        let peer = listen.peer.to_string();
+        let request = enrolment::prepare(&entity_dir.join(format!("node-{id}")), &peer);
+        nodes.push(NodeSpec {
+            id,
+            peer,
+            listen,
+            names,
+            request: request.map_err(EntityError::from)?,
+        });
     }
     let entity = entity::init(
         &entity_dir,
@@ -214,12 +234,12 @@ fn entity_of(
             store,
             raft,
             home: (role == ClusterRole::Home).then_some(home),
+            first_officers: officers
+                .appointment(&spec.name)
+                .filter(|_| role == ClusterRole::Custodian),
+            operator: OPERATOR.into(),
         },
     )?;
-    for node in layouts.iter().filter(|_| role == ClusterRole::Home) {
-        let policy = entity.node_dir(node.id).join("policy.toml");
-        files::replace(&policy, topology.policy_toml.as_bytes(), Access::Public)?;
-    }
     let file = |name: &str| entity_dir.join(name);
     let cluster = ClusterLayout {
         role,

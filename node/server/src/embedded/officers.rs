@@ -1,61 +1,60 @@
-//! Creates the officers of a local deployment, and signs what its custodians need to start.
+//! The officers of a local deployment. The same three serve every custodian.
 
-use quorate_authz::officers::{Action, Keyring};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::officers::{Bootstrap, Officer, OfficerKey};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::policy::load;
-use quorate_net::clock::system_clock;
-use quorate_net::config::Config;
-use quorate_net::layout::Layout;
-use quorate_net::pki::approvals::{
-    self, FIRST_STATEMENTS_FILE, LOCAL_OFFICERS, LOCAL_OFFICERS_DIR,
-};
-use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::{Descriptor, TrustStore, facts};
+use quorate_core::types::CustodianId;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
+use quorate_net::pki::charter::{Charter, CharterError};
+use quorate_net::pki::files::{self, Access, FileError};
+use std::path::Path;
 
-/// Writes the officers' keys, and their approval of every entity and policy for each custodian.
-///
-/// `descriptors` are in the order of `layout.clusters`, followed by the authorities.
-pub(super) fn appoint(
-    layout: &Layout,
-    descriptors: &[Descriptor],
-    policy_toml: &str,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let dir = layout.dir.join(LOCAL_OFFICERS_DIR);
-    files::make_dir(&dir)?;
-    let mut keys = Vec::new();
-    for name in LOCAL_OFFICERS {
-        let key = SigningKey::generate(&mut rand::rng());
-        let (public, seed) = (hex::encode(key.public()), hex::encode(key.seed().expose()));
-        let text =
-            serde_json::json!({"owner": "officer", "public": public, "seed": seed}).to_string();
-        files::create(&dir.join(format!("{name}.key")), text.as_bytes(), Access::Secret)?;
-        keys.push((name.to_owned(), key));
-    }
-    let home = Config::load(&layout.home().nodes[0].config)?;
-    let trust = TrustStore::load(&home.trust.own, &home.trust.dir)?;
-    let facts = facts(&trust, trust.own());
-    let file = load(policy_toml, &facts)?;
-    let mut entities =
-        vec![approvals::approve_home(trust.own())?, approvals::approve_custodians(descriptors)];
-    let authorities = descriptors.iter().filter_map(Descriptor::authority);
-    entities.extend(authorities.map(|record| Action::ApproveAuthority { record }));
-    for (cluster, descriptor) in layout.clusters.iter().zip(descriptors) {
-        let Some(custodian) = descriptor.custodian() else { continue };
-        let policies =
-            file.policies.values().filter(|p| p.policy.identities().contains_key(&custodian));
-        // Policies come last: a node reports that it is ready once it has one.
-        let mut actions = entities.clone();
-        actions.extend(policies.map(|p| approvals::approve_policy(&p.policy, &file, &facts)));
-        let keyring = Keyring { deployment: layout.deployment, custodian, keys };
-        let text = serde_json::to_vec_pretty(&keyring.set_up(actions, system_clock()()))?;
-        for node in &cluster.nodes {
-            files::create(
-                &node.config.with_file_name(FIRST_STATEMENTS_FILE),
-                &text,
-                Access::Public,
-            )?;
+const QUORUM: u8 = 2;
+
+/// The name and the key of each officer.
+pub(super) struct LocalOfficers([(&'static str, SigningKey); LOCAL_OFFICERS.len()]);
+
+impl LocalOfficers {
+    /// Generates the keys, and stores them below the deployment's directory.
+    pub fn create(deployment_dir: &Path) -> Result<Self, FileError> {
+        let dir = deployment_dir.join(LOCAL_OFFICERS_DIR);
+        files::make_dir(&dir)?;
+        let keys = LOCAL_OFFICERS.map(|name| (name, SigningKey::generate(&mut rand::rng())));
+        for (name, key) in &keys {
+            let (public, seed) = (hex::encode(key.public()), hex::encode(key.seed().expose()));
+            let text =
+                serde_json::json!({"owner": "officer", "public": public, "seed": seed}).to_string();
+            files::create(&dir.join(format!("{name}.key")), text.as_bytes(), Access::Secret)?;
         }
-        keys = keyring.keys;
+        Ok(Self(keys))
     }
-    Ok(())
+
+    /// Returns their appointment at `custodian`, or `None` if that is not a valid name.
+    pub fn appointment(&self, custodian: &str) -> Option<Bootstrap> {
+        let officer = |(name, key): &(&str, SigningKey)| Officer {
+            name: (*name).to_owned(),
+            public: OfficerKey(key.public()),
+        };
+        Some(Bootstrap {
+            custodian: CustodianId::new(custodian).ok()?,
+            officers: self.0.iter().map(officer).collect(),
+            quorum: QUORUM,
+            floor: None,
+            waits: None,
+            recovery: None,
+        })
+    }
+
+    /// Signs the charter for `member`. Only a custodian gets statements.
+    pub fn sign(
+        &self,
+        charter: &Charter,
+        member: &Descriptor,
+    ) -> Result<Vec<Envelope>, CharterError> {
+        let Some(custodian) = member.custodian() else { return Ok(Vec::new()) };
+        let signatures: Result<Vec<_>, _> =
+            self.0.iter().map(|(_, key)| charter.sign(&custodian, key)).collect();
+        Ok(charter.with_signatures(&custodian, &signatures?)?.into())
+    }
 }

@@ -4,6 +4,7 @@
 
 use super::{check_certificate, check_descriptor, data_owner, policies};
 use quorate_net::config::{ClusterRole, Config};
+use quorate_net::pki::renewal::{self, ISSUER_CERT, ISSUER_KEY, NodeIssuer};
 use quorate_net::pki::trust::bundle::Bundle;
 use quorate_net::pki::trust::json_files;
 use quorate_net::pki::{CertSource, Descriptor, TrustStore, files};
@@ -12,7 +13,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-const RESTORE_TRUST: &str = "run `quorate trust push`, or copy trust/ from the entity's directory";
+const RESTORE_TRUST: &str = "run `quorate setup push`, or copy trust/ from the entity's directory";
 
 #[derive(Default)]
 struct Report(Vec<String>);
@@ -46,6 +47,12 @@ pub fn check_files(config: &Config) -> Vec<String> {
     let own = own.filter(|d| report.check_file(&trust.own, check_descriptor(config, d)).is_some());
     let store = check_trust(config, own.as_ref(), &mut report);
     let own = store.as_ref().map(|store| &**store.own()).or(own.as_ref());
+    if let Some(dir) = renewal::issuer_dir(config) {
+        let cert = report.check(files::read(&dir.join(ISSUER_CERT)));
+        if cert.and(report.check(files::read_secret(&dir.join(ISSUER_KEY)))).is_some() {
+            report.check(NodeIssuer::load(dir));
+        }
+    }
     if let Some(certs) = report.certificate(&tls.cert, &tls.key)
         && report.check(check_certificate(config, &certs)).is_some()
         && let Some(own) = own
@@ -61,9 +68,7 @@ pub fn check_files(config: &Config) -> Vec<String> {
         let problems = quorate_custodian_node::check_files(config, own);
         report.0.extend(problems.iter().map(ToString::to_string));
     } else if let Some(store) = &store {
-        report.check(policies::of_home(config, store));
-    } else if let Some(path) = &trust.policy {
-        report.check(files::read(path));
+        report.check(policies::AcceptedCharter::load(&trust.dir, store.own()));
     }
     if let Some(home) = config.home.as_ref().filter(|home| home.bucket_credentials.exists()) {
         let access = quorate_bucket::Access::from_file(&home.bucket_credentials);
@@ -89,7 +94,7 @@ fn check_trust(
     let members = accepted.as_ref().map(|bundle| &bundle.members);
     for path in report.check(json_files(dir))?.keys() {
         if let Some(found) = report.check_file(path, Descriptor::load(path))
-            && members.is_some_and(|all| all.values().all(|m| m.descriptor != found))
+            && members.is_some_and(|all| all.values().all(|m| !m.descriptor.has_terms_of(&found)))
         {
             report.add(path, format!("not in the accepted bundle; {RESTORE_TRUST}"));
         }
@@ -101,7 +106,7 @@ fn check_trust(
         }
     }
     if members?.len() == 1 {
-        report.add(dir, "no other entity is trusted; run `quorate trust import`");
+        report.add(dir, "no other entity is trusted; run `quorate setup accept`");
     }
     if report.0.len() > problems_before {
         return None;

@@ -37,10 +37,14 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
     if node.cluster.is_out_of_space() {
         reasons.push(NoSpace::Here.to_string());
     }
-    if status.removed {
+    if status.removed
+        || node.trust_sync.store().is_removed(&status.cluster, status.node)
+            && !node.config.is_drill()
+    {
         reasons.push("this node was removed from its cluster".into());
     }
     if let Some(custodian) = node.custodian() {
+        reasons.extend(custodian.require_signing_keys().err());
         if !custodian.unlocked() {
             reasons.push("locked: this node's keys are not loaded".into());
         }
@@ -49,7 +53,8 @@ pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
             Ok(s) if s.closed.is_some() => reasons.push(
                 "closed: it lost a part of its log that others cosigned, or its majority; its officers must accept the loss (docs/operations/incidents.md)".into(),
             ),
-            Ok(s) if s.overview.policies.is_empty() => {
+            // A member that the policy does not name still serves as a witness.
+            Ok(s) if s.overview.policies.is_empty() && !matches!(custodian.charter(), Ok(Some(_))) => {
                 reasons.push("no policy is approved yet".into())
             }
             Ok(s) if s.overview.sealing_expires_ms.is_none() => {
@@ -76,7 +81,9 @@ impl HealthApi for NodeState {
     }
 
     fn metrics(&self) -> String {
-        quorate_net::metrics::handle().render() + &self.workers.metrics()
+        quorate_net::metrics::handle().render()
+            + &self.workers.metrics()
+            + &super::expiry::metrics(self)
     }
 
     fn state_hash(&self) -> Result<Vec<GroupHash>, String> {

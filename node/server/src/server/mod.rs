@@ -6,6 +6,7 @@
 //! ```
 
 mod check;
+mod expiry;
 mod health;
 mod officers;
 mod operator;
@@ -33,7 +34,7 @@ use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
 use quorate_net::pki::rotate::RotateError;
 use quorate_net::pki::trust::TrustError;
-use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, tls};
+use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, renewal, tls};
 use quorate_net::platform::TcpListener;
 use quorate_net::workers::Workers;
 use quorate_protocol::api::operator::WorkerStatus;
@@ -157,6 +158,10 @@ impl Node {
         quorate_net::metrics::handle();
         let connections = ConnectionLimits::for_open_files(raise_open_files())?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
+        // The present certificates may still be valid, and the worker tries again.
+        if let Err(error) = renewal::renew_due(&config, trust.own(), std::time::SystemTime::now()) {
+            tracing::warn!(%error, "cannot renew this node's certificates");
+        }
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
         check_descriptor(&config, trust.own())?;
         check_certificate(&config, &certs)?;
@@ -219,14 +224,19 @@ impl Node {
             trust_sync.clone(),
         );
         trust_sync.start(&workers);
+        if !config.is_drill() {
+            trust_sync.exchange_descriptors(&server, &workers);
+        }
         let peer_task = server.serve(listener, stop.clone());
         certs.watch(&workers, config.limits.cert_warn_days);
         trust.watch(&workers);
+        renewal::watch(&config, &trust, &workers);
         let state = Arc::new(NodeState {
             backups: Default::default(),
             config,
             cluster,
             certs,
+            trust: trust.clone(),
             trust_sync,
             role,
             workers,
@@ -352,7 +362,7 @@ fn check_descriptor(config: &Config, own: &Descriptor) -> Result<(), StartError>
     let expected = (config.deployment, config.cluster.as_str(), config.role);
     if (own.deployment, own.id.as_str(), own.role) != expected {
         return Err(StartError::Mismatch(format!(
-            "the configuration is for {} {} of deployment {}, but its descriptor is for {} {} of {}; use the descriptor that `init` created",
+            "the configuration is for {} {} of deployment {}, but its descriptor is for {} {} of {}; use the descriptor that `quorate-node enrol` wrote",
             config.role, config.cluster, config.deployment, own.role, own.id, own.deployment
         )));
     }
@@ -383,7 +393,7 @@ fn start_home(
     server: &PeerServer,
     workers: &Workers,
 ) -> Result<Arc<Home>, StartError> {
-    let named = policies::of_home(config, trust)?;
+    let charter = Arc::new(policies::AcceptedCharter::load(&config.trust.dir, trust.own())?);
     let options = config.home.clone().unwrap_or_default();
     let home = Home::start(
         HomeConfig {
@@ -395,9 +405,7 @@ fn start_home(
                 false => trust.own().endpoints.keys().copied().collect(),
             },
             is_drill: options.drill,
-            policy_text: named.in_words(),
-            policy: named.policy,
-            margins: named.margins,
+            charter,
             leases: LeaseLimits {
                 max: options.lease_count_max,
                 age_ms_max: u64::try_from(options.lease_age_max().as_millis()).unwrap_or(u64::MAX),
@@ -432,14 +440,20 @@ async fn start_planes(
     let NodeState { config, certs, .. } = &**node;
     let listen = &config.listen;
     let role = if config.is_drill() { CertRole::Drill } else { CertRole::Operator };
-    let own = OwnCluster { deployment: config.deployment, cluster: config.cluster.clone(), role };
+    let store = trust.clone();
+    let own = OwnCluster {
+        deployment: config.deployment,
+        cluster: config.cluster.clone(),
+        role,
+        is_revoked: Arc::new(move |number| store.newest_own().revoked_people.contains(&number)),
+    };
     let operator = quorate_http::operator::router(operator::routes(node.clone()), own);
     let mut planes = vec![
         (Plane::Health, listen.health, None, quorate_http::health::router(node.clone())),
         (Plane::Operator, listen.operator, Some(tls::operator_server(trust, certs)), operator),
     ];
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.registry) {
-        let router = registry::router(custodian.registry(), config.deployment);
+        let router = registry::router(custodian.registry(), trust.clone());
         planes.push((Plane::Registry, address, Some(tls::registry_server(trust, certs)), router));
     }
     if let (Some(custodian), Some(address)) = (node.custodian(), listen.audit) {

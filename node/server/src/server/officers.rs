@@ -9,8 +9,8 @@ use quorate_custodian_node::{AtPosition, Custodian};
 use quorate_custody::ChatEpochs;
 use quorate_http::operator::{OperatorError, OperatorResult};
 use quorate_protocol::api::officers::{
-    AuditorView, ChatScope, EpochView, OfficerView, OfficersView, OrderDetail, OrderView,
-    OrdersView, ProposalView, RosterView,
+    AuditorView, CharterView, ChatScope, EpochView, OfficerView, OfficersView, OrderDetail,
+    OrderView, OrdersView, ProposalView, RosterView,
 };
 use quorate_protocol::api::registry::Statement;
 
@@ -103,6 +103,10 @@ pub(super) fn officers(c: &Custodian) -> OperatorResult<OfficersView> {
         roster: roster.as_ref().map(roster_view),
         proposals: proposals.iter().map(proposal_view).collect(),
         auditors: c.auditors().map_err(unreadable)?.iter().map(auditor_view).collect(),
+        charter: c
+            .charter()
+            .map_err(unreadable)?
+            .map(|row| CharterView { number: row.number, hash: row.hash.to_string() }),
         trusted: c.trusted().map_err(unreadable)?,
     })
 }

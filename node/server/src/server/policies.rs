@@ -1,32 +1,53 @@
-//! Loads a home's policy file, and checks it against the trusted descriptors.
+//! Gives a home the policies of the charter in its accepted bundle.
 
-use quorate_core::policy::{NamedPolicy, load};
-use quorate_net::config::Config;
-use quorate_net::pki::TrustStore;
-use quorate_net::pki::facts;
-use std::path::PathBuf;
-
-/// The name of the policy under which new keys are split.
-pub const DEFAULT_POLICY: &str = "default";
+use quorate_home_node::charter::{CharterPolicies, CharterSource};
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::files::{self, FileError};
+use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum PoliciesError {
-    #[error("policy file {path}: {source}; write one (`quorate policy lint` checks it)")]
-    Read { path: PathBuf, source: std::io::Error },
-    #[error("policy file {path} is refused: {reasons}")]
-    Refused { path: PathBuf, reasons: String },
+    #[error("{0}; copy trust/ from the company's directory")]
+    Bundle(#[from] FileError),
     #[error(
-        "policy file {path} has no [policy.{DEFAULT_POLICY}]; add it: new keys are split under it"
+        "{0} has no accepted charter; run `quorate setup accept`, and copy trust/ from the company's directory"
     )]
-    NoDefault { path: PathBuf },
+    NoCharter(PathBuf),
 }
 
-pub fn of_home(config: &Config, trust: &TrustStore) -> Result<NamedPolicy, PoliciesError> {
-    let path = config.trust.policy.clone().unwrap_or_default();
-    let text = std::fs::read_to_string(&path)
-        .map_err(|source| PoliciesError::Read { path: path.clone(), source })?;
-    let file = load(&text, &facts(trust, trust.own()))
-        .map_err(|e| PoliciesError::Refused { path: path.clone(), reasons: e.to_string() })?;
-    let found = file.policies.into_values().find(|p| p.name == DEFAULT_POLICY);
-    found.ok_or(PoliciesError::NoDefault { path })
+#[derive(Debug)]
+pub struct AcceptedCharter {
+    dir: PathBuf,
+    own: Arc<Descriptor>,
+    /// The bundle's file as it was last read, and the newest valid policies.
+    known: Mutex<(Vec<u8>, Arc<CharterPolicies>)>,
+}
+
+fn read(dir: &Path, own: &Descriptor) -> Result<Arc<CharterPolicies>, PoliciesError> {
+    let policies = Bundle::accepted(dir, own)?.charter.as_ref().map(CharterPolicies::from);
+    policies.map(Arc::new).ok_or_else(|| PoliciesError::NoCharter(dir.to_owned()))
+}
+
+impl AcceptedCharter {
+    pub fn load(dir: &Path, own: &Arc<Descriptor>) -> Result<Self, PoliciesError> {
+        let known = Mutex::new((Vec::new(), read(dir, own)?));
+        Ok(Self { dir: dir.to_owned(), own: own.clone(), known })
+    }
+}
+
+impl CharterSource for AcceptedCharter {
+    /// Keeps the known policies while the file is damaged or has an older revision.
+    fn policies(&self) -> Arc<CharterPolicies> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(json) = files::read(&self.dir.join(ACCEPTED_FILE))
+            && json != known.0
+            && let Ok(policies) = read(&self.dir, &self.own)
+            && policies.revision >= known.1.revision
+        {
+            *known = (json, policies);
+        }
+        known.1.clone()
+    }
 }

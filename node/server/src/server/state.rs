@@ -3,7 +3,7 @@
 use quorate_custodian_node::Custodian;
 use quorate_home_node::{Backups, Home};
 use quorate_net::config::Config;
-use quorate_net::pki::CertSource;
+use quorate_net::pki::{CertSource, TrustStore};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ pub(super) struct NodeState {
     pub config: Config,
     pub cluster: Cluster,
     pub certs: Arc<CertSource>,
+    pub trust: Arc<TrustStore>,
     pub trust_sync: Arc<super::trust::TrustSync>,
     pub role: Role,
     pub backups: Backups,
@@ -24,6 +25,11 @@ pub(super) struct NodeState {
 }
 
 impl NodeState {
+    /// Returns the command that revokes a node of this cluster.
+    pub fn revoke_command(&self, node: u64) -> String {
+        format!("`quorate {} revoke-node DIR --node {node}`", self.config.role)
+    }
+
     pub fn home(&self) -> Option<&Arc<Home>> {
         match &self.role {
             Role::Home(home) => Some(home),

@@ -5,10 +5,15 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::WallMs;
-use quorate_net::peer::{PeerClient, PeerIdentity, Service, ServiceError, services};
+use quorate_http::registry::signed_descriptors;
+use quorate_net::peer::{
+    PeerClient, PeerIdentity, PeerServer, Service, ServiceError, descriptors, services,
+};
 use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
-use quorate_net::pki::{TrustError, files};
+use quorate_net::pki::{TrustError, TrustStore, files};
 use quorate_net::workers::{Next, WorkResult, Workers};
+use quorate_protocol::api::officers::CharterView;
+use quorate_protocol::api::operator::TrustView;
 use quorate_raft::cluster::WeakCluster;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -60,6 +65,32 @@ impl TrustSync {
     pub fn start(self: &Arc<Self>, workers: &Workers) {
         let worker = workers.add("fetch-trust").start_after(FETCH_EVERY).backoff_max(FETCH_EVERY);
         worker.spawn_fn(self, Self::fetch);
+    }
+
+    /// Starts to exchange descriptors with the nodes of all companies.
+    pub fn exchange_descriptors(&self, server: &PeerServer, workers: &Workers) {
+        let cluster = self.cluster.clone();
+        let voters = move || {
+            let group = cluster.upgrade().and_then(|cluster| cluster.group(0));
+            group.iter().flat_map(|group| group.status().voters.into_keys()).collect()
+        };
+        descriptors::register(server, self.peers.trust());
+        descriptors::start(self.peers.clone(), voters, workers);
+    }
+
+    pub fn store(&self) -> &TrustStore {
+        self.peers.trust()
+    }
+
+    pub fn view(&self) -> TrustView {
+        let bundle = Bundle::accepted(&self.dir, self.store().own()).ok();
+        let charter = bundle.as_ref().and_then(|bundle| bundle.charter.as_ref());
+        TrustView {
+            node: self.peers.own().node,
+            descriptors: signed_descriptors(self.store()),
+            charter: charter
+                .map(|c| CharterView { number: c.revision, hash: c.hash().to_string() }),
+        }
     }
 
     async fn fetch(self: Arc<Self>) -> WorkResult {

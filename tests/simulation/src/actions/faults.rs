@@ -1,5 +1,6 @@
 //! Faults of machines and of the network. All but old disks end at the next repair.
 
+use super::charter::revise_everywhere;
 use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
 use crate::deployment::{HOME, MINUTE_MS, replace_dir};
 use crate::machine::now_ms;
@@ -94,7 +95,7 @@ pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
 }
 
 /// Pairs the directory of each node with its place in `image`.
-pub fn node_dirs(w: &World, image: &DiskImage) -> Vec<(PathBuf, PathBuf)> {
+fn node_dirs(w: &World, image: &DiskImage) -> Vec<(PathBuf, PathBuf)> {
     let nodes = w.deployment.nodes.iter().filter(|node| node.cluster == image.cluster);
     nodes.map(|node| (node.dir.clone(), Path::new(&image.dir).join(node.id.to_string()))).collect()
 }
@@ -135,6 +136,11 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     wait_until_ready(w);
     // The old disks may be from before the auditor's admission.
     w.model.auditor_admitted_ms = 0;
+    w.model.charters.in_effect.remove(custodian);
+    if w.model.charters.newest().revision > 1 {
+        // The signatures of the revisions that it has lost may have expired.
+        revise_everywhere(w, "")?;
+    }
     Some(())
 }
 

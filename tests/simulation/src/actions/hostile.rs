@@ -1,12 +1,12 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
-use super::faults::{node_dirs, put_back};
+use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
 use super::repair::repair;
 use super::users::{pick_item, read_all_files};
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOME, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, LostDevice, Misdeed, MoveStage, Release};
+use crate::model::{ChatNo, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -461,7 +461,7 @@ fn forfeit(w: &mut World, chat: ChatNo) {
     w.model.chats[chat].doubt(|_| true);
 }
 
-/// The home goes back to earlier disks, and to the policy file of that time.
+/// The home goes back to earlier disks, and to the policy of that time.
 pub fn old_home_disks(w: &mut World) -> Option<()> {
     let among = if w.chance(0.5) { 1 } else { usize::MAX };
     let images = w.model.images.clone().into_iter().rev().filter(|image| image.cluster == HOME);
@@ -469,15 +469,10 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
     w.turn_hostile(HOME)?;
     super::operators::follow_move(w, false);
     put_back(w, &image);
-    if w.move_stage() != Some(MoveStage::Left) {
-        for (node_dir, copy) in node_dirs(w, &image) {
-            std::fs::copy(copy.join("policy.toml"), node_dir.join("policy.toml")).unwrap();
-        }
-    }
     w.model.home_rolled_back_ms = Some(now_ms());
     w.model.restrictions.iter_mut().for_each(|r| r.is_in_force = false);
     w.model.incidents.insert("the home got old disks");
-    // These follow from the lost state and the old policy file, and report no misdeed.
+    // These follow from the lost state and the old policy, and report no misdeed.
     w.model.expected_findings.extend(["release_without_receipt", "margin_lost"]);
     for chat in 0..w.model.chats.len() {
         forfeit(w, chat);

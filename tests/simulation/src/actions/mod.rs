@@ -1,8 +1,10 @@
 //! Everything that can happen in a run. To add an action, write a function and list it here.
 
+mod charter;
 mod drill;
 mod faults;
 mod hostile;
+mod hostile_charter;
 mod inbox;
 mod large_chats;
 mod members;
@@ -136,6 +138,19 @@ pub static FEATURES: &[&[Action]] = &[
         action("replace-custodian", 2, operators::replace_custodian),
         action("lose-custodian", 3, operators::lose_custodian),
         action("custodian-leaves", 1, operators::custodian_leaves),
+    ],
+    // The charter
+    &[
+        action("revise-charter", 4, charter::revise_charter),
+        action("catch-up", 2, charter::catch_up),
+        action("home-replays-revision", 2, hostile_charter::replay_revision),
+        action("home-replays-signatures", 2, hostile_charter::replay_signatures),
+        action("home-reuses-number", 2, hostile_charter::reuse_number),
+        action("home-forks-charter", 2, hostile_charter::fork),
+        action("home-swaps-key", 2, hostile_charter::swap_key),
+        action("home-slips-in-officers", 2, hostile_charter::slip_in_officers),
+        action("home-weakens-policy", 2, hostile_charter::weaken_policy),
+        action("home-brings-back-authority", 1, hostile_charter::bring_back_authority),
     ],
     // Officers
     &[

@@ -1,9 +1,10 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
+use super::SECOND_HOME;
+use super::charter::{accept_everywhere, revise_everywhere, write_revision};
 use super::officers::DOCUMENTS;
 use super::repair::{repair, wait_until_ready};
 use super::users::pick_item;
-use super::{AUTHORITIES, SECOND_HOME};
 use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
 };
@@ -14,6 +15,7 @@ use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::deployment::ClientFile;
 use quorate_net::layout::Layout;
+use quorate_net::pki::charter::CHARTER_FILE;
 use std::fs;
 use std::path::Path;
 
@@ -21,7 +23,6 @@ const SECOND_HOME_CLIENT: Host = Host { site: SECOND_HOME_SITE, number: 100 };
 /// The auditor's own directory, which has no operator's certificate.
 const AUDITOR_DIR: &str = "auditor";
 pub const AUDITOR: &str = "audrey";
-const NEW_POLICY: &str = "new-policy.toml";
 
 fn takeover_options() -> String {
     format!("--identity-key {DIR}/{HOME}/identity.key --yes")
@@ -216,7 +217,7 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
     let damaged = w.model.damaged_custodian.filter(|name| *name != SPARE);
     let old = damaged.or_else(|| w.pick(FIRST_CUSTODIANS))?;
     repair(w);
-    let mut command = format!("custodian replace {old} --with {SPARE}");
+    let mut change = format!("--replace {old}={SPARE}");
     if is_lost {
         // The outbox must deliver all shares first, or the loss is more than the policy survives.
         w.deployment.run_for(MINUTE_MS);
@@ -224,39 +225,14 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
         w.deployment.remove_cluster(old);
         w.tell(format!("{old} is lost for good"));
         w.model.incidents.insert("a custodian was lost");
-        command += " --lost";
+        change += &format!(" --lost {old}");
     }
     w.model.incidents.insert("a move");
     w.model.replacement = Some(Replacement { old, is_lost, stage: MoveStage::Started, waits: 0 });
-    let plan = w.insist(|w| w.quorate(format!("{command} --out {NEW_POLICY}"))).json();
-    for policy in
-        plan["from"].as_array().into_iter().flatten().filter_map(|from| from["id"].as_str())
-    {
-        for at in w.custodians() {
-            w.decide(
-                at,
-                format!("approve-move --from {policy} {NEW_POLICY} --descriptors {DIR}/{at}/trust"),
-            );
-            if is_lost {
-                w.decide(at, format!("declare-lost --policy {policy} {old}"));
-            }
-        }
-    }
-    let reply = w.insist(|w| w.quorate(format!("{command} --yes --no-wait")));
-    let result =
-        w.tell_result(format!("the home starts to move shares from {old} to {SPARE}"), &reply);
-    if result.is_none() {
-        w.violate(Invariant::Progress, None, format!("a move cannot start: {}", reply.last_line()));
-    }
-    install_new_policy(w);
-    result
-}
-
-fn install_new_policy(w: &World) {
-    let nodes = w.deployment.nodes.iter().filter(|node| node.cluster == HOME);
-    for dir in nodes.map(|node| node.dir.clone()).chain([format!("{DIR}/{HOME}/trust").into()]) {
-        fs::copy(NEW_POLICY, dir.join("policy.toml")).ok();
-    }
+    revise_everywhere(w, &change)?;
+    let reply = w.insist(|w| w.quorate("move start --yes --no-wait"));
+    w.tell_result(format!("the home starts to move shares from {old} to {SPARE}"), &reply);
+    w.require_done("a move cannot start", &reply)
 }
 
 /// Follows the status's advice if keys wait because a custodian has lost its shares of them.
@@ -301,16 +277,9 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
     if !is_lost {
         audit(w);
     }
-    let staying = Vec::from_iter(w.custodians().into_iter().filter(|name| *name != old));
-    for at in &staying {
-        let descriptors = staying.iter().map(|name| format!("{DIR}/{at}/trust/{name}.json "));
-        w.decide(at, format!("approve-custodians {}", String::from_iter(descriptors)));
-    }
-    w.deployment.run_for(MINUTE_MS / 10);
-    for at in staying.into_iter().chain([HOME]) {
-        w.quorate(format!("trust remove {DIR}/{at} {old}"));
-        w.quorate(format!("trust push {DIR}/{at}"));
-    }
+    // The home refuses while unproven or unmovable keys depend on the custodian.
+    write_revision(w, &format!("--remove {old}")).is_done.then_some(())?;
+    accept_everywhere(w)?;
     w.check_releases_are_logged();
     w.deployment.remove_cluster(old);
     w.model.replacement.as_mut()?.stage = MoveStage::Left;
@@ -325,10 +294,21 @@ pub fn set_up_auditor(w: &mut World) {
     w.quorate(format!("login --name {AUDITOR}"));
     let key = w.quorate("audit init-key --out auditor.key").field("public").unwrap();
     fs::write("auditor.pub", key).unwrap();
-    replace_dir(Path::new(&format!("{DIR}/{HOME}/trust")), &Path::new(AUDITOR_DIR).join("trust"));
+    empty_dir(&Path::new(AUDITOR_DIR).join("trust"));
+    update_auditor(w);
     let mut file = ClientFile::from_layout(&Layout::load(&fs::canonicalize(DIR).unwrap()).unwrap());
     (file.trust, file.operator) = (Some("trust".into()), Default::default());
     file.write(Path::new(AUDITOR_DIR)).unwrap();
+}
+
+/// Gives the auditor the charter and its members' descriptors. Those of former members stay.
+fn update_auditor(w: &World) {
+    let (charter, trust) = (w.model.charters.newest(), Path::new(AUDITOR_DIR).join("trust"));
+    fs::write(trust.join(CHARTER_FILE), charter.to_json()).unwrap();
+    for name in charter.members.keys() {
+        fs::copy(format!("{DIR}/{name}/descriptor.json"), trust.join(format!("{name}.json")))
+            .unwrap();
+    }
 }
 
 pub fn audit(w: &mut World) -> Option<()> {
@@ -344,12 +324,7 @@ pub fn audit(w: &mut World) -> Option<()> {
     }
     follow_move(w, false);
     w.look_at_replaced_custodian();
-    let policy = format!("{DIR}/{HOME}/node-1/policy.toml");
-    fs::copy(policy, format!("{AUDITOR_DIR}/trust/policy.toml")).unwrap();
-    for authority in AUTHORITIES {
-        let descriptor = format!("{DIR}/{authority}/descriptor.json");
-        fs::copy(descriptor, format!("{AUDITOR_DIR}/trust/{authority}.json")).unwrap();
-    }
+    update_auditor(w);
     // Lets the outbox deliver the shares that faults held back.
     w.deployment.run_for(MINUTE_MS / 2);
     w.insist(|w| w.quorate("audit journal --out journal.json"));

@@ -28,8 +28,7 @@ fn first_unready(deployment: &Deployment) -> Option<String> {
     nodes.find_map(|node| {
         let reasons =
             node.inspect(|node| node.not_ready()).unwrap_or(vec!["it does not run".into()]);
-        // The spare custodian has no policy before it replaces another.
-        let reason = reasons.iter().find(|reason| !reason.contains("policy"))?;
+        let reason = reasons.first()?;
         Some(format!("{node} is not ready: {reason}"))
     })
 }

@@ -3,15 +3,13 @@
 use super::faults::copy_disks_of;
 use super::operators::{self, AUDITOR};
 use super::repair::{jump, let_hours_pass, repair, start_nodes, wait_until_ready};
-use super::{AUTHORITIES, SECOND_HOME, inbox, members, officers, settings, users};
+use super::{AUTHORITIES, SECOND_HOME, charter, inbox, members, officers, settings, users};
 use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
 use crate::model::Fate;
 use crate::violation::Invariant;
 use crate::world::World;
-use quorate_net::pki::Entity;
-use std::path::Path;
 
 const CERTIFICATE_LIFE_MS: u64 = 85 * DAY_MS;
 const STATEMENT_KEY_LIFE_MS: u64 = 330 * DAY_MS;
@@ -22,7 +20,8 @@ pub fn set_up(w: &mut World) -> Option<()> {
     wait_until_ready(w)?;
     let model = &mut w.model;
     model.devices_renewed_ms = now_ms();
-    (model.certificates_renewed_ms, model.statement_keys_renewed_ms) = (now_ms(), now_ms());
+    (model.operators_renewed_ms, model.statement_keys_renewed_ms) = (now_ms(), now_ms());
+    charter::record_first(w);
     operators::set_up_auditor(w);
     std::fs::create_dir(officers::DOCUMENTS).unwrap();
     w.quorate("order recipient-key --out court.key");
@@ -53,6 +52,7 @@ fn pass_a_day(w: &mut World) {
 /// Checks the invariants that hold once faults have ended. Returns whether deletions still wait.
 fn inspect(w: &mut World) -> bool {
     repair(w);
+    charter::accept_everywhere(w);
     w.check_chats();
     super::moderation::check(w);
     inbox::check_inboxes(w);
@@ -89,7 +89,9 @@ pub fn pass_weeks(w: &mut World) -> Option<()> {
     wait_until_ready(w)
 }
 
-/// Renews the certificates, statement keys and devices that would expire within `ms`.
+/// Renews the credentials of people and authorities that would expire within `ms`.
+///
+/// Nodes must renew their own certificates.
 fn renew(w: &mut World, ms: u64) {
     let is_due = |renewed_ms: &mut u64, life_ms: u64| {
         (*renewed_ms + life_ms < now_ms() + ms + 5 * DAY_MS)
@@ -98,27 +100,17 @@ fn renew(w: &mut World, ms: u64) {
     };
     let clusters = Vec::from_iter(w.custodians().into_iter().chain([HOME]));
     let mut replies = Vec::new();
-    if is_due(&mut w.model.certificates_renewed_ms, CERTIFICATE_LIFE_MS) {
-        w.deployment.remove_cluster(SECOND_HOME);
-        for cluster in &clusters {
-            let role = if *cluster == HOME { "home" } else { "custodian" };
-            replies.push(w.quorate(format!("{role} renew {DIR}/{cluster} --operator")));
-        }
-        replies.extend(
-            AUTHORITIES.map(|name| w.quorate(format!("identity renew --dir {DIR}/{name}"))),
-        );
-        w.tell("all certificates are renewed");
+    if is_due(&mut w.model.operators_renewed_ms, CERTIFICATE_LIFE_MS) {
+        replies.extend(clusters.iter().map(|name| w.as_company(name, "person renew operator")));
+        w.tell("the operators' certificates are renewed");
     }
     if is_due(&mut w.model.statement_keys_renewed_ms, STATEMENT_KEY_LIFE_MS) {
-        let open = |name: &str| Entity::open(&Path::new(DIR).join(name)).unwrap();
-        for authority in AUTHORITIES {
-            replies.push(w.quorate(format!("identity rotate --dir {DIR}/{authority}")));
-            clusters
-                .iter()
-                .for_each(|name| drop(open(name).trust(&open(authority).descriptor).unwrap()));
-        }
-        replies.extend(clusters.iter().map(|name| w.quorate(format!("trust push {DIR}/{name}"))));
+        replies.extend(
+            AUTHORITIES.map(|name| w.quorate(format!("identity rotate --dir {DIR}/{name}"))),
+        );
         w.deployment.run_for(10 * SECOND_MS);
+        // The users read the descriptors in the home's directory, which this updates.
+        replies.push(w.as_company(HOME, "setup push"));
         w.tell("the authorities rotate their statement keys");
     }
     w.model.devices_renewed_ms = now_ms();

@@ -119,16 +119,18 @@ fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log(
     world.send(&world.chat("more traffic"), &["more".into()]);
     world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a raid"]);
     let audit = clean(&world, &kept);
-    for (kind, words) in [
-        ("add_officer", "added officer mallory"),
-        ("admit_auditor", "admitted auditor Treuhand"),
-        ("approve_home", "approved home ae"),
-        ("approve_authority", "approved identity authority"),
-    ] {
+    for (kind, words) in
+        [("add_officer", "added officer mallory"), ("admit_auditor", "admitted auditor Treuhand")]
+    {
         let change = select(&audit["changes"], "kind", kind)[0];
         assert!(change["what"].as_str().unwrap().starts_with(words), "{change}");
         assert_eq!(change["by"], json!(["anna", "bo"]));
     }
+    let accepted = select(&audit["changes"], "kind", "accept_charter")[0];
+    for words in ["accepted revision 1", "approved home ae", "approved identity authority"] {
+        assert!(accepted["what"].as_str().unwrap().contains(words), "{accepted}");
+    }
+    assert_eq!(accepted["by"], json!(["anna", "bo", "cy"]));
     assert_eq!(select(&audit["changes"], "kind", "freeze")[0]["reason"], "a raid");
 
     // Control: the second server is not noticed while it serves the true log.

@@ -1,8 +1,12 @@
 //! Officer workflows through the CLI: appointing the first officers, thawing, approving an order.
 
+use crate::audits::audit::{auditor, text};
+use crate::lifecycle::guide::Shell;
 use crate::simulated;
 use crate::world::{Ran, World, eventually, node, topology};
+use quorate_authz::envelope::Envelope;
 use quorate_net::pki::approvals::{FIRST_STATEMENTS_FILE, LOCAL_OFFICERS};
+use quorate_net::pki::charter::Charter;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,6 +43,17 @@ impl<'a> Officers<'a> {
         let text = self.world.quorate_ok(&[&["--json"], args].concat());
         serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
     }
+    /// Writes a statement to a file, and returns the path.
+    pub fn write(&self, statement: &Envelope) -> String {
+        let path = self.world.scratch().join(hex::encode(statement.hash()));
+        std::fs::write(&path, serde_json::to_vec(statement).unwrap()).unwrap();
+        text(&path).to_owned()
+    }
+    /// Adds an officer's signature to the statement in `file`, and submits it to `ch`.
+    pub fn sign_and_submit(&self, name: &str, file: &str) -> Ran {
+        self.world.quorate_ok(&["officer", "sign", file, "--key", self.file(name), "--yes"]);
+        self.world.quorate(&["officer", "submit", CH, file])
+    }
     /// Runs a command with the officer's key and a reason.
     pub fn as_officer(&self, name: &str, args: &[&str]) -> Ran {
         let key = ["--key", self.file(name), "--reason", "read it", "--yes"];
@@ -60,7 +75,7 @@ pub fn refused(ran: Ran, why: &str) {
 
 #[test]
 fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
-    // As in production, `ch` and `is` start without officers.
+    // `ch` and `is` start without officers.
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     for custodian in [CH, "is"] {
         std::fs::remove_file(
@@ -71,19 +86,12 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     world.d.start_all().unwrap();
     world.leader(CH);
     let mut o = Officers::new(&world);
-    let names = ["anna", "bo", "cy"];
-    let public = names.map(|n| o.key(n));
     o.key("clerk");
 
     // All of the first officers sign one statement.
-    let signed_statement = world.scratch().join("first.json");
-    let signed_statement = signed_statement.to_str().unwrap();
-    let named: Vec<String> = names.iter().zip(&public).map(|(n, k)| format!("{n}={k}")).collect();
-    let mut first = vec!["officer", "bootstrap", CH, "--quorum", "2", "--out", signed_statement];
-    for one in &named {
-        first.extend(["--officer", one]);
-    }
-    world.quorate_ok(&first);
+    let charter = Charter::in_dir(&world.dir().join("ch/trust")).unwrap();
+    let [signed_statement, acceptance] =
+        &charter.statements(&CH.parse().unwrap()).unwrap().map(|s| o.write(&s));
     let sign = |name: &str| {
         let yes = ["officer", "sign", signed_statement, "--key", o.file(name), "--yes"];
         world.quorate(&yes)
@@ -104,17 +112,9 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
         shown.contains("WAITING FOR OFFICERS: home ae") && !shown.contains("in effect"),
         "{shown}"
     );
-    let path = |file: &str| world.dir().join(file).to_str().unwrap().to_owned();
-    let descriptor = |name: &str| path(&format!("{name}/descriptor.json"));
-    let approve = |action: &[&str]| {
-        world.decide(CH, &[&["--key", o.file("anna"), "--also", o.file("bo")], action].concat())
-    };
-    approve(&["approve-home", &descriptor("ae")]);
-    for authority in &world.d.layout.authorities {
-        approve(&["approve-authority", &descriptor(&authority.name)]);
-    }
-    approve(&["approve-custodians", &descriptor(CH), &descriptor("is"), &descriptor("sg")]);
-    approve(&["approve-policy", &path("ae/node-1/policy.toml"), "--descriptors", &path("")]);
+    refused(o.sign_and_submit("anna", acceptance), "2 officers must sign");
+    done(o.sign_and_submit("bo", acceptance));
+    assert_eq!(o.json(&["officer", "list", CH])["charter"]["hash"], charter.hash().to_string());
     let chat = world.chat("asked for");
     world.send(&chat, &["a record".into()]);
 
@@ -180,7 +180,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
 fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("held"), &["a record".into()]);
-    let auditor = crate::audits::audit::auditor(&world);
+    let auditor = auditor(&world);
     world.quorate_ok(&["custodian", "freeze", CH, "--reason", "seized"]);
     let mut o = Officers::new(&world);
     let mut statement = |names: [&str; 2]| {
@@ -249,4 +249,50 @@ fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
         Ok(status)
     });
     assert!(status.unwrap().contains(&attacked));
+}
+
+#[test]
+fn two_custodians_declare_the_third_lost_and_thaw_the_same_day() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let chat = world.chat("kept");
+    world.send(&chat, &["a record".into()]);
+    let auditor = auditor(&world);
+    world.d.kill(&node("sg", 1));
+    let declare =
+        |at| Shell::at(&world, at, 1).set("LOST", "sg").run("incidents#a-permission-waits/3");
+    let status = || world.quorate_ok(&["custodian", "status", CH]);
+    declare(CH);
+    world.quorate_ok(&["custodian", "freeze", CH, "--reason", "false alarm"]);
+    assert!(world.decide(CH, &["thaw"]).contains("declare-lost"));
+    let alone = status();
+    for words in ["FROZEN", "WAITING: thaw", "by too few other custodians: sg"] {
+        assert!(alone.contains(words), "{words}: {alone}");
+    }
+
+    declare("is");
+    let thawed = eventually(Duration::from_secs(30), || {
+        let status = status();
+        anyhow::ensure!(
+            !status.contains("FROZEN") && status.contains("not counted: sg"),
+            "{status}"
+        );
+        anyhow::ensure!(world.quorate(&["message", "get", &chat, "1"]).out.contains("a record"));
+        Ok(())
+    });
+    thawed.unwrap();
+    let keep = format!("--keep={}/kept", world.scratch().display());
+    let audit = world.quorate(&[
+        "--json",
+        "audit",
+        "run",
+        &keep,
+        "--wait=0",
+        "--read-only",
+        "--key",
+        text(&auditor),
+    ]);
+    assert!(
+        audit.out.contains("declared sg lost") && !audit.out.contains("\"breach\""),
+        "{audit:?}"
+    );
 }

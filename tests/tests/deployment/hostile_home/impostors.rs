@@ -2,16 +2,19 @@
 //! created by an operator.
 
 use super::taken::{Dealt, Hostile, WAIT, counted, draw, share, trust_of};
-use crate::custody::officers::{Officers, done};
+use crate::custody::officers::{Officers, done, refused};
 use crate::world::{HOME, World, eventually, node, topology};
 use quorate_authz::membership::chat_id;
+use quorate_authz::officers::Statement;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, HomeId, KeyId, PolicyId, Structure, codec};
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
-use quorate_net::pki::{CertIdentity, CertRole, CertSource, Entity};
+use quorate_net::pki::charter::Charter;
+use quorate_net::pki::entity::{self, EntitySpec};
+use quorate_net::pki::{CertIdentity, CertRole, CertSource, Entity, testkit};
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::*;
 use std::time::{Duration, SystemTime};
@@ -111,19 +114,17 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let officers = Officers::new(&world);
 
     let made = world.scratch().join("zz");
-    let (dir, deployment) = (made.to_str().unwrap(), real.deployment.to_string());
-    let text = "home init --name zz --jurisdiction zz --node 1=127.0.0.1:1";
-    let mut init: Vec<&str> = text.split(' ').collect();
-    init.extend(["--entity", "Olga Ltd", "--deployment-id", &deployment, dir]);
-    world.quorate_ok(&init);
-    let ch = world.dir().join("ch");
-    for (own, other) in [(&ch, &made), (&made, &ch)] {
-        let descriptor = other.join("descriptor.json");
-        let (own, other) = (own.to_str().unwrap(), descriptor.to_str().unwrap());
-        let shown = officers.json(&["trust", "show", other]);
-        let fingerprint = shown["fingerprint"].as_str().unwrap();
-        world.quorate_ok(&["trust", "add", own, other, "--fingerprint", fingerprint]);
-    }
+    let spec = EntitySpec {
+        deployment: real.deployment,
+        legal_entity: "Olga Ltd".into(),
+        nodes: vec![testkit::node(&made, ClusterRole::Home, 1)],
+        ..testkit::spec(ClusterRole::Home, "zz", 1)
+    };
+    let (zz, ch) =
+        (entity::init(&made, &spec).unwrap(), Entity::open(&world.dir().join("ch")).unwrap());
+    zz.trust(&ch.descriptor).unwrap();
+    zz.enrol_local_nodes().unwrap();
+    ch.trust(&zz.descriptor).unwrap();
     let waits = eventually(WAIT, || {
         let list = world.quorate_ok(&["officer", "list", "ch"]);
         anyhow::ensure!(list.contains("WAITING FOR OFFICERS: home zz of Olga Ltd"), "{list}");
@@ -144,31 +145,27 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     assert_eq!(answer, Err(Refusal::HomeNotApproved));
     assert!(counted(&world, "ch").contains("home_not_approved"));
 
-    // Control: a quorum of officers approves the home.
-    let descriptor = made.join("descriptor.json");
-    let propose = [
-        "officer",
-        "propose",
-        "ch",
-        "--key",
-        officers.file("anna"),
-        "--reason",
-        "compared",
-        "approve-home",
-        descriptor.to_str().unwrap(),
-    ];
-    world.quorate_ok(&propose);
-    let open = officers.json(&["officer", "list", "ch"]);
-    let id = open["proposals"][0]["id"].as_str().unwrap();
+    // The real home was not affected.
+    let own_key = KeyId(draw());
+    let own = || Dealt::meet(&real, "ch").store(&real, chat, &[(own_key, 0, share(&own_key))]);
+    assert_eq!(own(), [StoreOutcome::Stored]);
+
+    // Control: a quorum of officers signs a revision with that home. No command writes such a one.
+    let charter = Charter::in_dir(&ch.dir.join("trust")).unwrap();
+    let next = charter.revised(charter.next(charter.issued_ms + 1)).unwrap();
+    let [_, mut acceptance] = next.statements(&"ch".parse().unwrap()).unwrap();
+    let mut proposal: serde_json::Value = serde_json::from_str(&acceptance.payload).unwrap();
+    proposal["act"]["home"] = "zz".into();
+    proposal["act"]["home_ca"] = hex::encode(zz.descriptor.ca_hash()).into();
+    acceptance.payload =
+        serde_json::to_string(&serde_json::from_value::<Statement>(proposal).unwrap()).unwrap();
+    let file = officers.write(&acceptance);
+    refused(officers.sign_and_submit("anna", &file), "2 officers must sign");
     assert_eq!(dealt.store(&olga, chat, &item), not_stored, "one of two is none");
-    let carried = done(officers.as_officer("bo", &["approve", "ch", id]));
-    assert!(carried.contains("carried out: approve_home"), "{carried}");
+    let carried = done(officers.sign_and_submit("bo", &file));
+    assert!(carried.contains("carried out: accept_charter"), "{carried}");
     assert_eq!(dealt.store(&olga, chat, &item), [StoreOutcome::Stored]);
     let opened = dealt.release(&olga, &grant(), chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
-    // The real home was not affected.
-    let own = Dealt::meet(&real, "ch");
-    let key_id = KeyId(draw());
-    let item = [(key_id, 0, share(&key_id))];
-    assert_eq!(own.store(&real, chat, &item), [StoreOutcome::Stored]);
+    assert_eq!(own(), not_stored);
 }

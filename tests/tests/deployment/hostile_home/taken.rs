@@ -98,13 +98,8 @@ impl<'a> Hostile<'a> {
         let authority = Entity::open(&world.dir().join("id-ee")).unwrap();
         let mut seed = authority.statement_key().unwrap().to_bytes();
         let of_home = world.d.layout.home().nodes[0].config.parent().unwrap();
-        let (known, text) =
-            (trust_of(of_home), std::fs::read_to_string(of_home.join("policy.toml")));
-        let file = quorate_core::policy::load(
-            &text.unwrap(),
-            &quorate_net::pki::facts(&known, known.own()),
-        );
-        let policy = file.unwrap().policies["default"].policy.clone();
+        let charter = quorate_net::pki::charter::Charter::in_dir(&of_home.join("trust")).unwrap();
+        let policy = charter.policy().policy.clone();
         let options = PeerClientOptions::default();
         let client = world.wait(async { PeerClient::new(trust, certs.unwrap(), options) });
         Self {

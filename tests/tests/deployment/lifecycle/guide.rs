@@ -97,6 +97,20 @@ impl Shell {
         self
     }
 
+    /// Makes `quorate-node prepare` and `enrol` use `dir`, and leaves the start to the test.
+    pub fn on_node(&self, dir: &Path) -> &Self {
+        self.set("NODE_DIR", dir.display()).execute(
+            r#"quorate-node() {
+                case $1 in
+                    prepare) set -- "$@" --dir "$NODE_DIR" ;;
+                    enrol) set -- "$@" --dir "$NODE_DIR" --no-start ;;
+                esac
+                command quorate-node "$@"
+            }"#,
+        );
+        self
+    }
+
     /// Runs any script, up to its first failing command.
     pub fn execute(&self, script: &str) -> Ran {
         let save = r#"{ export -p; declare -f; } >"$1""#;

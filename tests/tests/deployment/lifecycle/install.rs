@@ -70,15 +70,22 @@ fn nodes_run_in_the_container_image_and_under_systemd() {
 
     sh.set("NODE_DIR", world.dir().join("ch/node-1").display());
     sh.run("install#run-it-in-a-container/1");
-    sh.run("install#run-it-in-a-container/2");
+    sh.set("ADDRESS", world.d.node(&node("ch", 1)).peer).run("install#run-it-in-a-container/2");
+    machine.ok("quorate custodian token d/ch --node 1");
+    sh.set("TOKEN", "d/ch/node-1.token").run("install#run-it-in-a-container/3");
     machine.wait_ready(&world, "ch");
-    sh.run("install#run-it-in-a-container/3");
+    sh.run("install#run-it-in-a-container/4");
     machine.ok(r#"mv "$NODE_DIR/node.key" ."#);
-    assert!(sh.try_run("install#run-it-in-a-container/3").out.contains("unhealthy"));
+    assert!(sh.try_run("install#run-it-in-a-container/4").out.contains("unhealthy"));
     machine.ok(r#"mv node.key "$NODE_DIR""#);
 
-    sh.set("COMMANDS", script("install#run-it-with-systemd"));
-    machine.ok(r#"boot_systemd d/ae/node-1; inside "$COMMANDS""#);
+    sh.set("ADDRESS", world.d.node(&node(HOME, 1)).peer);
+    sh.set("INSTALL", script("install#run-it-with-systemd/1"));
+    sh.set("PREPARE", script("install#run-it-with-systemd/2"));
+    sh.set("ENROL", script("install#run-it-with-systemd/3"));
+    machine.ok(r#"boot_systemd; inside "$INSTALL"
+        quorate home token d/ae --node 1 --request "$(inside "$PREPARE")"
+        cp d/ae/node-1.token machine/; inside "$ENROL""#);
     machine.wait_ready(&world, HOME);
     world.wait_ready();
     let chat = world.chat("installed");

@@ -24,7 +24,7 @@ podman() {
 remove_containers() { [ ! -d images ] || podman rm --all --force --time 0; }
 logs() { tail -n 40 machine/units.log images/vfs-containers/*/userdata/ctr.log; }
 
-# Starts this machine's systemd as process 1 of a container, with a copy of the node directory $1.
+# Starts this machine's systemd as process 1 of a container.
 # Its targets are empty, so that no unit of a real boot can change the kernel's settings.
 boot_systemd() {
     umask 022
@@ -36,13 +36,12 @@ boot_systemd() {
     echo 'root:x:0:0::/:/bin/sh' >machine/etc/passwd
     echo 'root:x:0:' >machine/etc/group
     systemd-id128 new >machine/etc/machine-id
-    cp -a "$1" machine/node
     # With cgroups v1, podman's own systemd mode would share the host's hierarchy.
     local init='mount -t tmpfs none /sys/fs && mkdir /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup &&
         exec /lib/systemd/systemd --unit multi-user.target'
     podman run --detach --tty --name machine --systemd false --tmpfs /run --cgroupns private --network host \
         --cap-add SYS_ADMIN,MKNOD --ulimit nofile=65536 --env SYSTEMD_UNIT_PATH=/etc/systemd/system \
-        --env RELEASE=/release --env SOURCE=/source --env NODE_DIR=/node \
+        --env RELEASE=/release --env SOURCE=/source --env ADDRESS --env TOKEN=/node-1.token \
         -v /usr:/usr:ro -v "$PWD/local:/usr/local" -v "$RELEASE:/release:ro" -v "$SOURCE:/source:ro" \
         --rootfs "$PWD/machine" sh -c "$init"
     wait_for multi-user.target ActiveState active

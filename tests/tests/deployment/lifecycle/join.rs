@@ -1,24 +1,35 @@
-//! Five entities follow `docs/operations/join.md`, each in its own network namespace and directory.
+//! Companies follow `docs/operations/join.md`. Each person and each node has a network namespace.
 
 use super::guide::{Shell, script};
-use crate::world::{Ran, Slot, World, eventually, topology};
+use crate::world::{Ran, Slot};
 use quorate_tests::source::read;
+use std::cell::Cell;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 use tempfile::TempDir;
+
+/// Stands in for sshd and systemd: runs a command in a node's network and directory.
+const SSH: &str = r#"ssh() {
+    local run=(nsenter --net="$HOST_NET" "${@:2}" --dir "$HOST_DIR/node")
+    [ "$3" = enrol ] || { "${run[@]}"; return; }
+    "${run[@]}" <&0 >"$HOST_DIR/node.log" 2>&1 &
+    echo $! >"$HOST_DIR/pid"
+}"#;
+const OFFICERS: [&str; 3] = ["ANNA", "BO", "CY"];
 
 /// A network namespace with a directory. Its processes end with it, even if the test is killed.
 struct Machine {
-    name: &'static str,
     init: Child,
     dir: TempDir,
     shell: Shell,
+    /// How many commands were typed here. Sending a file counts as one.
+    commands: Cell<usize>,
 }
 
 impl Machine {
-    fn boot(name: &'static str) -> Self {
+    /// Starts a machine without a network.
+    fn boot() -> Self {
         let mut unshare = Command::new("unshare");
         unshare.args(["--net", "--pid", "--fork", "sh", "-c", "echo; exec cat"]);
         let mut init = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -30,54 +41,45 @@ impl Machine {
             format!("--net={ns}/net"),
             format!("--pid={ns}/pid_for_children"),
         ];
-        shell.set("HOME", dir.path().display()).set("NAME", name).set("JURISDICTION", name);
-        shell.set("ENTITY", format!("{name} Ltd")).set("PROVIDER", name).set("NETWORK", name);
-        shell.set("HOME_NAME", "ae").set("CUSTODIANS", "ch is sg").set("AUTHORITY", "id-ee");
-        Self { name, init, dir, shell }
+        shell.set("HOME", dir.path().display());
+        Self { init, dir, shell, commands: Cell::new(0) }
     }
 
-    /// Connects to the bridge on `switch` as 10.0.0.`host`.
-    fn connect(&self, switch: &Self, host: u8) {
-        let own = format!("/proc/{}/ns/net", self.init.id());
-        ok(
-            switch,
-            &format!("ip link add port{host} up master switch type veth peer eth0 netns {own}"),
-        );
-        ok(
-            self,
-            &format!(
-                "ip address add 10.0.0.{host}/24 dev eth0; ip link set eth0 up; ip link set lo up"
-            ),
-        );
-        self.set("NODES", format!("--node 1=10.0.0.{host}:7101"));
+    fn network(&self) -> String {
+        format!("/proc/{}/ns/net", self.init.id())
     }
 
-    /// Sends a file as the guide says, for example by email. Machines share nothing else.
-    fn send(&self, file: &str, to: &Self, saved_as: &str) {
-        std::fs::copy(self.dir.path().join(file), to.dir.path().join(saved_as)).unwrap();
+    /// Starts a machine that is connected to the bridge on `switch` as 10.0.0.`host`.
+    fn connected(switch: &Self, host: u8) -> Self {
+        let machine = Self::boot();
+        let peer = format!("peer eth0 netns {}", machine.network());
+        ok(switch, &format!("ip link add port{host} up master switch type veth {peer}"));
+        machine.set("HOST", format!("10.0.0.{host}"));
+        ok(&machine, "ip address add $HOST/24 dev eth0; ip link set eth0 up; ip link set lo up");
+        machine
     }
 
-    fn send_descriptor(&self, to: &Self) {
-        ok(to, "mkdir -p received");
-        self.send(
-            &format!("{}/descriptor.json", self.name),
-            to,
-            &format!("received/{}.json", self.name),
-        );
+    fn count(&self, block: &str) {
+        let script = script(block).replace("\\\n", "");
+        assert!(!script.contains([';', '|', '&', '(', '>']), "{block} hides a command");
+        self.commands.update(|count| count + script.lines().count());
     }
 
-    /// Imports the bundle on a terminal, and types `answer`.
-    fn import(&self, answer: &str) -> Ran {
-        self.set("BLOCK", script("join#exchange-descriptors/2"));
-        self.execute(&format!(r#"echo {answer} | script -qec 'bash -ec "$BLOCK"' /dev/null"#))
+    /// Runs a block on a terminal, answers its questions, and returns the screen.
+    #[track_caller]
+    fn enter(&self, block: &str, answers: &str) -> String {
+        self.count(block);
+        self.set("BLOCK", script(block)).set("ANSWERS", answers);
+        ok(self, r#"echo "$ANSWERS" | script -qec 'bash -ec "$BLOCK"' /dev/null"#)
     }
 
-    fn start_node(&self, id: u64) {
-        self.set("NODE_DIR", format!("server-{id}"));
-        ok(self, &format!("cp -a $NAME/node-{id} $NODE_DIR"));
-        // The default elections are slow enough for a busy machine.
-        ok(self, "sed -i /^election_ms/d $NODE_DIR/config.toml");
-        self.run("join#start-the-nodes");
+    /// Sends a file in one email. Machines share nothing else.
+    fn send<'a>(&self, file: &str, to: impl IntoIterator<Item = &'a Self>) {
+        self.commands.update(|count| count + 1);
+        let from = self.dir.path().join(file);
+        for machine in to {
+            std::fs::copy(&from, machine.dir.path().join(from.file_name().unwrap())).unwrap();
+        }
     }
 }
 
@@ -91,11 +93,96 @@ impl std::ops::Deref for Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("{}: {}", self.name, self.execute("tail server-*/node.log").out);
+            print!("{}", self.execute("tail node.log").out);
         }
         // This closes the input of the namespace's first process.
         let _ = self.init.wait();
     }
+}
+
+struct Company {
+    name: &'static str,
+    operator: Machine,
+    officers: Vec<Machine>,
+    nodes: Vec<Machine>,
+}
+
+impl Company {
+    /// Boots the machines of the company with this `number`, and prepares nodes and officers.
+    fn prepare(switch: &Machine, number: u8, name: &'static str) -> Self {
+        let (nodes, officers) = match name {
+            "ae" => (1, 0),
+            "id-ee" => (0, 0),
+            "ch" => (3, 3),
+            _ => (1, 3),
+        };
+        let company = Self {
+            name,
+            operator: Machine::connected(switch, number * 10),
+            officers: (0..officers).map(|_| Machine::boot()).collect(),
+            nodes: (1..=nodes).map(|id| Machine::connected(switch, number * 10 + id)).collect(),
+        };
+        let operator = &company.operator;
+        operator.set("NAME", name).set("ENTITY", format!("{name} Ltd")).set("PERSON", "olga");
+        ok(operator, SSH);
+        operator.count("join#prepare/1");
+        operator.run("join#prepare/1");
+        operator.set("NODES", company.on_nodes("join#prepare/2").join(","));
+        for (officer, variable) in company.officers.iter().zip(OFFICERS) {
+            officer.set("NAME", name).set("OFFICER_KEY", "officer.key");
+            operator.set(variable, last_line(&officer.enter("join#prepare/3", "")));
+        }
+        company
+    }
+
+    fn on_nodes(&self, block: &str) -> Vec<String> {
+        let run = |(id, node): (u8, &Machine)| {
+            node.count(block);
+            self.operator.set("NODE", id).set("HOST", ok(node, "echo $HOST"));
+            self.operator
+                .set("HOST_NET", node.network())
+                .set("HOST_DIR", node.dir.path().display());
+            last_line(&self.operator.run(block))
+        };
+        (1..).zip(&self.nodes).map(run).collect()
+    }
+
+    fn people(&self) -> impl Iterator<Item = &Machine> {
+        self.officers.iter().chain([&self.operator])
+    }
+
+    fn answer(&self, invited: &str, home: &Machine) {
+        self.operator.set("INVITATION", line_with(invited, "invitation:"));
+        self.operator
+            .enter(if self.nodes.is_empty() { "join#answer/2" } else { "join#answer/1" }, "");
+        self.operator.send(&format!("{0}/{0}.answer", self.name), [home]);
+    }
+
+    /// Takes part in the phone call. Every screen must show `hash`.
+    fn accept_first(&self, hash: &str) {
+        let mut answers = String::from("yes\n");
+        for officer in &self.officers {
+            let screen = officer.enter("join#the-phone-call/1", "yes");
+            assert!(screen.contains(hash) && screen.contains("fingerprint"), "{screen}");
+            answers += &(last_line(&screen) + "\n");
+        }
+        assert!(self.operator.enter("join#the-phone-call/2", &answers).contains(hash));
+    }
+
+    fn stop(&self) {
+        for node in &self.nodes {
+            ok(&self.operator, &format!("kill -9 $(<{}/pid)", node.dir.path().display()));
+        }
+    }
+}
+
+fn last_line(text: &str) -> String {
+    text.lines().last().unwrap_or_default().trim().to_owned()
+}
+
+#[track_caller]
+fn line_with<'a>(text: &'a str, start: &str) -> &'a str {
+    text.lines().find(|line| line.starts_with(start)).expect(text).trim()
 }
 
 #[track_caller]
@@ -106,179 +193,176 @@ fn ok(shell: &Shell, script: &str) -> String {
 }
 
 #[track_caller]
-fn until(shell: &Shell, script: &str) {
-    let succeeds = || {
-        let ran = shell.execute(script);
-        anyhow::ensure!(ran.code == Some(0), "{script}: {ran:?}");
-        Ok(())
-    };
-    eventually(Duration::from_secs(60), succeeds).unwrap();
-}
-
-#[track_caller]
 fn assert_prints(ran: &Ran, code: i32, texts: &[&str]) {
     let printed = texts.iter().all(|text| ran.out.contains(text) || ran.err.contains(text));
     assert!(ran.code == Some(code) && printed, "expected {code} and {texts:?}: {ran:?}");
 }
 
 #[test]
-fn five_entities_on_five_machines_follow_the_guide_to_the_first_message() {
+fn seven_companies_follow_the_guide_to_the_first_message_and_replace_a_lost_custodian() {
     if Shell::new(Path::new("/")).execute("unshare --net --pid --fork ip link").code != Some(0) {
-        return quorate_tests::shared::skip("five machines", "needs root and iproute2");
+        return quorate_tests::shared::skip("seven companies", "needs root and iproute2");
     }
-    let _slot = Slot::acquire();
-    let all = ["ae", "ch", "is", "sg", "id-ee"].map(Machine::boot);
-    let ([home, ch, .., authority], custodians, clusters) = (&all, &all[1..4], &all[..4]);
-    ok(home, "ip link add switch up type bridge");
-    for (machine, host) in all.iter().zip(1..) {
-        machine.connect(home, host);
-        machine.set("HOME_URLS", r#""https://10.0.0.1:7104""#).set("HEALTH", "127.0.0.1:7103");
-        machine.set("OPERATOR_URLS", r#""https://127.0.0.1:7102""#);
-    }
-    ch.set("NODES", "--node 1=10.0.0.2:7101 --node 2=10.0.0.2:7201");
-    ch.set("OPERATOR_URLS", r#""https://127.0.0.1:7102", "https://127.0.0.1:7202""#);
+    let (_slot, switch) = (Slot::acquire(), Machine::boot());
+    ok(&switch, "ip link add switch up type bridge");
+    let names = (1..).zip(["ae", "id-ee", "ch", "is", "nz", "br", "sg"]);
+    let mut all: Vec<_> = names.map(|(n, name)| Company::prepare(&switch, n, name)).collect();
+    set_up(&all);
 
-    create_and_exchange(&all);
-    clusters.iter().for_each(|machine| machine.start_node(1));
-    ch.start_node(2);
-    authority.run("join#connect-the-command-line/1");
-    for machine in clusters {
-        machine.run("join#connect-the-command-line");
-    }
-    for machine in custodians {
-        machine.run("reference#decide-as-officers");
-        machine.run("join#appoint-officers");
-    }
-    for machine in clusters {
-        machine.run_until("watch#what-to-watch", "quorate_http_requests_total");
-        machine.run("join#start-the-nodes/1");
-    }
-
-    authority.set("DEVICE", home.run("join#send-the-first-message/1").trim());
-    home.send("request.json", authority, "request.json");
-    let registries = ["ch=10.0.0.2:7104,10.0.0.2:7204", "is=10.0.0.3:7104", "sg=10.0.0.4:7104"];
-    authority.set("REGISTRIES", registries.map(|at| format!("--registry {at}")).join(" "));
+    let (home, authority) = (&all[0].operator, &all[1].operator);
+    let shown = home.run("join#send-the-first-message/1");
+    let mut words = shown.split_whitespace().skip_while(|word| !word.ends_with("evice"));
+    authority.set("DEVICE", words.find(|word| word.len() >= 32).expect(&shown));
+    home.send("request.json", [authority]);
     authority.run("join#send-the-first-message/2");
-    authority.send("request.json", home, "request.json");
+    authority.send("request.json", [home]);
     assert!(home.run("join#send-the-first-message/3").contains("Hello, custodians"));
-    change_trust(home, ch, authority);
+    all[0].nodes[0]
+        .set("HEALTH", "127.0.0.1:7103")
+        .run_until("watch#what-to-watch", "quorate_http_requests_total");
     assert_files_are_documented(&all);
-}
 
-fn create_and_exchange(all: &[Machine; 5]) {
-    let [home, others @ ..] = all;
-    home.run("plan#write-a-policy");
-    home.run("join#create-your-entity/1");
-    for machine in others {
-        machine.set("DEPLOYMENT_ID", ok(home, "echo $DEPLOYMENT_ID"));
-        match machine.name {
-            "id-ee" => machine.run("join#create-your-entity/3"),
-            _ => machine.run("join#create-your-entity/2"),
-        };
-        machine.send_descriptor(home);
+    all.pop().unwrap().stop();
+    all.push(Company::prepare(&switch, 8, "jp"));
+    // The revision also reaches the nodes that their operator does not, and cannot be rolled back.
+    let ch = &all[2];
+    ok(&ch.operator, r#"cp -a ch old; sed -i 's|, "https://10.0.0.3[23]:7102"||g' ch/client.toml"#);
+    replace_lost(&all);
+    for node in &ch.nodes {
+        ok(node, "until grep -q 'jp Ltd' node/trust/accepted.bundle; do sleep 1; done");
     }
-    home.run("join#exchange-descriptors/1");
-    for machine in others {
-        home.send("deployment.bundle", machine, "deployment.bundle");
-        home.send("policy.toml", machine, "policy.toml");
-    }
-    assert_prints(&home.import("no"), 2, &["new: custodian ch", "nothing was imported"]);
-    let early = home.set("NODE_DIR", "ae/node-1").try_run("join#start-the-nodes/1");
-    assert_prints(&early, 2, &["no other entity is trusted", "policy.toml"]);
-    let fingerprint = fingerprint(home);
-    for machine in all {
-        assert_prints(&machine.import("yes"), 0, &[&fingerprint, "Imported", "until"]);
-        machine.run("join#check-the-policy/1");
-    }
-    home.run("join#check-the-policy/2");
-    let lint =
-        "sed s/sg/id-ee/ policy.toml >wrong; quorate policy lint wrong --descriptors ae/trust";
-    assert_prints(&home.execute(lint), 1, &["id-ee"]);
-}
-
-fn fingerprint(machine: &Machine) -> String {
-    ok(machine, "quorate --json trust show $NAME/descriptor.json | jq -r .fingerprint")
-}
-
-/// Changes reach a node of `ch` that its operator does not reach, and cannot be rolled back.
-fn change_trust(home: &Machine, ch: &Machine, authority: &Machine) {
-    authority.run("join#identity-authorities");
-    authority.send_descriptor(home);
-    home.set("DESCRIPTOR", "received/id-ee.json").set("FINGERPRINT", fingerprint(authority));
-    home.set("OTHER", "sg").run("join#change-whom-you-trust");
-    ok(home, "rm received/sg.json");
-    home.run("join#exchange-descriptors/1");
-    home.send("deployment.bundle", ch, "deployment.bundle");
-
-    ok(
-        ch,
-        r#"cp -a ch old; cp client.toml both; sed -i 's|, "https://127.0.0.1:7202"||' client.toml"#,
+    assert_prints(
+        &ch.operator.execute("quorate --deployment old setup push"),
+        5,
+        &["has a newer one"],
     );
-    let changes = ["\nchanged: authority id-ee", "revision: 1 -> 2", "gone: custodian sg"];
-    assert_prints(&ch.import("yes"), 0, &changes);
-    ok(ch, "test -e server-2/trust/sg.json");
-    assert_eq!(
-        ch.run("join#change-whom-you-trust/3").trim(),
-        "ch: Node 1 trusts ae, ch, id-ee, is."
-    );
-    let same = "diff -r -x policy.toml ch/trust server-2/trust";
-    until(ch, same);
-    let rollback = ch.execute("cp both client.toml; quorate trust push old");
-    assert!(rollback.code != Some(0) && rollback.err.contains("has a newer one"), "{rollback:?}");
-    ok(ch, same);
+
+    // A restarted home has no key, and without `nz` and `br` it needs the share of `jp`.
+    [0, 4, 5].into_iter().for_each(|position| all[position].stop());
+    ok(&all[0].nodes[0], "quorate-node --config node/config.toml >node.log 2>&1 &");
+    let read = ok(&all[0].operator, "until quorate message get 'First chat' 1; do sleep 1; done");
+    assert!(read.contains("Hello, custodians"), "{read}");
 }
 
-fn assert_files_are_documented(all: &[Machine]) {
+fn set_up(all: &[Company]) {
+    let (home, others) = (&all[0].operator, &all[1..]);
+    let invited = home.enter("join#invite", "");
+    assert!(invited.contains("3 lost: all messages can be lost"), "{invited}");
+    others.iter().for_each(|company| company.answer(&invited, home));
+    let written = home.enter("join#write-the-charter", "");
+    home.send("first.charter", others.iter().flat_map(Company::people));
+    all.iter().for_each(|company| company.accept_first(line_with(&written, "Hash: ")));
+    all.iter().for_each(|company| drop(company.on_nodes("join#start-the-nodes/1")));
+    for Company { name, operator, officers, nodes } in all {
+        assert!(operator.enter("join#start-the-nodes/2", "").ends_with("is complete."));
+        let most = |all: &[Machine]| all.iter().map(|m| m.commands.get()).max().unwrap_or(0);
+        let (operator, officer, node) = (operator.commands.get(), most(officers), most(nodes));
+        println!(
+            "commands at {name}: operator {operator}, each officer {officer}, each node {node}"
+        );
+        assert!(operator <= 6 && officer <= 2 && node <= 2);
+    }
+}
+
+/// Gives the last company the place of `sg`.
+fn replace_lost(all: &[Company]) {
+    let (home, new) = (&all[0].operator, all.last().unwrap());
+    new.answer(&home.run("replace#invite-the-new-custodian"), home);
+    home.set("CHANGE", "jp.answer --replace sg=jp --lost sg").set("CHARTER", "second.charter");
+    let written = home.run("replace#revise-the-charter");
+    home.send("second.charter", all[1..].iter().flat_map(Company::people));
+    for company in all {
+        for person in company.people() {
+            person
+                .set("CHARTER", "second.charter")
+                .set("HASH", &line_with(&written, "Hash: ")[6..]);
+        }
+        let (is_new, mut signatures) = (company.name == new.name, String::new());
+        for officer in company.officers.iter().take(if is_new { 3 } else { 2 }) {
+            let screen = officer.enter("replace#accept-the-revision/2", "");
+            let changes = ["NEW: custodian jp", "POLICY: from", "LOST: sg"];
+            assert!(is_new || changes.iter().all(|change| screen.contains(change)), "{screen}");
+            signatures += &format!(" --signature {}", last_line(&screen));
+        }
+        company.operator.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
+    }
+    new.on_nodes("join#start-the-nodes/1");
+    new.operator.run("join#start-the-nodes/2");
+    assert_prints(&home.try_run("join#start-the-nodes/2"), 5, &["quorate move start"]);
+    home.run_until("replace#move-the-shares", "Finished");
+}
+
+/// Also checks that no private key of a node is on the operator's machine, or the other way round.
+fn assert_files_are_documented(all: &[Company]) {
     let page = read(Path::new("docs/operations/reference.md"));
     let documented: String = page.lines().filter_map(|row| row.split('|').nth(1)).collect();
-    for machine in all {
-        let names = ok(machine, r"find $NAME -type f ! -path '*/trust/*.json' -printf '%f\n'");
-        names.lines().for_each(|name| assert!(documented.contains(name), "{name}"));
+    for company in all {
+        let list = r"-maxdepth 1 -type f ! -name '*.answer' -printf '%f\n' | tr 1-3 N";
+        let mut names = ok(&company.operator, &format!("find $NAME {list}"));
+        let hashes = "find . -name '*.key' -exec sha256sum {} + | cut -c-64";
+        let own_keys = ok(&company.operator, hashes);
+        for node in &company.nodes {
+            names += &format!("\n{}", ok(node, &format!("find node {list}")));
+            assert!(ok(node, hashes).lines().all(|key| !own_keys.contains(key)));
+        }
+        let missing: Vec<_> = names.lines().filter(|name| !documented.contains(name)).collect();
+        assert_eq!(missing, [""; 0]);
     }
 }
 
+/// Functions for several companies in one directory. `answer DIR NAME PORT` creates a custodian.
+const ON_ONE_MACHINE: &str = r#"
+at() { quorate --deployment "$1" setup "${@:2}"; }
+node() { quorate-node prepare 127.0.0.1:$1 --dir node-$1; }
+key() { quorate officer init-key --out $1.key | tail -1; }
+answer() { at $1 join $INVITATION $2 --entity $2 --nodes $(node $3) --officer a=$(key a) --officer b=$(key b) "${@:4}"; }
+hash() { quorate --json setup show $1 | jq -r .hash; }
+sign() { quorate --json officer accept $2 --key $1.key --hash $(hash $2) --custodian ch | jq -r .signature; }
+accept() { at $1 accept $2 --hash $(hash $2) "${@:3}"; }
+new() { at ae new ae --entity ae --nodes $(node 7000) "$@"; }
+"#;
+
 #[test]
-fn the_check_names_every_missing_or_wrong_file_at_once() {
-    let world = World::lay_out(&topology(1, [2, 1, 1], ""));
-    for (cluster, damage, named) in [
-        (
-            "ch",
-            "rm node.crt *.key descriptor.json",
-            "node.crt node.key log.key witness.key root.key descriptor.json",
-        ),
-        (
-            "ch",
-            "cp ../ch/node-2/node.* ../is/log.key .; chmod 644 root.key",
-            "node.crt log.key root.key",
-        ),
-        (
-            "ch",
-            "rm trust/is.json; echo { | tee trust/sg.json >officers.json",
-            "trust/is.json trust/sg.json officers.json",
-        ),
-        (
-            "ch",
-            "cp ../is/trust/*.bundle trust; mkdir data; echo x >data/OWNER",
-            "trust/accepted.bundle data",
-        ),
-        (
-            "ae",
-            "sed -i s/sg/xx/ policy.toml; cp ../ch/node-1/node.key client-plane.key",
-            "policy.toml client-plane.crt",
-        ),
-        (
-            "ae",
-            "quorate home replace-ca ../ae --yes; cp ../ae/descriptor.json .",
-            "node.crt client-plane.crt",
-        ),
-    ] {
-        let shell = Shell::of(&world);
-        ok(shell.set("NODE_DIR", "copy"), &format!("rm -rf copy; cp -a {cluster}/node-1 copy"));
-        shell.run("join#start-the-nodes/1");
-        ok(&shell, &format!("diff -r {cluster}/node-1 copy; cd copy; {damage}"));
-        let ran = shell.try_run("join#start-the-nodes/1");
-        named.split(' ').for_each(|file| assert_prints(&ran, 2, &[&format!("copy/{file}")]));
-        let problems = ran.err.lines().filter(|line| line.contains("copy/")).count();
-        assert_eq!(problems, named.split(' ').count(), "{}", ran.err);
-    }
+fn bad_input_gets_a_clear_error_and_repeats_are_harmless() {
+    let dir = tempfile::tempdir().unwrap();
+    let shell = Shell::new(dir.path());
+    let fails = |script, code, why| assert_prints(&shell.execute(script), code, &[why]);
+    let twice = |script| assert_eq!(ok(&shell, script), ok(&shell, script));
+    ok(&shell, ON_ONE_MACHINE);
+    shell.run("plan#write-a-policy");
+    fails("new --custodians ch,is,sg", 2, "--threshold is missing");
+    fails("new --custodians ch,is,sg --threshold 3", 2, "would lose all messages");
+    twice("INVITATION=$(new --policy policy.toml | grep ^invitation); echo $INVITATION");
+    fails("INVITATION=${INVITATION/ae/af} answer ch ch 7010", 2, "mistyped");
+    fails("answer ch ch 7010 --quorum 3", 2, "a quorum of 3 with 2 officers");
+    fails("answer . ch 7010", 2, "has other files");
+    // The descriptor is the last file that is written, so this is an interrupted command.
+    ok(&shell, "answer ch ch 7010; rm ch/descriptor.json ch/ch.answer");
+    twice("answer ch ch 7010; cat ch/ch.answer");
+    fails("answer ch ch 7010 --keys shares", 2, "other options");
+    ok(&shell, "answer is is 7020; answer sg sg 7030; answer impostor ch 7040");
+    fails("at ae charter {ch,is}/*.answer", 5, "no answer from sg");
+    fails("at ae charter ??/*.answer", 5, "no identity authority");
+    ok(&shell, "at id join $INVITATION id --entity id --authority");
+    fails("at ae charter */*.answer", 5, "another key has the name ch");
+    ok(&shell, "cp -a ae hostile; at hostile charter {impostor,is,sg,id}/*.answer --out swapped");
+    twice("at ae charter ??/*.answer --out good");
+
+    ok(&shell, "cp -a ch before; key stranger; A=$(sign a good) B=$(sign b good)");
+    fails("accept ch swapped", 5, "another identity key for ch");
+    fails("at is accept swapped --hash $(hash good)", 5, "another hash");
+    fails("at ch accept good", 2, "nothing was accepted");
+    fails("sign a swapped", 5, "contradicts revision 1");
+    fails("sign stranger good", 5, "no officer with your key");
+    fails("accept ch good --signature $A --signature $A", 5, "missing: b");
+    fails("accept is good --signature $A --signature $B", 5, "has not signed this charter for is");
+    ok(&shell, "diff -r before ch");
+    twice("accept ch good --signature $A --signature $B; accept ae good");
+
+    twice("at ae revise --lost sg --out second");
+    fails("jq '.issued_ms += 3600000' second >early; sign a early", 5, "in the future");
+    fails("jq '.issued_ms = 1' second >late; sign a late", 5, "too old");
+    fails("jq '.revision = 3' second >skips; quorate setup show skips", 5, "does not name each");
+    fails("accept ch second --signature $A --signature $B", 5, "has not signed this charter");
+    fails("accept ae second --no-push; accept ae good", 5, "already accepted revision 2");
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod bucket;
 mod drill;
+mod enrolment;
 pub mod guide;
 mod install;
 mod join;

@@ -2,10 +2,13 @@
 
 use super::guide::Shell;
 use crate::audits::audit::{auditor, value};
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology_text};
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology, topology_text};
 use anyhow::{Context, ensure};
 use quorate_authz::membership::ChatChange;
 use quorate_net::failpoints::EXIT_FAILPOINT;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::charter::{Charter, Terms};
+use quorate_net::pki::entity::Entity;
 use quorate_node::embedded::topology::Topology;
 use quorate_protocol::api::drills::{DrilledKey, PostDrill};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
@@ -13,6 +16,8 @@ use quorate_protocol::api::{Deletion, DeletionLevel, ShareStatus};
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(120);
+const NEXT: &str = "next.charter";
+const LAST: &str = "last.charter";
 const ALL: [&str; 4] = ["ch", "is", "nz", "sg"];
 
 /// Lays out four custodians, of which any two of `members` open a key.
@@ -54,6 +59,62 @@ fn sh(shell: &Shell, script: &str) -> String {
 fn at_each(shell: &Shell, names: &[&str], block: &str) {
     names.iter().for_each(|name| _ = shell.set("NAME", name).run(block));
     shell.set("NAME", HOME);
+}
+
+/// Opens a shell of one company's operator, who has the revision in the file `charter`.
+fn company(world: &World, name: &str, charter: &str) -> Shell {
+    let shell = Shell::of(world);
+    shell.set("QUORATE_DEPLOYMENT", world.dir().join(name).display());
+    shell.set("NAME", name).set("CHARTER", charter);
+    shell
+}
+
+/// Writes the revision `next.charter`.
+fn revise(world: &World, change: &str) {
+    company(world, HOME, NEXT).set("CHANGE", change).run("replace#revise-the-charter");
+}
+
+fn accept(world: &World, names: &[&str], charter: &str) {
+    let hash = Charter::load(&world.dir().join(charter)).unwrap().hash();
+    for name in names {
+        let shell = company(world, name, charter);
+        shell.set("HASH", hash).run("replace#accept-the-revision/1");
+        let sign = |officer: &&str| {
+            shell.set("OFFICER_KEY", format!("officers/{officer}.key"));
+            let shown = shell.run("replace#accept-the-revision/2");
+            let line = shown.split_whitespace().rfind(|word| word.starts_with("accepted:"));
+            format!(" --signature {}", line.unwrap())
+        };
+        let signatures: String =
+            ["anna", "bo"].iter().filter(|_| *name != HOME).map(sign).collect();
+        shell.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
+    }
+}
+
+/// Has the home sign a bundle with `charter`, without the checks of `setup accept`.
+fn force(home: &Entity, charter: &Charter) {
+    let mut draft = home.draft().unwrap();
+    draft.members.clear();
+    charter.members.values().for_each(|member| draft.add(member).unwrap());
+    draft.charter = Some(charter.clone());
+    home.accept(draft).unwrap();
+}
+
+/// Checks that neither the command nor the home's node drops a custodian.
+fn assert_needed(world: &World, name: &str) {
+    let shell = company(world, HOME, LAST);
+    let refused = shell.set("OLD", name).try_run("leave#end-the-trust");
+    assert!(refused.err.contains("keys still depend on it"), "{refused:?}");
+    sh(&shell, "mkdir copy; tar -c -C ae --exclude=./node-1 . | tar -x -C copy");
+    let mut terms = Charter::in_dir(&world.dir().join("copy/trust")).unwrap().next(1);
+    terms.members.remove(name);
+    force(&Entity::open(&world.dir().join("copy")).unwrap(), &terms.try_into().unwrap());
+    let pushed = shell.execute("quorate --deployment copy setup push");
+    assert!(pushed.err.contains("keys still depend on that custodian"), "{pushed:?}");
+}
+
+fn warns_of_unused_policy(world: &World) -> bool {
+    world.quorate(&["status"]).out.contains("run `quorate move start`")
 }
 
 /// Waits until the start of the move is refused for this reason.
@@ -131,56 +192,68 @@ fn delete_first(world: &World, chat: &str) -> Deletion {
 
 #[test]
 fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
-    let mut world = lay_out(&CUSTODIANS);
-    let shell = Shell::at(&world, HOME, 1);
-    shell.set("DEPLOYMENT_ID", world.d.layout.deployment).set("CUSTODIANS", ALL.join(" "));
-    sh(
-        &shell,
-        r#"quorate custodian init fake --name nz --jurisdiction nz --entity nz --provider nz --network nz \
-            --node 1=127.0.0.1:1 --deployment-id "$DEPLOYMENT_ID"
-        trust() { quorate trust bundle ae "$1/descriptor.json" --out "$1.bundle"; quorate trust import ae "$1.bundle" --yes; }
-        quorate trust remove ae nz"#,
-    );
-    start(&mut world, &CUSTODIANS);
-    let chats = chats::<3>(&world);
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let (chats, shell) = (chats::<3>(&world), Shell::at(&world, HOME, 1));
     for change in [ChatChange::SetPublic { public: true }, ChatChange::AllowSubscribers] {
         world.wait(world.client().change_chat(chats[2].parse().unwrap(), &change, None)).unwrap();
     }
     world.wait(world.d.log_in("subscriber")).unwrap();
     world.d.kill(&node("sg", 1));
-    world.d.start_node(&node("nz", 1)).unwrap();
 
-    shell.set("MOVE", "custodian replace sg --with nz");
-    assert_refused(&shell, "no descriptor of custodian nz");
-    sh(&shell, "trust nz");
-    assert_refused(&shell, "declare that with --lost");
-    shell.set("MOVE", "policy migrate ae/node-1/policy.toml --lost gs");
-    assert_refused(&shell, "gs cannot be lost");
-    shell.set("MOVE", "custodian replace sg --with nz --lost");
+    company(&world, HOME, NEXT).run("replace#invite-the-new-custodian");
+    let answer = world.join_custodian("nz");
+    let unanswered = world.setup(HOME, &["revise", "--replace", "sg=nz"]);
+    assert!(
+        unanswered.code != Some(0) && format!("{unanswered:?}").contains("nz"),
+        "{unanswered:?}"
+    );
+    assert!(shell.execute("quorate move start --lost gs").err.contains("gs cannot be lost"));
+    let revision = world.revise(&[answer.to_str().unwrap(), "--replace", "sg=nz"]);
+    assert_eq!(world.accept(HOME, &revision).code, Some(0));
+    assert_refused(&shell, "quorate setup revise --lost sg");
+    let without_loss = revision;
+    let revision = world.revise(&["--lost", "sg"]);
+    accept(&world, &[HOME], revision.0.to_str().unwrap());
     assert!(shell.run("replace#make-a-plan").contains("no redundancy"));
-    assert_refused(&shell, "ch refuses: its officers have not approved");
-    at_each(&shell, &["ch", "is", "nz"], "replace#approve-it");
-    assert_refused(&shell, "ch refuses: no spare dealer");
-    at_each(shell.set("LOST", "sg"), &["ch", "is", "nz"], "replace#declare-custodians-lost");
+    assert_refused(&shell, "ch refuses: its officers have not");
+    let accepted = world.accept("nz", &revision);
+    assert_eq!(accepted.code, Some(0), "{accepted:?}");
+    world.start_joined("nz");
+    // Both revisions wait at `ch`, so `nz` cosigns the second before the first makes it a witness.
+    accept(&world, &["ch"], without_loss.0.to_str().unwrap());
+    accept(&world, &["ch", "is"], revision.0.to_str().unwrap());
     let plan_has = |filter: &str| {
-        let script = format!("quorate --json $MOVE | jq -e '.obstacles | {filter}'");
+        let script = format!("quorate --json move start | jq -e '.obstacles | {filter}'");
         until(|| shell.execute(&script).code == Some(0));
     };
     plan_has("length == 0");
     // The approval does not cover an impostor that the home takes for `nz`.
-    sh(&shell, "quorate trust remove ae nz; trust fake");
+    let home = Entity::open(&world.dir().join(HOME)).unwrap();
+    let charter = Charter::load(&revision.0).unwrap();
+    let (mut forged, key) =
+        (Terms::from(charter.clone()), ed25519_dalek::SigningKey::from_bytes(&[7; 32]));
+    let mut fake = (*forged.members["nz"]).clone();
+    fake.identity_key.0 = key.verifying_key().to_bytes();
+    forged.members.insert("nz".into(), Descriptor::sign(fake, &key).unwrap());
+    force(&home, &forged.try_into().unwrap());
     plan_has(r#"any(startswith("ch refuses"))"#);
-    sh(&shell, "quorate trust remove ae nz; rm nz.bundle; trust nz");
+    force(&home, &charter);
 
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the control");
     shell.run_until("replace#move-the-shares/1", "");
     assert!(shell.run("replace#move-the-shares/2").contains("Finished: moved 3 keys"));
-    shell.run("replace#install-the-new-policy");
     assert_eq!(wait_for(&world, is_finished).unproven, 3);
     read_all(&world, &chats[..2], &["is", "nz"]);
     wait_for(&world, |p| p.unproven == 1 && is_finished(p));
     let shares = delete_first(&world, &chats[0]).keys.remove(0).shares;
     assert_eq!((shares.len(), shares[&"sg".parse().unwrap()]), (4, ShareStatus::Lost));
+
+    // The node starts with a charter that no longer knows a custodian of its first policy.
+    company(&world, HOME, LAST).set("OLD", "sg").run_until("leave#end-the-trust", "");
+    accept(&world, &[HOME], LAST);
+    restart(&mut world, HOME, &[]);
+    world.wait_ready();
+    assert!(!warns_of_unused_policy(&world));
 
     world.d.stop(&node("ch", 1)).unwrap();
     let keys = read_all(&world, &chats, &[]);
@@ -201,7 +274,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     let mut world = lay_out(&ALL);
     start(&mut world, &ALL);
     let (chats, shell) = (chats::<3>(&world), Shell::at(&world, HOME, 1));
-    shell.set("AUDITOR_KEY", auditor(&world).display()).set("CUSTODIANS", ALL.join(" "));
+    shell.set("AUDITOR_KEY", auditor(&world).display());
     shell.set("FROZEN", &chats[2]).set("CHAT", &chats[1]).set("OLD", "sg");
     sh(
         &shell,
@@ -214,22 +287,23 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
         quorate custodian freeze sg --chat "$FROZEN" --reason test
         printf '[policy.default]\nthreshold = 2\nmembers = ["ch", "is", "nz"]\n' >three.toml"#,
     );
-    shell.set("MOVE", "policy migrate three.toml").run("replace#make-a-plan");
-    at_each(&shell, &ALL, "replace#approve-it");
+    revise(&world, "--policy three.toml --lower-fault-tolerance");
+    accept(&world, &[HOME, "ch", "is", "nz", "sg"], NEXT);
     assert_refused(&shell, "fault tolerance falls from 2 to 1");
-    shell.set("MOVE", "policy migrate three.toml --lower-fault-tolerance");
-    shell.run_until("replace#move-the-shares/1", "");
+    let start = "quorate move start --yes --no-wait --lower-fault-tolerance";
+    until(|| shell.execute(start).code == Some(0));
     wait_for(&world, |p| p.remaining == 1 && p.waits_for.iter().any(|why| why.contains("frozen")));
 
     assert!(shell.run("replace#pause-and-resume/1").contains("2 keys moved, 1 remaining"));
     assert_ne!(shell.try_run("leave#hand-over-your-shares").code, Some(0));
+    let home = company(&world, HOME, LAST);
+    assert!(home.set("OLD", "sg").try_run("leave#end-the-trust").err.contains("is unfinished"));
     sh(&shell, r#"NAME=sg decide thaw --chat "$FROZEN"; quorate device revoke "$PHONE""#);
     let mut keys = read_all(&world, &chats, &[]);
     delete_first(&world, &chats[0]);
     assert!(world.quorate(&["status"]).out.contains("unfinished (keys left: 1)"));
     shell.run("replace#pause-and-resume/2");
     shell.run("replace#move-the-shares/2");
-    shell.run("replace#install-the-new-policy");
 
     // These two block only the new policy. The home still has the lease from before the move.
     assert_eq!(world.texts(&chats[1]).len(), 2);
@@ -242,9 +316,11 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
 
     shell.run("leave#hand-over-your-shares");
     shell.run_until("leave#save-your-log", "");
-    at_each(shell.set("CUSTODIANS", "ch is nz"), &ALL[..3], "leave#end-the-trust/1");
-    at_each(&shell, &[HOME, "ch", "is", "nz"], "leave#end-the-trust/2");
+    home.run("leave#end-the-trust");
+    accept(&world, &[HOME, "ch", "is", "nz"], LAST);
     assert_eq!(generations(&mut world, "sg", &keys).concat(), [0; 0]);
+    sh(&shell, "cp -r ae/trust auditor; cp sg/descriptor.json auditor/sg.json");
+    sh(&shell, "quorate --trust auditor audit verify before-leaving.bundle");
     keys = read_all(&world, &chats, &["is", "nz"]);
     assert!(keys.windows(2).all(|pair| pair[0].policy == pair[1].policy));
     assert!(shell.execute(r#"phone message get "$CHAT" 2"#).err.contains("revoked"));
@@ -254,15 +330,24 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
 #[test]
 fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     let mut world = lay_out(&CUSTODIANS);
-    restart(&mut world, "nz", &[]);
-    // It is not ready before it has approved a policy.
-    let idle = world.d.running.remove(&node("nz", 1));
-    start(&mut world, &CUSTODIANS);
-    world.d.running.extend(idle.map(|process| (node("nz", 1), process)));
-    let (chats, shell) = (chats::<2>(&world), Shell::at(&world, HOME, 1));
-    shell.set("MOVE", "custodian replace sg --with nz").run("replace#make-a-plan");
-    at_each(shell.set("CUSTODIANS", ALL.join(" ")), &ALL, "replace#approve-it");
+    start(&mut world, &ALL);
+    let ([before], shell) = (chats(&world), Shell::at(&world, HOME, 1));
+    revise(&world, "--replace sg=nz");
+    assert!(sh(&shell, "quorate policy explain next.charter").contains("any 2 of ch, is, nz"));
+    accept(&world, &[HOME], NEXT);
+
+    // No custodian knows the new policy yet, so a new leader must keep to the old one.
+    restart(&mut world, HOME, &[]);
+    until(|| warns_of_unused_policy(&world));
+    read_all(&world, std::slice::from_ref(&before), &[]);
+    let [after] = chats(&world);
+    let chats = [before, after];
+    read_all(&world, &chats, &["is", "sg"]);
+    assert_needed(&world, "sg");
+
+    accept(&world, &ALL, NEXT);
     shell.run_until("replace#move-the-shares", "Finished");
+    assert!(!warns_of_unused_policy(&world));
 
     // `is` and `nz` satisfy the new policy without the two that freeze.
     shell.set("CHAT", &chats[0]);
@@ -348,21 +433,31 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
 }
 
 #[test]
-#[ignore = "nightly: three moves and a restore"]
+#[ignore = "nightly: three moves and two restores"]
 fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     let mut world = lay_out(&CUSTODIANS);
     restart(&mut world, "ch", &[("QUORATE_PLANTED", "dealer-lies")]);
-    restart(&mut world, "nz", &[]);
-    // It cosigns, but is not ready before it has approved a policy.
-    let idle = world.d.running.remove(&node("nz", 1));
-    start(&mut world, &["is"]);
-    world.d.running.extend(idle.map(|process| (node("nz", 1), process)));
+    start(&mut world, &["is", "nz"]);
     let (chats, shell) = (chats::<1>(&world), Shell::at(&world, HOME, 1));
-    sh(&shell, "quorate home backup before");
-    shell.set("MOVE", "custodian replace sg --with nz --lost").run("replace#make-a-plan");
-    at_each(shell.set("CUSTODIANS", ALL.join(" ")), &ALL[..3], "replace#approve-it");
+    sh(&shell, "quorate home backup before; cp -a ae/trust first-trust");
+    revise(&world, "--replace sg=nz");
+    accept(&world, &[HOME], NEXT);
+
+    // A home that is lost before its move comes back with the old policy.
+    let restore = "quorate home restore before --identity-key ae/identity.key --yes";
+    world.d.kill(&node(HOME, 1));
+    sh(&shell, "rm -r ae/node-1/data");
+    restart(&mut world, HOME, &[]);
+    until(|| shell.execute(restore).code == Some(0));
+    until(|| warns_of_unused_policy(&world));
+    read_all(&world, &chats, &[]);
+
+    accept(&world, &ALL[..3], NEXT);
+    let start_move = || shell.execute("quorate move start --lost sg --yes");
+    until(|| start_move().err.contains("ch refuses: no spare dealer"));
+    sh(&shell, "OLD_POLICIES=$(quorate --json move start | jq -r '.from[].id')");
     at_each(shell.set("LOST", "sg"), &ALL[..3], "replace#declare-custodians-lost");
-    shell.run_until("replace#move-the-shares", "Finished");
+    until(|| start_move().out.contains("Finished"));
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the new shares are wrong");
     restart(&mut world, "ch", &[]);
     read_all(&world, &chats, &[]);
@@ -371,18 +466,16 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     wait_for(&world, |p| p.unproven == 0 && is_finished(p));
 
     world.d.kill(&node(HOME, 1));
-    sh(&shell, "rm -r ae/node-1/data");
+    sh(&shell, "rm -r ae/node-1/{data,trust}; mv first-trust ae/node-1/trust");
     start(&mut world, &[]);
-    let restore = "quorate home restore before --identity-key ae/identity.key --yes";
     let refused = eventually(WAIT, || {
         let ran = shell.execute(restore);
         assert_ne!(ran.code, Some(0), "{ran:?}");
-        ensure!(ran.err.contains("policy.toml is from before a move"), "{ran:?}");
+        ensure!(ran.err.contains("charter is from before a move"), "{ran:?}");
         Ok(())
     });
     refused.unwrap();
-    shell.run("replace#install-the-new-policy");
-    restart(&mut world, HOME, &[]);
+    assert_eq!(world.setup(HOME, &["push"]).code, Some(0));
     until(|| shell.execute(restore).code == Some(0));
     let asks_for_refresh =
         || shell.execute("quorate status").out.contains("moved after the restored backup");
@@ -391,7 +484,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     // The replaced custodian runs, is still trusted, and has approved only the move away from it.
     restart(&mut world, "sg", &[]);
     world.wait_ready();
-    at_each(&shell, &["sg"], "replace#approve-it");
+    accept(&world, &["sg"], NEXT);
     shell.run_until("replace#refresh-all-shares", "Finished: moved 1 key to");
     assert!(!asks_for_refresh());
     read_all(&world, &chats, &["is", "nz"]);

@@ -180,6 +180,7 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
     lose_home(&mut world);
     for place in world.d.layout.home().nodes.clone() {
         let address = SocketAddr::from(([127, 0, 0, 3], place.peer.port()));
+        sh.on_node(place.config.parent().unwrap());
         sh.set("NODE", place.id).set("ADDRESS", address).run("restore#restore/1");
         edit_config(&place.config, ([0, 0, 0, 0], address.port()).into(), address);
     }

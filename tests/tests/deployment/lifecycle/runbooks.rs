@@ -53,12 +53,19 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     world.d.kill(&node(HOME, 1));
     let path = world.dir().join("ae/descriptor.json");
     let old = Descriptor::load(&path).unwrap();
+    home.on_node(&world.dir().join("ae/node-1")).set("ADDRESS", world.d.node(&node(HOME, 1)).peer);
     home.run("nodes#replace-the-ca");
     assert_ne!(Descriptor::load(&path).unwrap().ca_pem, old.ca_pem);
-    for custodian in [ch, is] {
-        custodian.set("DESCRIPTOR", path.display()).set("FINGERPRINT", old.fingerprint());
-    }
-    is.run("incidents#the-home-is-breached/3");
+    home.run("incidents#the-home-is-breached/3");
+    // Repeating the command returns the same revision.
+    let revision = world.revise(&[path.to_str().unwrap(), "--readmit", HOME]);
+    let accept = |world: &World, company| {
+        let ran = world.accept(company, &revision);
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    };
+    accept(&world, HOME);
+    accept(&world, "is");
+    is.run("incidents#the-home-is-breached/4");
     let thawed = || {
         anyhow::ensure!(!is.run(STATUS).contains("FROZEN"));
         Ok(())
@@ -66,7 +73,8 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     eventually(WAIT, thawed).unwrap();
     // The decisions of `ch` take effect without `sg`.
     world.d.kill(&node("sg", 1));
-    ch.run("incidents#the-home-is-breached/3");
+    accept(&world, "ch");
+    ch.run("incidents#the-home-is-breached/4");
     assert_readable(&mut world, &chat);
 
     // Control: those of `is` do not.
@@ -111,7 +119,7 @@ fn holders_take_over_a_custodians_keys_as_the_guide_says() {
     shell.set("SLOT", "emergency").run("keys#approve-a-slot");
     shell.run("keys#set-up-shares/5");
     shell.run("keys#set-up-shares/6");
-    shell.run("join#start-the-nodes/1");
+    shell.run("join#if-something-goes-wrong");
     shell.run("keys#rotate-keys");
     shell.run("keys#lock-in-danger");
     not_ready(&world, &ch, "locked");

@@ -19,12 +19,14 @@ impl OtherCluster {
         let dir = world.scratch().join(format!("other-{port_offset}"));
         let place = world.d.node(&node(HOME, 1));
         let ports = [place.peer, place.operator, place.health, place.client.unwrap()];
-        let ports = ports.map(|at| (at.port(), at.port() + port_offset));
+        let ports =
+            [0, 1, 2, 3].map(|n| (ports[n].port(), ports[0].port() + port_offset + n as u16));
         let edits = String::from_iter(ports.map(|(old, new)| format!("s/:{old}\"/:{new}\"/;")));
         let ran = Shell::of(world).set("OTHER", dir.display()).execute(&format!(
             "mkdir $OTHER; tar -c --exclude=data --exclude=process.log . | tar -xp -C $OTHER
-             quorate home move-node $OTHER/ae --node 1=127.0.0.1:{}
-             sed -i '{edits}' $OTHER/layout.toml $OTHER/ae/node-1/config.toml
+             REQUEST=$(quorate-node prepare 127.0.0.1:{} --dir $OTHER/ae/node-1)
+             quorate home move-node $OTHER/ae --node 1=$REQUEST --no-push
+             sed -i '{edits}' $OTHER/layout.toml
              rm -f $OTHER/client.toml",
             ports[0].1
         ));

@@ -178,7 +178,9 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     assert_eq!(shell.execute("rm -r ae/node-3/data; mv old-data ae/node-3/data").code, Some(0));
     assert_refuses(world, &third, 0, "upgrade was finalized");
     let address = format!("127.0.0.1:{}", config.listen.peer.port() + 100);
-    let created = shell.execute(&format!("quorate home new-node ae --node 4={address}"));
+    let created = shell.execute(&format!(
+        "quorate home new-node ae --node 4=$(quorate-node prepare {address} --dir ae/node-4)"
+    ));
     assert_eq!(created.code, Some(0), "{created:?}");
     let config = world.dir().join("ae/node-4/config.toml");
     let fourth = NodeLayout { id: 4, config, ..world.d.node(&third).clone() };

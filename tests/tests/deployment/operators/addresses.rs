@@ -1,8 +1,8 @@
 //! Nodes that move to other addresses.
 
 use crate::lifecycle::guide::Shell;
-use crate::world::{HOME, World, all, eventually, node, run, topology};
-use quorate_net::pki::Descriptor;
+use crate::world::{HOME, World, all, eventually, node, topology};
+use quorate_net::pki::enrolment;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
@@ -43,8 +43,9 @@ fn one_node_and_then_the_whole_home_move_to_new_addresses() {
     for place in &places {
         world.d.kill(&node(HOME, place.id));
         let new = on_host(3, place.peer);
-        let to = format!("{}={new}", place.id);
-        world.quorate_ok(&["home", "move-node", dir.to_str().unwrap(), "--node", &to]);
+        let request = enrolment::prepare(place.config.parent().unwrap(), &new.to_string());
+        let to = format!("{}={}", place.id, request.unwrap());
+        world.quorate_ok(&["home", "move-node", dir.to_str().unwrap(), "--node", &to, "--no-push"]);
         // On one machine, a wildcard would also answer at the old address.
         edit_config(&place.config, ([0, 0, 0, 0], new.port()).into(), new);
     }
@@ -54,22 +55,23 @@ fn one_node_and_then_the_whole_home_move_to_new_addresses() {
 
 #[test]
 fn new_node_skips_a_directory_that_it_cannot_read_or_write() {
-    let dir = tempfile::tempdir().unwrap();
-    let home = |command: &str, args: &str| {
-        let mut all = vec!["home", command, dir.path().to_str().unwrap()];
-        all.extend(args.split(' '));
-        let ran = run("quorate", &all);
+    let world = World::lay_out(&topology(1, [1; 3], ""));
+    let dir = world.dir().join(HOME);
+    let new_node = |id: u64| {
+        let ran = Shell::of(&world).set("N", id).execute(
+            r#"REQUEST=$(quorate-node prepare "[fd00::$N]:7001" --dir ae/node-$N)
+            quorate home new-node ae --node "$N=$REQUEST" --no-push"#,
+        );
         assert_eq!(ran.code, Some(0), "{ran:?}");
         ran.err
     };
-    home("init", "--name ae --jurisdiction ae --entity Home --node 1=[fd00::1]:7001");
-    assert_eq!(home("new-node", "--node 2=[fd00::2]:7001"), "");
+    assert_eq!(new_node(2), "");
     // File modes would not stop root.
-    std::fs::create_dir(dir.path().join("node-1/descriptor.json.new")).unwrap();
-    std::fs::remove_file(dir.path().join("node-1/config.toml")).unwrap();
-    let warning = home("new-node", "--node 3=[fd00::3]:7001");
+    std::fs::create_dir(dir.join("node-1/descriptor.json.new")).unwrap();
+    std::fs::remove_file(dir.join("node-1/config.toml")).unwrap();
+    let warning = new_node(3);
     assert!(warning.contains("node-1/descriptor.json"), "{warning}");
-    let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
+    let read = |file: &str| std::fs::read_to_string(dir.join(file)).unwrap();
     assert!(read("node-2/descriptor.json").contains("[fd00::3]:7001"));
     assert!(read("node-3/config.toml").contains("[::]:7001"));
 }
@@ -85,22 +87,14 @@ fn a_custodian_moves_to_a_new_address_and_still_releases_its_shares() {
     };
     eventually(WAIT, stored).unwrap();
     world.d.running.clear();
-    let path = |name: &str| dir.join(name).to_str().unwrap().to_owned();
     let new = SocketAddr::from(([127, 0, 0, 2], world.d.node(&ch).peer.port()));
-    Shell::at(&world, "ch", 1).set("ADDRESS", new).run("nodes#a-node-gets-a-new-address");
+    Shell::at(&world, "ch", 1)
+        .on_node(&dir.join("ch/node-1"))
+        .set("ADDRESS", new)
+        .run("nodes#a-node-gets-a-new-address");
     edit_config(&world.d.node(&ch).config, ([0, 0, 0, 0], new.port()).into(), new);
-    let descriptor = path("ch/descriptor.json");
-    let fingerprint = Descriptor::load(Path::new(&descriptor)).unwrap().fingerprint();
     // Without `sg`, the key needs the share of `ch`.
     for other in [HOME, "is"] {
-        world.quorate_ok(&[
-            "trust",
-            "add",
-            &path(other),
-            &descriptor,
-            "--fingerprint",
-            &fingerprint,
-        ]);
         world.d.start_node(&node(other, 1)).unwrap();
     }
     world.d.start_node(&ch).unwrap();

@@ -1,24 +1,15 @@
-//! Renewing certificates and creating nodes through the CLI, at a custodian and at the home.
+//! Creating nodes through the CLI, at a custodian and at the home.
 
 use crate::lifecycle::guide::Shell;
-use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
+use crate::world::{HOME, World, all, eventually, node, topology};
 use quorate_net::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;
-use std::net::TcpListener;
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 /// Number of consecutive ports that a node needs.
 const PORTS: u16 = 5;
-
-fn text(path: &Path) -> String {
-    path.to_str().unwrap().to_owned()
-}
-
-fn bytes(path: &Path) -> Vec<u8> {
-    std::fs::read(path).unwrap()
-}
 
 /// The first of [`PORTS`] free ports in a row.
 fn free_ports() -> u16 {
@@ -29,79 +20,32 @@ fn free_ports() -> u16 {
         .unwrap()
 }
 
-#[test]
-fn renew_replaces_certificates_that_running_nodes_then_show_and_refuses_what_is_not_there() {
-    let world = World::start(&topology(3, [3, 1, 1], ""));
-    let chat = world.chat("renewal");
-    for (role, cluster, other) in [("custodian", "ch", "home"), ("home", HOME, "custodian")] {
-        let dir = world.dir().join(cluster);
-        let cert = |id: u64| bytes(&dir.join(format!("node-{id}/node.crt")));
-        let before: Vec<_> = (1..=3).map(cert).collect();
-        let operator = bytes(&dir.join("operator.crt"));
-
-        let done = world.quorate_ok(&[role, "renew", &text(&dir), "--node", "2"]);
-        assert!(done.contains("node-2") && !done.contains("node-1"), "{done}");
-        assert_eq!(cert(1), before[0]);
-        assert_ne!(cert(2), before[1]);
-        let done = Shell::at(&world, cluster, 1).run("nodes#a-certificate-expires");
-        assert!(done.contains("operator.crt"), "{done}");
-        assert!((1..=3).all(|id| cert(id) != before[id as usize - 1]));
-        assert_ne!(bytes(&dir.join("operator.crt")), operator);
-
-        let wrong = world.quorate(&[role, "renew", &text(&dir), "--node", "9"]);
-        assert_eq!(wrong.code, Some(2), "{wrong:?}");
-        assert!(wrong.err.contains("has no node 9"), "{wrong:?}");
-        let wrong = world.quorate(&[other, "renew", &text(&dir)]);
-        assert_eq!(wrong.code, Some(2), "{wrong:?}");
-        assert!(wrong.err.contains(&format!("belongs to a {role}")), "{wrong:?}");
-
-        // The operator's new certificate opens the operator plane.
-        let shown = world.quorate_ok(&["cluster", "show", cluster]);
-        assert!(shown.contains("leader"), "{shown}");
-    }
-    // Nodes reload certificates within seconds. Peers must still connect afterwards.
-    std::thread::sleep(Duration::from_secs(4));
-    world.send(&chat, &["after".into()]);
-    assert_eq!(world.texts(&chat), ["after"]);
-}
-
-/// Creates, starts and adds node `id`. The `trusting` entities get the new descriptor.
-fn new_node(world: &mut World, role: &str, cluster: &str, id: u64, trusting: &[&str]) {
-    let dir = world.dir().join(cluster);
+/// Creates, starts and adds node `id`. Nobody at another company acts.
+fn new_node(world: &mut World, role: &str, cluster: &str, id: u64) {
+    let dir = world.scratch().join(format!("{cluster}-{id}"));
     let address = format!("127.0.0.1:{}", free_ports());
-    let spec = format!("{id}={address}");
-    let make = [role, "new-node", &text(&dir), "--node", &spec];
-    let done = Shell::at(world, cluster, 1)
-        .set("NEW_NODE", id)
-        .set("ADDRESS", &address)
-        .run("nodes#one-node-lost/1");
-    assert!(done.contains(&format!("--node {id} --address {address}")), "{done}");
-    let again = world.quorate(&make);
-    assert_eq!(again.code, Some(1), "{again:?}");
-    assert!(again.err.contains(&format!("node {id}")), "{again:?}");
-
-    let descriptor = text(&dir.join("descriptor.json"));
-    let shown = world.quorate_ok(&["--json", "trust", "show", &descriptor]);
-    let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
-    let fingerprint = shown["fingerprint"].as_str().unwrap();
-    for entity in trusting {
-        let own = text(&world.dir().join(entity));
-        let wrong = ["trust", "add", &own, &descriptor, "--fingerprint", "0000"];
-        assert_ne!(world.quorate(&wrong).code, Some(0));
-        world.quorate_ok(&["trust", "add", &own, &descriptor, "--fingerprint", fingerprint]);
+    let shell = Shell::at(world, cluster, 1);
+    shell.on_node(&dir).set("NEW_NODE", id).set("ADDRESS", &address);
+    for _ in 0..2 {
+        let done = shell.run("nodes#one-node-lost/1");
+        assert!(done.contains(&format!("--node {id} --address {address}")), "{done}");
     }
+    let other = shell.on_node(&world.scratch().join("other")).try_run("nodes#one-node-lost/1");
+    assert_eq!(other.code, Some(1), "{other:?}");
+    assert!(other.err.contains(&format!("node {id}")), "{other:?}");
 
-    let path = dir.join(format!("node-{id}")).join("config.toml");
+    let path = dir.join("config.toml");
     let config = Config::load(&path).unwrap();
+    let local = |at: SocketAddr| SocketAddr::from(([127, 0, 0, 1], at.port()));
     let layout = NodeLayout {
         id,
         config: path,
         peer: address.parse().unwrap(),
-        operator: config.listen.operator,
+        operator: local(config.listen.operator),
         health: config.listen.health,
-        client: config.listen.client,
-        registry: config.listen.registry,
-        audit: config.listen.audit,
+        client: config.listen.client.map(local),
+        registry: config.listen.registry.map(local),
+        audit: config.listen.audit.map(local),
     };
     let clusters = world.d.layout.clusters.iter_mut();
     let mut found = clusters.filter(|c| c.name == cluster);
@@ -129,8 +73,8 @@ fn nodes_made_by_new_node_join_and_carry_their_cluster() {
     let mut world = World::start(&topology(3, [3, 1, 1], ""));
     let chat = world.chat("new nodes");
     world.send(&chat, &["one".into()]);
-    new_node(&mut world, "custodian", "ch", 4, &[HOME]);
-    new_node(&mut world, "home", HOME, 4, &CUSTODIANS);
+    new_node(&mut world, "custodian", "ch", 4);
+    new_node(&mut world, "home", HOME, 4);
     // A majority of four voters is three, so progress now depends on the new nodes.
     world.d.kill(&node("ch", 1));
     world.d.kill(&node(HOME, 1));

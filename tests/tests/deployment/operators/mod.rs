@@ -6,4 +6,6 @@ pub(crate) mod console;
 pub(crate) mod dev;
 pub(crate) mod entities;
 pub(crate) mod operations;
+pub(crate) mod people;
 pub(crate) mod runbooks;
+pub(crate) mod spreading;

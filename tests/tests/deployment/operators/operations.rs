@@ -5,7 +5,7 @@ use crate::load::{Load, check};
 use crate::world::{HOME, World, all, eventually, node, run, topology};
 use quorate_net::config::{Config, Listen};
 use quorate_net::pki::entity::NodeSpec;
-use quorate_net::pki::{CertSource, Entity, TrustStore, tls};
+use quorate_net::pki::{CertSource, Entity, TrustStore, enrolment, renewal, tls};
 use quorate_node::embedded::layout::NodeLayout;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -17,10 +17,6 @@ use tokio_rustls::TlsConnector;
 
 /// Timeout for a certificate reload. Nodes poll the files every 1.5 s.
 const ROTATION_MAX: Duration = Duration::from_secs(5);
-
-fn names() -> Vec<String> {
-    vec!["127.0.0.1".into(), "localhost".into()]
-}
 
 /// Connects with `config` and returns the listener's certificate.
 fn shown(
@@ -85,8 +81,7 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
     assert_eq!(now(), old);
 
     for cluster in ["ch", HOME] {
-        let entity = Entity::open(&world.dir().join(cluster)).unwrap();
-        entity.renew(1, &names()).unwrap();
+        renewal::issue_leaves(&world.dir().join(cluster).join("node-1")).unwrap();
     }
     let new = files.each_ref().map(|f| in_file(f));
     assert!(old[0] != new[0] && old[1] != new[1]);
@@ -147,12 +142,10 @@ pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
         registry: None,
         audit: None,
     };
-    let spec = NodeSpec { id, peer: listen.peer.to_string(), listen, names: names() };
+    let request = enrolment::prepare(&dir.join(format!("node-{id}")), &listen.peer.to_string());
+    let spec = NodeSpec { listen, ..NodeSpec::of_request(like.role, id, request.unwrap()) };
     let mut entity = Entity::open(&dir).unwrap();
     entity.add_node(&spec, &like).unwrap();
-    // The home needs the new descriptor to contact the new node.
-    let home = Entity::open(&world.dir().join(HOME)).unwrap();
-    home.trust(&entity.descriptor).unwrap();
     let (peer, health) = (layout.peer, layout.health);
     let clusters = world.d.layout.clusters.iter_mut();
     let mut found = clusters.filter(|c| c.name == cluster);

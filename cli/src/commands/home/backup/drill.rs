@@ -39,7 +39,7 @@ pub fn create(NewDrillArgs { dir, out, port }: NewDrillArgs, context: &Context) 
         return Err(Failure::usage(format!("{} exists", out.display()), next));
     }
     let home = entity::open(ClusterRole::Home, &dir)?;
-    let like = entity::any_config(&home)?;
+    let like = home.node_settings().map_err(entity::failed)?;
     let Config { listen, tls, .. } = home.write_drill(&out, port, &like).map_err(entity::failed)?;
     let (name, https) = (home.descriptor.id.clone(), |at: SocketAddr| format!("https://{at}"));
     let operator = OperatorFile {
@@ -60,7 +60,7 @@ pub fn create(NewDrillArgs { dir, out, port }: NewDrillArgs, context: &Context) 
     context.done(&json!({"dir": out, "valid_days": DRILL_CERT_DAYS}), || {
         format!(
             "Created a drill's node in {}. Its certificate is valid for {DRILL_CERT_DAYS} days.\n\
-             Check that it has today's policy.toml, copy it to the drill's machine, and start `quorate-node --config config.toml` there.",
+             Copy it to the drill's machine, and start `quorate-node --config config.toml` there.",
             out.display()
         )
     })

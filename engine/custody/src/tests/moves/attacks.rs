@@ -81,7 +81,7 @@ fn the_home_and_one_dealer_ruin_keys_only_if_all_spare_dealers_are_declared_lost
 fn a_declaration_of_lost_custodians_has_one_policy_one_custodian_and_an_end() {
     let mut s = Scene::new();
     let dealt = s.deal("abe").unwrap();
-    s.at('x').decide(Action::DeclareLost { policy: any(3, NEW).id(), custodians: ids("cd") });
+    s.at('x').decide(Action::DeclareLost { policy: Some(any(3, NEW).id()), custodians: ids("cd") });
     assert_eq!(s.check("x", &dealt), not_declared("cd"));
     s.declare_lost(NEW, "cd");
     // A custodian that leaves does not rely on the officers of the new ones.

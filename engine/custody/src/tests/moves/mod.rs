@@ -198,7 +198,8 @@ impl Scene {
     fn declare_lost(&mut self, at: &str, lost: &str) {
         let policy = check_batch(&self.batch).unwrap().from.id();
         for name in at.chars() {
-            self.at(name).decide(Action::DeclareLost { policy, custodians: ids(lost) });
+            self.at(name)
+                .decide(Action::DeclareLost { policy: Some(policy), custodians: ids(lost) });
         }
     }
 

@@ -45,12 +45,11 @@ impl Scene {
     }
 
     fn start(&mut self, id: u64) -> Reply {
-        let (policy, (text, file, lost)) = (setting(&new_policy()), Default::default());
+        let (policy, (text, lost)) = (setting(&new_policy()), Default::default());
         self.do_move(MoveStep::Start(StartMove {
             id,
             policy,
             text,
-            file,
             refresh: true,
             lost,
             keys_per_second: 1,
@@ -137,6 +136,22 @@ fn a_batch_switches_only_with_all_confirmations_and_the_move_ends_with_all_attes
     assert_eq!(read::meta(&s.shard.kv).unwrap().policy, Some(new_policy().id()));
     s.next_epoch();
     assert_eq!(s.progress().remaining, 1, "a key that was split just before the start");
+}
+
+#[test]
+fn only_a_move_changes_the_policy_and_frees_a_custodian() {
+    let needed = |s: &Scene| state::needed_custodians(&s.shard.kv).unwrap();
+    let (old, new) = (policy().custodians(), new_policy().custodians());
+    let mut s = Scene::dialogue();
+    s.apply(Command::SetPolicy(setting(&new_policy())));
+    assert_eq!(needed(&s), old);
+    s.start(1);
+    assert_eq!(needed(&s), &old | &new);
+    let batch = s.batch(5, &OLD);
+    assert!(s.switch(batch));
+    assert_eq!(needed(&s), &old | &new, "old shares are left");
+    s.retire(5, &OLD);
+    assert_eq!(needed(&s), new);
 }
 
 #[test]
@@ -290,6 +305,26 @@ fn a_restore_notes_a_later_move_that_a_blocking_set_reports_until_the_next_one_s
 }
 
 #[test]
+fn a_restore_takes_the_charters_policy_only_if_keys_have_left_the_backups() {
+    let (s, old, new) = (Scene::dialogue(), policy(), new_policy());
+    let rows = [state::live_split(&s.shard.kv, &s.keys()[0]).unwrap().unwrap()];
+    let find = |charter: &[&Policy], unmoved: &[&str], moved: &[&str]| {
+        let held = |name: &&str| {
+            let (generation, under) = if moved.contains(name) { (1, &new) } else { (0, &old) };
+            let shares = vec![(generation, under.id(), [0; 32])];
+            (id(name), vec![Some(Holding { origin: rows[0].history.origin, shares })])
+        };
+        let answers = unmoved.iter().chain(moved).map(held).collect();
+        crate::backup::compare::last_used_policy(charter, &old, &rows, &answers)
+    };
+    assert_eq!(find(&[&old, &new], &OLD, &[]), Some(0));
+    assert_eq!(find(&[&old, &new], &OLD, &["ch"]), Some(0), "one liar");
+    assert_eq!(find(&[&old, &new], &[], &NEW), Some(1));
+    assert_eq!(find(&[&old, &new], &["ch"], &[]), None);
+    assert_eq!(find(&[&new], &["ch"], &[]), Some(0), "an old custodian has left");
+}
+
+#[test]
 fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
     use crate::command::{BackupStep, RestoreStep};
     use quorate_core::types::Structure;
@@ -309,7 +344,7 @@ fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
         meta.backup.restoring = true;
         crate::rows::table::META.put(&mut s.shard.kv, (), &meta).unwrap();
 
-        assert_eq!(s.apply(restore(RestoreStep::RedirectMove(setting(&today)))), Reply::Done);
+        assert_eq!(s.apply(restore(RestoreStep::AdoptPolicy(setting(&today)))), Reply::Done);
         assert_eq!(state::latest(&s.shard.kv).unwrap().unwrap().to, target.id());
         assert_eq!(s.progress().remaining, backup.progress().remaining);
     }

@@ -99,6 +99,12 @@ async fn a_certificate_alone_neither_leads_nor_follows() {
     }
     let real = approved.lure(leader).await.expect("the leader talks to an approved node");
 
+    // An approved node gets the log and witness keys only as a member.
+    let ask = NodeRequest::SigningKeys(RecipientKey::generate(&mut rand::rng()).public());
+    let peers = crate::consensus::ClusterPeers(approved.client.clone());
+    let reply = peers.call(at, codec::encode(1, &ask)).await.unwrap();
+    assert!(String::from_utf8_lossy(&reply).contains("not a member"));
+
     // A new id, the approved id, and a member's id.
     for (id, has_key) in [(4, false), (4, true), (5, true), (2, true)] {
         let impostor = Impostor::start(&world, id, has_key).await;

@@ -2,14 +2,14 @@
 
 use super::files::{chunk_ref, verify};
 use super::shards::{catch_up, commit, commit_everywhere};
-use crate::admin::maintenance::leader::set_policy;
-use crate::error::{Result, invalid, no_quorum, not_done};
+use crate::error::{OperationError, Result, invalid, no_quorum, not_done};
 use crate::forward::Home;
 use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use crate::operations::leader::Parts;
 use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
+use quorate_core::policy::{NamedPolicy, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, Mono, WallMs, table};
 use quorate_home::backup::compare::{self, Answers, Comparison};
@@ -45,10 +45,24 @@ pub async fn update_drill_chat(home: &Home, chat: ChatId) -> Result<()> {
         return Ok(());
     }
     let restore = Restore { home, backup_ms: row.backup_ms };
-    if !restore.repeat_deletions(chat, cx.clock.mono() + COMPARE_MS).await? {
+    let policy = &cx.active_policy().policy;
+    if !restore.repeat_deletions(policy, chat, cx.clock.mono() + COMPARE_MS).await? {
         return Err(not_done("the drill is still repeating this chat's deletions"));
     }
-    restore.compare_chat(chat, true).await
+    restore.compare_chat(policy, chat, true).await
+}
+
+fn too_few<T>(policy: &Policy, answers: &Answers<T>) -> OperationError {
+    let answered = answers.keys().cloned().collect();
+    let silent = &policy.custodians() - &answered;
+    no_quorum(policy, answered, silent).into()
+}
+
+fn require_enough<T>(policy: &Policy, answers: Answers<T>) -> Result<Answers<T>> {
+    match compare::suffice(policy, &answers.keys().cloned().collect()) {
+        true => Ok(answers),
+        false => Err(too_few(policy, &answers)),
+    }
 }
 
 pub struct Restore<'a> {
@@ -101,17 +115,12 @@ impl Restore<'_> {
             }
             RestoreRequest::Finish if home.parts.cx.config.is_drill => {
                 // Reads look for keys that moved after the backup under the shard's policy.
-                for shard in &home.parts.cx.shards {
-                    set_policy(&home.parts.cx, shard).await?;
-                }
-                json!(self.commit(0, RestoreStep::Compared(HeldChats::END)).await?)
+                self.adopt_policy().await?;
+                self.commit(0, RestoreStep::Compared(HeldChats::END)).await?;
+                json!(home.parts.cx.update_active_policy()?)
             }
             RestoreRequest::Finish => {
-                let (policy, margins) =
-                    (&home.parts.cx.config.policy, home.parts.cx.config.margins);
-                let today = SetPolicy { canonical: policy.canonical(), margins };
-                let redirect = BackupStep::Restore(backup_ms, RestoreStep::RedirectMove(today));
-                commit_everywhere(home, &redirect).await?;
+                self.adopt_policy().await?;
                 json!(
                     commit_everywhere(home, &BackupStep::Restore(backup_ms, RestoreStep::Finish))
                         .await?
@@ -185,15 +194,19 @@ impl Restore<'_> {
     }
 
     /// Asks all reachable custodians. Fails unless their answers allow a decision.
-    async fn ask<R: Request<CustodianRequest>>(&self, request: R) -> Result<Answers<R::Reply>> {
+    async fn ask<R: Request<CustodianRequest>>(
+        &self,
+        policy: &Policy,
+        request: R,
+    ) -> Result<Answers<R::Reply>> {
         let (cx, request) = (&self.home.parts.cx, &request);
-        self.gather(|id| async move {
+        let answers = self.gather(|id| async move {
             cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await.ok()
-        })
-        .await
+        });
+        require_enough(policy, answers.await)
     }
 
-    async fn holdings(&self, keys: Vec<KeyRef>) -> Result<Answers<Vec<Option<Holding>>>> {
+    async fn holdings(&self, keys: Vec<KeyRef>) -> Answers<Vec<Option<Holding>>> {
         let (cx, request) = (&self.home.parts.cx, &reshare_step::Holdings(keys));
         self.gather(|id| async move {
             Some(cx.ask_reshare(&id, request.clone(), ANSWER_MS_MAX).await.ok()?.ok()?.keys)
@@ -201,30 +214,53 @@ impl Restore<'_> {
         .await
     }
 
-    /// Runs `ask` for each reachable custodian, and fails unless enough of them answer.
+    /// Runs `ask` for each reachable custodian.
     async fn gather<T, F: Future<Output = Option<T>>>(
         &self,
         ask: impl Fn(CustodianId) -> F,
-    ) -> Result<Answers<T>> {
+    ) -> Answers<T> {
         let cx = &self.home.parts.cx;
         let reachable =
             cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
         let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
-        let answers: Answers<T> = replies.await.into_iter().flatten().collect();
-        let (policy, answered) = (&cx.config.policy, answers.keys().cloned().collect());
-        if compare::suffice(policy, &answered) {
-            return Ok(answers);
-        }
-        let silent = &policy.custodians() - &answered;
-        Err(no_quorum(policy, answered, silent).into())
+        replies.await.into_iter().flatten().collect()
     }
 
-    /// Notes a move after the backup. Fails if it led away from the policy in this node's file.
+    /// Returns the charter's policy, or a former one if the lost home had not moved away from that.
+    async fn todays_policy(&self) -> Result<NamedPolicy> {
+        let cx = &self.home.parts.cx;
+        let (charter, restored) =
+            (cx.config.charter.policies(), cx.shards[0].view(read::current_policy)?);
+        let Some((restored, _)) = restored.filter(|(policy, _)| *policy != charter.target.policy)
+        else {
+            return Ok(charter.target.clone());
+        };
+        let splits = self.read_all(|kv| next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX))?;
+        let of_each = (KEYS_PER_REQUEST_MAX / splits.len()).max(1);
+        let sample = splits.into_iter().flat_map(|of_shard| of_shard.into_iter().take(of_each));
+        let (keys, rows): (Vec<_>, Vec<_>) = sample
+            .take(KEYS_PER_REQUEST_MAX)
+            .map(|(key, row)| (KeyRef { chat: key.chat, key_id: key.key_id }, row))
+            .unzip();
+        let answers = self.holdings(keys).await;
+        let all = Vec::from_iter(charter.all().map(|named| &named.policy));
+        let found = compare::last_used_policy(&all, &restored, &rows, &answers);
+        let found = found.and_then(|at| charter.all().nth(at));
+        let found = found.ok_or_else(|| too_few(&restored, &answers))?;
+        Ok(found.clone())
+    }
+
+    async fn adopt_policy(&self) -> Result<()> {
+        let NamedPolicy { policy, margins, .. } = self.todays_policy().await?;
+        let step = RestoreStep::AdoptPolicy(SetPolicy { canonical: policy.canonical(), margins });
+        commit_everywhere(self.home, &BackupStep::Restore(self.backup_ms, step)).await
+    }
+
+    /// Notes a move after the backup. Fails if it led away from `policy`.
     ///
     /// It samples each shard's first keys, because a move begins with them. Only a report of a
     /// blocking set counts: such a set could also stop the restore by not answering.
-    async fn check_later_moves(&self) -> Result<()> {
-        let policy = &self.home.parts.cx.config.policy;
+    async fn check_later_moves(&self, policy: &Policy) -> Result<()> {
         let own = policy.id();
         for shard in &self.home.parts.cx.shards {
             let splits = shard.view(|kv| next_splits(kv, &mut Vec::new(), SAMPLED_SPLITS_MAX))?;
@@ -238,13 +274,13 @@ impl Restore<'_> {
                 sample.truncate(KEYS_PER_REQUEST_MAX);
                 let (keys, rows): (Vec<_>, Vec<_>) = sample.into_iter().unzip();
                 let keys = keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }).collect();
-                let answers = self.holdings(keys).await?;
+                let answers = require_enough(policy, self.holdings(keys).await)?;
                 let elsewhere = compare::newer_holders(policy, &rows, &answers, |row, _, under| {
                     row.policy == own && under != own
                 });
                 if let Some(witnesses) = elsewhere {
                     return Err(invalid(format!(
-                        "policy.toml is from before a move: {} hold newer shares under another policy; install today's policy.toml and trust/ on all nodes, restart them, and run the restore again",
+                        "the nodes' charter is from before a move: {} hold newer shares under another policy; get today's charter from any custodian, run `quorate setup accept CHARTER --hash HASH`, and run the restore again",
                         join_names(&witnesses)
                     )));
                 }
@@ -272,7 +308,10 @@ impl Restore<'_> {
                 cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
             )
             .await;
-            self.check_later_moves().await?;
+        }
+        let policy = &self.todays_policy().await?.policy;
+        if after.is_none() {
+            self.check_later_moves(policy).await?;
         }
         let (after, until_mono) =
             (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
@@ -283,15 +322,15 @@ impl Restore<'_> {
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
 
-        let answers = self.ask(to_custodian::HeldChats { after }).await?;
-        let HeldChats { chats, until } = compare::next_chats(&cx.config.policy, &own, &answers);
+        let answers = self.ask(policy, to_custodian::HeldChats { after }).await?;
+        let HeldChats { chats, until } = compare::next_chats(policy, &own, &answers);
         if Some(until) <= after {
             return Err(not_done("the custodians' lists of chats do not advance"));
         }
         let compare = |chat| async move {
-            let is_done = self.repeat_deletions(chat, until_mono).await?;
+            let is_done = self.repeat_deletions(policy, chat, until_mono).await?;
             if is_done {
-                self.compare_chat(chat, drops_changed).await?;
+                self.compare_chat(policy, chat, drops_changed).await?;
             }
             Result::<bool>::Ok(is_done)
         };
@@ -307,19 +346,18 @@ impl Restore<'_> {
     }
 
     /// Continues with a chat's deletions for at least one page. Returns whether none is left.
-    async fn repeat_deletions(&self, chat: ChatId, until: Mono) -> Result<bool> {
+    async fn repeat_deletions(&self, policy: &Policy, chat: ChatId, until: Mono) -> Result<bool> {
         let (cx, shard) = (&self.home.parts.cx, self.home.parts.cx.shard(&chat));
         let saved = shard.view(|kv| repeated_until(kv, &chat))?;
         let mut after = saved.unwrap_or(compare::first_deletion(self.backup_ms));
         let mut knows_orphans = false;
 
         loop {
-            let answers = self.ask(to_custodian::KeptDeletions { chat, after }).await?;
-            let (statements, next) =
-                compare::next_deletions(&cx.config.policy, (chat, after), &answers);
+            let answers = self.ask(policy, to_custodian::KeptDeletions { chat, after }).await?;
+            let (statements, next) = compare::next_deletions(policy, (chat, after), &answers);
             if !statements.is_empty() {
                 if !std::mem::replace(&mut knows_orphans, true) {
-                    self.note_orphans(chat).await?;
+                    self.note_orphans(policy, chat).await?;
                 }
                 self.commit(shard.number, RestoreStep::Deletions(statements)).await?;
             }
@@ -334,20 +372,24 @@ impl Restore<'_> {
     }
 
     /// Stores the keys that only the lost home knew, so that repeated deletions destroy them too.
-    async fn note_orphans(&self, chat: ChatId) -> Result<()> {
-        let (policy, shard) = (&self.home.parts.cx.config.policy, self.home.parts.cx.shard(&chat));
+    async fn note_orphans(&self, policy: &Policy, chat: ChatId) -> Result<()> {
+        let shard = self.home.parts.cx.shard(&chat);
         let comparison = shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, false))?;
-        let answers = self.inventories(&comparison).await?;
+        let answers = self.inventories(policy, &comparison).await?;
         let orphans = shard.view(|kv| comparison.orphans(kv, policy, &answers))?;
         self.commit(shard.number, RestoreStep::Orphans(chat, orphans)).await
     }
 
-    async fn inventories(&self, comparison: &Comparison) -> Result<Answers<Inventory>> {
-        self.ask(to_custodian::Inventory(comparison.request.clone())).await
+    async fn inventories(
+        &self,
+        policy: &Policy,
+        comparison: &Comparison,
+    ) -> Result<Answers<Inventory>> {
+        self.ask(policy, to_custodian::Inventory(comparison.request.clone())).await
     }
 
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.
-    async fn compare_chat(&self, chat: ChatId, drops_changed: bool) -> Result<()> {
+    async fn compare_chat(&self, policy: &Policy, chat: ChatId, drops_changed: bool) -> Result<()> {
         let (config, shard, mut reached) =
             (&self.home.parts.cx.config, self.home.parts.cx.shard(&chat), None);
         loop {
@@ -357,9 +399,9 @@ impl Restore<'_> {
             if reached.replace(tip) >= Some(tip) {
                 return Ok(());
             }
-            let answers = self.inventories(&comparison).await?;
-            for step in shard
-                .view(|kv| comparison.decide(kv, (config.deployment, &config.policy), &answers))?
+            let answers = self.inventories(policy, &comparison).await?;
+            for step in
+                shard.view(|kv| comparison.decide(kv, (config.deployment, policy), &answers))?
             {
                 self.commit(shard.number, step).await?;
             }

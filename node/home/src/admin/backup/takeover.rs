@@ -94,7 +94,7 @@ fn policies_in_use(home: &Home) -> Result<Vec<Arc<Policy>>> {
     let is_trusted = |policy: &Arc<Policy>| {
         policy.custodians().iter().all(|id| cx.custodians.descriptor(id).is_ok())
     };
-    let own = Arc::new(cx.config.policy.clone());
+    let own = Arc::new(cx.config.charter.policies().target.policy.clone());
     Ok([own].into_iter().chain(stored.into_values().filter(is_trusted)).collect())
 }
 
@@ -216,12 +216,14 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
     };
     let answers =
         BTreeMap::from_iter(join_all(trusted.into_iter().map(ask)).await.into_iter().flatten());
-    let mut lost = BTreeSet::new();
+    let (mut lost, active) = (BTreeSet::new(), cx.active_policy());
+    let charter = cx.config.charter.policies();
     for (at, (key, row)) in splits.iter().enumerate() {
         let holders = answers.iter().filter(|(_, held)| held.get(at).is_some_and(Option::is_some));
         let holders = BTreeSet::from_iter(holders.map(|(id, _)| id.clone()));
         let policy = cx.known_policy(shard, &row.policy)?;
-        if !policy.satisfied_by(&holders) && !cx.config.policy.satisfied_by(&holders) {
+        let possible = [&*policy, &*active.policy, &charter.target.policy];
+        if !possible.iter().any(|policy| policy.satisfied_by(&holders)) {
             lost.insert(key.chat);
         }
     }

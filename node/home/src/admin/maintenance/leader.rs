@@ -88,7 +88,7 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
     let (cx, shard) = &led;
     // The workers must not read state from before this term.
     shard.read_index().await?;
-    set_policy(cx, shard).await?;
+    set_first_policy(cx, shard).await?;
     let new_intents = shard.group.signals().tables(&[table::INTENT.id], OPENING_MS);
     workers.add("resume-intents").woken_by(new_intents).spawn_fn(&with_keys, resume_intents);
     workers.add("sweep-rows").start_after(SWEEP_ROWS_EVERY).spawn_fn(&led, sweep_rows);
@@ -119,19 +119,16 @@ fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     moves::start_queue(to, data_keys, workers);
 }
 
-/// Makes the policy in this node's file the shard's.
-pub(crate) async fn set_policy(cx: &Context, shard: &Shard) -> Result<()> {
-    let (policy, margins) = (&cx.config.policy, cx.config.margins);
-    let current = shard.view(read::current_policy)?;
-    if current.is_some_and(|(p, m)| (p.id(), m) == (policy.id(), margins)) {
+/// Gives a new shard the charter's policy.
+async fn set_first_policy(cx: &Context, shard: &Shard) -> Result<()> {
+    if shard.view(read::meta)?.policy.is_some() {
         return Ok(());
     }
+    let charter = cx.config.charter.policies();
+    let (policy, margins) = (&charter.target.policy, charter.target.margins);
     let command = Command::SetPolicy(SetPolicy { canonical: policy.canonical(), margins });
     // The clock may be unchecked. Time 0 leaves the entry time unchanged.
     match shard.propose_at(0, command).await?.1 {
-        Reply::Done if shard.view(read::meta)?.policy != Some(policy.id()) => {
-            tracing::warn!("a move has replaced the policy in policy.toml; install the new file");
-        }
         Reply::Done => tracing::info!(shard = shard.number, policy = %policy.id(), "policy set"),
         other => return Err(rejected("policy", other)),
     }

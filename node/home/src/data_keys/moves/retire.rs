@@ -155,7 +155,7 @@ async fn retire(
                     Ok(((id.clone(), batch, Some(BTreeSet::new())), true))
                 }
                 _ => Err(not_done(format!(
-                    "it was replaced, and a refresh cannot destroy its shares; give them up with `quorate policy migrate FILE --lost {id}`"
+                    "it was replaced, and a refresh cannot destroy its shares; give them up with `quorate move start --lost {id} --yes`"
                 ))),
             }
         }

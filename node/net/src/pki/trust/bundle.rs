@@ -1,12 +1,14 @@
-//! Trust bundles: sets of descriptors that one entity signed with its identity key.
+//! Trust bundles: the charter that an entity has accepted, signed with its identity key.
 //!
-//! An entity sends an *offered* bundle to others, who compare fingerprints before they import it.
-//! Its *accepted* bundle tells its own nodes whom to trust. The identity key is on no node, so
-//! nodes can pass that bundle on without being able to change it.
+//! A bundle tells the entity's own nodes whom to trust. The identity key is on no node, so nodes
+//! can pass the bundle on without being able to change it.
 
+use super::updates::{check_update, lock};
 use super::{TrustError, TrustStore, json_files, supersedes};
+use crate::pki::charter::{CHARTER_FILE, Charter};
 use crate::pki::descriptor::Descriptor;
 use crate::pki::files::{self, Access, FILE_BYTES_MAX, FileError};
+use crate::pki::person::Person;
 use ed25519_dalek::{Signature, Signer, SigningKey};
 use quorate_core::crypto::labels::SIGN_TRUST_BUNDLE;
 use quorate_core::types::{WallMs, codec};
@@ -17,13 +19,6 @@ use std::path::Path;
 /// The accepted bundle in a trust directory.
 pub const ACCEPTED_FILE: &str = "accepted.bundle";
 const FORMAT: u32 = 1;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Purpose {
-    Offered,
-    Accepted,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,12 +32,15 @@ pub struct Member {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contents {
-    pub purpose: Purpose,
+    /// `None` until the entity has accepted one.
+    pub charter: Option<Charter>,
     /// The name of the member that signed.
     pub issuer: String,
     /// Grows with every accepted bundle, even if the clock goes back.
     pub issued_ms: WallMs,
     pub members: BTreeMap<String, Member>,
+    /// The newest certificate of each of the issuer's people, so that nodes can warn of its end.
+    pub people: Vec<Person>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -58,19 +56,6 @@ struct BundleFile {
 #[serde(try_from = "BundleFile")]
 pub struct Bundle(BundleFile);
 
-/// How an entity in an offered bundle differs from the trusted one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, strum::Display)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum Change {
-    New,
-    Changed,
-    Gone,
-    /// The trusted descriptor is newer, and stays.
-    Outdated,
-    Unchanged,
-}
-
 fn invalid(reason: impl ToString) -> TrustError {
     TrustError::Bundle(reason.to_string())
 }
@@ -78,7 +63,13 @@ fn invalid(reason: impl ToString) -> TrustError {
 impl Contents {
     fn signed_bytes(&self) -> Vec<u8> {
         let members = self.members.values().map(|m| (m.descriptor.signed_bytes(), m.since_ms));
-        let fields = (self.purpose, &self.issuer, self.issued_ms, members.collect::<Vec<_>>());
+        let fields = (
+            self.charter.as_ref().map(Charter::hash),
+            &self.issuer,
+            self.issued_ms,
+            members.collect::<Vec<_>>(),
+            &self.people,
+        );
         [SIGN_TRUST_BUNDLE.as_bytes(), &[0], &codec::encode(1, &fields)].concat()
     }
 
@@ -91,28 +82,6 @@ impl Contents {
         }
         self.members.insert(descriptor.id.clone(), member);
         Ok(())
-    }
-
-    /// Takes over the members of `offered`, but no older revision and no other identity.
-    pub fn import(&mut self, offered: &Bundle) -> Result<BTreeMap<String, Change>, TrustError> {
-        if !offered.members.contains_key(&self.issuer) {
-            return Err(invalid(format!("it lacks your own descriptor ({})", self.issuer)));
-        }
-        let mut changes: BTreeMap<_, _> =
-            self.members.keys().map(|name| (name.clone(), Change::Gone)).collect();
-        self.members.retain(|name, _| offered.members.contains_key(name));
-        for (name, Member { descriptor, .. }) in &offered.members {
-            let same = self.members.get(name).map(|known| known.descriptor == *descriptor);
-            let change = match (self.add(descriptor), same) {
-                (Err(TrustError::Older { .. }), _) => Change::Outdated,
-                (Err(e), _) => return Err(e),
-                (Ok(()), None) => Change::New,
-                (Ok(()), Some(false)) => Change::Changed,
-                (Ok(()), Some(true)) => Change::Unchanged,
-            };
-            changes.insert(name.clone(), change);
-        }
-        Ok(changes)
     }
 
     /// Signs the bundle with the issuer's identity key, and validates it.
@@ -180,24 +149,24 @@ impl Bundle {
     }
 
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec_pretty(&self.0).expect("strings and numbers only")
+        serde_json::to_vec(&self.0).expect("strings and numbers only")
     }
 
     fn require_accepted_by(&self, own: &Descriptor) -> Result<(), TrustError> {
         let issuer = &self.members[&self.issuer].descriptor;
-        if self.purpose != Purpose::Accepted || issuer.fingerprint() != own.fingerprint() {
+        if issuer.fingerprint() != own.fingerprint() {
             return Err(invalid(format!("{} has not accepted it", own.id)));
         }
         Ok(())
     }
 
     /// Makes the trust directory `dir` contain exactly the members, unless it has a newer bundle.
+    ///
+    /// [Updates](super::updates) in the directory stay, unless the bundle has other terms.
     pub(in crate::pki) fn write_to(&self, dir: &Path) -> Result<(), TrustError> {
         let io = |source| FileError::Io { path: dir.to_owned(), source };
         files::make_dir(dir)?;
-        // A node and a command may write at the same time.
-        let lock = std::fs::File::open(dir).map_err(io)?;
-        lock.lock().map_err(io)?;
+        let _lock = lock(dir)?;
         let own = &self.members[&self.issuer].descriptor;
         if Self::accepted(dir, own).is_ok_and(|known| known.issued_ms > self.issued_ms) {
             return Err(invalid(format!("{} has a newer one", dir.display())));
@@ -206,11 +175,22 @@ impl Bundle {
         for (name, Member { descriptor, .. }) in &self.members {
             let path = dir.join(format!("{name}.json"));
             unlisted.remove(&path);
-            if !files::read(&path).is_ok_and(|json| json == descriptor.to_json().as_bytes()) {
+            let stays = |stored: Descriptor| match *name == self.issuer {
+                true => check_update(descriptor, &stored).is_ok(),
+                false => {
+                    stored.has_terms_of(descriptor) && check_update(&stored, descriptor).is_err()
+                }
+            };
+            let is_same =
+                files::read(&path).is_ok_and(|json| json == descriptor.to_json().as_bytes());
+            if !is_same && !Descriptor::load(&path).is_ok_and(stays) {
                 descriptor.save(&path)?;
             }
         }
         unlisted.keys().try_for_each(std::fs::remove_file).map_err(io)?;
+        if let Some(charter) = &self.charter {
+            files::replace(&dir.join(CHARTER_FILE), &charter.to_json(), Access::Public)?;
+        }
         // This comes last, so that a node fetches the bundle again after a crash.
         Ok(files::replace(&dir.join(ACCEPTED_FILE), &self.to_json(), Access::Public)?)
     }
@@ -218,7 +198,37 @@ impl Bundle {
     /// Stores the bundle at a running node, and puts it into effect.
     pub fn install(&self, store: &TrustStore) -> Result<(), TrustError> {
         self.require_accepted_by(store.own())?;
-        store.rewrite(|dir| self.write_to(dir))
+        store.rewrite(|dir| {
+            let (known, own) = (store.newest_own(), &self.members[&self.issuer].descriptor);
+            // The other companies would refuse this descriptor, and its operator would not notice.
+            if *known != *own && known.has_terms_of(own) && check_update(own, &known).is_err() {
+                check_update(&known, own).map_err(invalid)?;
+            }
+            if let Ok(stored) = Self::accepted(dir, own)
+                && stored.issued_ms < self.issued_ms
+            {
+                self.require_knowledge_of(&stored)?;
+            }
+            self.write_to(dir)
+        })
+    }
+
+    /// Refuses a bundle that was signed later than `stored`, but in an old copy of the directory.
+    fn require_knowledge_of(&self, stored: &Self) -> Result<(), TrustError> {
+        if let (Some(charter), Some(known)) = (&self.charter, &stored.charter)
+            && charter.revision <= known.revision
+        {
+            charter.check_follows(known).map_err(invalid)?;
+        }
+        let revoked = &self.members[&self.issuer].descriptor.revoked_people;
+        let is_known =
+            |number| revoked.contains(&number) || self.people.iter().any(|p| p.number == number);
+        match stored.people.iter().find(|person| !is_known(person.number)) {
+            Some(person) => {
+                Err(invalid(format!("it does not know of {}, who has a certificate", person.name)))
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -227,38 +237,6 @@ mod tests {
     use super::*;
     use crate::config::ClusterRole::Custodian;
     use crate::pki::testkit::entity;
-
-    #[test]
-    fn an_import_names_changes_and_refuses_impostors_and_older_revisions() {
-        let dir = tempfile::tempdir().unwrap();
-        let [own, mut changed, mut outdated, gone, new] =
-            ["a", "b", "c", "d", "e"].map(|name| entity(dir.path(), Custodian, name, 1));
-        let old = outdated.descriptor.clone();
-        outdated.publish((*old).clone()).unwrap();
-        for other in [&changed, &outdated, &gone] {
-            own.trust(&other.descriptor).unwrap();
-        }
-        changed.publish((*changed.descriptor).clone()).unwrap();
-        let offered = new.offer(&[own.descriptor.clone(), changed.descriptor, old]).unwrap();
-        let mut next = own.draft().unwrap();
-        let before = next.members.clone();
-        let changes: Vec<_> = next.import(&offered).unwrap().into_values().collect();
-        use Change::*;
-        assert_eq!(changes, [Unchanged, Changed, Outdated, Gone, New]);
-        assert!(next.members.keys().eq(["a", "b", "c", "e"]));
-        assert_eq!(next.members["b"].since_ms, before["b"].since_ms);
-        assert_eq!(next.members["c"], before["c"]);
-
-        let impostor = |name| entity(&dir.path().join("x"), Custodian, name, 1).descriptor;
-        for members in [vec![], vec![impostor("a")], vec![own.descriptor.clone(), impostor("b")]] {
-            assert!(own.draft().unwrap().import(&new.offer(&members).unwrap()).is_err());
-        }
-        let json = String::from_utf8(offered.to_json()).unwrap();
-        assert!(Bundle::from_json(json.as_bytes()).is_ok());
-        for (from, to) in [("offered", "accepted"), ("\"a\": {", "\"../a\": {"), ("b host", "c")] {
-            assert!(Bundle::from_json(json.replace(from, to).as_bytes()).is_err(), "{to}");
-        }
-    }
 
     #[test]
     fn a_node_installs_only_newer_bundles_that_its_own_entity_accepted() {
@@ -282,7 +260,7 @@ mod tests {
         assert!(connection.is_cancelled());
 
         fake.trust(&is.descriptor).unwrap();
-        for refused in [first, fake.accepted().unwrap(), ch.offer(&[]).unwrap()] {
+        for refused in [first, fake.accepted().unwrap()] {
             assert!(refused.install(&store).is_err());
             store.reload().unwrap();
             assert_eq!(*store.get("is").unwrap(), next_is.descriptor);

@@ -1,11 +1,12 @@
 //! The descriptors that a node trusts: its own and those in the trust directory.
 
 pub mod bundle;
+pub mod updates;
 
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::FileError;
 use crate::config::ClusterRole;
-use crate::workers::{Next, Workers};
+use crate::workers::{Next, Signal, Workers};
 use bundle::Bundle;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
@@ -32,18 +33,21 @@ pub enum TrustError {
     Deployment { id: String, got: DeploymentId, own: DeploymentId },
     #[error(
         "{id} is trusted with identity key {known}, but the new descriptor has {got}: not the \
-         same entity. If the key really changed, compare the new fingerprint with its \
-         operators, run `quorate trust remove`, and add it again"
+         same entity. A company with new keys joins under a new name: `quorate setup join`"
     )]
     Identity { id: String, known: PublicKey, got: PublicKey },
     #[error("{id}: revision {got} is older than the trusted {known}; ask for the newest")]
     Older { id: String, known: u64, got: u64 },
+    #[error("revision {revision} of the descriptor of {id} is refused: {reason}")]
+    Update { id: String, revision: u64, reason: &'static str },
     #[error("{id}: the CA certificate cannot be used: {reason}")]
     Ca { id: String, reason: String },
     #[error("{dir}: more than {TRUST_ENTRIES_MAX} descriptors")]
     TooMany { dir: PathBuf },
     #[error("the trust bundle is refused: {0}")]
     Bundle(String),
+    #[error(transparent)]
+    Charter(super::charter::CharterError),
 }
 
 /// A trusted cluster.
@@ -52,7 +56,7 @@ pub struct Entry {
     pub descriptor: Arc<Descriptor>,
     /// Contains only this cluster's CA.
     pub roots: Arc<RootCertStore>,
-    /// The [`ca_hash`], by which officers approve a home.
+    /// The [CA hash](super::descriptor::Body::ca_hash), by which officers approve a home.
     pub ca: [u8; 32],
     /// Cancelled when the cluster is removed or its CA changes. Its connections must then close,
     /// or they would be credited to the next descriptor with this name.
@@ -70,6 +74,8 @@ pub struct TrustStore {
     state: RwLock<(Arc<Entries>, Stamp)>,
     /// Keeps a reload from seeing half of a rewrite.
     updating: Mutex<()>,
+    /// Raised after the descriptors may have changed.
+    pub changed: Signal,
 }
 
 pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustError> {
@@ -86,20 +92,9 @@ pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustEr
     Ok(roots)
 }
 
-/// BLAKE3 of the descriptor's CA certificates (DER, one after another).
-pub fn ca_hash(descriptor: &Descriptor) -> Result<[u8; 32], TrustError> {
-    let mut hash = blake3::Hasher::new();
-    for der in CertificateDer::pem_slice_iter(descriptor.ca_pem.as_bytes()) {
-        let der =
-            der.map_err(|e| TrustError::Ca { id: descriptor.id.clone(), reason: e.to_string() })?;
-        hash.update(&der);
-    }
-    Ok(*hash.finalize().as_bytes())
-}
-
 fn entry(descriptor: Arc<Descriptor>) -> Result<Entry, TrustError> {
     let roots = Arc::new(roots_of(&descriptor)?);
-    let ca = ca_hash(&descriptor)?;
+    let ca = descriptor.ca_hash();
     Ok(Entry { descriptor, roots, ca, revoked: CancellationToken::new() })
 }
 
@@ -197,6 +192,7 @@ impl TrustStore {
         Ok(Arc::new(Self {
             own: entries[&own.id].descriptor.clone(),
             dir: Some(dir.to_owned()),
+            changed: Signal::default(),
             updating: Mutex::default(),
             state: RwLock::new((Arc::new(entries), stamp)),
         }))
@@ -211,6 +207,7 @@ impl TrustStore {
         Ok(Arc::new(Self {
             own,
             dir: None,
+            changed: Signal::default(),
             updating: Mutex::default(),
             state: RwLock::new((Arc::new(entries), Stamp::new())),
         }))
@@ -236,12 +233,12 @@ impl TrustStore {
         // Record the stamp even after an error, so that the error is reported only once.
         state.1 = stamp;
         let entries = entries?;
-        // A name may have been removed and given to another entity between two reloads.
+        // A bundle may give a name to another entity, or change its terms, with any revision.
         let accepted = Bundle::accepted(dir, &self.own).ok();
         for (id, old) in state.0.iter() {
             let is_successor = |new: &Descriptor| {
                 let signed = accepted.as_ref().and_then(|bundle| bundle.members.get(&new.id));
-                new.identity_key != old.descriptor.identity_key
+                !new.has_terms_of(&old.descriptor)
                     && signed.is_some_and(|member| member.descriptor == *new)
             };
             if let Some(new) = entries.get(id).filter(|new| !is_successor(&new.descriptor)) {
@@ -249,6 +246,7 @@ impl TrustStore {
             }
         }
         replace_entries(&mut state.0, entries);
+        self.changed.raise();
         Ok(true)
     }
 
@@ -266,6 +264,7 @@ impl TrustStore {
         let mut state = self.state.write();
         replace_entries(&mut state.0, entries);
         state.1 = stamp;
+        self.changed.raise();
         Ok(())
     }
 
@@ -283,8 +282,31 @@ impl TrustStore {
         self.state.read().0.clone()
     }
 
+    /// Returns this cluster's descriptor as it was when the store was loaded.
     pub fn own(&self) -> &Arc<Descriptor> {
         &self.own
+    }
+
+    pub fn newest_own(&self) -> Arc<Descriptor> {
+        self.get(&self.own.id).unwrap_or_else(|| self.own.clone())
+    }
+
+    /// Returns all trusted descriptors, sorted by name, including this node's own.
+    pub fn all(&self) -> Vec<Arc<Descriptor>> {
+        self.entries().values().map(|e| e.descriptor.clone()).collect()
+    }
+
+    /// Returns whether the node's company has revoked it.
+    pub fn is_removed(&self, cluster: &str, node: NodeId) -> bool {
+        self.get(cluster).is_some_and(|d| d.removed_nodes.contains(&node))
+    }
+
+    /// Waits until [`Self::is_removed`] holds.
+    pub(crate) async fn wait_removed(&self, cluster: &str, node: NodeId) {
+        let mut changed = self.changed.wakeup(0);
+        while !self.is_removed(cluster, node) {
+            changed.wait().await;
+        }
     }
 
     pub fn entry(&self, cluster: &str) -> Option<Entry> {
@@ -305,7 +327,7 @@ impl TrustStore {
             .collect()
     }
 
-    /// Returns the trusted homes, each with its [`ca_hash`].
+    /// Returns the trusted homes, each with its [CA hash](super::descriptor::Body::ca_hash).
     pub fn homes(&self) -> BTreeMap<HomeId, ([u8; 32], Arc<Descriptor>)> {
         let entries = self.entries();
         let homes = entries.values();

@@ -15,7 +15,7 @@ const KEYS_BYTES_MAX: usize = 64 << 20;
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// Tells workers that they may have work. It carries no data.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Signal(watch::Sender<()>);
 
 impl Signal {

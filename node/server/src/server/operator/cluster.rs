@@ -30,7 +30,10 @@ impl Handle<RemoveClusterNode> for NodeState {
         let id = remove.body.node;
         tracing::warn!(operator = by.name, node = id, "removing a node");
         self.cluster.remove_node(id).await.map_err(membership_failure)?;
-        confirm(format!("Removed node {id}. Its id cannot be used again."))
+        let revoke = self.revoke_command(id);
+        confirm(format!(
+            "Removed node {id}. Its id cannot be used again. Next, revoke its certificate: {revoke}"
+        ))
     }
 }
 
@@ -92,19 +95,29 @@ impl Handle<ChangeLeader> for NodeState {
 // Every bundle that fits into a file must fit into a request.
 const _: () = assert!(FILE_BYTES_MAX as usize <= OPERATOR_BODY_BYTES_MAX);
 
+impl Handle<GetTrust> for NodeState {
+    async fn handle(&self, _: Caller, _: GetTrust) -> Reply<TrustView> {
+        Ok(self.trust_sync.view())
+    }
+}
+
 impl Handle<InstallTrust> for NodeState {
     async fn handle(&self, by: Caller, install: InstallTrust) -> Reply {
         let bundle: Bundle = serde_json::from_str(install.body.0.get())
             .map_err(|e| problem::BODY_INVALID.because(format!("invalid body: {e}")))?;
+        super::home::require_needed_custodians(self, &bundle)?;
         let names = bundle.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let revoked = &bundle.members[&bundle.issuer].descriptor.revoked_people;
+        let people = bundle.people.iter().filter(|person| !revoked.contains(&person.number));
+        let people = people.map(|person| person.name.as_str()).collect::<Vec<_>>().join(", ");
         tracing::warn!(operator = by.name, names, "installing a trust bundle");
         self.trust_sync.install(bundle).await.map_err(|e| match e {
             TrustError::Bundle(_) => problem::REFUSED
                 .because(e)
-                .next_step("push from the newest copy of this entity's own directory"),
+                .next_step("use the newest copy of the company's directory, or repair this one as docs/operations/join.md says"),
             _ => Failure::unavailable(e).outcome(Outcome::Unknown),
         })?;
-        confirm(format!("Node {} trusts {names}.", self.config.node))
+        confirm(format!("Node {} trusts {names}. People with access: {people}.", self.config.node))
     }
 }
 

@@ -20,7 +20,8 @@ fn custodian(node: &NodeState) -> HttpResult<&Custodian> {
 impl Handle<FreezeShares> for NodeState {
     async fn handle(&self, by: Caller, freeze: FreezeShares) -> Reply {
         let (scope, reason) = (freeze.body.scope, check_reason(freeze.body.reason)?);
-        let recorded = custodian(self)?.freeze(by.0, scope, reason).await.map_err(to_failure)?;
+        let recorded =
+            custodian(self)?.freeze(by.operator(), scope, reason).await.map_err(to_failure)?;
         let detail = match scope {
             FreezeScope::All => {
                 "Froze all chats. No share is released here until officers thaw".into()
@@ -47,7 +48,7 @@ macro_rules! keys_steps {
         impl Handle<$operation> for NodeState {
             async fn handle(&self, by: Caller, operation: $operation) -> Reply<KeysReply> {
                 let step = KeysStep::$step(operation.body);
-                custodian(self)?.keys_step(by.0, step).await.map_err(to_failure)
+                custodian(self)?.keys_step(by.operator(), step).await.map_err(to_failure)
             }
         }
     )*};
@@ -68,7 +69,7 @@ impl Handle<SubmitOfficerStatement> for NodeState {
     /// The officers' signatures authorise a statement. The operator only delivers it.
     async fn handle(&self, by: Caller, submit: SubmitOfficerStatement) -> Reply {
         let recorded = custodian(self)?
-            .submit_officer_statement(by.0, (&submit.body.statement).into())
+            .submit_officer_statement(by.operator(), (&submit.body.statement).into())
             .await
             .map_err(to_failure)?;
         confirm_restriction(recorded.value.clone(), recorded)

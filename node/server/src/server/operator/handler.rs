@@ -2,12 +2,12 @@
 
 use crate::server::state::NodeState;
 use axum::Extension;
-use quorate_http::operator::OperatorError;
+use quorate_http::operator::{OperatorCaller, OperatorError};
 use quorate_http::problem::{Failure, HttpResult};
 use quorate_http::routes::Handlers;
 use quorate_protocol::api::operator::OperatorReply;
 
-pub type Caller = Extension<quorate_custody::Operator>;
+pub type Caller = Extension<OperatorCaller>;
 pub type Reply<T = OperatorReply> = HttpResult<T>;
 
 impl Handlers for NodeState {

@@ -12,6 +12,8 @@ use quorate_home_node::Home;
 use quorate_http::home_api::HomeError;
 use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_http::routes::Handle;
+use quorate_net::pki::person::PersonRole;
+use quorate_net::pki::trust::bundle::Bundle;
 use quorate_protocol::api::Status;
 use quorate_protocol::api::disclosure::objects::ObjectsOf;
 use quorate_protocol::api::disclosure::{DisclosePart, SignedPart, signed_bytes};
@@ -36,12 +38,25 @@ fn home(node: &NodeState) -> HttpResult<&Arc<Home>> {
 
 impl Handle<GetHomeStatus> for NodeState {
     async fn handle(&self, _: Caller, _: GetHomeStatus) -> Reply<Status> {
-        Ok(home(self)?.status().await)
+        let mut status = home(self)?.status().await;
+        status.warnings.extend(crate::server::expiry::warnings(self));
+        Ok(status)
+    }
+}
+
+fn is_part_of_backup(step: &BackupRequest) -> bool {
+    use BackupRequest::*;
+    match step {
+        Begin { .. } | Newest | Snapshot(..) | Chunk(_) | Verify(..) => true,
+        Disable | Restore(..) | Takeover(_) => false,
     }
 }
 
 impl Handle<RunBackupStep> for NodeState {
     async fn handle(&self, by: Caller, step: RunBackupStep) -> Reply<serde_json::Value> {
+        if !is_part_of_backup(&step.body) {
+            by.require(PersonRole::Operate)?;
+        }
         match step.body {
             BackupRequest::Begin { .. } => tracing::info!(operator = by.name, "beginning a backup"),
             BackupRequest::Disable => tracing::warn!(operator = by.name, "disabling backups"),
@@ -63,22 +78,27 @@ impl Handle<GetMove> for NodeState {
     }
 }
 
-fn policy_file(node: &NodeState) -> HttpResult<String> {
-    let path = node.config.trust.policy.clone().unwrap_or_default();
-    std::fs::read_to_string(&path)
-        .map_err(|e| Failure::unavailable(format!("cannot read {}: {e}", path.display())))
+/// Refuses a bundle without a custodian that this home's keys depend on.
+pub(super) fn require_needed_custodians(node: &NodeState, bundle: &Bundle) -> HttpResult<()> {
+    let Some(home) = node.home() else { return Ok(()) };
+    let needed = home.needed_custodians().map_err(to_failure)?;
+    match needed.iter().find(|id| !bundle.members.contains_key(id.as_str())) {
+        None => Ok(()),
+        Some(id) => Err(problem::REFUSED
+            .because(format!("the bundle drops {id}, but keys still depend on that custodian"))
+            .next_step("finish the move (`quorate move status`), or add the custodian again with `quorate setup revise ANSWER`")),
+    }
 }
 
 impl Handle<PlanMove> for NodeState {
     async fn handle(&self, _: Caller, plan: PlanMove) -> Reply<MovePlan> {
-        Ok(home(self)?.plan_move(plan.body, policy_file(self)?).await.map_err(to_failure)?.0)
+        Ok(home(self)?.plan_move(plan.body).await.map_err(to_failure)?.0)
     }
 }
 
 impl Handle<StartMove> for NodeState {
     async fn handle(&self, by: Caller, start: StartMove) -> Reply<MoveProgress> {
-        let progress =
-            home(self)?.start_move(start.body, policy_file(self)?).await.map_err(to_failure)?;
+        let progress = home(self)?.start_move(start.body).await.map_err(to_failure)?;
         tracing::warn!(operator = by.name, policy = progress.policy, "started a move of shares");
         Ok(progress)
     }

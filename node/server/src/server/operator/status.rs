@@ -98,12 +98,20 @@ fn warnings(node: &NodeState) -> Vec<String> {
     if status.removed {
         out.push("this node was removed from its cluster; its id cannot be used again".into());
     }
+    let own = node.trust_sync.store().newest_own();
+    for id in node.cluster.removed_nodes().into_iter().filter(|id| own.endpoints.contains_key(id)) {
+        let revoke = node.revoke_command(id);
+        out.push(format!(
+            "node {id} was removed, but its certificate is still valid; run {revoke}"
+        ));
+    }
     for (id, why) in &status.rolled_back {
         let advice = advice(&status.cluster, *id);
         out.push(format!(
             "node {id} is excluded, it lost what it had acknowledged: {why}; {advice}"
         ));
     }
+    out.extend(crate::server::expiry::warnings(node));
     let left_s = node.certs.ends().duration_since(SystemTime::now()).unwrap_or_default().as_secs();
     if left_s < node.config.limits.cert_warn_days * 86_400 {
         out.push(format!("the peer certificate expires in {} hours; renew it", left_s / 3_600));
@@ -133,6 +141,7 @@ fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: Custod
         sealing_here: status.sealing_loaded,
         shares: overview.live.iter().map(|(_, n)| n).sum(),
         shares_left: overview.under_former_versions(),
+        holders: overview.wrapping_holders.iter().copied().collect(),
         lacking: overview.wrapping_lacking.iter().copied().collect(),
     });
     out.witnesses.extend(status.witnesses.into_iter().map(|w| WitnessStatus {

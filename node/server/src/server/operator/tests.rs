@@ -4,8 +4,9 @@ use crate::embedded::layout::lay_out;
 use crate::embedded::{Embedded, topology::Topology};
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use quorate_custody::Operator;
 use quorate_http::middleware::{Limits, wrap};
+use quorate_http::operator::OperatorCaller;
+use quorate_net::pki::person::Roles;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
@@ -45,7 +46,11 @@ impl Deployment {
         let request = if body.is_empty() { Request::get(path) } else { Request::post(path) };
         let request = request
             .header("content-type", "application/json")
-            .extension(Operator { name: "7".into(), certificate: [7; 32] })
+            .extension(OperatorCaller {
+                name: "ada".into(),
+                certificate: [7; 32],
+                roles: Roles::all(),
+            })
             .body(Body::from(body.to_owned()))
             .unwrap();
         let reply = wrap("operator", Limits::default(), routes).oneshot(request).await.unwrap();

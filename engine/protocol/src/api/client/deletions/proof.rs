@@ -225,7 +225,7 @@ impl ProofCheck<'_> {
             // Custodians also attest a key id that they never had, which a home could invent.
             let holders = attestations.iter().copied().filter(|a| a.policy.is_some());
             if !is_credible(&key.policy, holders.clone(), self.policies) {
-                missing.insert(format!("the policy of epoch {} in your policy.toml", key.epoch));
+                missing.insert(format!("the policy of epoch {} in your charter", key.epoch));
             }
             held.extend(holders.filter(|a| signed.covers_key(a.epoch)));
             keys.push(as_attested(key, &attestations));

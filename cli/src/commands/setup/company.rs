@@ -1,0 +1,197 @@
+//! The directory of the company that runs a `setup` command.
+
+use crate::commands::Context;
+use quorate_client::deployment::{ClientFile, Deployment, OperatorFile};
+use quorate_client::exit::{Exit, Failure};
+use quorate_core::policy::{Facts, LoadError, Problem, load};
+use quorate_core::types::CustodianId;
+use quorate_net::config::ClusterRole;
+use quorate_net::pki::charter::Charter;
+use quorate_net::pki::files::{self, Access};
+use quorate_net::pki::trust::bundle::Bundle;
+use quorate_net::pki::{Descriptor, Entity, TrustStore};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+pub(super) const PLAN_FILE: &str = "setup.json";
+/// The revision that a home wrote last, whether or not anybody has accepted it.
+pub(super) const PROPOSED_FILE: &str = "proposed.charter";
+const HOME_CA_FILE: &str = "home-ca.crt";
+
+/// The choices of `setup new` or `setup join`. Nodes never read them.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SetupPlan {
+    /// Tells a repeated command from a different one.
+    pub options_hash: String,
+    /// Empty at the home.
+    pub invitation: String,
+    /// Empty except at the home.
+    pub policy_file: String,
+    /// The revision with which the company became a member, or 0.
+    pub first_revision: u64,
+}
+
+impl SetupPlan {
+    pub fn load(dir: &Path) -> Result<Self, Failure> {
+        serde_json::from_slice(&files::read(&dir.join(PLAN_FILE))?).map_err(failed)
+    }
+
+    pub fn save(&self, dir: &Path) -> Result<(), Failure> {
+        let json = serde_json::to_vec_pretty(self).map_err(Failure::internal)?;
+        Ok(files::replace(&dir.join(PLAN_FILE), &json, Access::Public)?)
+    }
+
+    /// Returns the custodians that the policy names.
+    pub fn custodians(&self) -> BTreeSet<CustodianId> {
+        let Err(LoadError::Refused(problems)) = load(&self.policy_file, &Facts::default()) else {
+            return BTreeSet::new();
+        };
+        let unknown = |problem| match problem {
+            Problem::NoDescriptor { custodian, .. } => Some(custodian),
+            _ => None,
+        };
+        problems.into_iter().filter_map(unknown).collect()
+    }
+}
+
+pub(super) fn failed(error: impl Display) -> Failure {
+    Failure::new(Exit::Failed, "setup", error, "remove the cause, and run the command again")
+}
+
+/// Makes an error about a charter that must not be accepted or written.
+pub(super) fn refused(why: impl Display, next: impl Into<String>) -> Failure {
+    Failure::new(Exit::Conflict, "charter_refused", why, next)
+}
+
+pub(super) fn load_charter(path: &Path) -> Result<Charter, Failure> {
+    let refuse = |e| refused(format!("{}: {e}", path.display()), "ask the home for the charter");
+    Charter::from_json(&files::read(path)?).map_err(refuse)
+}
+
+pub(super) fn directory(context: &Context) -> Result<&Path, Failure> {
+    let next = "name it with --deployment DIR, or once with `export QUORATE_DEPLOYMENT=DIR`";
+    let unnamed = || Failure::usage("this command needs your company's directory", next);
+    context.global.deployment.as_deref().ok_or_else(unnamed)
+}
+
+/// Keeps other commands from changing `dir` until the result is dropped.
+pub(crate) fn lock(dir: &Path) -> Result<std::fs::File, Failure> {
+    let file = std::fs::File::open(dir).map_err(|e| Failure::file("open", dir, &e))?;
+    let busy = |_| failed(format!("another command is changing {}", dir.display()));
+    file.try_lock().map(|()| file).map_err(busy)
+}
+
+/// The public files of a company.
+pub(super) struct Company {
+    pub dir: PathBuf,
+    pub own: Descriptor,
+    pub accepted: Bundle,
+}
+
+impl Company {
+    pub fn load(dir: &Path) -> Result<Self, Failure> {
+        let path = dir.join("descriptor.json");
+        if !path.exists() {
+            let next = match dir.join("layout.toml").exists() {
+                true => "name one company of this local deployment: --deployment DIR/NAME",
+                false => "check --deployment, or begin with `quorate setup new` or `setup join`",
+            };
+            let what = format!("{} is not the directory of a company", dir.display());
+            return Err(Failure::usage(what, next));
+        }
+        let own = Descriptor::load(&path).map_err(failed)?;
+        let accepted = Bundle::accepted(&dir.join("trust"), &own)?;
+        Ok(Self { dir: dir.to_owned(), own, accepted })
+    }
+
+    pub fn home(context: &Context) -> Result<Self, Failure> {
+        let company = Self::load(directory(context)?)?;
+        if company.own.role != ClusterRole::Home {
+            let what = format!("{} is not the home", company.own.id);
+            return Err(Failure::usage(what, "ask the home's operator to run this command"));
+        }
+        Ok(company)
+    }
+
+    /// Returns whether `charter` is the first that the company accepts, also in a repeated command.
+    pub fn is_founding(&self, charter: &Charter) -> bool {
+        self.accepted.charter.is_none()
+            || SetupPlan::load(&self.dir).is_ok_and(|plan| plan.first_revision == charter.revision)
+    }
+
+    /// Returns the revision that this home has written and not yet accepted.
+    pub fn proposed(&self) -> Result<Option<Charter>, Failure> {
+        let path = self.dir.join(PROPOSED_FILE);
+        let accepted = self.accepted.charter.as_ref().map_or(0, |charter| charter.revision);
+        let proposed = path.exists().then(|| Charter::load(&path)).transpose()?;
+        Ok(proposed.filter(|charter| charter.revision > accepted))
+    }
+
+    /// Loads the newest descriptor that this directory has of each member.
+    pub fn trusted(&self) -> Result<std::sync::Arc<TrustStore>, Failure> {
+        TrustStore::load(&self.dir.join("descriptor.json"), &self.dir.join("trust")).map_err(failed)
+    }
+
+    /// Returns the addresses and credentials for reaching the nodes.
+    pub fn deployment(&self) -> Result<Deployment, Failure> {
+        // A local deployment describes all its companies one directory higher.
+        let local = self.dir.join("..");
+        let is_local = !self.dir.join("client.toml").exists() && local.join("layout.toml").exists();
+        Deployment::find(Some(if is_local { &local } else { &self.dir }))
+    }
+
+    /// Writes everybody's addresses into `client.toml`, and keeps its other settings.
+    ///
+    /// `operator_addresses` replace those of the company's own operator planes.
+    pub fn write_client_file(
+        &self,
+        operator_addresses: Option<Vec<String>>,
+    ) -> Result<(), Failure> {
+        let Some(charter) = &self.accepted.charter else { return Ok(()) };
+        let urls = |all: Vec<String>| all.iter().map(|at| format!("https://{at}")).collect();
+        let (path, trusted) = (self.dir.join("client.toml"), self.trusted()?);
+        let mut file = match path.exists() {
+            true => Deployment::find(Some(&self.dir))?.file,
+            false if operator_addresses.is_none() => return Ok(()),
+            false => ClientFile { ca: HOME_CA_FILE.into(), ..ClientFile::default() },
+        };
+        let newest = trusted.get(&charter.home().id);
+        let home = newest.as_deref().unwrap_or(charter.home());
+        (file.deployment, file.home) = (home.deployment.to_string(), home.id.clone());
+        file.endpoints = urls(home.addresses(|ports| ports.client));
+        file.trust = Some("trust".into());
+        let custodians = trusted.custodians().into_values();
+        file.audit = custodians.map(|c| (c.id.clone(), urls(c.addresses(|p| p.audit)))).collect();
+        if let Some(addresses) = operator_addresses.filter(|all| !all.is_empty()) {
+            let first = || OperatorFile {
+                endpoints: Vec::new(),
+                ca: "ca.crt".into(),
+                certificate: "operator.crt".into(),
+                key: "operator.key".into(),
+            };
+            let own = file.operator.entry(self.own.id.clone()).or_insert_with(first);
+            own.endpoints = urls(addresses);
+        }
+        files::replace(&self.dir.join(HOME_CA_FILE), home.ca_pem.as_bytes(), Access::Public)?;
+        let text = toml::to_string(&file).map_err(Failure::internal)?;
+        Ok(files::replace(&path, text.as_bytes(), Access::Public)?)
+    }
+}
+
+/// Updates `client.toml` in the directory of `entity`, after its nodes or its charter changed.
+pub(crate) fn write_client_file(entity: &Entity) -> Result<(), Failure> {
+    Company::load(&entity.dir)?
+        .write_client_file(Some(entity.operator_addresses().map_err(failed)?))
+}
+
+/// Returns how to reach the nodes of the company in `dir`.
+pub(crate) fn deployment_of(dir: &Path) -> Result<Deployment, Failure> {
+    Company::load(dir)?.deployment()
+}
+
+/// Updates the other companies' addresses in the `client.toml` in `dir`.
+pub(crate) fn refresh_client_file(dir: &Path) -> Result<(), Failure> {
+    Company::load(dir)?.write_client_file(None)
+}

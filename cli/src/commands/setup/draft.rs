@@ -1,0 +1,247 @@
+//! `setup charter` and `setup revise`: the home writes a charter. That alone changes nothing.
+
+use super::company::{Company, PROPOSED_FILE, SetupPlan, lock, refused};
+use super::create::{read_policy, threshold_policy};
+use super::text::{describe, fault_tolerance, listed};
+use crate::commands::Context;
+use crate::commands::admin::moves::require_unneeded;
+use crate::commands::args::pair;
+use crate::output::remark;
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::now_ms;
+use quorate_core::policy::rename_custodian;
+use quorate_core::types::CustodianId;
+use quorate_net::config::ClusterRole;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::charter::{Charter, CharterError, Terms};
+use quorate_net::pki::files::{self, Access};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+#[derive(Debug, clap::Args)]
+pub struct CharterArgs {
+    /// The files from `setup join`. For a revision: those of new members, or the descriptor.json of one with a new CA
+    #[arg(value_name = "ANSWER")]
+    answers: Vec<PathBuf>,
+    /// The file to write [default: revision-N.charter in your company's directory]
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ReviseArgs {
+    #[command(flatten)]
+    files: CharterArgs,
+    /// Give custodian NEW the place of OLD in the policy. OLD stays a member until you remove it
+    #[arg(long, value_name = "OLD=NEW", value_parser = |text: &str| pair::<CustodianId, CustodianId>(text, '=', "OLD=NEW"))]
+    replace: Vec<(CustodianId, CustodianId)>,
+    /// Use the policy in this file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["replace", "custodians"])]
+    policy: Option<PathBuf>,
+    /// Use a policy of these custodians, without failure domains
+    #[arg(
+        long,
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        requires = "threshold",
+        conflicts_with = "replace"
+    )]
+    custodians: Vec<CustodianId>,
+    /// The number of --custodians that a read needs
+    #[arg(long, value_name = "N", requires = "custodians")]
+    threshold: Option<u8>,
+    /// Declare that this custodian is gone for good, so that nobody waits for it
+    #[arg(long, value_name = "NAME")]
+    lost: Vec<CustodianId>,
+    /// End a company's membership. A custodian's keys must have moved first
+    #[arg(long, value_name = "NAME")]
+    remove: Vec<String>,
+    /// Bring back a member that officers have withdrawn, or that was declared lost
+    #[arg(long, value_name = "NAME")]
+    readmit: Vec<String>,
+    /// Accept that fewer custodians may be lost under the new policy
+    #[arg(long)]
+    lower_fault_tolerance: bool,
+}
+
+fn unusable(error: CharterError) -> Failure {
+    refused(error, "no charter was written; correct the answers or the options")
+}
+
+impl CharterArgs {
+    /// Adds the answers to the members.
+    fn add_to(&self, terms: &mut Terms) -> Result<(), Failure> {
+        for path in &self.answers {
+            let next = "name the file that `quorate setup join` wrote";
+            let answer = Descriptor::load(path).map_err(|e| Failure::usage(e, next))?;
+            let member = terms.members.entry(answer.id.clone()).or_insert_with(|| answer.clone());
+            if member.fingerprint() != answer.fingerprint() {
+                let what = format!("{}: another key has the name {}", path.display(), answer.id);
+                let next = "ask that company which answer is right; a new member needs a new name";
+                return Err(refused(what, next));
+            }
+            if answer.revision > member.revision {
+                *member = answer;
+            }
+        }
+        Ok(())
+    }
+
+    /// Numbers the charter, stores it, and shows it.
+    fn issue(&self, home: &Company, mut charter: Charter, context: &Context) -> CommandResult {
+        let accepted = home.accepted.charter.as_ref();
+        check_members(&charter, accepted)?;
+        // Somebody may have signed the last proposal, and nobody signs one number twice.
+        if let Some(last) = home.proposed()? {
+            let (revision, earlier, issued_ms) =
+                (last.revision, last.earlier.clone(), last.issued_ms);
+            let is_repeat = *last == Terms { revision, earlier, issued_ms, ..(*charter).clone() };
+            charter = match is_repeat && (issued_ms..last.signatures_end_ms()).contains(&now_ms()) {
+                true => last,
+                false => Terms::from(charter).after(&last).try_into().map_err(unusable)?,
+            };
+        }
+        let default = || home.dir.join(format!("revision-{}.charter", charter.revision));
+        let out = self.out.clone().unwrap_or_else(default);
+        for path in [&home.dir.join(PROPOSED_FILE), &out] {
+            files::replace(path, &charter.to_json(), Access::Public)?;
+        }
+        let value = json!({"charter": out, "hash": charter.hash(), "revision": charter.revision});
+        context.done(&value, || {
+            format!(
+                "{}\n\nWrote {out}. Send it to all operators and officers, and arrange one phone call with them.\n\
+                 During the call, run: quorate setup accept {out}",
+                describe(&charter, accepted),
+                out = out.display()
+            )
+        })
+    }
+}
+
+/// Refuses members that are valid, but most likely a mistake.
+fn check_members(charter: &Charter, accepted: Option<&Charter>) -> Result<(), Failure> {
+    if charter.of_role(ClusterRole::Authority).next().is_none() {
+        let what = "the charter has no identity authority, so nobody could get an account";
+        return Err(refused(what, "add the answer from a `quorate setup join … --authority`"));
+    }
+    let is_new = |name: &String| accepted.is_none_or(|known| !known.members.contains_key(name));
+    let (in_policy, mut owners) = (charter.policy().policy.custodians(), BTreeMap::new());
+    for (name, member) in &charter.members {
+        if is_new(name) && member.custodian().is_some_and(|id| !in_policy.contains(&id)) {
+            let next = match accepted {
+                Some(_) => format!("add --replace OLD={name}, or --custodians and --threshold"),
+                None => "leave its answer out, or repeat `quorate setup new` with it".into(),
+            };
+            return Err(refused(format!("the policy does not name custodian {name}"), next));
+        }
+        for address in member.endpoints.values() {
+            let other = owners.insert(address, name).filter(|other| *other != name);
+            if let Some(other) = other.filter(|other| is_new(name) || is_new(other)) {
+                let what = format!("{other} and {name} both have a node at {address}");
+                return Err(refused(what, "ask them which address is wrong, and for a new answer"));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn charter(args: &CharterArgs, context: &Context) -> CommandResult {
+    let home = Company::home(context)?;
+    let _lock = lock(&home.dir)?;
+    if home.accepted.charter.is_some() {
+        let next = "see it with `quorate setup show`, or change it with `quorate setup revise`";
+        return Err(refused("you have already accepted a charter", next));
+    }
+    let plan = SetupPlan::load(&home.dir)?;
+    let mut terms = Terms::first(std::slice::from_ref(&home.own), &plan.policy_file, now_ms());
+    args.add_to(&mut terms)?;
+    require_answers(&terms, plan.custodians())?;
+    args.issue(&home, terms.try_into().map_err(unusable)?, context)
+}
+
+fn require_answers(terms: &Terms, mut custodians: BTreeSet<CustodianId>) -> Result<(), Failure> {
+    custodians.retain(|id| !terms.members.contains_key(id.as_str()));
+    if custodians.is_empty() {
+        return Ok(());
+    }
+    let next = "name the file that `quorate setup join` wrote for each new company";
+    Err(refused(format!("there is no answer from {}", listed(&custodians)), next))
+}
+
+impl ReviseArgs {
+    fn policy_file(&self, accepted: &Charter) -> Result<String, Failure> {
+        if let Some(path) = &self.policy {
+            return read_policy(path);
+        }
+        if let Some(threshold) = self.threshold {
+            return threshold_policy(&self.custodians, threshold);
+        }
+        let (policy, mut text) = (accepted.policy(), accepted.policy_file.clone());
+        let mut named = policy.policy.custodians();
+        for (old, new) in &self.replace {
+            // An accepted revision has made this replacement already.
+            if named.contains(new)
+                && !named.contains(old)
+                && accepted.members.contains_key(old.as_str())
+            {
+                continue;
+            }
+            if !(named.insert(new.clone()) && named.remove(old)) {
+                let what = format!(
+                    "the policy must name {old} and not {new}, but it is {}",
+                    policy.in_words()
+                );
+                return Err(refused(
+                    what,
+                    "see what remains to be done with `quorate setup status`",
+                ));
+            }
+            text = rename_custodian(&text, old, new);
+        }
+        Ok(text)
+    }
+}
+
+pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResult {
+    let home = Company::home(context)?;
+    let _lock = lock(&home.dir)?;
+    let unfounded = || refused("you have accepted no charter yet", "run `quorate setup status`");
+    let accepted = home.accepted.charter.as_ref().ok_or_else(unfounded)?;
+    let (mut terms, trusted) = (accepted.next(now_ms()), home.trusted()?);
+    for (name, member) in &mut terms.members {
+        if let Some(newest) = trusted.get(name) {
+            *member = (*newest).clone();
+        }
+    }
+    args.files.add_to(&mut terms)?;
+    terms.policy_file = args.policy_file(accepted)?;
+    let new = args.replace.iter().map(|(_, new)| new).chain(&args.custodians);
+    require_answers(&terms, new.cloned().collect())?;
+    terms.readmitted.extend(args.readmit.iter().cloned());
+    terms.lost.retain(|id| !terms.readmitted.contains(id.as_str()));
+    terms.lost.extend(args.lost.iter().cloned());
+    for name in &args.remove {
+        let unknown = || unusable(CharterError::NoMember(name.clone()));
+        if let Some(id) = terms.members.remove(name).ok_or_else(unknown)?.custodian() {
+            require_unneeded(&home.deployment()?.operator(&home.own.id)?, &id).await?;
+            terms.lost.remove(&id);
+        }
+    }
+    let charter = accepted.revised(terms).map_err(unusable)?;
+    let [before, after] = [accepted, &charter].map(|c| fault_tolerance(&c.policy().policy));
+    if after < before && !args.lower_fault_tolerance {
+        let what = format!("the new policy lowers the fault tolerance from {before} to {after}");
+        return Err(refused(what, "if you mean that, add --lower-fault-tolerance"));
+    }
+    let replaced = &(&accepted.policy().policy.custodians()
+        - &charter.policy().policy.custodians())
+        - &charter.lost;
+    let exit = args.files.issue(&home, charter, context)?;
+    for name in replaced.iter().filter(|_| !context.output.json) {
+        remark(format!(
+            "{name} must accept it too, and take part in the move. If {name} is gone for good, repeat this command now with --lost {name}."
+        ));
+    }
+    Ok(exit)
+}

@@ -1,0 +1,78 @@
+//! `quorate setup`: companies found a deployment with one charter, and change it by revisions.
+//!
+//! ```text
+//!  home: new ─invitation─▶ others: join ─answers─▶ home: charter | revise ─▶ the phone call
+//!  officers: officer accept ─signatures─▶ operator: accept ─tokens─▶ nodes: quorate-node enrol
+//! ```
+
+mod accept;
+mod company;
+mod create;
+mod draft;
+mod invitation;
+mod push;
+mod status;
+mod text;
+
+pub(crate) use accept::{OfficerAcceptArgs, as_officer};
+pub(crate) use company::write_client_file;
+pub(crate) use company::{deployment_of, lock, refresh_client_file};
+pub(crate) use push::push_bundle;
+
+use crate::commands::Context;
+use quorate_client::exit::CommandResult;
+use quorate_net::pki::charter::Charter;
+use std::path::PathBuf;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum SetupCommand {
+    /// As the home: create your keys, and print the invitation for the other companies
+    New(create::NewArgs),
+    /// As the home: print the invitation again, also for a company that joins later
+    Invite,
+    /// As a custodian or an identity authority: create your keys, and write your answer to an invitation
+    Join(create::JoinArgs),
+    /// As the home: write the charter from the answers of all companies
+    Charter(draft::CharterArgs),
+    /// As the home: write the charter's next revision, to change members or the policy
+    ///
+    /// Nothing changes until the companies accept it. Without options, the revision changes nothing, and gives officers
+    /// who have missed the last one another 29 days to sign.
+    Revise(draft::ReviseArgs),
+    /// Show a charter in words, with its hash
+    Show {
+        /// The charter's file [default: the one that you have accepted]
+        charter: Option<PathBuf>,
+    },
+    /// Accept a charter or a revision for your company, after you have compared its hash with the others
+    ///
+    /// The first time, this writes client.toml and a token for each node. Later, it sends the revision to your nodes.
+    Accept(accept::AcceptArgs),
+    /// Send your nodes what you have accepted or changed offline, and fetch the others' new addresses
+    ///
+    /// This needs no root key, so it works in a copy of your directory without ca.key and identity.key.
+    Push,
+    /// Show who waits for whom, and their next command
+    Status(status::SetupStatusArgs),
+}
+
+pub async fn run(command: SetupCommand, context: &Context) -> CommandResult {
+    match command {
+        SetupCommand::New(args) => create::new(args, context),
+        SetupCommand::Invite => create::invite(&company::Company::home(context)?.own, context),
+        SetupCommand::Join(args) => create::join(args, context),
+        SetupCommand::Charter(args) => draft::charter(&args, context),
+        SetupCommand::Revise(args) => draft::revise(&args, context).await,
+        SetupCommand::Show { charter } => {
+            let charter = match charter {
+                Some(path) => company::load_charter(&path)?,
+                None => Charter::in_dir(&company::directory(context)?.join("trust"))?,
+            };
+            let value = serde_json::json!({"hash": charter.hash(), "charter": charter});
+            context.done(&value, || text::describe(&charter, None))
+        }
+        SetupCommand::Accept(args) => accept::as_operator(args, context).await,
+        SetupCommand::Push => push::run(context).await,
+        SetupCommand::Status(args) => status::run(&args, context).await,
+    }
+}

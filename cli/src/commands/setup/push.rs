@@ -1,0 +1,123 @@
+//! `setup push`: exchanges signed files between a company's directory and its running nodes.
+
+use super::company::{Company, directory, failed, refused};
+use crate::commands::Context;
+use crate::commands::operator::with_entry;
+use crate::output::remark;
+use futures::future::join_all;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::officers::{ProposalId, ProposalOutcome};
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_net::config::ClusterRole;
+use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
+use quorate_net::pki::charter::Charter;
+use quorate_net::pki::trust::updates::store_update;
+use quorate_net::pki::{Descriptor, files};
+use quorate_protocol::api::officers::{
+    GetOfficers, GetProposal, SubmitOfficerStatement, SubmitStatement,
+};
+use quorate_protocol::api::operator::{GetTrust, InstallTrust, TrustBundle};
+use std::path::Path;
+
+pub(super) async fn run(context: &Context) -> CommandResult {
+    let company = Company::load(directory(context)?)?;
+    let has_nodes = company.own.role != ClusterRole::Authority;
+    let Some(charter) = company.accepted.charter.as_ref().filter(|_| has_nodes) else {
+        let what = format!("{} has no enrolled nodes", company.own.id);
+        return Err(Failure::usage(what, "see your next step with `quorate setup status`"));
+    };
+    // This comes first: a revocation must not depend on the officers' acceptance.
+    let mut lines = push_bundle(&company.dir, context).await?;
+    fetch_descriptors(&company).await?;
+    if company.own.role == ClusterRole::Custodian {
+        let json = files::read(&company.dir.join(FIRST_STATEMENTS_FILE))?;
+        lines.push(
+            submit(&company, charter, &serde_json::from_slice(&json).map_err(failed)?).await?,
+        );
+    }
+    context.done(&lines, || lines.join("\n"))
+}
+
+/// Submits the officers' acceptance of `charter` unless the custodian has it, and says how it stands.
+pub(super) async fn submit(
+    company: &Company,
+    charter: &Charter,
+    [appointment, acceptance]: &[Envelope; 2],
+) -> Result<String, Failure> {
+    let (custodian, revision) =
+        (company.deployment()?.operator(&company.own.id)?, charter.revision);
+    let post = async |statement: &Envelope| {
+        let body = SubmitStatement { statement: statement.into() };
+        custodian.call(&SubmitOfficerStatement { body }).await
+    };
+    let known = custodian.call(&GetProposal { proposal: ProposalId(acceptance.hash()) }).await;
+    match known.map(|proposal| proposal.outcome) {
+        Ok(ProposalOutcome::Carried) => Ok(format!("Revision {revision} has taken effect.")),
+        Ok(ProposalOutcome::Decided) => Ok(format!("Revision {revision} waits for cosignatures.")),
+        Ok(_) => Err(refused(
+            format!("revision {revision} was submitted before, and has not taken effect"),
+            "ask the home for a fresh revision: `quorate setup revise`",
+        )),
+        Err(_) => {
+            let signed = acceptance.signatures.len();
+            match custodian.call(&GetOfficers {}).await?.roster {
+                None => drop(post(appointment).await?),
+                Some(roster) if signed < roster.quorum => {
+                    let what = format!("{signed} officers have signed, but {} must", roster.quorum);
+                    return Err(refused(what, "run `quorate setup accept` with each --signature"));
+                }
+                Some(_) => {}
+            }
+            Ok(with_entry(&post(acceptance).await?))
+        }
+    }
+}
+
+/// Sends the accepted bundle in `dir` to the company's nodes, and returns a line for each.
+///
+/// One node is enough, because the others fetch the bundle from it.
+pub(crate) async fn push_bundle(dir: &Path, _: &Context) -> Result<Vec<String>, Failure> {
+    let company = Company::load(dir)?;
+    let nodes = company.deployment()?.operator_of_each(&company.own.id)?;
+    let bundle = serde_json::value::to_raw_value(&company.accepted).map_err(Failure::internal)?;
+    let install = InstallTrust { body: TrustBundle(bundle) };
+    let replies = join_all(nodes.iter().map(|node| node.call(&install))).await;
+    let replies: Vec<_> = replies.into_iter().map(|reply| reply.map_err(Failure::from)).collect();
+    if replies.iter().all(Result::is_err) {
+        // A refusal says more than a node that is down.
+        let failure = replies.into_iter().filter_map(Result::err).max_by_key(|e| e.exit as u8);
+        let failure = failure.unwrap_or_else(|| failed("client.toml names no node"));
+        return Err(Failure {
+            what: format!("the change is saved, but no node has confirmed it: {}", failure.what),
+            next: format!(
+                "{}; then run `quorate --deployment {} setup push`",
+                failure.next,
+                dir.display()
+            ),
+            ..failure
+        });
+    }
+    let listed = company.accepted.charter.as_ref().and_then(|c| c.members.get(&company.own.id));
+    if listed.is_some_and(|listed| !listed.has_terms_of(&company.own)) {
+        remark(
+            "warning: the charter lacks your new CA. Until they accept a revision with this descriptor.json, the other companies ignore your changes, also revocations",
+        );
+    }
+    let missed =
+        |e: Failure| format!("One node has not confirmed, and will ask its peers: {}", e.what);
+    Ok(replies.into_iter().map(|reply| reply.map_or_else(missed, |done| done.detail)).collect())
+}
+
+/// Stores the descriptors that the company's nodes have received from other companies.
+pub(super) async fn fetch_descriptors(company: &Company) -> Result<(), Failure> {
+    let view = company.deployment()?.operator(&company.own.id)?.call(&GetTrust {}).await?;
+    let all =
+        view.descriptors.iter().filter_map(|d| serde_json::from_str::<Descriptor>(d.0.get()).ok());
+    // The nodes can have another revision of the charter, whose descriptors do not fit here.
+    let is_stored =
+        |d: &Descriptor| matches!(store_update(&company.dir.join("trust"), d), Ok(true));
+    match all.filter(|d| d.id != company.own.id).filter(is_stored).count() {
+        0 => Ok(()),
+        _ => company.write_client_file(None),
+    }
+}

@@ -1,0 +1,218 @@
+//! `setup status`: who waits for whom, and their next command.
+
+use super::company::{Company, PROPOSED_FILE, SetupPlan, directory};
+use super::push::fetch_descriptors;
+use crate::commands::Context;
+use futures::future::join_all;
+use quorate_client::client::{Client, ClientOptions};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_net::config::ClusterRole;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::charter::Charter;
+use quorate_protocol::api::audit::GetCharter;
+use quorate_protocol::api::moves::{GetMove, MoveState};
+use quorate_protocol::api::operator::{GetHomeStatus, GetNodeStatus, GetTrust};
+use serde::Serialize;
+use serde_json::json;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_secs(2);
+/// Each node is asked once: `--wait` repeats the whole round.
+const ONE_ATTEMPT: ClientOptions =
+    ClientOptions { attempt_ms_max: 5_000, connect_ms_max: 3_000, attempts_max: 1 };
+const ENROL: &str = "`quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
+const ACCEPT: &str = "its officers run `quorate officer accept CHARTER`, then its operator `quorate setup accept CHARTER`";
+
+#[derive(Debug, clap::Args)]
+pub struct SetupStatusArgs {
+    /// Wait until nothing is left to do, or until it is your turn
+    #[arg(long)]
+    wait: bool,
+}
+
+/// How far one company has come.
+#[derive(Clone, PartialEq, Serialize)]
+struct Standing {
+    name: String,
+    state: String,
+    /// Absent if the company has nothing left to do.
+    next: Option<String>,
+    /// Whether only a command of the caller can change it.
+    is_your_turn: bool,
+}
+
+impl Standing {
+    fn done(name: &str, state: impl Into<String>) -> Self {
+        Self { name: name.into(), state: state.into(), next: None, is_your_turn: false }
+    }
+
+    fn waits(name: &str, state: impl Into<String>, next: impl Into<String>) -> Self {
+        Self { next: Some(next.into()), ..Self::done(name, state) }
+    }
+
+    fn your_turn(name: &str, state: impl Into<String>, next: impl Into<String>) -> Self {
+        Self { is_your_turn: true, ..Self::waits(name, state, next) }
+    }
+}
+
+pub(super) async fn run(args: &SetupStatusArgs, context: &Context) -> CommandResult {
+    let mut shown = Vec::new();
+    loop {
+        let company = Company::load(directory(context)?)?;
+        let all = standings(&company).await?;
+        let is_complete = all.iter().all(|standing| standing.next.is_none());
+        if all != shown {
+            let charter = company.accepted.charter.as_ref();
+            let (revision, hash) = charter.map(|c| (c.revision, c.hash())).unzip();
+            let value = json!({"revision": revision, "hash": hash, "complete": is_complete, "parties": all});
+            context.show(&value, || describe(&all, is_complete))?;
+        }
+        if is_complete || !args.wait {
+            return Ok(Exit::Ok);
+        }
+        if all.iter().any(|standing| standing.is_your_turn) {
+            let what = "stopped waiting, because the set-up needs a command from you";
+            return Err(Failure::new(Exit::Conflict, "your_turn", what, "see the lines above"));
+        }
+        shown = all;
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn describe(all: &[Standing], is_complete: bool) -> String {
+    let line = |Standing { name, state, next, .. }: &Standing| match next {
+        Some(next) => format!("{name}: {state}\n  next: {next}\n"),
+        None => format!("{name}: {state}\n"),
+    };
+    let summary =
+        if is_complete { "The set-up is complete." } else { "The set-up is not complete." };
+    all.iter().map(line).collect::<String>() + summary
+}
+
+async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {
+    let (own, proposed) = (&company.own, company.proposed()?);
+    let mut all = Vec::from_iter(proposed.iter().map(|charter| {
+        let path = company.dir.join(PROPOSED_FILE);
+        let next = format!(
+            "send it to everybody, and during the call run `quorate setup accept {}`",
+            path.display()
+        );
+        Standing::your_turn(&own.id, format!("has written revision {}", charter.revision), next)
+    }));
+    let Some(charter) = &company.accepted.charter else {
+        return if all.is_empty() { before_charter(company) } else { Ok(all) };
+    };
+    if own.role != ClusterRole::Authority {
+        let silent = |e: Failure| {
+            vec![Standing::waits(&own.id, format!("operator plane: {}", e.what), e.next)]
+        };
+        all.extend(own_tasks(company, charter).await.unwrap_or_else(silent));
+    }
+    let trusted = company.trusted()?;
+    let members: Vec<_> = charter.members.keys().filter_map(|name| trusted.get(name)).collect();
+    all.extend(join_all(members.iter().map(|member| ask(member, charter))).await);
+    Ok(all)
+}
+
+fn before_charter(company: &Company) -> Result<Vec<Standing>, Failure> {
+    let name = &company.own.id;
+    if company.own.role != ClusterRole::Home {
+        let next = format!(
+            "send {name}.answer to the home; with its charter, run `quorate setup accept CHARTER`"
+        );
+        return Ok(vec![Standing::your_turn(name, "waits for the charter", next)]);
+    }
+    let join = "`quorate setup join INVITATION NAME`, and send you the answer";
+    let invited = SetupPlan::load(&company.dir)?.custodians().into_iter();
+    let invited = invited.map(|id| Standing::waits(id.as_str(), "is invited", join));
+    let state = "waits for their answers, and for that of an identity authority";
+    Ok(invited
+        .chain([Standing::your_turn(name, state, "`quorate setup charter *.answer`")])
+        .collect())
+}
+
+/// Asks the company's own nodes for what only its operator can see.
+async fn own_tasks(company: &Company, charter: &Charter) -> Result<Vec<Standing>, Failure> {
+    let (name, mut tasks) = (&company.own.id, Vec::new());
+    fetch_descriptors(company).await?;
+    let nodes = company.deployment()?.operator(name)?;
+    if nodes.call(&GetTrust {}).await?.charter.is_none_or(|known| known.number < charter.revision) {
+        let state = format!("its nodes lack revision {}", charter.revision);
+        tasks.push(Standing::waits(name, state, "`quorate setup push`"));
+    }
+    if company.own.role == ClusterRole::Custodian {
+        if !nodes.call(&GetNodeStatus {}).await?.unlocked {
+            tasks.push(Standing::your_turn(name, "is locked", "see docs/operations/keys.md"));
+        }
+        return Ok(tasks);
+    }
+    let policy = nodes.call(&GetHomeStatus {}).await?.policy;
+    if policy.id != charter.policy().policy.id() {
+        let next = "when the custodians have the revision, run `quorate move start`";
+        tasks.push(Standing::your_turn(name, "still uses the former policy", next));
+    } else if !matches!(nodes.call(&GetMove {}).await?.state, MoveState::None | MoveState::Finished)
+    {
+        tasks.push(Standing::waits(name, "is moving keys", "`quorate move status`"));
+    }
+    Ok(tasks)
+}
+
+/// Asks each node of a member on its public plane.
+async fn ask(member: &Descriptor, charter: &Charter) -> Standing {
+    let name = &member.id;
+    if member.custodian().is_some_and(|id| charter.lost.contains(&id)) {
+        return Standing::done(name, "is declared lost");
+    }
+    let ask_node = async |address: String| {
+        let (url, ca) = ([format!("https://{address}")], member.ca_pem.as_bytes());
+        let answer = match Client::new(&url, ca, None, ONE_ATTEMPT) {
+            Ok(node) if member.role == ClusterRole::Home => ask_home(&node, name).await,
+            Ok(node) => ask_custodian(&node, name, charter).await,
+            Err(e) => Err(Failure::internal(e)),
+        };
+        answer.unwrap_or_else(|e| {
+            Standing::waits(name, format!("no answer from {address} ({})", e.what), ENROL)
+        })
+    };
+    let addresses = member.addresses(|ports| ports.client.or(ports.audit));
+    let nodes = join_all(addresses.into_iter().map(ask_node)).await;
+    let slowest = nodes.into_iter().min_by_key(|node| node.next.is_none());
+    slowest.unwrap_or_else(|| Standing::done(name, "has no node to ask"))
+}
+
+async fn ask_home(node: &Client, name: &str) -> Result<Standing, Failure> {
+    Ok(match node.availability().await?.available {
+        true => Standing::done(name, "serves users"),
+        false => Standing::waits(
+            name,
+            "waits for its other nodes, or for custodians",
+            "`quorate status` there",
+        ),
+    })
+}
+
+async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<Standing, Failure> {
+    let answer = node.call(&GetCharter {}).await?;
+    let details = format!("`quorate custodian status {name}` there");
+    let Some(known) = answer.in_effect else {
+        return Ok(Standing::waits(name, "is starting, or locked", details));
+    };
+    let state = format!("has revision {} in effect", known.number);
+    Ok(if known.hash == charter.hash().to_string() {
+        match answer.is_ready {
+            true => Standing::done(name, state),
+            false => {
+                Standing::waits(name, format!("{state}, but has not loaded its keys"), details)
+            }
+        }
+    } else if known.number > charter.revision {
+        Standing::your_turn(name, state, "you are behind: get that revision, and accept it")
+    } else if known.number == charter.revision {
+        let next = "the home has given out two charters with one number: call all companies";
+        Standing::your_turn(name, format!("{state}, but ANOTHER one than you"), next)
+    } else if answer.is_waiting {
+        Standing::waits(name, format!("{state}; a later one waits for cosignatures"), details)
+    } else {
+        Standing::waits(name, state, ACCEPT)
+    })
+}

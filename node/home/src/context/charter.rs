@@ -1,0 +1,42 @@
+//! What the accepted charter says about policies. The policy in use is in each shard's state.
+
+use quorate_core::policy::{NamedPolicy, Policy};
+use quorate_core::types::CustodianId;
+use quorate_net::pki::charter::Charter;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub struct CharterPolicies {
+    pub revision: u64,
+    /// The policy of a new home, and the target of a move.
+    pub target: NamedPolicy,
+    /// Oldest first.
+    pub former: Vec<NamedPolicy>,
+    pub lost: BTreeSet<CustodianId>,
+}
+
+/// Provides the newest charter that this node has accepted.
+pub trait CharterSource: std::fmt::Debug + Send + Sync {
+    fn policies(&self) -> Arc<CharterPolicies>;
+}
+
+impl From<&Charter> for CharterPolicies {
+    fn from(charter: &Charter) -> Self {
+        let (target, former) = (charter.policy().clone(), charter.former().to_vec());
+        Self { revision: charter.revision, target, former, lost: charter.lost.clone() }
+    }
+}
+
+impl CharterPolicies {
+    /// Lists the former policies, and then the target.
+    pub fn all(&self) -> impl Iterator<Item = &NamedPolicy> {
+        self.former.iter().chain([&self.target])
+    }
+
+    /// Formats a policy, with the names of its failure domains if the charter has them.
+    pub fn in_words(&self, policy: &Policy) -> String {
+        let named = self.all().find(|named| named.policy == *policy);
+        named.map_or_else(|| policy.to_string(), NamedPolicy::in_words)
+    }
+}

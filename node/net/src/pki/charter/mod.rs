@@ -1,0 +1,313 @@
+//! The charter: one file with all members of a deployment, their officers, and the policy.
+//!
+//! The home assembles it from signed descriptors, and nobody has to trust the home for that. People
+//! compare its hash, and each company accepts it for itself. A revision states everything again, so
+//! a company that has missed some can accept the newest. See `docs/decisions/0032-one-charter.md`.
+
+mod acceptance;
+#[cfg(test)]
+mod tests;
+
+pub use acceptance::OfficerSignature;
+
+use super::descriptor::Descriptor;
+use super::files::{self, FileError};
+use crate::config::ClusterRole;
+use quorate_authz::officers::{DocumentHash, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX};
+use quorate_core::crypto::labels;
+use quorate_core::policy::{CustodianFacts, Facts, LoadError, NamedPolicy, PolicyFile, load};
+use quorate_core::refusal::require;
+use quorate_core::types::{CustodianId, PolicyId, WallMs};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The accepted charter in a trust directory.
+pub const CHARTER_FILE: &str = "deployment.charter";
+/// A trust bundle holds the charter and each descriptor once more. Its file must keep room for the
+/// company's own largest descriptor and its people, or a padded charter would block revocations.
+const CHARTER_BYTES_MAX: usize = 80 << 10;
+const FORMAT: u32 = 1;
+/// The name in a policy file of the policy under which keys are split.
+const DEFAULT_POLICY: &str = "default";
+
+#[derive(Debug, thiserror::Error)]
+pub enum CharterError {
+    #[error("the charter is invalid: {0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Policy(#[from] LoadError),
+    #[error("this is revision {got}, but you have already accepted revision {accepted}")]
+    Outdated { got: u64, accepted: u64 },
+    #[error("this charter contradicts revision {0}, which you have accepted")]
+    Fork(u64),
+    #[error("revision {0}, which you accepted last, is too old; accept one in between first")]
+    TooFarAhead(u64),
+    #[error("the charter has another identity key for {0} than the one that you know")]
+    SwappedKey(String),
+    #[error("the charter has a descriptor of {0} that {0} has since replaced")]
+    ReplacedDescriptor(String),
+    #[error("{0} is not a member in this charter")]
+    NoMember(String),
+    #[error("{0}")]
+    Signature(String),
+}
+
+fn invalid(reason: impl ToString) -> CharterError {
+    CharterError::Invalid(reason.to_string())
+}
+
+/// The policy of an earlier revision. Keys and backups can still use it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FormerPolicy {
+    pub id: PolicyId,
+    pub policy_file: String,
+}
+
+/// The content of a charter, before it is validated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Terms {
+    pub format: u32,
+    /// Starts at 1.
+    pub revision: u64,
+    /// The hashes of up to [`EARLIER_REVISIONS_MAX`] revisions before this one, oldest first.
+    pub earlier: Vec<DocumentHash>,
+    pub issued_ms: WallMs,
+    pub members: BTreeMap<String, Descriptor>,
+    /// TOML with a `[policy.default]`.
+    pub policy_file: String,
+    /// Oldest first.
+    pub former_policies: Vec<FormerPolicy>,
+    /// Custodians that are gone for good. They are members until their shares are replaced.
+    pub lost: BTreeSet<CustodianId>,
+    /// Members for which this revision overrides an earlier withdrawal by officers.
+    pub readmitted: BTreeSet<String>,
+}
+
+impl Terms {
+    /// Starts the first revision.
+    pub fn first(members: &[Descriptor], policy_file: &str, now_ms: WallMs) -> Self {
+        Self {
+            format: FORMAT,
+            revision: 1,
+            earlier: Vec::new(),
+            issued_ms: now_ms,
+            members: members.iter().map(|d| (d.id.clone(), d.clone())).collect(),
+            policy_file: policy_file.to_owned(),
+            former_policies: Vec::new(),
+            lost: BTreeSet::new(),
+            readmitted: BTreeSet::new(),
+        }
+    }
+
+    /// Numbers these terms as the revision after `previous`.
+    #[must_use]
+    pub fn after(self, previous: &Charter) -> Self {
+        let mut earlier = [&previous.earlier[..], &[previous.hash()]].concat();
+        earlier.drain(..earlier.len().saturating_sub(EARLIER_REVISIONS_MAX));
+        Self { revision: previous.revision.saturating_add(1), earlier, ..self }
+    }
+
+    pub fn of_role(&self, role: ClusterRole) -> impl Iterator<Item = &Descriptor> {
+        self.members.values().filter(move |member| member.role == role)
+    }
+
+    /// Checks everything but the policies, and returns the home.
+    fn check(&self) -> Result<&Descriptor, CharterError> {
+        let (format, revision) = (self.format, self.revision);
+        require(format == FORMAT, invalid(format!("format {format}, this build reads {FORMAT}")))?;
+        let ancestors = revision.checked_sub(1).map(|n| n.min(EARLIER_REVISIONS_MAX as u64));
+        require(
+            ancestors == Some(self.earlier.len() as u64),
+            invalid(format!("revision {revision} does not name each revision before it")),
+        )?;
+        require(
+            self.former_policies.len() <= FORMER_POLICIES_MAX,
+            invalid(format!("it has more than {FORMER_POLICIES_MAX} former policies")),
+        )?;
+        let [home] = self.of_role(ClusterRole::Home).collect::<Vec<_>>()[..] else {
+            return Err(invalid("it must have exactly one home"));
+        };
+        let mut owners = BTreeMap::new();
+        for (name, member) in &self.members {
+            require(*name == member.id, invalid("a member is listed under another name"))?;
+            require(
+                member.deployment == home.deployment,
+                invalid(format!("{name} has answered the invitation of another deployment")),
+            )?;
+            let keys = [Some(member.identity_key), member.log_key, member.witness_key];
+            if let Some(other) = keys.into_iter().flatten().find_map(|k| owners.insert(k, name)) {
+                return Err(invalid(format!("{other} and {name} have a key in common")));
+            }
+        }
+        for name in &self.lost {
+            let custodian = self.members.get(name.as_str()).and_then(Descriptor::custodian);
+            require(custodian.is_some(), invalid(format!("{name} is lost, but no custodian")))?;
+        }
+        let are_members = self.readmitted.iter().all(|name| self.members.contains_key(name));
+        require(are_members, invalid("it readmits somebody who is not a member"))?;
+        Ok(home)
+    }
+}
+
+/// A charter that is valid in itself. Anybody can make one, so only its hash makes it trustworthy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "Terms", into = "Terms")]
+pub struct Charter(Arc<ValidTerms>);
+
+#[derive(Debug)]
+struct ValidTerms {
+    terms: Terms,
+    hash: DocumentHash,
+    home: String,
+    facts: Facts,
+    policies: PolicyFile,
+    former: Vec<NamedPolicy>,
+}
+
+impl TryFrom<Terms> for Charter {
+    type Error = CharterError;
+
+    fn try_from(terms: Terms) -> Result<Self, CharterError> {
+        let json = serde_json::to_vec(&terms).map_err(invalid)?;
+        let too_large = invalid(format!("it is larger than {CHARTER_BYTES_MAX} bytes"));
+        require(json.len() <= CHARTER_BYTES_MAX, too_large)?;
+        let home = terms.check()?;
+        let facts = facts(home, terms.members.values());
+        let policies = load(&terms.policy_file, &facts)?;
+        let unnamed = invalid(format!("its policy file has no [policy.{DEFAULT_POLICY}]"));
+        require(policies.policies.contains_key(DEFAULT_POLICY), unnamed)?;
+        let parse = |former: &FormerPolicy| {
+            let named = load(&former.policy_file, &facts).ok()?.policies.remove(DEFAULT_POLICY)?;
+            (named.policy.id() == former.id).then_some(named)
+        };
+        let former = terms.former_policies.iter().filter_map(parse).collect();
+        let hash = DocumentHash(blake3::derive_key(labels::CHARTER_HASH, &json));
+        let home = home.id.clone();
+        Ok(Self(Arc::new(ValidTerms { terms, hash, home, facts, policies, former })))
+    }
+}
+
+/// Collects what `home` and the custodians among `members` declare, for the policy analysis.
+pub fn facts<'a>(home: &Descriptor, members: impl Iterator<Item = &'a Descriptor>) -> Facts {
+    let custodian = |d: &Descriptor| {
+        let facts = CustodianFacts {
+            jurisdiction: d.jurisdiction.clone(),
+            entity: d.legal_entity.clone(),
+            identity: d.identity_hash(),
+            provider: Some(d.provider.clone()),
+            network: Some(d.network.clone()),
+        };
+        Some((d.custodian()?, facts))
+    };
+    Facts {
+        home_jurisdiction: home.jurisdiction.clone(),
+        home_entity: home.legal_entity.clone(),
+        custodians: members.filter_map(custodian).collect(),
+    }
+}
+
+impl From<Charter> for Terms {
+    fn from(charter: Charter) -> Self {
+        charter.0.terms.clone()
+    }
+}
+
+impl std::ops::Deref for Charter {
+    type Target = Terms;
+    fn deref(&self) -> &Terms {
+        &self.0.terms
+    }
+}
+
+impl Charter {
+    pub fn from_json(json: &[u8]) -> Result<Self, CharterError> {
+        serde_json::from_slice::<Terms>(json).map_err(invalid)?.try_into()
+    }
+
+    pub fn load(path: &Path) -> Result<Self, FileError> {
+        Self::from_json(&files::read(path)?).map_err(|e| files::content(path, e.to_string()))
+    }
+
+    /// Loads the accepted charter from a trust directory.
+    pub fn in_dir(dir: &Path) -> Result<Self, FileError> {
+        Self::load(&dir.join(CHARTER_FILE))
+    }
+
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.0.terms).expect("strings and numbers only")
+    }
+
+    /// Returns the hash that people compare. Changes of white space in the file do not affect it.
+    pub fn hash(&self) -> DocumentHash {
+        self.0.hash
+    }
+
+    pub fn home(&self) -> &Descriptor {
+        &self.members[&self.0.home]
+    }
+
+    /// Returns the policy under which all keys are to be split.
+    pub fn policy(&self) -> &NamedPolicy {
+        &self.0.policies.policies[DEFAULT_POLICY]
+    }
+
+    pub fn policies(&self) -> &PolicyFile {
+        &self.0.policies
+    }
+
+    /// Returns the former policies whose custodians are all still members, oldest first.
+    pub fn former(&self) -> &[NamedPolicy] {
+        &self.0.former
+    }
+
+    pub fn facts(&self) -> &Facts {
+        &self.0.facts
+    }
+
+    /// Starts the next revision, without changes.
+    pub fn next(&self, now_ms: WallMs) -> Terms {
+        Terms { issued_ms: now_ms, readmitted: BTreeSet::new(), ..self.0.terms.clone() }.after(self)
+    }
+
+    /// Validates the next revision. If its policy is new, the present one becomes a former policy.
+    pub fn revised(&self, mut terms: Terms) -> Result<Self, CharterError> {
+        let new = Self::try_from(terms.clone())?.policy().policy.id();
+        let (id, policy_file) = (self.policy().policy.id(), self.policy_file.clone());
+        let former = &mut terms.former_policies;
+        former.push(FormerPolicy { id, policy_file });
+        former.retain(|policy| policy.id != new);
+        former.drain(..former.len().saturating_sub(FORMER_POLICIES_MAX));
+        terms.try_into()
+    }
+
+    /// Checks that somebody who has accepted `accepted` can accept this charter. A repeat is valid.
+    pub fn check_follows(&self, accepted: &Self) -> Result<(), CharterError> {
+        let (got, known) = (self.revision, accepted.revision);
+        let outdated = CharterError::Outdated { got, accepted: known };
+        let steps = usize::try_from(got.checked_sub(known).ok_or(outdated)?).unwrap_or(usize::MAX);
+        let ancestor = self.earlier.iter().copied().chain([self.hash()]).nth_back(steps);
+        let ancestor = ancestor.ok_or(CharterError::TooFarAhead(known))?;
+        require(ancestor == accepted.hash(), CharterError::Fork(known))?;
+        let is_same_home = self.home().fingerprint() == accepted.home().fingerprint();
+        require(is_same_home, CharterError::SwappedKey(accepted.home().id.clone()))?;
+        accepted.members.values().try_for_each(|known| {
+            self.check_agrees_with(known)?;
+            let listed = self.members.get(&known.id);
+            let revives = listed.is_some_and(|listed| !listed.has_revocations_of(known));
+            require(!revives, CharterError::ReplacedDescriptor(known.id.clone()))
+        })
+    }
+
+    /// Checks that a member with the name of `known` is that company, on its present terms.
+    pub fn check_agrees_with(&self, known: &Descriptor) -> Result<(), CharterError> {
+        let Some(listed) = self.members.get(&known.id) else { return Ok(()) };
+        let is_same = listed.fingerprint() == known.fingerprint();
+        require(is_same, CharterError::SwappedKey(known.id.clone()))?;
+        let is_current = listed.revision > known.revision || listed.has_terms_of(known);
+        require(is_current, CharterError::ReplacedDescriptor(known.id.clone()))
+    }
+}

@@ -1,0 +1,123 @@
+//! Tests of charters that a hostile home could write.
+
+use super::*;
+use crate::pki::Entity;
+use crate::pki::descriptor::Body;
+use crate::pki::testkit::entity;
+use quorate_authz::officers::{Statement, testkit};
+use tempfile::TempDir;
+
+const POLICY: &str = "[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']";
+
+/// Returns `ch`, which has officers and has accepted the charter, `is`, and that charter.
+fn founded() -> (TempDir, Entity, Entity, Charter) {
+    let dir = tempfile::tempdir().unwrap();
+    let home = entity(dir.path(), ClusterRole::Home, "ae", 1);
+    let [mut ch, is, sg, nz] =
+        ["ch", "is", "sg", "nz"].map(|name| entity(dir.path(), ClusterRole::Custodian, name, 1));
+    let Statement::Bootstrap(first) = testkit::bootstrap(3, 2) else { unreachable!() };
+    ch.publish(Body { first_officers: Some(first), ..(*ch.descriptor).clone() }).unwrap();
+    let members = [&home, &ch, &is, &sg, &nz].map(|member| member.descriptor.clone());
+    let charter = Charter::try_from(Terms::first(&members, POLICY, 1)).unwrap();
+    ch.accept_charter(&charter, &[]).unwrap();
+    (dir, ch, is, charter)
+}
+
+fn revise(charter: &Charter, change: impl FnOnce(&mut Terms)) -> Result<Charter, CharterError> {
+    let mut terms = charter.next(charter.issued_ms + 1);
+    change(&mut terms);
+    charter.revised(terms)
+}
+
+#[track_caller]
+fn assert_refused<T>(result: Result<T, impl ToString>, why: &str) {
+    let error = result.err().expect("it was accepted").to_string();
+    assert!(error.contains(why), "{error}");
+}
+
+#[test]
+fn a_charter_is_complete_and_its_members_signed_their_parts() {
+    let (_dir, _, _, first) = founded();
+    assert_refused(revise(&first, |t| t.revision += 1), "does not name each revision");
+    assert_refused(revise(&first, |t| drop(t.members.remove("sg"))), "custodian sg");
+    assert_refused(revise(&first, |t| drop(t.members.remove("ae"))), "exactly one home");
+    assert_refused(revise(&first, |t| t.lost.extend("ae".parse())), "no custodian");
+    let json = serde_json::to_string_pretty(&first).unwrap();
+    let read = |from: &str, to: &str| Charter::from_json(json.replace(from, to).as_bytes());
+    assert_eq!(read("\n", "\r\n").unwrap().hash(), first.hash());
+    assert_ne!(read("'sg'", "'nz'").unwrap().hash(), first.hash());
+    let [officer, stranger] = [1, 9].map(|n| testkit::officer(n).public.to_string());
+    assert_refused(read(&officer, &stranger), "invalid signature");
+    assert_refused(read("\"nz\": {", "\"../nz\": {"), "another name");
+}
+
+#[test]
+fn a_company_catches_up_but_never_goes_back_or_to_another_branch() {
+    let (_dir, ch, _, first) = founded();
+    let second = revise(&first, |t| t.policy_file = POLICY.replace("sg", "nz")).unwrap();
+    assert_eq!(second.former(), [first.policy().clone()]);
+    let third = revise(&second, |t| drop(t.members.remove("sg"))).unwrap();
+    for _repeat in 0..2 {
+        ch.accept_charter(&third, &[]).unwrap();
+    }
+    assert_refused(ch.accept_charter(&second, &[]), "already accepted revision 3");
+    let mut fork = second;
+    for _ in 0..=EARLIER_REVISIONS_MAX {
+        fork = revise(&fork, |_| {}).unwrap();
+        assert_refused(fork.check_follows(&third), "contradicts revision 3");
+    }
+    assert_refused(ch.accept_charter(&revise(&fork, |_| {}).unwrap(), &[]), "too old");
+    assert_eq!(Charter::in_dir(&ch.dir.join("trust")).unwrap().hash(), third.hash());
+    assert!(!ch.dir.join("trust/sg.json").exists());
+}
+
+#[test]
+fn only_a_company_changes_its_own_part() {
+    let (dir, ch, mut is, first) = founded();
+    let with = |charter: &Charter, member: &Descriptor| {
+        revise(charter, |t| drop(t.members.insert(member.id.clone(), member.clone()))).unwrap()
+    };
+    for member in first.members.values() {
+        let impostor = entity(&dir.path().join("other"), member.role, &member.id, 1).descriptor;
+        assert_refused(ch.accept_charter(&with(&first, &impostor), &[]), "another identity key");
+    }
+    // Neither a revoked person nor a replaced CA comes back with an old descriptor.
+    is.publish(Body { revoked_people: [7].into(), ..(*is.descriptor).clone() }).unwrap();
+    let second = with(&first, &is.descriptor);
+    is.replace_ca().unwrap();
+    let third = with(&second, &is.descriptor);
+    for (old, new) in [(&first, &second), (&second, &third)] {
+        ch.accept_charter(new, &[]).unwrap();
+        assert_refused(ch.accept_charter(&with(new, &old.members["is"]), &[]), "since replaced");
+    }
+}
+
+#[test]
+fn the_largest_charter_leaves_room_for_revocations() {
+    let (dir, mut ch, _, first) = founded();
+    let pad = |member: &mut Entity| {
+        let revoked_people = (10..3_000).collect();
+        member.publish(Body { revoked_people, ..(*member.descriptor).clone() }).unwrap();
+    };
+    let mut terms = first.next(2);
+    for name in ["ae", "is", "sg", "nz"] {
+        let mut member = Entity::open(&dir.path().join(name)).unwrap();
+        pad(&mut member);
+        terms.members.insert(name.into(), member.descriptor);
+    }
+    terms.policy_file += &" ".repeat(CHARTER_BYTES_MAX - serde_json::to_vec(&terms).unwrap().len());
+    ch.accept_charter(&first.revised(terms).unwrap(), &[]).unwrap();
+    pad(&mut ch);
+    Charter::in_dir(&ch.dir.join("trust")).unwrap();
+}
+
+#[test]
+fn a_signature_counts_once_and_only_for_its_charter() {
+    let ((_dir, _, _, first), ch) = (founded(), testkit::ch());
+    let line = first.sign(&ch, &testkit::key(1)).unwrap().to_string();
+    let wrapped = line.replace(':', ":\r\n ");
+    let twice = [&line, &wrapped].map(|text| text.parse::<OfficerSignature>().unwrap());
+    assert_eq!(first.with_signatures(&ch, &twice).unwrap()[1].signatures.len(), 1);
+    assert_refused(revise(&first, |_| {}).unwrap().with_signatures(&ch, &twice), "has not signed");
+    assert_refused(line[..line.len() - 1].parse::<OfficerSignature>(), "whole line");
+}

@@ -1,0 +1,240 @@
+//! Tests of requests, tokens and the certificates that nodes issue.
+
+use super::*;
+use crate::config::ClusterRole::{Custodian, Home};
+use crate::pki::attest::attested_by;
+use crate::pki::entity::{self, Entity, EntityError, EntitySpec, NodeSpec};
+use crate::pki::renewal::{NodeIssuer, renew_due};
+use crate::pki::verify::{Accept, Verifier};
+use crate::pki::{CertIdentity, CertRole, testkit, tls};
+use rustls::server::danger::ClientCertVerifier;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, UnixTime};
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn now_ms() -> WallMs {
+    crate::clock::system_clock()()
+}
+
+fn custodian(dir: &Path, requests: &[NodeRequest]) -> Result<Entity, EntityError> {
+    let nodes =
+        requests.iter().zip(1..).map(|(r, id)| NodeSpec::of_request(Custodian, id, r.clone()));
+    entity::init(dir, &EntitySpec { nodes: nodes.collect(), ..testkit::spec(Custodian, "ch", 0) })
+}
+
+/// Creates a custodian with two prepared nodes outside its directory.
+fn remote(dir: &Path) -> (Entity, [PathBuf; 2]) {
+    let requests = ["c1", "c2"].map(|host| prepare(&dir.join(host), host).unwrap());
+    (custodian(&dir.join("ch"), &requests).unwrap(), ["c1", "c2"].map(|host| dir.join(host)))
+}
+
+fn token(company: &Entity, node: NodeId) -> Token {
+    Token::parse(&fs::read(company.write_token(node).unwrap()).unwrap()).unwrap()
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl ToString>, words: &str) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains(words), "{error}");
+}
+
+#[test]
+fn a_request_is_repeatable_and_any_mistake_in_copying_it_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    for bad in ["", ":1", "a:0", "a:65532", "fd00::1:7001", "[a]:1", "a,b", "a b", "0.0.0.0", "*.a"]
+    {
+        assert_refused(prepare(dir.path(), bad), "HOST:PORT");
+    }
+    for (host, listen, name) in [("[fd00::1]", "[::]", "fd00::1"), ("AE1", "0.0.0.0", "ae1")] {
+        let request = prepare(dir.path(), host).unwrap();
+        let text = request.to_string();
+        assert_eq!(prepare(dir.path(), host).unwrap(), text.parse().unwrap());
+        for at in 0..text.len() {
+            let other = if &text[at..=at] == "2" { '3' } else { '2' };
+            assert!(
+                format!("{}{other}{}", &text[..at], &text[at + 1..])
+                    .parse::<NodeRequest>()
+                    .is_err()
+            );
+            assert!(text[..at].parse::<NodeRequest>().is_err());
+        }
+        let spec = NodeSpec::of_request(Home, 1, request);
+        assert_eq!(spec.listen.peer.to_string(), format!("{listen}:7101"));
+        assert_eq!(spec.listen.client.unwrap().to_string(), format!("{listen}:7104"));
+        assert_eq!(spec.names[0], name);
+    }
+}
+
+#[test]
+fn nodes_share_no_key_and_no_port() {
+    let dir = tempfile::tempdir().unwrap();
+    let request = |name, address| prepare(&dir.path().join(name), address).unwrap();
+    let with = |second| custodian(&dir.path().join("ch"), &[request("a", "c1"), second]);
+    assert_refused(with(request("a", "c2")), "same key");
+    assert_refused(with(request("b", "c1:7105")), "c1:7105");
+    let mut ch = with(request("b", "c1:7106")).unwrap();
+    assert_eq!(ch.operator_addresses().unwrap(), ["c1:7102", "c1:7107"]);
+    ch.revoke_node(2).unwrap();
+    assert_refused(ch.write_token(2), "no node 2");
+    let like = ch.node_settings().unwrap();
+    let mut add = |id, request| ch.add_node(&NodeSpec::of_request(Custodian, id, request), &like);
+    assert_refused(add(3, request("b", "c3")), "same key");
+    assert_refused(add(2, request("c", "c3")), "never reused");
+}
+
+#[test]
+fn a_stolen_changed_or_expired_token_gives_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ch, [first, second]) = remote(dir.path());
+    let text = fs::read_to_string(ch.write_token(1).unwrap()).unwrap();
+    assert!(!text.contains("PRIVATE"));
+    assert_refused(Token::parse(text.replace("\"node\":1", "\"node\":2").as_bytes()), "signature");
+    assert_refused(Token::parse(&text.as_bytes()[..text.len() / 2]), "incomplete");
+    assert_refused(Token::parse(ch.descriptor.to_json().as_bytes()), "another kind");
+    let good = token(&ch, 1);
+    assert_refused(enrol(dir.path(), &good, now_ms()), "no node key");
+    assert_refused(enrol(&second, &good, now_ms()), "another key");
+    assert_refused(enrol(&first, &good, now_ms() + 25 * HOUR_MS), "custodian token DIR --node 1");
+    assert_refused(enrol(&first, &good, now_ms() - HOUR_MS), "future");
+    assert_eq!([&first, &second].map(|dir| fs::read_dir(dir).unwrap().count()), [4, 4]);
+
+    enrol(&first, &good, now_ms() + 23 * HOUR_MS).unwrap();
+    enrol(&second, &token(&ch, 2), now_ms()).unwrap();
+    for name in SHARED_KEYS {
+        assert!(first.join(name).exists());
+        assert!(!second.join(name).exists() && !candidate(&second, name).exists());
+    }
+    let impostor = custodian(&dir.path().join("other"), &[prepared(&first).unwrap()]).unwrap();
+    assert_refused(enrol(&first, &token(&impostor, 1), now_ms()), "belongs to ch node 1");
+}
+
+#[test]
+fn enrolling_again_keeps_keys_and_settings_and_never_goes_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ch, [node, _]) = remote(dir.path());
+    let (old, request) = (token(&ch, 1), prepared(&node).unwrap());
+    enrol(&node, &old, now_ms()).unwrap();
+    let read = |name: &str| fs::read_to_string(node.join(name)).unwrap();
+    let edited = read(CONFIG_FILE).replace("0.0.0.0:7102", "10.0.0.1:7102") + "# edited\n";
+    fs::write(node.join(CONFIG_FILE), edited).unwrap();
+    let kept = || [CONFIG_FILE, "root.key", "log.key", ISSUER_KEY].map(read);
+    let before = kept();
+    assert!(!enrol(&node, &old, now_ms()).unwrap());
+    assert_eq!((prepare(&node, "c1").unwrap(), kept()), (request, before));
+
+    let moved = prepare(&node, "[fd00::1]:8001").unwrap();
+    assert_refused(ch.rekey_node(1, moved.clone()), "move-node");
+    ch.move_node(&NodeSpec::of_request(Custodian, 1, moved)).unwrap();
+    assert!(enrol(&node, &token(&ch, 1), now_ms()).unwrap());
+    assert_refused(enrol(&node, &old, now_ms()), "newer token");
+    for address in ["[::]:8001", "10.0.0.1:8002", "127.0.0.1:8003", "[fd00::1]:8001"] {
+        assert!(read(CONFIG_FILE).contains(address), "{address}");
+    }
+}
+
+#[test]
+fn a_new_ca_certifies_no_old_node_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ch, [node, _]) = remote(dir.path());
+    enrol(&node, &token(&ch, 1), now_ms()).unwrap();
+    ch.replace_ca().unwrap();
+    assert_refused(ch.write_token(1), "--new-key");
+    assert_refused(ch.rekey_node(1, prepared(&node).unwrap()), "--new-key");
+    let request = prepare_new_key(&node, "c1").unwrap();
+    assert_eq!(prepare_new_key(&node, "c1").unwrap(), request);
+    ch.rekey_node(1, request).unwrap();
+    enrol(&node, &token(&ch, 1), now_ms()).unwrap();
+    let certs =
+        crate::pki::CertSource::load("peer", &node.join("node.crt"), &node.join("node.key"));
+    certs.unwrap().verify_issuer(&ch.descriptor).unwrap();
+}
+
+#[test]
+fn an_interrupted_creation_or_publication_is_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, _) = remote(dir.path());
+    fs::remove_file(first.dir.join("descriptor.json")).unwrap();
+    let (mut ch, _) = remote(dir.path());
+    assert_eq!(ch.descriptor, first.descriptor);
+
+    let obstacle = ch.dir.join("trust/accepted.bundle.new");
+    fs::create_dir(&obstacle).unwrap();
+    ch.publish((*ch.descriptor).clone()).unwrap_err();
+    Entity::open(&ch.dir).unwrap_err();
+    fs::remove_dir(obstacle).unwrap();
+    assert_eq!(token(&Entity::open(&ch.dir).unwrap(), 1).company().revision, 2);
+}
+
+#[test]
+fn a_nodes_issuing_key_vouches_only_for_that_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = testkit::entity(dir.path(), Home, "ae", 2);
+    let (own, now) = (testkit::certs(&home, 1).identity(), SystemTime::now());
+    let issuer_of = |id| fs::read_to_string(home.node_dir(id).join(ISSUER_CERT)).unwrap();
+    let accepts = |who: &CertIdentity, pem: &str| {
+        // The attacker adds every public certificate that might help.
+        let pem = [pem, &issuer_of(1), &issuer_of(2), &home.descriptor.ca_pem].concat();
+        let chain = Vec::from_iter(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        Verifier::new(
+            testkit::trust(&home, &[]),
+            Accept::Exactly(who.clone()),
+            tls::hybrid_provider(),
+        )
+        .verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
+        .is_ok()
+    };
+    let issuer = NodeIssuer::load(&home.node_dir(1)).unwrap();
+    for (role, node) in CertRole::ALL.into_iter().flat_map(|role| [(role, 1), (role, 2)]) {
+        let who = CertIdentity { role, node, ..own.clone() };
+        let issued = issuer.sign(&who, &[], now).unwrap();
+        assert_eq!(accepts(&who, &issued.cert_pem), who == own, "{who}");
+        let said = testkit::source(dir.path(), "leaf", &issued).attest(b"x").unwrap();
+        assert_eq!(attested_by(&home.descriptor, now_ms(), b"x", &said).is_ok(), who == own);
+    }
+    for host in ["other.example", "10.0.0.1", "fd00::1"] {
+        assert!(
+            !accepts(&own, &issuer.sign(&own, &[host.into()], now).unwrap().cert_pem),
+            "{host}"
+        );
+    }
+
+    // Node 1 signs an issuing certificate that names node 2.
+    let [cert, key] = [ISSUER_CERT, ISSUER_KEY].map(|name| home.node_dir(1).join(name));
+    let false_ca = ca::Authority::load(own.deployment, Home, "ae", &cert, &key).unwrap();
+    let request = prepare(dir.path(), "localhost").unwrap();
+    let false_issuer = false_ca.certify_node(2, &[], &request.issuer_key).unwrap();
+    fs::write(dir.path().join(ISSUER_CERT), false_issuer).unwrap();
+    let other = CertIdentity { node: 2, ..own };
+    let issued = NodeIssuer::load(dir.path()).unwrap().sign(&other, &[], now).unwrap();
+    assert!(!accepts(&other, &issued.cert_pem));
+}
+
+#[test]
+fn a_node_renews_only_its_own_certificates_and_only_while_it_is_a_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut home = testkit::entity(dir.path(), Home, "ae", 2);
+    let config = Config::load(&home.config_path(1)).unwrap();
+    let renewed = |home: &Entity, day: u32| {
+        renew_due(&config, &home.descriptor, SystemTime::now() + day * DAY).unwrap()
+    };
+    // Early, due, repeated, expired, at the CA's end, after it, and with a corrected clock.
+    for (day, count) in
+        [(44, 0), (46, 2), (46, 0), (400, 2), (3_640, 2), (3_641, 0), (3_651, 0), (0, 2)]
+    {
+        assert_eq!(renewed(&home, day), count, "day {day}");
+    }
+    let foreign = testkit::forged(&home, CertRole::Home, "ae", 1);
+    // A crash has left a new key beside the old certificate.
+    fs::write(&config.tls.key, &foreign.key_pem).unwrap();
+    assert_eq!(renewed(&home, 0), 1);
+    testkit::certs(&home, 1).verify_issuer(&home.descriptor).unwrap();
+    foreign.write(&config.tls.cert, &config.tls.key).unwrap();
+    assert_eq!(renewed(&home, 50), 1);
+    assert_eq!(fs::read_to_string(&config.tls.cert).unwrap(), foreign.cert_pem);
+    home.revoke_node(1).unwrap();
+    assert_eq!(renewed(&home, 400), 0);
+}

@@ -1,0 +1,297 @@
+//! A company's records of its nodes, and the tokens that it makes from them.
+
+use super::approvals::FIRST_STATEMENTS_FILE;
+use super::descriptor::Body;
+use super::enrolment::{self, CONFIG_FILE, NodeRequest, SHARED_KEYS, Token, TokenBody};
+use super::entity::{Entity, EntityError, EntitySpec, NodeSpec, Skipped, check_distinct};
+use super::files::{self, Access};
+use crate::clock::system_clock;
+use crate::config::{
+    CONFIG_FORMAT, ClusterNode, ClusterRole, Config, KeyProvider, Keys, Limits, Store, Tls, Trust,
+};
+use quorate_core::types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+const RECORDS_DIR: &str = "nodes";
+
+/// The content of `nodes/N.json`. All of it is public.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NodeRecord {
+    request: NodeRequest,
+    peer: String,
+    names: Vec<String>,
+    /// The hash of the only CA that certifies this key, so that a new CA excludes stolen keys.
+    ca: String,
+    config: Config,
+}
+
+impl NodeRecord {
+    fn into_spec(self) -> NodeSpec {
+        let Self { request, peer, names, config, .. } = self;
+        NodeSpec { id: config.node, peer, listen: config.listen, names, request }
+    }
+}
+
+impl Entity {
+    fn record_path(&self, node: NodeId) -> PathBuf {
+        self.dir.join(RECORDS_DIR).join(format!("{node}.json"))
+    }
+
+    /// Lists the nodes that were not removed.
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        let Body { endpoints, removed_nodes, .. } = &*self.descriptor;
+        endpoints.keys().copied().filter(|id| !removed_nodes.contains(id)).collect()
+    }
+
+    fn node_record(&self, node: NodeId) -> Result<NodeRecord, EntityError> {
+        if !self.node_ids().contains(&node) {
+            return Err(EntityError::NoNode { cluster: self.descriptor.id.clone(), node });
+        }
+        Ok(files::read_json(&self.record_path(node))?)
+    }
+
+    fn save_node_record(&self, node: &NodeSpec, config: Config) -> Result<(), EntityError> {
+        let NodeSpec { id, peer, names, request, .. } = node.clone();
+        let ca = hex::encode(self.descriptor.ca_hash());
+        files::make_dir(&self.dir.join(RECORDS_DIR))?;
+        let record = NodeRecord { request, peer, names, ca, config };
+        Ok(files::replace_json(&self.record_path(id), &record)?)
+    }
+
+    fn require_current_ca(&self, record: &NodeRecord) -> Result<(), EntityError> {
+        if record.ca == hex::encode(self.descriptor.ca_hash()) {
+            return Ok(());
+        }
+        let Config { role, node, .. } = record.config;
+        Err(EntityError::OldKey { role, node, address: record.peer.clone() })
+    }
+
+    pub(super) fn record_founding_nodes(&self, spec: &EntitySpec) -> Result<(), EntityError> {
+        for node in &spec.nodes {
+            let mut config = self.default_config(node, spec.key_provider);
+            let founders = spec.nodes.iter();
+            config.nodes =
+                founders.map(|n| ClusterNode { id: n.id, peer: n.peer.clone() }).collect();
+            (config.store.kind, config.raft) = (spec.store, spec.raft.clone());
+            config.home = config.home.map(|default| spec.home.clone().unwrap_or(default));
+            self.save_node_record(node, config)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `host:port` of each node's operator plane.
+    pub fn operator_addresses(&self) -> Result<Vec<String>, EntityError> {
+        let address = |id| {
+            let node = self.node_record(id)?.into_spec();
+            Ok(format!("{}:{}", node.host(), node.listen.operator.port()))
+        };
+        self.node_ids().into_iter().map(address).collect()
+    }
+
+    /// Returns the settings that a new node should share, with relative paths.
+    ///
+    /// A local node's configuration comes first, because it has the operator's changes.
+    pub fn node_settings(&self) -> Result<Config, EntityError> {
+        let ids = self.node_ids();
+        match ids.iter().find_map(|id| enrolment::read_settings(&self.config_path(*id)).ok()) {
+            Some(local) => Ok(local),
+            None => Ok(self.node_record(ids.first().copied().unwrap_or(1))?.config),
+        }
+    }
+
+    fn sign_token(&self, node: NodeId) -> Result<String, EntityError> {
+        if self.authority().cert_pem() != self.descriptor.ca_pem {
+            return Err(EntityError::OtherCa(self.descriptor.role));
+        }
+        let record = self.node_record(node)?;
+        self.require_current_ca(&record)?;
+        let NodeRecord { request, names, config, .. } = record;
+        let path = self.dir.join(FIRST_STATEMENTS_FILE);
+        let statements = (!config.nodes.is_empty() && path.exists()).then(|| files::read(&path));
+        let body = TokenBody {
+            issued_ms: system_clock()(),
+            issuer_pem: self.authority().certify_node(node, &names, &request.issuer_key)?,
+            first_statements: statements.transpose()?.map(|s| String::from_utf8_lossy(&s).into()),
+            bundle: self.accepted()?,
+            request,
+            config,
+        };
+        Ok(body.sign(&self.identity))
+    }
+
+    /// Writes a fresh token to `node-N.token`, and returns its path.
+    pub fn write_token(&self, node: NodeId) -> Result<PathBuf, EntityError> {
+        let path = self.node_dir(node).with_extension("token");
+        files::replace(&path, self.sign_token(node)?.as_bytes(), Access::Public)?;
+        Ok(path)
+    }
+
+    /// Returns whether the node's recorded request was prepared in `node-N` of this directory.
+    pub fn is_local(&self, node: NodeId) -> bool {
+        let prepared = enrolment::prepared(&self.node_dir(node));
+        self.node_record(node).is_ok_and(|record| Some(record.request) == prepared)
+    }
+
+    fn enrol_if_local(&self, node: NodeId) -> Result<(), EntityError> {
+        if self.is_local(node) {
+            let token = Token::parse(self.sign_token(node)?.as_bytes())?;
+            enrolment::enrol(&self.node_dir(node), &token, system_clock()())?;
+        }
+        Ok(())
+    }
+
+    /// Enrols the local nodes, and shares a custodian's keys so that they start in any order.
+    pub fn enrol_local_nodes(&self) -> Result<(), EntityError> {
+        let local: Vec<_> = self.node_ids().into_iter().filter(|id| self.is_local(*id)).collect();
+        local.iter().try_for_each(|id| self.enrol_if_local(*id))?;
+        for name in SHARED_KEYS {
+            let paths = local.iter().map(|id| self.node_dir(*id).join(name));
+            let (present, missing): (Vec<_>, Vec<_>) = paths.partition(|path| path.exists());
+            let Some(source) = present.first() else { continue };
+            let key = files::read_secret32(source)?;
+            missing.iter().try_for_each(|path| files::replace_secret32(path, &key))?;
+        }
+        Ok(())
+    }
+
+    /// Gives the local nodes new keys and certificates, after the CA was replaced.
+    pub(super) fn rekey_local_nodes(&self) -> Skipped {
+        let rekey = |id| {
+            let address = self.node_record(id)?.request.address();
+            self.rekey_node(id, enrolment::prepare_new_key(&self.node_dir(id), &address)?)
+        };
+        let local = self.node_ids().into_iter().filter(|id| self.config_path(*id).exists());
+        local.filter_map(|id| rekey(id).err()).collect()
+    }
+
+    /// Refuses the key of another node, removed ones included, and a key under a former CA.
+    fn check_key(&self, node: &NodeSpec) -> Result<(), EntityError> {
+        let Body { endpoints, removed_nodes, .. } = &*self.descriptor;
+        for id in endpoints.keys().chain(removed_nodes).copied() {
+            let Ok(record) = files::read_json::<NodeRecord>(&self.record_path(id)) else {
+                continue;
+            };
+            match record.request.issuer_key == node.request.issuer_key {
+                true if id == node.id => self.require_current_ca(&record)?,
+                true => return Err(EntityError::SameKey(id, node.id)),
+                false => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a node's new key. The old key stays valid until the CA is replaced.
+    pub fn rekey_node(&self, node: NodeId, request: NodeRequest) -> Result<(), EntityError> {
+        let record = self.node_record(node)?;
+        if request.address() != record.request.address() {
+            let (role, address) = (self.descriptor.role, record.request.address());
+            return Err(EntityError::OtherAddress { role, node, address });
+        }
+        let config = record.config.clone();
+        let spec = NodeSpec { request, ..record.into_spec() };
+        self.check_key(&spec)?;
+        self.save_node_record(&spec, config)?;
+        self.enrol_if_local(node)
+    }
+
+    /// Records a node, publishes its addresses if they changed, and enrols it if it is local.
+    fn place_node(&mut self, node: &NodeSpec, config: Config) -> Result<Skipped, EntityError> {
+        self.check_key(node)?;
+        let others = self.node_ids().into_iter().filter(|id| *id != node.id);
+        // A replacement may take the exact address of a lost node that is not yet removed.
+        for other in others.filter_map(|id| self.node_record(id).ok()) {
+            if other.peer != node.peer {
+                check_distinct(&other.into_spec(), node)?;
+            }
+        }
+        self.save_node_record(node, config)?;
+        let mut body = (*self.descriptor).clone();
+        body.endpoints.insert(node.id, node.peer.clone());
+        body.ports.insert(node.id, node.public_ports());
+        let skipped = if body == *self.descriptor { Vec::new() } else { self.publish(body)? };
+        self.enrol_if_local(node.id)?;
+        Ok(skipped)
+    }
+
+    /// Adds a node with the settings of `like`. It can be repeated with the same request.
+    ///
+    /// # Errors
+    /// [`EntityError::NodeExists`] for an id that another node has or had.
+    pub fn add_node(&mut self, node: &NodeSpec, like: &Config) -> Result<Skipped, EntityError> {
+        if let Some(same) = self.node_record(node.id).ok().filter(|r| r.request == node.request) {
+            let config = same.config.clone();
+            return self.place_node(&same.into_spec(), config);
+        }
+        let Body { id, endpoints, removed_nodes, .. } = &*self.descriptor;
+        if endpoints.contains_key(&node.id) || removed_nodes.contains(&node.id) {
+            return Err(EntityError::NodeExists { cluster: id.clone(), node: node.id });
+        }
+        // `nodes` stays empty: a joining node waits to be added and never forms a cluster.
+        let mut config = self.default_config(node, like.keys.provider);
+        let like = like.clone();
+        (config.store, config.raft) = (like.store, like.raft);
+        (config.home, config.keys.pkcs11) = (like.home, like.keys.pkcs11);
+        self.place_node(node, config)
+    }
+
+    /// Gives a node a new address. Its other planes keep their ports if the peer plane does.
+    pub fn move_node(&mut self, node: &NodeSpec) -> Result<Skipped, EntityError> {
+        let mut config = self.node_record(node.id)?.config;
+        enrolment::move_listeners(&mut config.listen, &node.listen);
+        let moved = NodeSpec { listen: config.listen.clone(), ..node.clone() };
+        let mut skipped = self.place_node(&moved, config)?;
+        skipped.extend(self.update_nodes(|dir| {
+            let path = dir.join(CONFIG_FILE);
+            let mut config = enrolment::read_settings(&path)?;
+            let before = config.nodes.clone();
+            enrolment::update_peers(&mut config, &self.descriptor);
+            if config.nodes != before {
+                files::replace(&path, config.to_toml().as_bytes(), Access::Public)?;
+            }
+            Ok(())
+        })?);
+        Ok(skipped)
+    }
+
+    fn default_config(&self, node: &NodeSpec, provider: KeyProvider) -> Config {
+        let is_home = self.descriptor.role == ClusterRole::Home;
+        let custodian_file = |name: &str| (!is_home).then(|| PathBuf::from(name));
+        let home_file = |name: &str| is_home.then(|| PathBuf::from(name));
+        Config {
+            format: CONFIG_FORMAT,
+            role: self.descriptor.role,
+            deployment: self.descriptor.deployment,
+            cluster: self.descriptor.id.clone(),
+            node: node.id,
+            data_dir: "data".into(),
+            listen: node.listen.clone(),
+            tls: Tls {
+                cert: "node.crt".into(),
+                key: "node.key".into(),
+                ca: "ca.crt".into(),
+                client_cert: home_file("client-plane.crt"),
+                client_key: home_file("client-plane.key"),
+            },
+            keys: Keys {
+                provider,
+                key_file: (provider == KeyProvider::KeyFile).then(|| "root.key".into()),
+                pkcs11: None,
+                log_key: custodian_file("log.key"),
+                witness_key: custodian_file("witness.key"),
+                rotation: None,
+            },
+            trust: Trust { own: "descriptor.json".into(), dir: "trust".into() },
+            nodes: Vec::new(),
+            store: Store::default(),
+            raft: Default::default(),
+            home: is_home.then(Default::default),
+            possession: None,
+            webhook: None,
+            retention: None,
+            limits: Limits::default(),
+            file_hash: [0; 32],
+        }
+    }
+}

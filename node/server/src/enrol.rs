@@ -1,0 +1,175 @@
+//! The two commands that set up a node on its machine.
+
+use crate::{Exit, failed, misconfigured};
+use quorate_net::clock::system_clock;
+use quorate_net::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
+use serde_json::json;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const UNIT: &str = "quorate-node.service";
+/// The directory that the unit runs a node from.
+const UNIT_DIR: &str = "/var/lib/quorate";
+const ROOT: libc::uid_t = 0;
+
+#[derive(Debug, clap::Args)]
+struct Common {
+    /// The node's directory
+    #[arg(long, default_value = UNIT_DIR)]
+    dir: PathBuf,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Prepare {
+    /// Where others reach this node. It uses PORT (default 7101) and the next four ports
+    #[arg(value_name = "HOST[:PORT]")]
+    address: String,
+    /// Replace the key of an enrolled node, after its company replaced the CA
+    #[arg(long)]
+    new_key: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Enrol {
+    /// The file node-N.token from the company's directory, or - for standard input
+    token: PathBuf,
+    /// Only write the files. Otherwise systemd starts the node, or it runs in the foreground
+    #[arg(long)]
+    no_start: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Common {
+    fn print(&self, value: &serde_json::Value, text: String) {
+        let _ = writeln!(io::stdout(), "{}", if self.json { value.to_string() } else { text });
+    }
+
+    /// Makes root act as the directory's owner, and returns the path to use from then on.
+    ///
+    /// The node can then read its files, and links that it planted give it no rights.
+    #[allow(unsafe_code)]
+    fn enter(&self, return_to_root: bool) -> Result<&Path, Exit> {
+        // SAFETY: takes no arguments.
+        let is_root = unsafe { libc::geteuid() } == ROOT;
+        let Some(owner) = self.dir.metadata().ok().filter(|m| is_root && m.uid() != ROOT) else {
+            return Ok(&self.dir);
+        };
+        let refused = |e| failed(format!("cannot act as the owner of {}: {e}", self.dir.display()));
+        // The owner may have no access to the parent directories.
+        std::env::set_current_dir(&self.dir).map_err(refused)?;
+        let set_user = if return_to_root { libc::seteuid } else { libc::setuid };
+        // SAFETY: the list of groups is empty, and the other arguments are integers.
+        let switched = unsafe {
+            libc::setgroups(0, std::ptr::null()) == 0
+                && libc::setgid(owner.gid()) == 0
+                && set_user(owner.uid()) == 0
+        };
+        if !switched {
+            return Err(refused(io::Error::last_os_error()));
+        }
+        // Changing the user resets this setting.
+        quorate_net::disable_core_dumps();
+        Ok(Path::new("."))
+    }
+}
+
+impl Prepare {
+    pub(crate) fn run(self) -> Result<(), Exit> {
+        let prepare = if self.new_key { enrolment::prepare_new_key } else { enrolment::prepare };
+        let request = prepare(self.common.enter(false)?, &self.address).map_err(|e| match e {
+            EnrolError::Address => misconfigured(e),
+            _ => failed(e),
+        })?;
+        self.common.print(&json!({ "request": request }), request.to_string());
+        if io::stdout().is_terminal() {
+            let next = "Give this public request to your operator, and then run `quorate-node enrol TOKEN`.";
+            let _ = writeln!(io::stderr(), "{next}");
+        }
+        Ok(())
+    }
+}
+
+impl Enrol {
+    /// Returns the configuration to serve in the foreground, if any.
+    pub(crate) fn run(self) -> Result<Option<PathBuf>, Exit> {
+        let bytes = self.read().map_err(|e| failed(format!("{}: {e}", self.token.display())))?;
+        let token = Token::parse(&bytes).map_err(failed)?;
+        let named = &self.common.dir;
+        let by_systemd = !self.no_start && has_unit(named);
+        if by_systemd && named.metadata().is_ok_and(|dir| dir.uid() == ROOT) {
+            return Err(failed(format!(
+                "{UNIT_DIR} belongs to root, so the service cannot use it; run `chown -R quorate: {UNIT_DIR}`, and enrol again"
+            )));
+        }
+        let dir = self.common.enter(by_systemd)?;
+        let changed = enrolment::enrol(dir, &token, system_clock()()).map_err(|e| match e {
+            EnrolError::Unprepared(_) => failed(EnrolError::Unprepared(named.clone())),
+            _ => failed(e),
+        })?;
+        let config = named.join(CONFIG_FILE);
+        let next = if by_systemd {
+            start_unit(changed)?;
+            format!("Started {UNIT}.")
+        } else if self.no_start {
+            format!("Start it with: quorate-node --config {}", config.display())
+        } else {
+            "Running it in the foreground, because no systemd unit serves this directory.".into()
+        };
+        let (company, node) = (token.company(), token.node());
+        let (cluster, entity) = (&company.id, &company.legal_entity);
+        let fingerprint = company.fingerprint();
+        self.common.print(
+            &json!({ "cluster": cluster, "node": node, "fingerprint": fingerprint, "config": config }),
+            format!("Enrolled node {node} of {cluster} ({entity}, fingerprint {fingerprint}).\n{next}"),
+        );
+        Ok((!by_systemd && !self.no_start).then(|| dir.join(CONFIG_FILE)))
+    }
+
+    fn read(&self) -> io::Result<Vec<u8>> {
+        let source: Box<dyn Read> = match self.token == Path::new("-") {
+            true => Box::new(io::stdin()),
+            false => Box::new(std::fs::File::open(&self.token)?),
+        };
+        let mut bytes = Vec::new();
+        source.take(TOKEN_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+/// Returns whether systemd runs, and has a unit for the node in `dir`.
+fn has_unit(dir: &Path) -> bool {
+    let both = dir.canonicalize().ok().zip(Path::new(UNIT_DIR).canonicalize().ok());
+    both.is_some_and(|(dir, of_unit)| dir == of_unit)
+        && Path::new("/run/systemd/system").exists()
+        && systemctl(&["cat", UNIT]).is_ok()
+}
+
+#[allow(unsafe_code)]
+fn start_unit(restart: bool) -> Result<(), Exit> {
+    // SAFETY: takes only an integer. If it fails, systemctl reports the missing rights.
+    unsafe { libc::seteuid(libc::getuid()) };
+    if restart {
+        systemctl(&["try-restart", UNIT])?;
+    }
+    systemctl(&["enable", "--now", UNIT])
+}
+
+fn systemctl(args: &[&str]) -> Result<(), Exit> {
+    let why = match Command::new("systemctl").args(args).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(e) => e.to_string(),
+    };
+    let args = args.join(" ");
+    Err(failed(format!(
+        "enrolled the node, but cannot start it: {why}; run `systemctl {args}` as root"
+    )))
+}
