@@ -61,7 +61,7 @@ fn an_output_never_replaces_a_key() {
     let shell = Shell::new();
     let key = shell.dir.path().join("identity.key");
     std::fs::write(&key, "secret").unwrap();
-    let (code, _, err) = shell.run(&["custodian", "refresh", "--out", key.to_str().unwrap()]);
+    let (code, _, err) = shell.run(&["setup", "revise", "--out", key.to_str().unwrap()]);
     assert!(code == 1 && err.contains("never overwritten"), "{err}");
 }
 

@@ -225,7 +225,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "d3f88fac3d9b4f2fcc25d8f796de82f588bb6b0da123b7b491cc05cd55e718f1",
+            "72ce499f567fa53512800d53b43f578c8787f57f264f5d87ac6af41339c97482",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -1,6 +1,6 @@
 //! `quorate dev` starts after a long pause in a moved directory, and commands end with their reader.
 
-use crate::world::{Slot, eventually, quorate_shifted, run_node, topology_text};
+use crate::world::{Slot, eventually, quorate_shifted, topology_text};
 use anyhow::Context;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -61,9 +61,12 @@ fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     assert!(!stop_reading(dev).contains("Renewed"));
 
     std::fs::rename(&old, &new).unwrap();
-    // Control: a node alone renews nothing.
-    let alone = run_node(&new.join("ch/node-1/config.toml"));
-    assert!(alone.err.contains("expired"), "{alone:?}");
+    // Control: the certificates really have expired.
+    let certificate = new.join("ch/node-1/node.crt");
+    let mut openssl = std::process::Command::new("openssl");
+    let checked =
+        openssl.args(["x509", "-checkend", "0", "-in"]).arg(certificate).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&checked.stdout).trim(), "Certificate will expire");
 
     let dev = after_first_line(start(NOW, &new, &["dev"]));
     let idle = start(NOW, &new, &["message", "watch", &chat]);

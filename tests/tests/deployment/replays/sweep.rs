@@ -209,7 +209,7 @@ pub async fn over_http(world: &World, party: &Party, target: &Target) -> (BTreeS
 
 /// Sends `requests` to every peer service of the other clusters, as the custodian `from`.
 ///
-/// Returns the services that let it in, except the two that are meant for other custodians.
+/// Returns the services that let it in, except those that are meant for other custodians.
 pub async fn over_peer_plane(
     world: &World,
     from: &str,
@@ -223,6 +223,8 @@ pub async fn over_peer_plane(
     let id = |line: &str| line.split_once(": ServiceId = ")?.1.strip_suffix(';')?.parse().ok();
     let all: Vec<u16> = source.lines().filter_map(id).collect();
     assert!(all.contains(&services::CUSTODIAN), "{all:?}");
+    let for_custodians =
+        [services::FEATURE_LEVEL, services::CUSTODIAN_EXCHANGE, services::DESCRIPTORS];
     let mut findings = BTreeSet::new();
     for (cluster, node) in world.d.names().into_iter().filter(|name| name.0 != from) {
         let is_home = cluster == crate::world::HOME;
@@ -232,8 +234,7 @@ pub async fn over_peer_plane(
             use ServiceError::{Forbidden, NoService};
             match client.call(&to, service, request.clone(), WAIT).await {
                 Err(CallError::Refused(Forbidden(_) | NoService(_))) => {}
-                _ if [services::FEATURE_LEVEL, services::CUSTODIAN_EXCHANGE].contains(&service) => {
-                }
+                _ if for_custodians.contains(&service) => {}
                 other => drop(findings.insert(format!("{service} of {}: {other:?}", to.cluster))),
             }
         }

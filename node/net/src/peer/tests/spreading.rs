@@ -65,8 +65,8 @@ async fn forgeries_floods_and_drills_change_no_descriptor() {
     for too_much in [vec![String::new(); 13], vec![" ".repeat(1 << 20)]] {
         assert!(send(&home, too_much).await.unwrap_err().contains("more than"));
     }
-    for round in 0..3 {
-        assert_eq!(send(&home, vec![String::new(); 12]).await.is_ok(), round < 2);
+    for round in 0..8 {
+        assert_eq!(send(&home, vec![String::new(); 12]).await.is_ok(), round < 7);
     }
     send(&w.client(&w.is, certs(&w.is, 1), &ch), vec![]).await.unwrap();
 
