@@ -46,6 +46,23 @@ install_tools() {
             echo "Tests with S3 need SeaweedFS: put 'weed' or 'micromamba' into PATH." >&2
         fi
     fi
+    # Installing this package would start a service, so only unpack it.
+    if ! command -v promtool >/dev/null && [ ! -x /opt/prometheus/usr/bin/promtool ]; then
+        apt-get update -q
+        mkdir -p /opt/prometheus
+        (cd /opt/prometheus && apt-get download -q prometheus && dpkg-deb -x prometheus_*.deb .)
+    fi
+    # docs/site/build needs these, and says so if they are missing.
+    if ! PATH=$PATH:/opt/mdbook/bin type mdbook lychee &>/dev/null && command -v micromamba >/dev/null; then
+        micromamba create -q -y -p /opt/mdbook -c conda-forge mdbook=0.5.2 lychee=0.23.0
+    fi
     cargo fetch --locked
     echo "$(rustc --version), $(nproc) cores, Linux $(uname -r), CI=${CI:-}"
+}
+
+# Neither Debian 12 nor conda-forge has cargo-deb.
+install_packaging_tools() {
+    install_tools lintian
+    PATH=$PATH:/opt/cargo-deb/bin
+    command -v cargo-deb >/dev/null || cargo install --debug --locked --no-default-features --root /opt/cargo-deb cargo-deb@3.8.0
 }

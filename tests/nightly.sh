@@ -7,7 +7,8 @@
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
-#   attacks       the long tests of real processes, the container image and the systemd units
+#   attacks       the long tests of real processes
+#   install       the Debian packages under systemd, the container image and the compose file
 #   demo          the demo on real chats, from ../shared/data
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
@@ -17,7 +18,7 @@
 #   chaos         fourteen runs of up to five minutes with mixed faults
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
-#   package       the release programs
+#   package       the release programs and their packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source .ci/common.sh
@@ -38,7 +39,13 @@ part_exhaustive() {
     cargo test --locked -p quorate --test telegram -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
-part_attacks() { run_tests deployment -- --ignored; }
+part_attacks() { run_tests deployment -- --ignored --skip lifecycle::install; }
+part_install() {
+    install_packaging_tools
+    [ -x /opt/docker-compose/bin/docker-compose ] || micromamba create -q -y -p /opt/docker-compose -c conda-forge docker-compose
+    cargo build --locked -p quorate --example manuals
+    run_tests deployment -- --ignored lifecycle::install
+}
 part_demo() { cargo run --locked -- demo --import ../shared/data/ubuntu-irc/small.json; }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
@@ -79,9 +86,13 @@ part_speed() (
     tests/bench/sync.sh "$data/sync" 1 | mark_regressions
     rm -r "$data"
 )
-part_package() { .ci/package; }
+part_package() {
+    install_packaging_tools
+    .ci/package
+    lintian --fail-on error,warning target/package/*.deb
+}
 
-[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks demo fuzz power-cuts planted sweep smoke chaos upgrade speed package
+[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo fuzz power-cuts planted sweep smoke chaos upgrade speed package
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
@@ -92,5 +103,5 @@ for part in "$@"; do
 done
 
 trap summary EXIT
-phase "tools" install_tools podman runc
+phase "tools" install_tools podman runc catatonit
 for part in "$@"; do phase "$part" "part_$part"; done

@@ -65,7 +65,7 @@ quorate_up() {
         done
     done
     for config in "${configs[@]}"; do
-        await curl -sf "http://$(sed -n 's/^health = "\(.*\)"/\1/p' "$config")/readyz"
+        await curl -sf "http://$(sed -n 's/^health = "\(.*\)"/\1/p' "$config")/readyz?scope=node"
     done
 }
 

@@ -285,7 +285,7 @@ impl Deployment {
         for name in self.running.keys().cloned().collect::<Vec<_>>() {
             let health = self.node(&name).health;
             loop {
-                if let Ok((200, _)) = http_get(&health.to_string(), "/readyz") {
+                if let Ok((200, _)) = http_get(&health.to_string(), "/readyz?scope=node") {
                     break;
                 }
                 let Some(process) = self.running.get_mut(&name) else {
@@ -295,7 +295,7 @@ impl Deployment {
                     bail!("{name:?} has ended:\n{}", tail(&process.log));
                 }
                 if Instant::now() > until {
-                    let why = http_get(&health.to_string(), "/readyz");
+                    let why = http_get(&health.to_string(), "/readyz?scope=node");
                     bail!("{name:?} is not ready after {limit:?}: {why:?}\n{}", tail(&process.log));
                 }
                 std::thread::sleep(Duration::from_millis(100));

@@ -1,5 +1,8 @@
 //! Checks that documents, dependencies and labels agree with the code.
 
+#[path = "project/settings.rs"]
+mod settings;
+
 use quorate_core::crypto::labels;
 use quorate_tests::source::{files, read, root};
 use serde_json::Value;
@@ -128,6 +131,20 @@ fn every_dependency_has_its_reasons() {
     let text = page("docs/dependencies.md");
     let others = all.keys().filter(|name| !name.starts_with("quorate-"));
     none(others.filter(|name| !text.contains(&format!("`{name}`"))));
+}
+
+#[test]
+fn the_help_texts_name_exactly_the_metrics_of_nodes() {
+    let mut used = BTreeSet::new();
+    for path in files("node", &["rs"]).iter().filter(|p| !p.to_string_lossy().contains("tests")) {
+        let is_metric = |text: &&str| {
+            (text.starts_with("quorate_") || text.starts_with("process_"))
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        };
+        used.extend(read(path).split('"').filter(is_metric).map(str::to_owned));
+    }
+    let described = quorate_net::metrics::help().map(|(name, _)| name.to_owned()).collect();
+    none(used.symmetric_difference(&described));
 }
 
 #[test]

@@ -32,7 +32,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 
 use accounts::{account, device, login, recover, secrets};
-use admin::{cluster, identity, moves, person, policy, status};
+use admin::{cluster, identity, moves, person, policy, status, support};
 use audit::{log, receipt};
 use chats::{chat, deletion, message};
 use chats::{contact, draft, inbox, watch_all};
@@ -234,6 +234,11 @@ pub enum OperatingCommand {
     /// Start, follow, pause and resume a move of shares to other custodians
     #[command(subcommand)]
     Move(moves::MoveCommand),
+    /// Collect the state of your nodes in one file for a maintainer, without secrets
+    ///
+    /// This needs the role view, or --node-dir. If a node does not answer, the file says so, and the exit code is 6.
+    /// docs/operations/support.md lists what the file contains.
+    SupportBundle(support::SupportArgs),
 }
 
 impl OperatingCommand {
@@ -248,6 +253,7 @@ impl OperatingCommand {
             Self::Cluster(command) => cluster::run(command, context).await,
             Self::Policy(command) => policy::run(&command, context),
             Self::Move(command) => moves::run(command, context).await,
+            Self::SupportBundle(args) => support::run(args, context).await,
         }
     }
 }

@@ -558,6 +558,8 @@ fn status() -> Status {
         jurisdiction: name.to_uppercase(),
         entity: format!("{name} entity"),
         available,
+        state: if available { "ok" } else { "unreachable" }.into(),
+        cause: None,
         freezes: Vec::new(),
         nodes: vec![node(1, &[0, 1]), node(2, &[2]), node(3, &[])],
         feature_level: Some(1),
@@ -591,6 +593,7 @@ fn status() -> Status {
         under_replicated_epochs: 2,
         backup_age_ms: None,
         outbox: 5,
+        outages: Vec::new(),
         warnings: vec!["custodian is does not answer".into()],
     }
 }

@@ -33,5 +33,5 @@ mod tests;
 
 pub use apply::HomeMachine;
 pub use command::{Command, Proposal, Reply};
-pub use keys::{feed, lease, opening, quorum};
+pub use keys::{condition, feed, lease, opening, quorum};
 pub use limits::*;

@@ -27,7 +27,7 @@ pub fn get(at: SocketAddr, path: &str) -> anyhow::Result<(u16, String)> {
 
 /// Fails with the node's explanation if it is not ready.
 pub fn ready(at: SocketAddr) -> anyhow::Result<()> {
-    let (status, body) = get(at, "/readyz")?;
+    let (status, body) = get(at, "/readyz?scope=node")?;
     ensure!(status == 200, "{status}: {}", body.trim());
     Ok(())
 }

@@ -101,10 +101,6 @@ impl Maintenance {
             self.replica.compare_clocks().await;
         }
         let state = self.rotation.snapshot()?;
-        self.replica.metrics.state(&state.overview, self.keys.unlocked());
-        let budgets =
-            self.replica.view(|kv| quorate_custody::erasure_budgets(kv, self.replica.now()))?;
-        budgets.iter().for_each(|budget| self.replica.metrics.erasure_budget(budget));
         self.unlocking.record_events().await;
         // Unresponsive peers must not delay the round.
         let transfers = self.transfers.clone();

@@ -1,61 +1,25 @@
 //! A custodian's metrics. Labels never contain keys, chats or accounts.
 
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{counter, gauge, histogram};
 use quorate_core::types::{CustodianId, NodeId};
-use quorate_custody::Overview;
 use quorate_protocol::api::erasures::ErasureBudgetView;
 use quorate_protocol::peer::{Refusal, ReleaseReply, ShareResult, StoreOutcome};
 use std::sync::Arc;
 
-/// Defines a constant for each metric's name, and `describe`, which registers the help texts.
-macro_rules! define {
-    ($($describe:ident { $($id:ident = $name:literal, $help:literal;)* })*) => {
-        $($(pub(crate) const $id: &str = concat!("quorate_custodian_", $name);)*)*
-
-        pub(crate) fn describe() {
-            $($($describe!($id, $help);)*)*
-        }
-    };
-}
-
-define! {
-    describe_counter {
-        STORES = "stores_total", "Shares received, by outcome";
-        RELEASES = "releases_total", "Shares released";
-        REFUSALS = "refusals_total", "Shares whose release was refused, by reason";
-        REQUESTS = "requests_total", "Requests from homes, by kind and result";
-        STATEMENTS = "statements_total", "Account and chat statements, by chain and outcome";
-        REWRAPPED = "rewrapped_total", "Shares rewrapped after a rotation";
-        RECHECKED = "shares_checked_total", "Stored shares that this node verified, by result";
-    }
-    describe_gauge {
-        UNAPPROVED = "unapproved", "Trusted descriptors that lack the officers' approval";
-        BEHIND = "chains_behind", "Chains known to be longer at another custodian";
-        FORKED = "chains_forked", "Chats and accounts with a fork that is not settled";
-        LOG_SIZE = "log_entries", "Entries in the log";
-        FREEZES = "freezes", "Active freezes";
-        LIVE = "shares", "Shares stored";
-        SEALING_EXPIRES = "sealing_key_expires_seconds", "Unix time when the sealing key expires";
-        UNLOCKED = "unlocked", "1 if the node's keys are loaded, 0 if it is locked";
-        REWRAP_LEFT = "shares_under_old_versions", "Shares that still need rewrapping";
-        UNSOUND = "shares_unsound", "Missing or damaged shares found in the last complete pass";
-        COSIGN_ENTRIES = "cosigning_lag_entries", "Log entries that a witness has not cosigned";
-        COSIGN_SECONDS = "cosigning_lag_seconds",
-            "Age of the oldest entry that a witness has not cosigned; alert above 60";
-        WAITING = "permissions_waiting", "Approved permissions that wait for cosignatures";
-        WAITING_SECONDS = "permissions_waiting_seconds",
-            "Age of the oldest permission that waits for cosignatures; alert above 60";
-        ERASURES_USED = "erasure_budget_used_ratio",
-            "The part of a home's budget for erasures that it has used in the last day";
-        ERASURES_EXCEEDED = "erasure_budget_exceeded",
-            "1 if an erasure of this home had to wait for the budget in the last day";
-        CLOSED = "closed", "1 if this custodian lost part of its log and releases nothing";
-        CLOCK_OFF = "clock_off_seconds", "Distance of this clock from its peers' median";
-    }
-    describe_histogram {
-        BATCH = "commands_per_proposal", "Commands in one raft proposal";
-    }
-}
+const STORES: &str = "quorate_custodian_stores_total";
+const RELEASES: &str = "quorate_custodian_releases_total";
+const REFUSALS: &str = "quorate_custodian_refusals_total";
+const REQUESTS: &str = "quorate_custodian_requests_total";
+const STATEMENTS: &str = "quorate_custodian_statements_total";
+pub(crate) const REWRAPPED: &str = "quorate_custodian_rewrapped_total";
+const RECHECKED: &str = "quorate_custodian_shares_checked_total";
+pub(crate) const UNSOUND: &str = "quorate_custodian_shares_unsound";
+const COSIGN_ENTRIES: &str = "quorate_custodian_cosigning_lag_entries";
+const COSIGN_SECONDS: &str = "quorate_custodian_cosigning_lag_seconds";
+const ERASURES_USED: &str = "quorate_custodian_erasure_budget_used_ratio";
+const ERASURES_EXCEEDED: &str = "quorate_custodian_erasure_budget_exceeded";
+pub(crate) const CLOCK_OFF: &str = "quorate_custodian_clock_off_seconds";
+const BATCH: &str = "quorate_custodian_commands_per_proposal";
 
 /// Labels metrics by cluster and node, because embedded custodians share a process.
 #[derive(Clone)]
@@ -141,15 +105,6 @@ impl Metrics {
     pub(crate) fn rechecked(&self, sound: u64, unsound: usize) {
         of!(counter, self, RECHECKED, "result" => "whole").increment(sound);
         of!(counter, self, RECHECKED, "result" => "unsound").increment(unsound as u64);
-    }
-
-    pub(crate) fn state(&self, view: &Overview, unlocked: bool) {
-        self.set(UNLOCKED, unlocked.into());
-        self.set(LOG_SIZE, view.log_size as f64);
-        self.set(FREEZES, view.freezes as f64);
-        self.set(LIVE, view.live.iter().map(|(_, n)| *n as f64).sum());
-        self.set(REWRAP_LEFT, view.under_former_versions() as f64);
-        self.set(SEALING_EXPIRES, view.sealing_expires_ms.unwrap_or(0) as f64 / 1e3);
     }
 }
 

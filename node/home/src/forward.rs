@@ -229,8 +229,10 @@ impl Home {
             let why = match done {
                 Ok(at) => return Ok(at),
                 // An earlier attempt may have taken effect, whatever this one reports.
-                Err(OperationError::Home(HomeError::Quorum { detail, problem, .. })) if unknown => {
-                    return Err(HomeError::Quorum { detail, problem, outcome: Outcome::Unknown });
+                Err(OperationError::Home(HomeError::Quorum { detail, problem, outcome })) => {
+                    let outcome = if unknown { Outcome::Unknown } else { outcome };
+                    let detail = parts.cx.add_causes(detail, &problem);
+                    return Err(HomeError::Quorum { detail, problem, outcome });
                 }
                 Err(OperationError::Home(HomeError::DiskFull { detail })) if unknown => detail,
                 Err(OperationError::Home(HomeError::Unavailable { detail, retry_ms, .. }))

@@ -5,12 +5,14 @@
 use crate::middleware::{Limits, wrap};
 use crate::problem::{self, HttpResult};
 use axum::extract::State;
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
 const RETRY_MS: u64 = 5_000;
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -23,11 +25,31 @@ pub struct GroupHash {
     pub hash: String,
 }
 
+/// How much a readiness check covers. Each scope includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The node takes part in its cluster.
+    Node,
+    /// Its cluster is the one that users should reach.
+    Cluster,
+    /// Messages can be read and written, or shares released and stored.
+    #[default]
+    Service,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReadyQuery {
+    #[serde(default)]
+    scope: Scope,
+}
+
 pub trait HealthApi: Send + Sync + 'static {
     /// Fails with a reason if the process should be restarted.
     fn live(&self) -> Result<(), String>;
-    /// Lists the reasons why the node should not get traffic. Empty if it is ready.
-    fn not_ready(&self) -> Vec<String>;
+    /// Lists the reasons why the node is not ready in `scope`.
+    fn not_ready(&self, scope: Scope) -> Vec<String>;
     /// Renders the metrics in the Prometheus text format.
     fn metrics(&self) -> String;
     /// Hashes the state of every group. May block for a long time.
@@ -50,25 +72,38 @@ async fn livez(State(node): Node) -> HttpResult<&'static str> {
     node.live().map(|()| "ok\n").map_err(|why| problem::NOT_LIVE.because(why).retry(RETRY_MS))
 }
 
-async fn readyz(State(node): Node) -> impl IntoResponse {
-    let reasons = node.not_ready();
+async fn readyz(State(node): Node, parts: Parts) -> HttpResult<impl IntoResponse> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let ReadyQuery { scope } = crate::input::query(&parts)?;
+    let reasons = in_turn(&TURN, move || node.not_ready(scope)).await.unwrap_or_else(|e| vec![e]);
     let status = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(serde_json::json!({ "ready": reasons.is_empty(), "reasons": reasons })))
+    Ok((status, Json(serde_json::json!({ "ready": reasons.is_empty(), "reasons": reasons }))))
 }
 
-async fn metrics_page(State(node): Node) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], node.metrics())
+async fn metrics_page(State(node): Node) -> HttpResult<impl IntoResponse> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let page = in_turn(&TURN, move || node.metrics()).await;
+    let page = page.map_err(|why| problem::NOT_LIVE.because(why).retry(RETRY_MS))?;
+    Ok(([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], page))
+}
+
+/// Reads the store on a blocking thread, for one caller at a time.
+///
+/// The work goes on after a request is cancelled, so callers could otherwise occupy all threads.
+async fn in_turn<T: Send + 'static>(
+    turn: &'static Mutex<()>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    let guard = turn.lock().await;
+    let work = move || {
+        let _guard = guard;
+        work()
+    };
+    quorate_net::platform::spawn_blocking(work).await.map_err(|e| e.to_string())
 }
 
 async fn state_hash(State(node): Node) -> HttpResult<Json<Vec<GroupHash>>> {
-    // Hashing goes on after a request is cancelled, so callers could occupy all blocking threads.
-    static HASHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let guard = HASHING.lock().await;
-    let hash = move || {
-        let _guard = guard;
-        node.state_hash()
-    };
-    let hashes = quorate_net::platform::spawn_blocking(hash).await;
-    let hashes = hashes.unwrap_or_else(|e| Err(e.to_string()));
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let hashes = in_turn(&TURN, move || node.state_hash()).await.unwrap_or_else(Err);
     hashes.map(Json).map_err(|why| problem::NO_STATE_HASH.because(why).retry(RETRY_MS))
 }

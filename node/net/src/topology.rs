@@ -34,11 +34,13 @@ pub struct ClusterSpec {
     pub jurisdiction: String,
     /// Legal entity that runs it.
     pub entity: String,
-    /// Hosting provider.
+    /// Hosting provider. Default: `undeclared`.
     #[serde(default = "undeclared")]
     pub provider: String,
+    /// Network operator. Default: `undeclared`.
     #[serde(default = "undeclared")]
     pub network: String,
+    /// Number of nodes, 1 to 9. Default: 3.
     #[serde(default = "default_nodes")]
     pub nodes: usize,
     /// One IP address per node, if the nodes do not share `options.host`.
@@ -59,8 +61,11 @@ fn default_nodes() -> usize {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthoritySpec {
+    /// The authority's name, unique in the deployment.
     pub name: String,
+    /// Jurisdiction, as a short lowercase code.
     pub jurisdiction: String,
+    /// Legal entity that runs it.
     pub entity: String,
 }
 
@@ -80,7 +85,9 @@ struct File {
     home: ClusterSpec,
     custodian: Vec<ClusterSpec>,
     authority: Option<Vec<AuthoritySpec>>,
+    /// The policies, as in a policy file.
     policy: toml::Table,
+    /// The failure domains, as in a policy file.
     #[serde(default)]
     bloc: toml::Table,
     #[serde(default)]
@@ -91,9 +98,9 @@ struct File {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// Default: 1.
+    /// Number of the home's raft groups. Default: 1.
     pub shards: Option<u32>,
-    /// Default: `redb`.
+    /// The database for replicated state. Default: `redb`.
     pub store: Option<String>,
     /// First TCP port; 0 or absent takes free ones.
     pub base_port: Option<u16>,
@@ -101,6 +108,7 @@ pub struct Options {
     pub host: Option<String>,
     /// Raft snapshot after this many entries of a group.
     pub snapshot_entries: Option<u64>,
+    /// The longest time for which the home keeps a data key in memory.
     pub lease_ms_max: Option<u64>,
     /// Gives every cluster longer election timeouts, for overloaded machines.
     pub slow_elections: Option<bool>,

@@ -444,6 +444,7 @@ impl Cluster {
         if let Some(space) = router.processes.measure_disk() {
             let labels = [("cluster", options.name.clone())];
             metrics::gauge!("quorate_disk_free_bytes", &labels).set(space.free_bytes as f64);
+            metrics::gauge!("quorate_disk_size_bytes", &labels).set(space.total_bytes as f64);
             metrics::gauge!("quorate_disk_low", &labels).set(u8::from(space.is_low()));
         }
         let members: Vec<_> = groups.read().values().cloned().collect();

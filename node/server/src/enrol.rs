@@ -1,5 +1,6 @@
 //! The two commands that set up a node on its machine.
 
+use crate::arguments::{Common, Enrol, Prepare, UNIT_DIR};
 use crate::{Exit, failed, misconfigured};
 use quorate_net::clock::system_clock;
 use quorate_net::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
@@ -10,42 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const UNIT: &str = "quorate-node.service";
-/// The directory that the unit runs a node from.
-const UNIT_DIR: &str = "/var/lib/quorate";
 const ROOT: libc::uid_t = 0;
-
-#[derive(Debug, clap::Args)]
-struct Common {
-    /// The node's directory
-    #[arg(long, default_value = UNIT_DIR)]
-    dir: PathBuf,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Prepare {
-    /// Where others reach this node. It uses PORT (default 7101) and the next four ports
-    #[arg(value_name = "HOST[:PORT]")]
-    address: String,
-    /// Replace the key of an enrolled node, after its company replaced the CA
-    #[arg(long)]
-    new_key: bool,
-    #[command(flatten)]
-    common: Common,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Enrol {
-    /// The file node-N.token from the company's directory, or - for standard input
-    token: PathBuf,
-    /// Only write the files. Otherwise systemd starts the node, or it runs in the foreground
-    #[arg(long)]
-    no_start: bool,
-    #[command(flatten)]
-    common: Common,
-}
 
 impl Common {
     fn print(&self, value: &serde_json::Value, text: String) {

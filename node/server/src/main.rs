@@ -1,9 +1,11 @@
 //! `quorate-node` runs one node of a home or a custodian.
 
+mod arguments;
 mod enrol;
 mod log_throttle;
 
-use clap::{Parser, Subcommand};
+use arguments::{Cli, Command};
+use clap::Parser;
 use quorate_net::config::Config;
 use quorate_net::{logging, tasks};
 use quorate_node::server::{self, Node, StartError};
@@ -11,7 +13,7 @@ use quorate_raft::dump;
 use quorate_raft::storage::StorageError;
 use quorate_raft::wal::fatal::{EXIT_DISK_FAILED, EXIT_WRONG_VERSION};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::layer::SubscriberExt;
@@ -20,63 +22,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
 const EXIT_TASK_FAILED: u8 = 71;
-
-const AFTER_HELP: &str = "Exit codes:\n  \
-    0   stopped cleanly\n  \
-    1   failed\n  \
-    2   wrong usage or configuration\n  \
-    70  the disk is full, inaccessible or damaged; the last line says what to do\n  \
-    71  a raft group or a background task stopped unexpectedly; start the node again\n  \
-    72  another process runs under this node id; do not start this copy again\n  \
-    73  this version is too old or too new for its data or cluster; the message names the right one\n\n\
-    SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
-    SIGHUP reloads certificates and trusted descriptors, but not the configuration.\n\
-    Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
-
-/// Run a node of a Quorate home or custodian
-#[derive(Debug, Parser)]
-#[command(name = "quorate-node", version, after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
-struct Cli {
-    /// The node's configuration
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// List every file that is missing or wrong, and exit. This is safe while the node runs
-    #[arg(long, requires = "config")]
-    check: bool,
-    #[command(subcommand)]
-    command: Option<Command>,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Create this node's keys, and print its public request for the company's operator
-    Prepare(enrol::Prepare),
-    /// Install the certificate and settings from a token, and start the node
-    Enrol(enrol::Enrol),
-    /// Show the structure of a stopped node's data directory, without any stored values
-    Dump {
-        /// The data directory
-        dir: PathBuf,
-        /// Show every record of the log
-        #[arg(long)]
-        records: bool,
-        /// Also list keys, log entries and releases. This makes the output confidential
-        #[arg(long)]
-        names: bool,
-        /// Print one JSON value per line
-        #[arg(long)]
-        json: bool,
-    },
-    /// Make a stopped node the only member of its cluster after a majority is permanently lost
-    Recover {
-        /// The node's configuration
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        /// Confirm that writes which only the other nodes acknowledged will be lost
-        #[arg(long)]
-        i_accept_losing_acknowledged_writes: bool,
-    },
-}
 
 fn main() -> ExitCode {
     #[cfg(target_env = "gnu")]

@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 const MESSAGES: usize = 60;
 
 /// Returns every encoding of the canary to search for.
-fn patterns(canary: &[u8; 32]) -> Vec<Vec<u8>> {
+pub fn patterns(canary: &[u8]) -> Vec<Vec<u8>> {
     let hex = hex::encode(canary);
     let mut out = vec![canary.to_vec(), hex.clone().into_bytes(), hex.to_uppercase().into_bytes()];
-    for bytes in [&canary[..], hex.as_bytes()] {
+    for bytes in [canary, hex.as_bytes()] {
         // The canary may start at any of three offsets within a base64 group.
         for skip in 0..3 {
             let whole = &bytes[skip..skip + (bytes.len() - skip) / 3 * 3];
@@ -33,7 +33,7 @@ fn patterns(canary: &[u8; 32]) -> Vec<Vec<u8>> {
     out
 }
 
-fn files_below(dir: &Path, out: &mut Vec<PathBuf>) {
+pub fn files_below(dir: &Path, out: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {

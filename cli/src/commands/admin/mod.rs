@@ -8,6 +8,7 @@ pub mod person;
 pub mod policy;
 pub mod revoke_node;
 pub mod status;
+pub mod support;
 pub mod workers;
 
 fn span(ms: u64) -> String {

@@ -8,7 +8,9 @@ use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_protocol::api::operator::GetHomeStatus;
-use quorate_protocol::api::{Availability, ClusterRoleName, ClusterStatus, NodeStatus, Status};
+use quorate_protocol::api::{
+    Availability, ClusterRoleName, ClusterStatus, Condition, NodeStatus, Status,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,7 +72,7 @@ enum Report {
 impl Report {
     fn is_available(&self) -> bool {
         match self {
-            Self::Full(status) => status.policy.margin.is_some(),
+            Self::Full(status) => status.policy.margin.is_some() && status.outages.is_empty(),
             Self::Public(public) => public.available,
         }
     }
@@ -149,6 +151,7 @@ fn text(s: &Status, workers: WorkersArg, now: u64) -> String {
     );
     let nodes = s.clusters.iter().flat_map(|c| &c.nodes);
     lines.extend(workers.text(nodes.map(|n| (n.id, &n.workers[..]))));
+    lines.extend(s.outages.iter().map(|outage| format!("OUTAGE: {outage}")));
     lines.extend(s.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
 }
@@ -168,10 +171,13 @@ fn programs(c: &ClusterStatus) -> Vec<String> {
 
 fn clusters(all: &[ClusterStatus], now: u64) -> String {
     let rows = all.iter().map(|c| {
-        let state = match (c.available, c.freezes.is_empty()) {
-            (false, _) => "DOWN".to_owned(),
-            (true, true) => "ok".to_owned(),
-            (true, false) => format!("FROZEN: {}", c.freezes.join("; ")),
+        let state = match &c.state {
+            Condition::Ok | Condition::Frozen if !c.freezes.is_empty() => {
+                format!("FROZEN: {}", c.freezes.join("; "))
+            }
+            Condition::Ok => "ok".to_owned(),
+            Condition::Unreachable => "DOWN".to_owned(),
+            other => other.to_string().replace('_', " ").to_uppercase(),
         };
         let up = c.nodes.iter().filter(|n| n.up).count();
         let lag = c.nodes.iter().filter_map(|n| n.lag).max();

@@ -46,6 +46,8 @@ fn node(s: &OperatorStatus) -> String {
     lines.extend(
         frozen.map(|f| format!("FROZEN {} since entry {}: {}", f.scope, f.position, f.reason)),
     );
+    lines.extend(s.notes.iter().map(|note| format!("note: {note}")));
+    lines.extend(s.outages.iter().map(|outage| format!("OUTAGE: {outage}")));
     lines.extend(s.warnings.iter().map(|w| format!("warning: {w}")));
     lines.join("\n  ")
 }

@@ -3,6 +3,7 @@
 use crate::commands::Context;
 use crate::local::create;
 use quorate_client::exit::{CommandResult, Exit};
+use quorate_net::layout::Layout;
 use quorate_net::topology::DEFAULT_TOPOLOGY;
 use std::path::PathBuf;
 
@@ -15,16 +16,23 @@ pub enum DeployCommand {
         /// The topology [default: a home and six custodians]
         #[arg(long, value_name = "FILE")]
         topology: Option<PathBuf>,
+        /// Succeed and change nothing if the directory already has a deployment
+        #[arg(long)]
+        keep_existing: bool,
     },
     /// Print the built-in topology, to adapt it
     Topology,
 }
 
 pub fn run(command: &DeployCommand, context: &Context) -> CommandResult {
-    let DeployCommand::Init { dir, topology } = command else {
+    let DeployCommand::Init { dir, topology, keep_existing } = command else {
         context.output.line(&DEFAULT_TOPOLOGY.trim_end())?;
         return Ok(Exit::Ok);
     };
+    if *keep_existing && let Ok(layout) = Layout::load(dir) {
+        let text = || format!("Kept deployment {} in {}", layout.deployment, dir.display());
+        return context.done(&layout, text);
+    }
     let layout = create(topology.as_deref(), dir)?;
     context.done(&layout, || {
         let nodes = layout.clusters.iter().flat_map(|c| &c.nodes);

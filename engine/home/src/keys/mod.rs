@@ -1,5 +1,6 @@
 //! How a node gets keys and how long it may keep them. None of this is replicated.
 
+pub mod condition;
 pub mod feed;
 pub mod lease;
 pub mod opening;

@@ -43,10 +43,28 @@ pub struct OperatorStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<u64>,
     pub certificate_expires_ms: Option<u64>,
+    /// The other credentials that this node knows to expire.
+    #[serde(default)]
+    pub credentials: Vec<CredentialStatus>,
     #[serde(default)]
     pub workers: Vec<WorkerStatus>,
-    /// Problems that need an operator.
+    /// Why the service, or this node, does not work now. `/readyz` gives the same reasons.
+    #[serde(default)]
+    pub outages: Vec<String>,
+    /// Other problems that need an operator.
     pub warnings: Vec<String>,
+    /// Facts about the setup that need no action.
+    #[serde(default)]
+    pub notes: Vec<String>,
+}
+
+/// A certificate, key or admission that expires.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CredentialStatus {
+    pub subject: String,
+    pub expires_ms: u64,
+    /// Whether it is time to renew it.
+    pub is_due: bool,
 }
 
 /// One piece of a node's background work.

@@ -1,6 +1,7 @@
 //! A whole custodian: starts its parts, and serves its operators, officers and auditors.
 
 mod auditors;
+mod health;
 pub(crate) mod officers;
 pub(crate) mod open;
 pub(crate) mod operator;

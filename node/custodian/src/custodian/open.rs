@@ -122,6 +122,8 @@ impl Custodian {
 
     pub fn register(&self, server: &PeerServer) {
         server.register(services::CUSTODIAN, Allow::Homes, HOME_IN_FLIGHT_MAX, self.home_service());
+        let condition = Arc::new(super::health::ConditionService(self.clone()));
+        server.register(services::CONDITION, Allow::Homes, super::health::IN_FLIGHT_MAX, condition);
         server.register(
             services::CUSTODIAN_INTERNAL,
             Allow::SameCluster,

@@ -56,6 +56,8 @@ pub struct CustodianStatus {
     /// The log entry that closed this custodian after a rollback.
     pub closed: Option<u64>,
     pub warnings: Vec<String>,
+    /// Facts about the setup that need no action.
+    pub notes: Vec<String>,
 }
 
 impl Custodian {
@@ -139,9 +141,10 @@ impl Custodian {
             .map_err(|e| e.to_string())?;
         let ring = self.keys.ring();
         let clock = self.replica.clock_state();
-        let mut warnings = vec![format!("release authority: {RELEASE_AUTHORITY}")];
+        let mut warnings = Vec::new();
+        let mut notes = Vec::new();
         if clock.alone {
-            warnings.push("one node only: its clock cannot be checked against others".into());
+            notes.push("one node only: its clock cannot be checked against others".into());
         }
         if clock.out() {
             warnings.push(format!(
@@ -154,10 +157,10 @@ impl Custodian {
         warnings.extend(cosigning.map_err(|e| e.to_string())?);
         let waiting = self.cosigning.waiting().map_err(|e| e.to_string())?;
         warnings.extend(self.cosigning.waiting_warnings(&waiting, &witnesses));
-        warnings.extend(self.unlocking.key_warnings());
+        warnings.extend(self.unlocking.key_warnings(&mut notes));
         warnings.extend(self.trust.trust_warnings());
         warnings.extend(self.rotation.rewrap_warnings(&overview));
-        warnings.extend(self.erasures.erasure_warnings().map_err(|e| e.0)?);
+        warnings.extend(self.erasures.erasure_warnings(&mut notes).map_err(|e| e.0)?);
         warnings.extend(self.scrubber.possession_warnings());
         match overview.sealing_expires_ms {
             None => warnings.push("no sealing key in use: homes cannot store shares".into()),
@@ -182,7 +185,7 @@ impl Custodian {
             ));
         }
         if overview.policies.is_empty() {
-            warnings.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
+            notes.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
         }
         Ok(CustodianStatus {
             serves: self.readiness.serves(),
@@ -197,6 +200,7 @@ impl Custodian {
             freezes,
             programs,
             warnings,
+            notes,
         })
     }
 

@@ -11,7 +11,6 @@ use crate::log::cosigning::{Cosigning, READERS_MAX};
 use crate::log::publish::Publisher;
 use crate::log::witness::Witnessing;
 use crate::maintenance::Maintenance;
-use crate::metrics;
 use crate::options::{CustodianOptions, KnownHomes};
 use crate::requests::cache::Cache;
 use crate::requests::departure::Gate;
@@ -78,7 +77,6 @@ macro_rules! part {
 impl Custodian {
     /// Starts the custodian. Its background work runs until `workers` are stopped.
     pub fn start(given: Dependencies, workers: &Workers) -> Self {
-        metrics::describe();
         let (options, signing) = (Arc::new(given.options), Arc::new(given.signing));
         let (gate, cache, pool) = (Gate::new(), Arc::new(Cache::default()), Arc::new(Pool::new()));
         let keys = Arc::new(LoadedKeys::new(given.vault, given.provider));

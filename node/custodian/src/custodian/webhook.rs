@@ -42,8 +42,9 @@ pub enum WebhookProblem {
     File(#[from] FileError),
     #[error("webhook.ca: {0}; name a PEM file with the CA of webhook.url")]
     Ca(String),
-    #[error("webhook.url: {0:?} is not https://HOST[:PORT]/PATH")]
-    Url(String),
+    /// The message omits the URL, which may contain a token.
+    #[error("webhook.url is not https://HOST[:PORT]/PATH")]
+    Url,
 }
 
 #[derive(Debug, Serialize)]
@@ -66,7 +67,7 @@ pub struct Webhook {
 
 impl Webhook {
     pub fn of(configured: &config::Webhook) -> Result<Self, WebhookProblem> {
-        let wrong = || WebhookProblem::Url(configured.url.clone());
+        let wrong = || WebhookProblem::Url;
         let uri: Uri = configured.url.parse().map_err(|_| wrong())?;
         let authority = uri.authority().ok_or_else(wrong)?;
         if uri.scheme_str() != Some("https") || authority.as_str().contains('@') {
@@ -215,7 +216,7 @@ mod tests {
             "/orders",
             "",
         ] {
-            assert!(matches!(of(bad), Err(WebhookProblem::Url(_))), "{bad}");
+            assert!(matches!(of(bad), Err(WebhookProblem::Url)), "{bad}");
         }
         std::fs::write(&ca, "no certificate").unwrap();
         let none = of("https://hooks.example/");

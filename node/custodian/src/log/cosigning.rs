@@ -13,7 +13,6 @@ use super::waiters::CosignatureWaiters;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy};
 use crate::log::publish::{Publisher, SignedCheckpoint};
-use crate::metrics::{CLOSED, WAITING, WAITING_SECONDS};
 use crate::options::{CustodianOptions, TaskResult, ms};
 use crate::signing::Signing;
 use crate::trust::PeerCustodian;
@@ -43,7 +42,7 @@ pub const COSIGNING_LAG_WARN: Duration = Duration::from_secs(60);
 const ASKED_EVERY: Duration = Duration::from_millis(20);
 /// The pause of a reader that waits for cosignatures.
 const POLL_EVERY: Duration = Duration::from_millis(50);
-/// The delay from a new entry to its round, and from any command to the update of the gauges.
+/// The delay until the next round: from a new entry, and from any other command.
 const DELAY_MS: (u64, u64) = (50, 500);
 /// The timeout for one witness in a round.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -120,11 +119,6 @@ pub(crate) fn start(cosigning: &Arc<Cosigning>, workers: &Workers) {
     let worker = worker.woken_by([signals.applied.wakeup(DELAY_MS.1)]);
     // A new leader releases nothing until a round has succeeded.
     worker.backoff_max(POLL_EVERY).spawn(collector);
-    let worker = workers.add("update-gauges").woken_by([signals.applied.wakeup(DELAY_MS.1)]);
-    worker.spawn_fn(cosigning, |cosigning| async move {
-        cosigning.update_cosigning_metrics()?;
-        Ok(Next::Idle)
-    });
 }
 
 impl Worker for Collector {
@@ -151,19 +145,6 @@ impl Worker for Collector {
 }
 
 impl Cosigning {
-    fn update_cosigning_metrics(&self) -> Result<(), KvError> {
-        for lag in self.witness_lags()? {
-            self.replica.metrics.cosigning_lag(&lag.witness, lag.entries, lag.age_ms);
-        }
-        self.replica.metrics.set(CLOSED, self.closed()?.is_some().into());
-        let waiting = self.waiting()?;
-        self.replica.metrics.set(WAITING, waiting.len() as f64);
-        self.replica
-            .metrics
-            .set(WAITING_SECONDS, waiting.first().map_or(0.0, |w| w.age_ms as f64 / 1e3));
-        Ok(())
-    }
-
     /// Asks the witnesses that are due, or all for a new leader. Returns whether it asked any.
     async fn cosign_round(&self, term: u64, fresh: bool) -> TaskResult<bool> {
         if fresh {

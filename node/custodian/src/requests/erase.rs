@@ -142,12 +142,12 @@ impl Erasures {
         Ok(dropped.min(self.replica.view(|kv| purged_before(kv, &in_vaults))?))
     }
 
-    pub(crate) fn erasure_warnings(&self) -> Result<Vec<String>, KvError> {
+    pub(crate) fn erasure_warnings(&self, notes: &mut Vec<String>) -> Result<Vec<String>, KvError> {
         let now_ms = self.replica.now();
         let mut out = Vec::new();
         for (chat, until_ms) in self.replica.view(|kv| quorate_custody::holds(kv, now_ms))? {
             let days = (until_ms - now_ms).div_ceil(DAY_MS);
-            out.push(format!("chat {chat} is under a legal hold for {days} more days"));
+            notes.push(format!("chat {chat} is under a legal hold for {days} more days"));
         }
         let budgets = self.replica.view(|kv| quorate_custody::erasure_budgets(kv, now_ms))?;
         for budget in budgets.iter().filter(|budget| budget.is_exceeded) {

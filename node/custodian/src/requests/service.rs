@@ -256,9 +256,7 @@ impl HomeService {
             let who = self.authorise(from, home, deployment, None)?;
             self.trust.approved(&who).map(|()| who)
         };
-        let caller = || {
-            approved(&HomeId::new(&from.cluster).map_err(invalid)?, self.replica.place.deployment)
-        };
+        let caller = || self.approved_caller(from);
         let replied = match request.into() {
             CustodianCall::WithToken => return Err(invalid("the request has two tokens").into()),
             CustodianCall::SealingKey(reply) => reply.send(self.sealing_key()?),
@@ -414,6 +412,12 @@ impl HomeService {
         self.replica.consensus.read_index().await?;
         let replica = self.replica.clone();
         Ok(self.pool.run_in_background(move || replica.view(read)).await.map_err(busy)??)
+    }
+
+    pub(crate) fn approved_caller(&self, from: &PeerIdentity) -> RequestResult<AuthorisedPeer> {
+        let home = HomeId::new(&from.cluster).map_err(invalid)?;
+        let who = self.authorise(from, &home, self.replica.place.deployment, None)?;
+        self.trust.approved(&who).map(|()| who)
     }
 
     fn authorise(

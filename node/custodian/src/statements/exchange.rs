@@ -9,7 +9,6 @@
 
 use super::PAYLOADS_BYTES_MAX;
 use crate::consensus::submit::{Proposer, Replica};
-use crate::metrics::{BEHIND, FORKED};
 use crate::statements::budget::PeerBudgets;
 use crate::statements::chains::{Chains, Kind, Senders, position_of};
 use crate::statements::inherited_freezes::InheritedFreezes;
@@ -195,10 +194,6 @@ impl Exchange {
             ends.entry(id.clone()).and_modify(|end| *end = tip.entry.min(*end));
         }
         self.compared_to.send_replace(ends);
-        self.replica.metrics.set(BEHIND, self.chains.behind.lock().len() as f64);
-        let chats = self.replica.view(quorate_custody::forks)?.len();
-        let accounts = self.replica.view(quorate_custody::disputed_accounts)?.len();
-        self.replica.metrics.set(FORKED, (chats + accounts) as f64);
         Ok(result?)
     }
 

@@ -31,7 +31,6 @@ impl Registrar {
             })
             .map_err(|e| e.0)?;
         let unapproved = self.trust.unapproved()?;
-        self.replica.metrics.set(crate::metrics::UNAPPROVED, unapproved.len() as f64);
         // During set-up, before the first policy, unapproved descriptors are normal.
         for (party, t) in unapproved.into_iter().filter(|_| !policies.is_empty()) {
             let what = format!("descriptor of {} with key {}", t.id, t.key);

@@ -121,7 +121,7 @@ impl Unlocking {
         }
     }
 
-    pub(crate) fn key_warnings(&self) -> Vec<String> {
+    pub(crate) fn key_warnings(&self, notes: &mut Vec<String>) -> Vec<String> {
         let mut vault = self.keys.vault.lock();
         let mut out = Vec::new();
         let has_no_keys = vault.is_open() && vault.keys().next().is_none();
@@ -135,11 +135,9 @@ impl Unlocking {
         }
         if vault.is_new() {
             out.push("locked: no key slot is set up; `quorate custodian keys replace-slot`".into());
-        } else if !vault.is_open() {
-            out.push("locked: this node's keys are not loaded; `quorate custodian unlock`".into());
         }
         if vault.slots().any(|s| s.provider == Provider::KeyFile) {
-            out.push("a key file opens this node's keys: for development only".into());
+            notes.push("a key file opens this node's keys: for development only".into());
         }
         if !vault.memory_locked() {
             out.push("the root key's memory is not locked: raise RLIMIT_MEMLOCK".into());

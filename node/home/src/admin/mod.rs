@@ -1,6 +1,7 @@
 //! Background maintenance, status, and the operator API.
 
 pub mod backup;
+mod gauges;
 pub mod maintenance;
 pub mod moves;
 pub mod operators;

@@ -159,7 +159,7 @@ fn local_progress(cx: &Context) -> MoveProgress {
     each.reduce(MoveProgress::merge).unwrap_or_default()
 }
 
-pub fn update_gauges(cx: &Context) {
+pub fn set_gauges(cx: &Context) {
     let MoveProgress { remaining, unproven, findings, .. } = local_progress(cx);
     metrics::gauge!("quorate_home_move_keys_remaining").set(remaining as f64);
     metrics::gauge!("quorate_home_move_keys_unproven").set(unproven as f64);

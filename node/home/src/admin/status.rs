@@ -3,15 +3,19 @@
 use crate::admin::maintenance::{clocks, proofs};
 use crate::context::Context;
 use crate::context::custodians::custodian_node;
+use crate::error::OperationError;
 use crate::forward::Home;
 use futures::future::join_all;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
+use quorate_home::condition::explain;
 use quorate_home::objects::Placement;
+use quorate_home::quorum::join_names;
 use quorate_home::rows::Meta;
+use quorate_http::health::Scope;
 use quorate_net::workers::problems;
 use quorate_protocol::api::{
-    ClusterRoleName, ClusterStatus, LeaseStatus, NodeStatus, PolicyStatus, Status,
+    ClusterRoleName, ClusterStatus, Condition, LeaseStatus, NodeStatus, PolicyStatus, Status,
 };
 use quorate_protocol::peer::FreezeScope;
 use quorate_protocol::program::program_status;
@@ -20,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long the status warns about a false share.
 const LIED_MS: u64 = 3_600_000;
+const NO_LEADER: &str = "a shard of this home has no leader that this node reaches; start or reconnect the home's nodes";
 
 /// Who reads a status. Only operators learn which chats are frozen, and how workers fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,27 +35,103 @@ pub enum Audience {
 
 /// Whether the service works. Asks no other node, because anybody can call it.
 pub fn is_available(cx: &Context) -> bool {
-    cx.shards.iter().all(|shard| {
-        shard.group.leading().leader.is_some() && !shard.group.is_cut_off() && !shard.is_restoring()
-    }) && cx.replaced().is_none()
-        && !cx.config.is_drill
-        && cx.active_policy().policy.satisfied_by(&available_custodians(cx))
+    own_problem(cx).is_none() && custodian_outage(cx).is_none()
 }
 
-pub async fn status(home: &Home, audience: Audience) -> Status {
-    let cx = &home.parts.cx;
-    let mut warnings = Vec::new();
-    let mut clusters = vec![home_cluster(home, audience, &mut warnings).await];
-    let descriptors = cx.transport.custodians();
-    join_all(descriptors.keys().map(|id| cx.custodians.make_first_contact(id))).await;
+impl Home {
+    /// Lists why users are not served, each with its scope. Asks no other node.
+    pub fn outages(&self) -> Vec<(Scope, String)> {
+        let cx = &self.parts.cx;
+        let own = own_problem(cx).map(|(condition, why)| match condition {
+            // Reads and deletions still work.
+            Condition::DiskFull => (Scope::Service, why),
+            _ => (Scope::Cluster, why),
+        });
+        own.into_iter().chain(custodian_outage(cx).map(|why| (Scope::Service, why))).collect()
+    }
+
+    /// Lists the other problems that this node knows without asking, except those of workers.
+    pub fn warnings(&self) -> Vec<String> {
+        local_warnings(&self.parts.cx, Audience::Operator)
+    }
+}
+
+/// Returns the worst problem of the home's own cluster.
+pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
     if let Some(why) = cx.replaced() {
-        warnings.insert(0, format!("{why}; see \"Takeovers\" in docs/operations/restore.md"));
-        clusters[0].available = false;
+        let why = format!("{why}; see \"Takeovers\" in docs/operations/restore.md");
+        return Some((Condition::Replaced, why));
     }
-    for custodian in descriptors.keys() {
-        clusters.extend(custodian_cluster(cx, custodian, audience, &mut warnings));
+    if cx.config.is_drill {
+        return Some((
+            Condition::Drill,
+            "this node is a restore drill, and serves no users".into(),
+        ));
     }
-    let Meta { under_replicated, outbox, lost, .. } = cx.totals(&mut warnings);
+    if cx.shards.iter().any(|shard| shard.is_restoring()) {
+        let why = "the home is being restored; if `quorate home restore` has ended, repeat it";
+        return Some((Condition::Restoring, why.into()));
+    }
+    if cx.shards.iter().any(|s| s.group.leading().leader.is_none() || s.group.is_cut_off()) {
+        return Some((Condition::NoMajority, NO_LEADER.into()));
+    }
+    match cx.shards.first()?.group.check_space() {
+        Err(OperationError::Home(why)) => Some((Condition::DiskFull, why.to_string())),
+        _ => None,
+    }
+}
+
+fn custodian_outage(cx: &Context) -> Option<String> {
+    let (policy, mut working) = (&cx.active_policy().policy, cx.available_custodians());
+    let mut what = "no key can be opened";
+    if policy.satisfied_by(&working) {
+        what = "no new key can be stored";
+        working.retain(|id| cx.condition(id) != Condition::DiskFull);
+    }
+    (!policy.satisfied_by(&working)).then(|| {
+        let missing = join_names(&(&policy.custodians() - &working));
+        format!("{what}, because too many custodians are unavailable: {missing}")
+    })
+}
+
+/// Explains a custodian's condition, and names the company to call.
+fn cause(id: &CustodianId, entity: &str, condition: &Condition) -> Option<String> {
+    explain(condition)
+        .map(|(what, remedy)| format!("custodian {id} {what}; call {entity}: {remedy}"))
+}
+
+fn local_warnings(cx: &Context, audience: Audience) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (id, descriptor) in cx.transport.custodians() {
+        let (condition, lied_at) = (cx.condition(&id), cx.custodians.state(&id).lied_at);
+        warnings.extend(cause(&id, &descriptor.legal_entity, &condition));
+        let has_lied = lied_at.is_some_and(|at| cx.clock.mono().saturating_sub(at) < LIED_MS);
+        if has_lied && condition != Condition::FalseShares {
+            warnings.extend(cause(&id, &descriptor.legal_entity, &Condition::FalseShares));
+        }
+    }
+    let (policy, available) = (&cx.active_policy().policy, cx.available_custodians());
+    if available != policy.custodians()
+        && let Some(tolerance) = policy.margin_of(&available)
+    {
+        let available = join_names(&available);
+        warnings
+            .push(format!("the fault tolerance is {tolerance}, with only {available} available"));
+    }
+    let node = cx.config.node;
+    warnings.extend(cx.clock.warning().map(|text| format!("node {node} of this home: {text}")));
+    let rolled_back = cx.shards.first().map(|s| s.group.rolled_back()).unwrap_or_default();
+    for (node, why) in rolled_back {
+        let advice = advice(cx.config.home.as_str(), node);
+        warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
+    }
+    warnings.extend(cx.shards.first().map(|s| s.group.warnings()).unwrap_or_default());
+    if let Some(ms) =
+        cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s).ok()?).max()
+    {
+        warnings.push(format!("new messages are dated {} s ahead, or refused, until all nodes of this home answer and agree on the time", ms / 1_000));
+    }
+    let Meta { under_replicated, lost, .. } = cx.totals(&mut warnings);
     if under_replicated > 0 {
         warnings.push(format!(
             "{under_replicated} epochs have less than their write margin; if that lasts after all custodians are back, run `quorate custodian refresh`"
@@ -68,11 +149,25 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
     }
     warnings.extend(proofs::warnings(cx));
     warnings.extend(super::moves::warnings(cx));
-    warnings.extend(backup_warning(cx).map(str::to_owned));
-    let (live, oldest_ms, limits) = cx.leases.metrics();
+    warnings
+        .extend(backup_warning(cx).filter(|_| audience == Audience::Operator).map(str::to_owned));
     if !cx.leases.is_locked() {
         warnings.push("key memory is not locked: raise RLIMIT_MEMLOCK".into());
     }
+    warnings
+}
+
+pub async fn status(home: &Home, audience: Audience) -> Status {
+    let cx = &home.parts.cx;
+    cx.wait_for_first_feeds().await;
+    let mut warnings = Vec::new();
+    let mut clusters = vec![home_cluster(home, audience, &mut warnings).await];
+    let outages = clusters[0].cause.clone().into_iter().chain(custodian_outage(cx)).collect();
+    let custodians = cx.transport.custodians();
+    clusters.extend(custodians.keys().filter_map(|id| custodian_cluster(cx, id, audience)));
+    warnings.extend(local_warnings(cx, audience));
+    let Meta { under_replicated, outbox, .. } = cx.totals(&mut Vec::new());
+    let (live, oldest_ms, limits) = cx.leases.metrics();
     Status {
         deployment: cx.config.deployment.to_string(),
         node: format!("{}/{}", cx.config.home, cx.config.node),
@@ -89,18 +184,20 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
         under_replicated_epochs: under_replicated,
         backup_age_ms: cx.backup_age_ms(),
         outbox,
+        outages,
         warnings,
     }
 }
 
 fn backup_warning(cx: &Context) -> Option<&'static str> {
-    if cx.config.is_drill {
-        return Some("this node is a restore drill, and serves no users");
+    if cx.config.is_drill || cx.shards.iter().any(|shard| shard.is_restoring()) {
+        return None;
     }
-    if cx.shards.iter().any(|shard| shard.is_restoring()) {
-        return Some("the home is being restored; if `quorate home restore` has ended, repeat it");
+    if cx.shards.first()?.view(quorate_home::read::meta).ok()?.backup.begun_ms.is_none() {
+        return Some(
+            "this home has no backup, so losing its disks loses all messages; run `quorate home backup`",
+        );
     }
-    cx.shards.first()?.view(quorate_home::read::meta).ok()?.backup.begun_ms?;
     let is_overdue = cx.backup_age_ms().is_none_or(|ms| ms > quorate_home::REKEY_WAIT_MS_MAX);
     is_overdue.then_some(
         "no backup has completed within a day, so deletions are delayed; run `quorate home backup`",
@@ -126,7 +223,9 @@ async fn home_cluster(
         if report.is_none() {
             warnings.push(format!("node {node} of this home does not answer"));
         }
-        if let Some(warning) = report.as_ref().and_then(|r| r.clock_warning.as_ref()) {
+        if let Some(warning) = report.as_ref().and_then(|r| r.clock_warning.as_ref())
+            && *node != cx.config.node
+        {
             warnings.push(format!("node {node} of this home: {warning}"));
         }
         let leads = report.as_ref().map_or_else(Vec::new, |w| w.leads.clone());
@@ -146,27 +245,18 @@ async fn home_cluster(
             certificate_expires_ms: cx.transport.certificate_ends_ms(&cx.peer(*node)),
         });
     }
-    let rolled_back = cx.shards.first().map(|s| s.group.rolled_back()).unwrap_or_default();
-    for (node, why) in rolled_back {
-        let advice = advice(cx.config.home.as_str(), node);
-        warnings.push(format!("node {node} of this home is excluded: {why}; {advice}"));
-    }
-    warnings.extend(cx.shards.first().map(|s| s.group.warnings()).unwrap_or_default());
-    if let Some(ms) =
-        cx.shards.iter().filter_map(|s| clocks::entry_time_ahead_ms(cx, s).ok()?).max()
-    {
-        warnings.push(format!("new messages are dated {} s ahead, or refused, until all nodes of this home answer and agree on the time", ms / 1_000));
-    }
-    if !leaderless.is_empty() {
-        warnings.push(format!("shards without a leader: {leaderless:?}"));
-    }
+    let no_leader = || (!leaderless.is_empty()).then(|| (Condition::NoMajority, NO_LEADER.into()));
+    let (state, cause) = own_problem(cx).or_else(no_leader).unzip();
+    let state = state.unwrap_or(Condition::Ok);
     let own = cx.transport.own_descriptor();
     ClusterStatus {
         role: ClusterRoleName::Home,
         name: cx.config.home.to_string(),
         jurisdiction: own.as_ref().map(|d| d.jurisdiction.clone()).unwrap_or_default(),
         entity: own.map(|d| d.legal_entity.clone()).unwrap_or_default(),
-        available: leaderless.is_empty(),
+        available: leaderless.is_empty() && matches!(state, Condition::Ok | Condition::DiskFull),
+        state,
+        cause,
         freezes: Vec::new(),
         nodes: out,
         feature_level: cx.shards.first().map(|s| s.group.feature_level()),
@@ -175,25 +265,11 @@ async fn home_cluster(
     }
 }
 
-fn custodian_cluster(
-    cx: &Context,
-    id: &CustodianId,
-    audience: Audience,
-    warnings: &mut Vec<String>,
-) -> Option<ClusterStatus> {
+fn custodian_cluster(cx: &Context, id: &CustodianId, audience: Audience) -> Option<ClusterStatus> {
     let descriptor = cx.custodians.descriptor(id).ok()?;
     let standing = cx.custodians.state(id).clone();
     let available = cx.custodians.answers(id);
-    if standing.serves_other {
-        warnings.push(format!("custodian {id} serves another cluster of this home; if this cluster is the right one, run `quorate home take-over`"));
-    } else if !available {
-        warnings.push(format!("custodian {id} does not answer"));
-    }
-    if standing.lied_at.is_some_and(|at| cx.clock.mono().saturating_sub(at) < LIED_MS) {
-        warnings.push(format!(
-            "custodian {id} gave a share that does not match its commitment; contact its operators"
-        ));
-    }
+    let state = cx.condition(id);
     let freezes = cx.leases.freezes(id).into_iter().map(|scope| match scope {
         FreezeScope::All => "everything".to_owned(),
         FreezeScope::Chat(_) if audience == Audience::User => "one chat".to_owned(),
@@ -217,23 +293,18 @@ fn custodian_cluster(
         jurisdiction: descriptor.jurisdiction.clone(),
         entity: descriptor.legal_entity.clone(),
         available,
+        cause: cause(id, &descriptor.legal_entity, &state),
+        state,
         freezes: freezes.collect(),
         nodes: nodes.collect(),
         feature_level: standing.feature_level,
-        latency_ms: standing.latency_ms,
+        latency_ms: standing.latency_ms.filter(|_| available),
         log: proofs::log_status(cx, id),
     })
 }
 
-fn available_custodians(cx: &Context) -> BTreeSet<CustodianId> {
-    let frozen_all = |c: &CustodianId| cx.leases.freezes(c).contains(&FreezeScope::All);
-    let mut available = cx.active_policy().policy.custodians();
-    available.retain(|c| cx.custodians.answers(c) && !frozen_all(c));
-    available
-}
-
 fn policy(cx: &Context) -> PolicyStatus {
-    let (policy, available) = (&cx.active_policy().policy, available_custodians(cx));
+    let (policy, available) = (&cx.active_policy().policy, cx.available_custodians());
     let margin = policy.margin_of(&available);
     let sets = policy.what_would_suffice(&available, &BTreeSet::new());
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();

@@ -7,12 +7,16 @@ use crate::shard::{Clock, Shard, sleep_ms};
 use futures::future::{BoxFuture, join_all, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
+use quorate_home::condition::Observations;
 use quorate_home::quorum::Hint;
 use quorate_net::config::ClusterRole;
-use quorate_net::peer::{CallError, PeerClient, PeerTarget, ServiceId, services};
+use quorate_net::peer::{
+    CallError, PeerClient, PeerTarget, RefusedCertificate, ServiceId, services,
+};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::attest::{AttestError, Attestation};
 use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::api::Condition;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, SealingKeyStatement, to_custodian};
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::request::{Request, WrongReply};
@@ -38,13 +42,15 @@ const LIED_MS: u64 = 600_000;
 /// A custodian counts as unavailable if its leader has been silent for this long.
 const ANSWERS_MS: u64 = 3_500;
 /// Longer than a peer link's backoff after a refused connection.
-const FIRST_CONTACT_MS: u64 = 2_000;
+pub(super) const FIRST_CONTACT_MS: u64 = 2_000;
 /// How long a sealing key statement is cached.
 const STATEMENT_MS_MAX: u64 = 600_000;
 /// Delay after a failed fetch of a sealing key statement.
 const STATEMENT_RETRY_MS: u64 = 1_000;
 /// Timeout for a sealing key statement.
 const STATEMENT_WAIT_MS: u64 = 1_500;
+/// Longest name of a [`Condition`] that is kept.
+const CONDITION_BYTES_MAX: usize = 64;
 
 /// Carries requests to peers. Tests replace [`PeerClient`] with an in-memory transport.
 pub trait Transport: Send + Sync + 'static {
@@ -70,6 +76,10 @@ pub trait Transport: Send + Sync + 'static {
     /// See [`PeerClient::learn_address`].
     fn learn_address(&self, _to: &PeerTarget, _address: &str) -> bool {
         false
+    }
+    /// See [`PeerClient::refused_certificate`].
+    fn refused_certificate(&self, _peer: &PeerTarget) -> Option<RefusedCertificate> {
+        None
     }
     /// Returns the expiry of the last certificate that a peer presented, in Unix milliseconds.
     fn certificate_ends_ms(&self, _peer: &PeerTarget) -> Option<u64> {
@@ -101,6 +111,9 @@ impl Transport for PeerClient {
     }
     fn learn_address(&self, to: &PeerTarget, address: &str) -> bool {
         PeerClient::learn_address(self, to, address)
+    }
+    fn refused_certificate(&self, peer: &PeerTarget) -> Option<RefusedCertificate> {
+        PeerClient::refused_certificate(self, peer)
     }
     fn certificate_ends_ms(&self, peer: &PeerTarget) -> Option<u64> {
         let ends = self.certificate_ends(peer)?;
@@ -143,6 +156,9 @@ pub(crate) struct CustodianState {
     pub rolled_back_ms: u64,
     /// Whether each node answered its last request.
     pub up: BTreeMap<NodeId, bool>,
+    pub observed: Observations,
+    /// Whether a feed has arrived, so that its freezes are known.
+    pub has_feed: bool,
     /// The program that each node claims to run.
     pub programs: BTreeMap<NodeId, StartedRow>,
     /// All its nodes know the requests of this level.
@@ -201,14 +217,32 @@ impl Custodians {
         (hint, state.latency_ms.map(|ms| ms.ceil() as u64))
     }
 
-    /// Checks which followers are up, and asks the leader for programs and feature level.
-    pub async fn probe(&self, id: &CustodianId, wait_ms: u64) {
+    /// Asks each of the custodian's nodes for its condition, and records which are up.
+    pub async fn check_nodes(&self, id: &CustodianId, wait_ms: u64) {
         let Ok(descriptor) = self.descriptor(id) else { return };
-        let leader = self.state(id).leader;
-        let ping = CustodianRequest::Feed { since: 0 };
-        let followers = descriptor.endpoints.keys().filter(|node| Some(**node) != leader);
-        join_all(followers.map(|node| self.attempt(id, *node, &ping, wait_ms))).await;
-        let Some(leader) = leader else { return };
+        let ask = |node: NodeId| async move {
+            let (to, wait) = (custodian_node(id, node), Duration::from_millis(wait_ms));
+            let answer = self.transport.call(&to, services::CONDITION, Vec::new(), wait).await;
+            self.state(id).up.insert(node, matches!(answer, Ok(_) | Err(CallError::Refused(_))));
+            match answer {
+                Ok(name) if name.len() <= CONDITION_BYTES_MAX => {
+                    Condition::from(&*String::from_utf8_lossy(&name))
+                }
+                Ok(_) | Err(CallError::Refused(_)) => Condition::Unknown,
+                Err(_) => match self.transport.refused_certificate(&to) {
+                    Some(RefusedCertificate::Own) => Condition::RefusesCertificate,
+                    Some(RefusedCertificate::Peer) => Condition::UntrustedCertificate,
+                    None => Condition::Unreachable,
+                },
+            }
+        };
+        let nodes = join_all(descriptor.endpoints.keys().copied().map(ask)).await;
+        self.state(id).observed.nodes = nodes;
+    }
+
+    /// Asks the leader for programs and feature level.
+    pub async fn probe(&self, id: &CustodianId, wait_ms: u64) {
+        let Some(leader) = self.state(id).leader else { return };
         let reply = self.attempt(id, leader, &CustodianRequest::Programs, wait_ms).await;
         if let Ok(CustodianReply::Programs(all)) = reply {
             self.state(id).programs = all.into_iter().collect();
@@ -244,6 +278,7 @@ impl Custodians {
         let mut state = self.state(id);
         state.bad_until = now + LIED_MS;
         state.lied_at = Some(now);
+        state.observed.false_share_at = Some(now);
     }
 
     /// Asks a custodian's leader and waits at most `wait_ms`.
@@ -390,6 +425,7 @@ impl Custodians {
         }
         let Some(sent) = sent else { return };
         let elapsed_ms = self.clock.mono().saturating_sub(sent) as f64;
+        metrics::histogram!("quorate_home_custodian_round_trip_seconds").record(elapsed_ms / 1e3);
         state.latency_ms =
             Some(state.latency_ms.map_or(elapsed_ms, |old| old + (elapsed_ms - old) / 8.0));
     }

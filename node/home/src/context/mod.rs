@@ -5,6 +5,7 @@
 
 pub mod availability;
 pub mod charter;
+mod conditions;
 pub mod custodians;
 mod drill;
 pub mod large_reads;

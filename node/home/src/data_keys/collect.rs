@@ -2,6 +2,7 @@
 
 pub use super::splits::{KeySplit, UnleasedKey};
 use crate::context::Context;
+use crate::context::custodians::AskError;
 use crate::error::{Result, not_done};
 use crate::shard::{blocking, sleep_ms};
 use futures::StreamExt;
@@ -12,6 +13,7 @@ use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
 use quorate_core::types::{CustodianId, KeyId, KeyPurpose, OrderId, PolicyId, RequestId};
+use quorate_home::condition::is_withheld;
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_protocol::peer::{
     MandateReleaseRequest, OrderReleaseRequest, Reason, ReleaseReply, ReleaseRequest, ShareResult,
@@ -146,12 +148,17 @@ async fn collect(
     }
     let elapsed_ms = cx.clock.mono().saturating_sub(asked);
     metrics::histogram!("quorate_home_quorum_seconds").record(elapsed_ms as f64 / 1000.0);
-    for custodian in &collector.liars() {
-        cx.custodians.blame(custodian);
-    }
+    let liars = collector.liars();
     // Only keys beyond the limit have no result.
     let results = (0..).map(|n| collector.take(n).unwrap_or_else(|| Err(NoQuorum::default())));
-    splits.into_iter().zip(results).collect()
+    let results = Vec::from_iter(splits.into_iter().zip(results));
+    if let Some((_, Ok(quorum))) = results.first() {
+        for (custodian, _) in &quorum.shares {
+            cx.custodians.state(custodian).observed.false_share_at = None;
+        }
+    }
+    liars.iter().for_each(|custodian| cx.custodians.blame(custodian));
+    results
 }
 
 fn hints(cx: &Context, splits: &[KeySplit]) -> BTreeMap<CustodianId, (Hint, Option<u64>)> {
@@ -215,11 +222,35 @@ impl Collection {
                 custodians.ask(id, to_custodian::MandateRelease(body), wait).await
             }
         };
+        self.observe(&ask, &reply);
         let reply = reply.map_err(not_done)?;
         if ask.keys.len() < BLOCKING_SHARES_MIN {
             return Ok(self.open(&ask, request, reply));
         }
         blocking(move || self.open(&ask, request, reply)).await
+    }
+
+    /// Records for the status whether the custodian releases shares.
+    fn observe(&self, ask: &Ask, reply: &Result<ReleaseReply, AskError>) {
+        let (answers, now) = (self.cx.custodians.answers(&ask.custodian), self.cx.clock.mono());
+        let observed = &mut self.cx.custodians.state(&ask.custodian).observed;
+        match reply {
+            Ok(reply) if reply.shares.len() == ask.keys.len() => {
+                for (key, share) in ask.keys.iter().zip(&reply.shares) {
+                    match share {
+                        ShareResult::Refused(why) if is_withheld(*why) => {
+                            observed.record_withheld(now, key.chat)
+                        }
+                        ShareResult::Refused(_) => {}
+                        _ => return observed.forget_withheld(),
+                    }
+                }
+            }
+            Ok(_) | Err(AskError::Unreachable { .. } | AskError::WrongReply(_)) if answers => {
+                ask.keys.iter().for_each(|key| observed.record_withheld(now, key.chat));
+            }
+            _ => {}
+        }
     }
 
     /// Journals the receipt and unseals the shares. Shares without a valid receipt count as false.

@@ -137,6 +137,10 @@ async fn a_liar_is_blamed_by_name_and_the_read_is_right() {
         status.warnings.iter().any(|t| t.contains(&format!("custodian {name} gave a share")))
     };
     assert!(warned("br") && warned("ch") && !warned("sg"), "{:?}", status.warnings);
+    assert_eq!((status.policy.margin, status.outages.len()), (None, 1), "liars do not count");
+    w.net.set(&["br", "ch", "is"], Mode::Honest);
+    assert_eq!(w.all(chat).await[0].content, content("x"));
+    assert!(w.home().status().await.outages.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

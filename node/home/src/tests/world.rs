@@ -74,6 +74,9 @@ impl Transport for Link {
                 tokio::time::sleep(timeout.min(Duration::from_millis(20))).await;
                 return Err(CallError::NotSent("connection refused".into()));
             }
+            if service == services::CONDITION {
+                return Ok(b"ok".to_vec());
+            }
             if service == services::FEATURE_LEVEL {
                 return Ok(1u32.to_be_bytes().to_vec());
             }

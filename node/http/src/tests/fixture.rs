@@ -370,6 +370,7 @@ impl Perform<GetDeployment> for FakeHome {
             under_replicated_epochs: 0,
             backup_age_ms: None,
             outbox: 0,
+            outages: Vec::new(),
             warnings: Vec::new(),
         };
         Ok(At { shard: 0, index: 0, value })

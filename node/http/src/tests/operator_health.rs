@@ -251,8 +251,8 @@ impl HealthApi for FakeHealth {
     fn live(&self) -> Result<(), String> {
         if *self.dead.lock().unwrap() { Err("the WAL writer ended".into()) } else { Ok(()) }
     }
-    fn not_ready(&self) -> Vec<String> {
-        self.reasons.lock().unwrap().clone()
+    fn not_ready(&self, scope: health::Scope) -> Vec<String> {
+        if scope == health::Scope::Service { self.reasons.lock().unwrap().clone() } else { vec![] }
     }
     fn metrics(&self) -> String {
         "quorate_up 1\n".into()
@@ -284,6 +284,8 @@ async fn health_tells_reasons_metrics_and_hashes() {
     let waiting = get("/readyz").await;
     assert_eq!(waiting.status, 503);
     assert_eq!(waiting.json()["reasons"][0], "group 2 has no leader");
+    assert_eq!(get("/readyz?scope=node").await.status, 200);
+    assert_eq!(get("/readyz?scope=other").await.status, 400);
     *node.dead.lock().unwrap() = true;
     get("/livez").await.problem(503, "not_live");
     get("/state-hash").await.problem(503, "no_state_hash");

@@ -105,13 +105,17 @@ impl StoreKind {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Must be [`CONFIG_FORMAT`].
+    /// The version of this file's format, which is 1.
     pub format: u32,
+    /// What the node's cluster does.
     pub role: ClusterRole,
+    /// The deployment's id, 32 hex characters.
     pub deployment: DeploymentId,
+    /// The company's name in the charter.
     pub cluster: String,
-    /// Unique in the cluster and never reused.
+    /// The node's id, from 1. It is unique in the cluster and never reused.
     pub node: NodeId,
+    /// The directory for the write-ahead log, the state, snapshots and large objects.
     pub data_dir: PathBuf,
     pub listen: Listen,
     pub tls: Tls,
@@ -124,7 +128,7 @@ pub struct Config {
     pub store: Store,
     #[serde(default)]
     pub raft: RaftOptions,
-    /// Home only.
+    /// How a home stores chats and keeps keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<HomeOptions>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,6 +150,7 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retention {
+    /// The age at which audited entries are pruned.
     pub entries_days: u64,
 }
 
@@ -180,6 +185,7 @@ pub struct Listen {
     /// Audit plane; custodian only. Without it, the log is not published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<SocketAddr>,
+    /// Operator plane and console: bind it to a management network.
     pub operator: SocketAddr,
     /// Health and metrics, plain HTTP: bind it to a private address.
     pub health: SocketAddr,
@@ -191,12 +197,14 @@ pub struct Listen {
 pub struct Tls {
     /// This node's peer certificate, chain included.
     pub cert: PathBuf,
+    /// The private key of `cert`, mode 0600.
     pub key: PathBuf,
     /// The cluster's own CA certificate.
     pub ca: PathBuf,
     /// Server certificate of the client plane; home only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_cert: Option<PathBuf>,
+    /// The private key of `client_cert`, mode 0600; home only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_key: Option<PathBuf>,
 }
@@ -238,9 +246,12 @@ pub struct Pkcs11 {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keys {
+    /// How the node unlocks its root key. A home must use `key-file`.
     pub provider: KeyProvider,
+    /// The secret of the provider `key-file`, mode 0600. No other provider needs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+    /// The hardware token, if and only if the provider is `pkcs11`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pkcs11: Option<Pkcs11>,
     /// The key that signs receipts and checkpoints; custodian only.
@@ -257,7 +268,9 @@ pub struct Keys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Rotation {
+    /// Hours between new versions of the key that homes seal shares to.
     pub sealing_h: u64,
+    /// Days between new versions of the key that encrypts stored shares.
     pub wrapping_days: u64,
     /// Maximum number of shares rewrapped per second.
     pub rewraps_s_max: usize,
@@ -295,6 +308,7 @@ pub struct Trust {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterNode {
+    /// The member's node id.
     pub id: NodeId,
     /// Its peer address, `host:port`.
     pub peer: String,
@@ -303,6 +317,7 @@ pub struct ClusterNode {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Store {
+    /// The database for replicated state.
     #[serde(default)]
     pub kind: StoreKind,
 }
@@ -311,8 +326,11 @@ pub struct Store {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftOptions {
+    /// The time between a leader's heartbeats.
     pub heartbeat_ms: u64,
+    /// The shortest election timeout, at least twice `heartbeat_ms`.
     pub election_ms_min: u64,
+    /// The longest election timeout, above `election_ms_min` and at most 60000.
     pub election_ms_max: u64,
     /// Number of applied entries between snapshots.
     pub snapshot_entries: u64,
@@ -353,6 +371,7 @@ impl Default for RaftOptions {
 pub struct HomeOptions {
     /// Raft groups the chats are spread over. Cannot change after the first start.
     pub shards: u32,
+    /// The longest time for which a node keeps a data key in memory.
     pub lease_age_s_max: u64,
     /// Maximum number of data keys that one node holds at once. Searches get twice as many more.
     pub lease_count_max: usize,
@@ -390,8 +409,9 @@ impl HomeOptions {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
+    /// Maximum number of concurrent requests in each pool of the client plane.
     pub client_in_flight_max: usize,
-    /// Applies to each peer separately.
+    /// Maximum number of concurrent requests, for each peer separately.
     pub peer_in_flight_max: usize,
     /// Days before a certificate expires at which warnings start.
     pub cert_warn_days: u64,

@@ -2,7 +2,7 @@
 
 use super::frame::BODY_BYTES_MAX;
 use super::link::{self, Dialer, Link, Outgoing, Ticket};
-use super::{CallError, NodeGuard, PeerIdentity, PeerTarget, ServiceId};
+use super::{CallError, NodeGuard, PeerIdentity, PeerTarget, RefusedCertificate, ServiceId};
 use crate::pki::{CertSource, TrustStore};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -56,6 +56,7 @@ impl PeerClient {
             learned: RwLock::default(),
             links: Mutex::default(),
             ends: Mutex::default(),
+            refused: Mutex::default(),
             guard: Default::default(),
         }))
     }
@@ -132,6 +133,11 @@ impl PeerClient {
             return Some(self.0.certs.ends());
         }
         self.0.ends.lock().get(to).copied()
+    }
+
+    /// Returns the certificate because of which the latest attempt to connect failed, if any.
+    pub fn refused_certificate(&self, to: &PeerTarget) -> Option<RefusedCertificate> {
+        self.0.refused.lock().get(to).copied().flatten()
     }
 
     fn link(&self, to: &PeerTarget) -> Arc<Link> {

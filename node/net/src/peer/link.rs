@@ -6,7 +6,9 @@
 
 use super::frame::{self, Frame, FrameError, Kind};
 use super::guard::{Check, NodeGuard};
-use super::{CallError, PeerTarget, ServiceError, ServiceId, WRITE_WAIT_MAX, flush};
+use super::{
+    CallError, PeerTarget, RefusedCertificate, ServiceError, ServiceId, WRITE_WAIT_MAX, flush,
+};
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use crate::platform::TcpStream;
 use bytes::{Bytes, BytesMut};
@@ -73,6 +75,7 @@ pub(super) struct Dialer {
     pub links: Mutex<HashMap<PeerTarget, Arc<Link>>>,
     /// Expiry of the certificate that each peer presented last.
     pub ends: Mutex<BTreeMap<PeerTarget, SystemTime>>,
+    pub refused: Mutex<BTreeMap<PeerTarget, Option<RefusedCertificate>>>,
     pub guard: OnceLock<Arc<dyn NodeGuard>>,
 }
 
@@ -161,7 +164,10 @@ async fn run(
             fail(first, format!("{target}: its cluster is not trusted here"));
             continue;
         };
-        let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connect(&strong, &target)).await;
+        let mut refused = None;
+        let connecting = connect(&strong, &target, &mut refused);
+        let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connecting).await;
+        strong.refused.lock().insert(target.clone(), refused);
         let trust = strong.trust.clone();
         drop(strong);
         let stream = match connected.unwrap_or_else(|_| Err("connecting timed out".into())) {
@@ -204,7 +210,15 @@ fn fail(out: Outgoing, why: String) {
     }
 }
 
-async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socket>, String> {
+fn tls_error(error: &std::io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+async fn connect(
+    dialer: &Dialer,
+    target: &PeerTarget,
+    refused: &mut Option<RefusedCertificate>,
+) -> Result<TlsStream<Socket>, String> {
     let address = dialer.address(target).ok_or_else(|| {
         format!("no address is known for node {} of {}", target.node, target.cluster)
     })?;
@@ -212,10 +226,13 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socke
     let config = tls::peer_client(&dialer.trust, &dialer.certs, dialer.cert_identity(target));
     // Not sent (no SNI) and not checked: the identity checked is the SAN URI.
     let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
-    let mut stream = TlsConnector::from(config)
-        .connect(name, buffered(tcp))
-        .await
-        .map_err(|e| format!("{address}: TLS: {e}"))?;
+    let mut stream =
+        TlsConnector::from(config).connect(name, buffered(tcp)).await.map_err(|e| {
+            if let Some(rustls::Error::InvalidCertificate(_)) = tls_error(&e) {
+                *refused = Some(RefusedCertificate::Peer);
+            }
+            format!("{address}: TLS: {e}")
+        })?;
     if stream.get_ref().1.alpn_protocol() != Some(tls::PEER_ALPN) {
         return Err(format!("{address}: unsupported peer protocol"));
     }
@@ -228,7 +245,14 @@ async fn connect(dialer: &Dialer, target: &PeerTarget) -> Result<TlsStream<Socke
     match frame::read(&mut stream).await {
         Ok(f) if f.kind == Kind::Pong => {}
         Ok(f) => return Err(format!("{address}: expected a greeting, got a {:?} frame", f.kind)),
-        Err(e) => return Err(format!("{address}: refused this node: {e}")),
+        Err(e) => {
+            if let FrameError::Io(e) = &e
+                && let Some(rustls::Error::AlertReceived(_)) = tls_error(e)
+            {
+                *refused = Some(RefusedCertificate::Own);
+            }
+            return Err(format!("{address}: refused this node: {e}"));
+        }
     }
     if let Some(guard) = dialer.guard.get().filter(|_| target.cluster == dialer.trust.own().id) {
         let check = Check::new(&**guard, target.node, stream.get_ref().1)?;

@@ -60,6 +60,15 @@ pub mod services {
     pub const NODE_KEY: ServiceId = 13;
     /// Between all nodes: newer revisions of descriptors.
     pub const DESCRIPTORS: ServiceId = 20;
+    /// Whether a custodian's node works, or why not, for homes.
+    pub const CONDITION: ServiceId = 21;
+}
+
+/// Whose certificate made a handshake fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusedCertificate {
+    Own,
+    Peer,
 }
 
 /// A peer's identity, taken from its certificate.

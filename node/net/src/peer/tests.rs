@@ -269,6 +269,8 @@ async fn certificates_count_only_under_the_ca_of_the_cluster_they_name() {
         let r = client.call(&server.target, services::CUSTODIAN, b"let me in".to_vec(), WAIT).await;
         let why = not_sent(r);
         assert!(why.contains("refused") || why.contains("certificate"), "{what}: {why}");
+        let refused = client.refused_certificate(&server.target);
+        assert_eq!(refused, Some(RefusedCertificate::Own), "{what}: {why}");
     }
     assert_eq!(server.echo.calls.load(Ordering::SeqCst), 0, "no request got through");
 }
@@ -304,6 +306,7 @@ async fn servers_are_checked_just_as_strictly() {
         let home = w.client(&w.ae, certs(&w.ae, 1), &server);
         let why = not_sent(home.call(&server.target, services::CUSTODIAN, vec![], WAIT).await);
         assert!(why.contains("certificate"), "{why}");
+        assert_eq!(home.refused_certificate(&server.target), Some(RefusedCertificate::Peer));
     }
 }
 

@@ -319,10 +319,12 @@ impl Writer {
             &path(),
             std::io::Error::other("failpoint")
         )));
+        let began = std::time::Instant::now();
         planted::delay_sync();
         if !planted(Fault::SkipFsync) {
             self.file.sync_data().map_err(|e| WalError::io("sync", &path(), e))?;
         }
+        metrics::histogram!("quorate_wal_fsync_seconds").record(began.elapsed());
         self.durable = self.next_seq - 1;
         self.shared.count(|s| s.syncs += 1);
         Ok(())

@@ -5,29 +5,35 @@ use quorate_authz::service::service_id;
 use quorate_core::types::WallMs;
 use quorate_net::clock::system_clock;
 use quorate_net::pki::expiry::{self, CredentialExpiry, CredentialKind, DAY_MS, NOTICE_DAYS};
+use quorate_protocol::api::operator::CredentialStatus;
 use std::collections::BTreeMap;
-
-const METRIC: &str = "quorate_credential_expires_seconds";
 
 pub(super) fn warnings(node: &NodeState) -> Vec<String> {
     let now_ms = system_clock()();
     watched(node, now_ms).iter().filter_map(|one| one.warning(now_ms)).collect()
 }
 
-/// Renders only the first end of each kind, because the health plane must not name people.
-pub(super) fn metrics(node: &NodeState) -> String {
+/// Reports only the first end of each kind, because the health plane must not name people.
+pub(super) fn set_gauges(node: &NodeState) {
     let (now_ms, mut first) = (system_clock()(), BTreeMap::new());
     for one in watched(node, now_ms) {
         let end_ms = first.entry(one.kind).or_insert(one.expires_ms);
         *end_ms = one.expires_ms.min(*end_ms);
     }
-    let mut text = format!(
-        "# HELP {METRIC} Time until the first credential of a kind expires.\n# TYPE {METRIC} gauge\n"
-    );
     for (kind, end_ms) in first {
-        text += &format!("{METRIC}{{kind=\"{kind}\"}} {}\n", end_ms.saturating_sub(now_ms) / 1000);
+        metrics::gauge!("quorate_credential_expires_seconds", "kind" => kind.to_string())
+            .set((end_ms.saturating_sub(now_ms) / 1000) as f64);
     }
-    text
+}
+
+pub(super) fn credentials(node: &NodeState) -> Vec<CredentialStatus> {
+    let now_ms = system_clock()();
+    let all = watched(node, now_ms).into_iter().map(|one| CredentialStatus {
+        is_due: one.warning(now_ms).is_some(),
+        subject: one.subject,
+        expires_ms: one.expires_ms,
+    });
+    all.collect()
 }
 
 fn watched(node: &NodeState, now_ms: WallMs) -> Vec<CredentialExpiry> {

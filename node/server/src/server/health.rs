@@ -1,72 +1,51 @@
 //! Liveness, readiness, metrics and state hashes of one node.
 
-use super::state::NodeState;
-use quorate_http::health::{GroupHash, HealthApi};
-use quorate_raft::acknowledged::{Standing, advice};
-use quorate_raft::group::NoSpace;
+use super::problems::{Problems, has_majority, members_up, not_ready};
+use super::state::{NodeState, Role};
+use metrics::gauge;
+use quorate_core::version::Build;
+use quorate_http::health::{GroupHash, HealthApi, Scope};
+use quorate_net::metrics::{handle, render_gauges};
 
-/// A node is ready if a majority confirmed its leaders within this many election timeouts.
-const CONFIRMED_TIMEOUTS_MAX: u64 = 2;
-
-pub(super) fn not_ready(node: &NodeState) -> Vec<String> {
-    let mut reasons = node.workers.panics();
-    reasons.extend(quorate_net::tasks::failure());
-    let confirmed_ms_max = CONFIRMED_TIMEOUTS_MAX * node.config.raft.election_ms_max;
-    let status = node.cluster.status();
-    match node.cluster.standing() {
-        Standing::Member => {}
-        Standing::Asking => reasons.push("waiting for a peer to rule out a rollback".into()),
-        Standing::Duplicate => reasons.push("another process runs as this node".into()),
-        Standing::RolledBack(why) => {
-            let advice = advice(&status.cluster, status.node);
-            reasons
-                .push(format!("closed: this node lost what it had acknowledged: {why}; {advice}"));
-        }
-    }
-    for g in &status.groups {
-        if let Some(why) = &g.stopped {
-            reasons.push(format!("group {} stopped: {why}", g.group));
-        } else if g.leader.is_none() {
-            reasons.push(format!("group {} has no leader", g.group));
-        } else if g.confirmed_ms.is_none_or(|ms| ms > confirmed_ms_max) {
-            reasons.push(format!("group {} has no leader that a majority confirms", g.group));
-        } else if g.last_applied == 0 {
-            reasons.push(format!("group {} has applied nothing yet", g.group));
-        }
-    }
-    if node.cluster.is_out_of_space() {
-        reasons.push(NoSpace::Here.to_string());
-    }
-    if status.removed
-        || node.trust_sync.store().is_removed(&status.cluster, status.node)
-            && !node.config.is_drill()
+fn set_gauges(node: &NodeState) -> Result<(), String> {
+    let labels = [
+        ("version", Build::current().version.to_string()),
+        ("role", node.config.role.to_string()),
+        ("cluster", node.config.cluster.clone()),
+        ("node", node.config.node.to_string()),
+    ];
+    gauge!("quorate_build_info", &labels).set(1);
+    let problems = Problems::find(node);
+    for (name, scope) in
+        [("node", Scope::Node), ("cluster", Scope::Cluster), ("service", Scope::Service)]
     {
-        reasons.push("this node was removed from its cluster".into());
+        gauge!("quorate_ready", "scope" => name).set(u8::from(problems.outages(scope).is_empty()));
     }
-    if let Some(custodian) = node.custodian() {
-        reasons.extend(custodian.require_signing_keys().err());
-        if !custodian.unlocked() {
-            reasons.push("locked: this node's keys are not loaded".into());
-        }
-        match custodian.status() {
-            Err(e) => reasons.push(format!("the state cannot be read: {e}")),
-            Ok(s) if s.closed.is_some() => reasons.push(
-                "closed: it lost a part of its log that others cosigned, or its majority; its officers must accept the loss (docs/operations/incidents.md)".into(),
-            ),
-            // A member that the policy does not name still serves as a witness.
-            Ok(s) if s.overview.policies.is_empty() && !matches!(custodian.charter(), Ok(Some(_))) => {
-                reasons.push("no policy is approved yet".into())
-            }
-            Ok(s) if s.overview.sealing_expires_ms.is_none() => {
-                reasons.push("no sealing key is in use yet".into())
-            }
-            Ok(s) if custodian.unlocked() && s.wrapping_loaded.is_empty() => {
-                reasons.push("no key version is loaded here yet".into())
-            }
-            Ok(_) => {}
-        }
+    let failing = quorate_net::workers::problems(&node.workers.status());
+    gauge!("quorate_status_outages").set(problems.outages(Scope::Service).len() as f64);
+    gauge!("quorate_status_warnings").set((problems.warnings.len() + failing.len()) as f64);
+    for (id, is_up) in members_up(node) {
+        gauge!("quorate_cluster_node_up", "peer" => id.to_string()).set(u8::from(is_up));
     }
-    reasons
+    for group in node.cluster.status().groups {
+        gauge!("quorate_raft_has_majority", "group" => group.group.to_string())
+            .set(u8::from(has_majority(node, &group)));
+    }
+    if let Some(bytes) = resident_bytes() {
+        gauge!("process_resident_memory_bytes").set(bytes as f64);
+    }
+    node.workers.set_gauges();
+    super::expiry::set_gauges(node);
+    match &node.role {
+        Role::Home(home) => home.set_gauges().map_err(|e| e.to_string()),
+        Role::Custodian(custodian) => custodian.set_gauges().map_err(|e| e.to_string()),
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
 }
 
 impl HealthApi for NodeState {
@@ -76,14 +55,17 @@ impl HealthApi for NodeState {
         if stopped.is_empty() { Ok(()) } else { Err(stopped.join("; ")) }
     }
 
-    fn not_ready(&self) -> Vec<String> {
-        not_ready(self)
+    fn not_ready(&self, scope: Scope) -> Vec<String> {
+        not_ready(self, scope)
     }
 
     fn metrics(&self) -> String {
-        quorate_net::metrics::handle().render()
-            + &self.workers.metrics()
-            + &super::expiry::metrics(self)
+        let mut result = Ok(());
+        let gauges = render_gauges(|| result = set_gauges(self));
+        if let Err(error) = result {
+            quorate_net::warn_throttled!("some metrics are missing: {error}");
+        }
+        handle().render() + &gauges
     }
 
     fn state_hash(&self) -> Result<Vec<GroupHash>, String> {

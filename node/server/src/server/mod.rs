@@ -11,6 +11,8 @@ mod health;
 mod officers;
 mod operator;
 mod policies;
+mod problem_log;
+mod problems;
 mod state;
 mod trust;
 
@@ -23,6 +25,7 @@ use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
 use quorate_home_node::{CHUNKS_IN_FLIGHT_MAX, Home, HomeConfig};
+use quorate_http::health::Scope;
 use quorate_http::middleware::Limits;
 use quorate_http::operator::OwnCluster;
 use quorate_http::serve::{self, Listener, ServeLimits};
@@ -138,6 +141,8 @@ pub struct Node {
     planes: Vec<Listener>,
     /// The certificate of a home's client plane.
     client_certs: Option<Arc<CertSource>>,
+    /// Stops first, so that a shutdown is not logged as an outage.
+    problem_log: Workers,
     peer_stop: CancellationToken,
     peer_task: tokio::task::JoinHandle<()>,
     storage: Storage,
@@ -242,9 +247,20 @@ impl Node {
             workers,
         });
         let (planes, client_certs) = start_planes(&state, &trust, connections).await?;
+        let problem_log = state.workers.scope("");
+        problem_log::start(&state, &problem_log);
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
-        Ok(Self { state, peers: client, planes, client_certs, peer_stop: stop, peer_task, storage })
+        Ok(Self {
+            state,
+            peers: client,
+            planes,
+            client_certs,
+            problem_log,
+            peer_stop: stop,
+            peer_task,
+            storage,
+        })
     }
 
     pub fn home(&self) -> Option<&Arc<Home>> {
@@ -275,15 +291,16 @@ impl Node {
         self.state.workers.status()
     }
 
-    /// Lists the reasons why the node should not get traffic. Empty if it is ready.
+    /// Lists the reasons why the node does not take part in its cluster, as in [`Scope::Node`].
     pub fn not_ready(&self) -> Vec<String> {
-        health::not_ready(&self.state)
+        problems::not_ready(&self.state, Scope::Node)
     }
 
     /// Drains requests, wipes leases, transfers leadership and closes the storage.
     ///
     /// Acknowledged writes are durable even if closing the storage fails.
     pub async fn shutdown(self) -> Result<(), StorageError> {
+        self.problem_log.stop_token().cancel();
         if let Role::Home(home) = &self.state.role {
             home.end_streams();
         }

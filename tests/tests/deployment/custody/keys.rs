@@ -100,7 +100,7 @@ pub fn set_provider(world: &World, name: &NodeName, provider: &str) {
 
 /// Returns the response of `/readyz`, or `None` if the node is unreachable.
 fn readiness(world: &World, name: &NodeName) -> Option<(u16, String)> {
-    http_get(&world.d.node(name).health.to_string(), "/readyz").ok()
+    http_get(&world.d.node(name).health.to_string(), "/readyz?scope=node").ok()
 }
 
 fn wait_locked(world: &World, name: &NodeName) {

@@ -82,7 +82,8 @@ fn assert_correctly_dated_write(world: &World, client: &Client, chat: &str) {
 
 fn wait_unready(world: &World, name: &NodeName) {
     let unready = eventually(WAIT, || {
-        let (status, body) = http_get(&world.d.node(name).health.to_string(), "/readyz")?;
+        let (status, body) =
+            http_get(&world.d.node(name).health.to_string(), "/readyz?scope=node")?;
         ensure!(status == 503 && body.contains("no leader"), "{name:?}: {body}");
         Ok(())
     });

@@ -343,7 +343,7 @@ fn two_nodes_with_one_id(world: &mut World) {
         let text = std::fs::read_to_string(&log)?;
         anyhow::ensure!(text.contains("another data directory"), "{text}");
         let health = twin.listen.health.to_string();
-        if let Ok((200, _)) = quorate_tests::deployment::http_get(&health, "/readyz") {
+        if let Ok((200, _)) = quorate_tests::deployment::http_get(&health, "/readyz?scope=node") {
             panic!("the twin is ready");
         }
         Ok(())

@@ -34,7 +34,8 @@ pub(crate) fn put_back(world: &mut World, name: &NodeName, image: &Path) {
 
 pub(crate) fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
     let closed = eventually(WAIT, || {
-        let (status, said) = http_get(&world.d.node(name).health.to_string(), "/readyz")?;
+        let (status, said) =
+            http_get(&world.d.node(name).health.to_string(), "/readyz?scope=node")?;
         anyhow::ensure!(status == 503 && said.contains(why), "{status}: {said}");
         Ok(said)
     });

@@ -153,6 +153,7 @@ fn a_member_who_rejoins_blocks_no_deletion_and_a_refusal_raises_an_alert() {
     delete(&world, &["message", "delete", &chat, "4", "--wait", "unreadable"]);
     world.decide("ch", &["withdraw-home", HOME]);
     says(&world, &["status"], "cannot destroy a deleted key: ch has not approved this home");
+    says(&world, &["status"], "custodian ch has not approved this home; call");
 }
 
 #[test]

@@ -300,7 +300,8 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let restore = |world: &World| restore(world, target, &["--backup", &older, "--skip-lost"]);
     assert_eq!(restore(&world).code, Some(3));
     restart(&mut world);
-    assert!(world.quorate(&["status"]).out.contains("is being restored"));
+    assert!(world.quorate(&["status"]).out.contains("OUTAGE: the home is being restored"));
+    assert!(world.metrics(&node(HOME, 1)).contains(r#"quorate_ready{scope="cluster"} 0"#));
     assert_fails(&world.quorate(&["chat", "show", &waiting]), "is being restored");
     let losses = [
         (&*chat, "damaged records: 2; damaged objects: 1"),

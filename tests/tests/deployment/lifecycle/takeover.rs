@@ -104,6 +104,7 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
     assert_fails(&world.quorate(&["message", "delete", &chat, "1", "--now"]), REPLACED);
     assert!(world.quorate(&["status"]).out.contains(REPLACED));
     assert_eq!(world.metric(&node(HOME, 1), "quorate_home_replaced"), 1.0);
+    assert!(world.metrics(&node(HOME, 1)).contains(r#"quorate_ready{scope="cluster"} 0"#));
     restart(&mut world, "sg");
     let status = || Ran { code: Some(0), ..world.quorate(&["status"]) };
     until(status, true, "custodian sg serves another cluster");

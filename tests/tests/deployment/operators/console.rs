@@ -2,14 +2,16 @@
 //! transparency report. `QUORATE_SCREENSHOTS=DIR` saves screenshots.
 
 use crate::audits::audit::{auditor, text};
+use crate::operators::{people, support};
 use crate::planes::{Credential, connector};
-use crate::world::{HOME, World, node, topology};
+use crate::world::{HOME, World, eventually, node, topology};
 use quorate_tests::shared::skip;
 use rustls_pki_types::ServerName;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 /// Timeout for one browser run.
 const LIMIT: &str = "90s";
@@ -66,7 +68,9 @@ impl Browser<'_> {
         let said = String::from_utf8_lossy(&out.stderr);
         let wrong: Vec<&str> = said.lines().filter(|l| l.contains("CONSOLE")).collect();
         assert!(wrong.is_empty(), "{url}: {wrong:#?}");
-        String::from_utf8(out.stdout).unwrap()
+        // The script contains every text that the page could show.
+        let page = String::from_utf8(out.stdout).unwrap();
+        page.split("<script").next().unwrap().to_owned()
     }
 
     /// Takes screenshots: desktop width in light and dark mode, and phone width.
@@ -75,7 +79,7 @@ impl Browser<'_> {
             return;
         };
         for (kind, size, dark) in
-            [("light", "1280,1500", "1"), ("dark", "1280,1500", "0"), ("narrow", "500,2400", "1")]
+            [("light", "1280,1100", "1"), ("dark", "1280,1500", "0"), ("narrow", "500,2400", "1")]
         {
             let to = Path::new(&dir).join(format!("{name}-{kind}.png"));
             let to = format!("--screenshot={}", to.display());
@@ -86,14 +90,14 @@ impl Browser<'_> {
     }
 }
 
-/// Proxies local plain connections to an operator plane, adding the operator's client
-/// certificate, which a fresh browser profile lacks.
+/// Proxies local plain connections to an operator plane, adding the client certificate of
+/// `viewer-CLUSTER`, which a fresh browser profile lacks.
 fn forwarder(world: &World, cluster: &str) -> String {
     let to: SocketAddr = world.d.node(&node(cluster, 1)).operator;
-    let own = world.d.layout.cluster(cluster).unwrap();
+    let own = world.scratch().join(format!("viewer-{cluster}"));
     let operator = Credential {
         name: "operator",
-        files: Some((own.operator_cert.clone(), own.operator_key.clone())),
+        files: Some((own.join("operator.crt"), own.join("operator.key"))),
         bearer: None,
         cookie: None,
     };
@@ -116,10 +120,48 @@ fn forwarder(world: &World, cluster: &str) -> String {
     format!("http://{at}/console/")
 }
 
+fn wait_for(world: &World, command: &[&str], text: &str) {
+    let shown = eventually(Duration::from_secs(60), || {
+        let ran = world.quorate(command);
+        anyhow::ensure!(ran.out.contains(text), "{ran:?}");
+        Ok(())
+    });
+    shown.unwrap();
+}
+
+/// Opens a copy of the console whose first status is real, and whose later requests never end.
+fn a_silent_node_does_not_look_healthy(browser: &Browser, console: &str) {
+    let get = |url: &str| {
+        let curl = Command::new("curl").args(["-sf", "--noproxy", "*", url]).output();
+        String::from_utf8(curl.unwrap().stdout).unwrap()
+    };
+    let status = get(&console.replace("/console/", "/v1/status"));
+    let network = format!(
+        r#"<body><SCRIPT>
+        let rounds = 0;
+        fetch = async (path) => path !== "/v1/status" ? Promise.reject(new Error("refused"))
+          : rounds++ ? new Promise(() => {{}}) : {{ok: true, json: async () => ({status})}};
+        </SCRIPT>"#
+    );
+    let file = browser.scratch.join("silent.html");
+    std::fs::write(&file, get(console).replace("<body>", &network)).unwrap();
+    let url = format!("file://{}", file.display());
+    let out = browser.run(&["--dump-dom", "--virtual-time-budget=30000"], &url);
+    let page = String::from_utf8(out.stdout).unwrap();
+    for shown in ["<title>Unknown: ae", "class=\"stale\"", "id=\"workers\""] {
+        assert!(page.contains(shown), "{shown}: {page}");
+    }
+}
+
 #[test]
-fn pages_show_what_is_there_in_a_real_browser() {
+fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secrets() {
     let Some(program) = chromium() else { return };
-    let world = World::start(&topology(1, [1; 3], ""));
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    support::plant_credentials(&world);
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let [at_home, at_ch] =
+        [HOME, "ch"].map(|at| people::add(&world, at, &format!("viewer-{at}"), "view"));
     let scratch = world.scratch().to_owned();
     let browser = Browser { program, scratch: &scratch };
     let chat = world.chat("shown");
@@ -179,12 +221,17 @@ fn pages_show_what_is_there_in_a_real_browser() {
     let propose = ["officer", "propose", "ch", "--key", text(&anna), "--reason", reason];
     world.quorate_ok(&[&propose[..], &["thaw"]].concat());
 
+    wait_for(&world, &["custodian", "status", "ch"], "cannot notify the officers");
     let ch = forwarder(&world, "ch");
-    let page = browser.page(&ch);
+    let cosigned = eventually(Duration::from_secs(60), || {
+        let page = browser.page(&ch);
+        anyhow::ensure!(page.contains("up to date"), "{page}");
+        Ok(page)
+    });
+    let page = cosigned.unwrap();
     assert!(page.contains("data-state=\"ready\""), "{page}");
     for shown in [
         "<h1 id=\"name\">ch</h1>",
-        "up to date",
         "no auditor has signed",
         "freeze in force",
         "seized",
@@ -192,6 +239,9 @@ fn pages_show_what_is_there_in_a_real_browser() {
         "anna",
         "District Court",
         "needs 2 approvals",
+        "2 decisions wait",
+        "notify-officers",
+        "viewer-ch",
     ] {
         assert!(page.contains(shown), "{shown}: {page}");
     }
@@ -205,6 +255,10 @@ fn pages_show_what_is_there_in_a_real_browser() {
         "Keys in memory",
         "Keys of is",
         "recorded by",
+        "class=\"verdict warn\"",
+        "<b>none</b>newest backup",
+        "Certificates",
+        "deliver-shares",
     ] {
         assert!(page.contains(shown), "{shown}: {page}");
     }
@@ -222,4 +276,14 @@ fn pages_show_what_is_there_in_a_real_browser() {
         assert!(page.contains(shown), "{shown}");
     }
     browser.pictures("report", &url);
+
+    a_silent_node_does_not_look_healthy(&browser, &home);
+    support::bundles_hold_no_secret(&mut world, &at_home, &at_ch);
+    world.d.kill(&node("is", 1));
+    wait_for(&world, &["status"], "NO MESSAGE CAN BE READ");
+    let page = browser.page(&home);
+    for shown in ["<title>Outage: ae", "class=\"verdict bad\"", "no message can be read"] {
+        assert!(page.contains(shown), "{shown}: {page}");
+    }
+    browser.pictures("console-outage", &home);
 }

@@ -1,6 +1,7 @@
 //! Setting up and running clusters.
 
 pub(crate) mod addresses;
+pub(crate) mod alerts;
 pub(crate) mod bench;
 pub(crate) mod console;
 pub(crate) mod dev;
@@ -9,3 +10,4 @@ pub(crate) mod operations;
 pub(crate) mod people;
 pub(crate) mod runbooks;
 pub(crate) mod spreading;
+pub(crate) mod support;

@@ -208,7 +208,7 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     world.d.start_node(&node("ch", 1)).unwrap();
     let old = world.d.node(&node("ch", 1)).health.to_string();
     let ready = eventually(Duration::from_secs(4), || {
-        let (status, _) = quorate_tests::deployment::http_get(&old, "/readyz")?;
+        let (status, _) = quorate_tests::deployment::http_get(&old, "/readyz?scope=node")?;
         anyhow::ensure!(status == 200, "{status}");
         Ok(())
     });

@@ -10,7 +10,7 @@ const DENIED: i32 = 7;
 const FREEZE: &str = "quorate custodian freeze ch --reason seizure";
 
 /// Returns a shell in which `quorate` runs as a new person.
-fn add(world: &World, company: &str, name: &str, roles: &str) -> Shell {
+pub fn add(world: &World, company: &str, name: &str, roles: &str) -> Shell {
     let shell = Shell::new(world.scratch());
     shell.set("COMPANY_DIR", world.dir().join(company).display()).set("OWN_DIR", name);
     shell.set("PERSON", name).set("ROLES", roles).set("QUORATE_DEPLOYMENT", name);

@@ -27,7 +27,10 @@ pub struct Status {
     pub outbox: u64,
     /// Age of the home's newest complete backup.
     pub backup_age_ms: Option<u64>,
-    /// Problems that need an operator.
+    /// Why the service, or this node, does not work now.
+    #[serde(default)]
+    pub outages: Vec<String>,
+    /// Other problems that need an operator.
     pub warnings: Vec<String>,
 }
 
@@ -43,6 +46,12 @@ pub struct ClusterStatus {
     pub entity: String,
     /// Reachable, and has a leader.
     pub available: bool,
+    /// `ok`, or a code for what is wrong, such as `unreachable` or `locked`.
+    #[serde(default)]
+    #[schema(value_type = String)]
+    pub state: Condition,
+    /// Explains any other state than `ok`, and says who can end it.
+    pub cause: Option<String>,
     /// Descriptions of the active freezes.
     pub freezes: Vec<String>,
     pub nodes: Vec<NodeStatus>,
@@ -144,5 +153,38 @@ quorate_core::open_enum! {
     pub enum ClusterRoleName {
         Home = "home",
         Custodian = "custodian",
+    }
+}
+
+quorate_core::open_enum! {
+    /// Whether a cluster works, or why not. `docs/operations/status.md` explains each value.
+    #[derive(Default)]
+    pub enum Condition {
+        Ok = "ok",
+        #[default]
+        Unknown = "unknown",
+        Unreachable = "unreachable",
+        NoMajority = "no_majority",
+        Locked = "locked",
+        NotApproved = "not_approved",
+        UntrustedCertificate = "untrusted_certificate",
+        RefusesCertificate = "refuses_certificate",
+        NotReady = "not_ready",
+        Replaced = "replaced",
+        Frozen = "frozen",
+        Closed = "closed",
+        WrongClock = "wrong_clock",
+        Withholding = "withholding",
+        FalseShares = "false_shares",
+        DiskFull = "disk_full",
+        Restoring = "restoring",
+        Drill = "drill",
+    }
+}
+
+impl Condition {
+    /// Whether a custodian in this condition counts for the fault tolerance.
+    pub fn releases_shares(&self) -> bool {
+        matches!(self, Self::Ok | Self::DiskFull)
     }
 }

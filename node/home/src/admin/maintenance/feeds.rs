@@ -2,7 +2,7 @@
 
 use crate::context::{Context, CustodianStanding};
 use quorate_core::types::CustodianId;
-use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_net::workers::{Next, Signal, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::to_custodian;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const FEED_MS: u64 = 400;
 const FEED_WAIT_MS: u64 = 2_000;
 /// Every nth poll asks for an immediate answer, to measure the round trip.
 const PROMPT_EVERY: u64 = 4;
-/// Every nth poll also probes all nodes of the custodian.
+/// Every nth poll also asks for the custodian's programs.
 const NODES_EVERY: u64 = 8;
 /// Timeout for probing one node.
 const NODE_WAIT_MS: u64 = 1_000;
@@ -20,6 +20,8 @@ const NODE_WAIT_MS: u64 = 1_000;
 struct FeedPoller {
     cx: Arc<Context>,
     custodian: CustodianId,
+    /// Raised when the condition of its nodes may have changed.
+    check_nodes: Signal,
     turn: u64,
     /// The position of the latest feed, or 0 after a failure.
     seen: u64,
@@ -28,8 +30,16 @@ struct FeedPoller {
 }
 
 pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
+    let check_nodes = Signal::default();
+    // A worker of its own, so that a silent follower does not delay the news of a freeze.
+    let worker = workers.add("check-custodian").woken_by([check_nodes.wakeup(0)]);
+    worker.spawn_fn(&(cx.clone(), custodian.clone()), |(cx, custodian)| async move {
+        cx.custodians.check_nodes(&custodian, NODE_WAIT_MS).await;
+        Ok(Next::Idle)
+    });
     let worker = workers.add("poll-feed").woken_by([cx.poll_feeds.wakeup(0)]);
-    let poller = FeedPoller { cx: cx.clone(), custodian, turn: 0, seen: 0, reported: None };
+    let poller =
+        FeedPoller { cx: cx.clone(), custodian, check_nodes, turn: 0, seen: 0, reported: None };
     worker.backoff_max(Duration::from_millis(FEED_MS)).spawn(poller);
 }
 
@@ -37,13 +47,19 @@ impl Worker for FeedPoller {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let asked = self.cx.clock.mono();
         let polled = self.poll(asked).await;
-        let Self { cx, custodian, turn, reported, .. } = self;
-        metrics::gauge!("quorate_home_replaced").set(u8::from(cx.replaced().is_some()));
+        let Self { cx, custodian, check_nodes, turn, reported, .. } = self;
+        if !cx.custodians.answers(custodian) {
+            cx.custodians.state(custodian).observed.forget_withheld();
+        }
+        if polled.is_err() {
+            check_nodes.raise();
+        }
         let closed_accounts = cx.changes.read().closed_accounts(custodian);
         let news = Some((cx.standing(custodian), closed_accounts));
         if *reported != news {
             *reported = news;
             cx.custodian_news.raise();
+            check_nodes.raise();
         }
         if turn.is_multiple_of(NODES_EVERY) {
             cx.custodians.probe(custodian, NODE_WAIT_MS).await;
@@ -61,6 +77,7 @@ impl FeedPoller {
         let feed = cx.custodians.ask(custodian, request, FEED_WAIT_MS).await?;
         cx.leases.on_feed(custodian, &feed);
         cx.custodians.state(custodian).rolled_back_ms = feed.rolled_back_ms;
+        cx.custodians.state(custodian).has_feed = true;
         let mut changes = cx.changes.write();
         changes.on_feed(asked, cx.clock.mono(), custodian, &feed);
         self.seen = changes.position(custodian).unwrap_or(feed.position);

@@ -41,8 +41,6 @@ pub fn start(parts: &Parts, workers: &Workers) {
         cx.update_active_policy()?;
         Ok(Next::Idle)
     });
-    let applied = cx.shards.iter().map(|shard| shard.group.signals().applied.wakeup(GAUGES_MS));
-    workers.add("update-gauges").woken_by(applied).spawn_fn(cx, update_gauges);
     clocks::start(cx, workers);
     journal::start(cx, workers);
     let of_feeds = cx.clone();
@@ -54,19 +52,6 @@ pub fn start(parts: &Parts, workers: &Workers) {
         repair::start(&parts.objects, shard, &workers);
         crate::objects::bucket_check::start(&parts.objects, shard, &workers);
     }
-}
-
-/// Updates the gauges that alerts depend on.
-async fn update_gauges(cx: Arc<Context>) -> WorkResult {
-    super::moves::update_gauges(&cx);
-    let mut errors = Vec::new();
-    let totals = cx.totals(&mut errors);
-    metrics::gauge!("quorate_home_epochs_under_replicated").set(totals.under_replicated as f64);
-    metrics::gauge!("quorate_home_outbox").set(totals.outbox as f64);
-    metrics::gauge!("quorate_home_backup_age_seconds")
-        .set(cx.backup_age_ms().map_or(-1.0, |ms| ms as f64 / 1e3));
-    proofs::update_gauges(&cx)?;
-    errors.pop().map_or(Ok(Next::Idle), |error| Err(error.into()))
 }
 
 /// Keeps a scope of workers running for each trusted custodian.

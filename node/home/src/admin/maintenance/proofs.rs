@@ -74,7 +74,7 @@ impl Queue for UnprovenReceipts {
     }
 }
 
-pub fn update_gauges(cx: &Context) -> Result<()> {
+pub fn set_gauges(cx: &Context) -> Result<()> {
     for shard in &cx.shards {
         let oldest = shard.view(|kv| proofs::unproven(kv, 1))?.pop();
         let age_ms = oldest.map_or(0, |one| cx.clock.wall().saturating_sub(one.since_ms));
@@ -155,6 +155,12 @@ pub fn warnings(cx: &Context) -> Vec<String> {
         let Receipt { custodian, entry, .. } = oldest.receipt;
         let (age_s, shard) = (age_ms / 1000, shard.number);
         (age_ms > PROOF_MS_MAX + PAUSE_MS).then(|| {
+            let mut witnesses = cx.transport.custodians();
+            witnesses.remove(&custodian);
+            let silent = witnesses.keys().filter(|id| !cx.custodians.answers(id)).count();
+            if silent > 0 && 2 * silent >= witnesses.len() {
+                return format!("receipts of shard {shard} have had no proof for {age_s} s; too few custodians answer to cosign each other's logs");
+            }
             format!("{custodian} has not proved for {age_s} s that its log has entry {entry}, which it promised in a receipt (shard {shard})")
         })
     };

@@ -4,7 +4,7 @@ use super::{Next, WorkResult, Workers};
 use parking_lot::Mutex;
 use quorate_protocol::api::operator::{WorkerState, WorkerStatus};
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -150,27 +150,22 @@ impl Workers {
         self.registry.collect(|r| r.panicked.then(|| format!("worker {} panicked", r.name)))
     }
 
-    /// Renders the status in Prometheus's text format.
-    ///
-    /// The process's recorder would keep the series of workers that have ended.
-    pub fn metrics(&self) -> String {
-        fn seconds(ms: Option<u64>) -> Option<f64> {
-            ms.map(|ms| ms as f64 / 1e3)
-        }
-        let gauges: [(_, fn(&WorkerStatus) -> _); 4] = [
-            ("last_progress_age_seconds", |w| seconds(w.last_progress_age_ms)),
-            ("last_error_age_seconds", |w| seconds(w.last_error_age_ms)),
-            ("failing_seconds", |w| seconds(w.failing_for_ms.or(Some(0)))),
-            ("consecutive_failures", |w| Some(w.consecutive_failures.into())),
-        ];
-        let (all, mut text) = (self.status(), String::new());
-        for (gauge, read) in gauges {
-            let _ = writeln!(text, "# TYPE quorate_worker_{gauge} gauge");
-            for (name, value) in all.iter().filter_map(|w| Some((&w.name, read(w)?))) {
-                let _ = writeln!(text, "quorate_worker_{gauge}{{worker=\"{name}\"}} {value}");
+    /// Sets the gauges of the running workers, for [`crate::metrics::render_gauges`].
+    pub fn set_gauges(&self) {
+        for worker in self.status() {
+            let labels = [("worker", worker.name)];
+            metrics::gauge!("quorate_worker_consecutive_failures", &labels)
+                .set(worker.consecutive_failures);
+            for (name, ms) in [
+                ("quorate_worker_last_progress_age_seconds", worker.last_progress_age_ms),
+                ("quorate_worker_last_error_age_seconds", worker.last_error_age_ms),
+                ("quorate_worker_failing_seconds", worker.failing_for_ms.or(Some(0))),
+            ] {
+                if let Some(ms) = ms {
+                    metrics::gauge!(name, &labels).set(ms as f64 / 1e3);
+                }
             }
         }
-        text
     }
 }
 

@@ -62,7 +62,8 @@ async fn errors_and_panics_are_retried_and_shown_until_a_step_succeeds() {
     let mut all = workers.status();
     assert_eq!((all[0].state, all[0].consecutive_failures), (WorkerState::Failing, 2));
     assert_eq!(workers.panics(), ["worker a/ch panicked"]);
-    assert!(workers.metrics().contains("quorate_worker_consecutive_failures{worker=\"a/ch\"} 2\n"));
+    let page = crate::metrics::render_gauges(|| workers.set_gauges());
+    assert!(page.contains("quorate_worker_consecutive_failures{worker=\"a/ch\"} 2\n"));
     assert!(problems(&all).is_empty());
     (all[0].consecutive_failures, all[0].failing_for_ms) = (3, Some(10_000));
     assert_eq!(problems(&all), ["worker a/ch keeps failing: it panicked"]);

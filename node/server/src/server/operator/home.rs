@@ -1,6 +1,7 @@
 //! Operator routes of a home: service credentials, receipts, and disclosures.
 
 use super::handler::{Caller, Reply, confirm, to_failure};
+use crate::server::problems::{add_missing, node_warnings, not_ready};
 use crate::server::state::NodeState;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_authz::orders::order_id;
@@ -9,6 +10,7 @@ use quorate_core::types::HomeId;
 use quorate_home::command::ServiceChange;
 use quorate_home::register::DISCLOSURES_READ_MAX;
 use quorate_home_node::Home;
+use quorate_http::health::Scope;
 use quorate_http::home_api::HomeError;
 use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_http::routes::Handle;
@@ -39,7 +41,8 @@ fn home(node: &NodeState) -> HttpResult<&Arc<Home>> {
 impl Handle<GetHomeStatus> for NodeState {
     async fn handle(&self, _: Caller, _: GetHomeStatus) -> Reply<Status> {
         let mut status = home(self)?.status().await;
-        status.warnings.extend(crate::server::expiry::warnings(self));
+        add_missing(&mut status.outages, not_ready(self, Scope::Node));
+        add_missing(&mut status.warnings, node_warnings(self));
         Ok(status)
     }
 }

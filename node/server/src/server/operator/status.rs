@@ -1,22 +1,23 @@
 //! Reports the state of the node and its cluster.
 
 use super::handler::{Caller, Reply};
+use crate::server::problems::Problems;
 use crate::server::state::NodeState;
-use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::table::Progress;
 use quorate_core::version::Build;
 use quorate_custodian_node::{Custodian, CustodianStatus};
+use quorate_http::health::Scope;
 use quorate_http::routes::Handle;
 use quorate_net::workers::problems;
 use quorate_protocol::api::operator::*;
 use quorate_protocol::program::program_status;
-use quorate_raft::acknowledged::advice;
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 impl Handle<GetNodeStatus> for NodeState {
     async fn handle(&self, _: Caller, _: GetNodeStatus) -> Reply<OperatorStatus> {
         let expires = self.certs.ends().duration_since(UNIX_EPOCH).ok();
+        let found = Problems::find(self);
         let mut out = OperatorStatus {
             deployment: self.config.deployment.to_string(),
             role: self.config.role.to_string(),
@@ -27,15 +28,20 @@ impl Handle<GetNodeStatus> for NodeState {
             unlocked: self.custodian().is_none_or(|custodian| custodian.unlocked()),
             groups: self.cluster.status().groups.iter().map(|g| group_status(self, g)).collect(),
             certificate_expires_ms: expires.and_then(|d| u64::try_from(d.as_millis()).ok()),
+            credentials: crate::server::expiry::credentials(self),
             workers: self.workers.status(),
-            warnings: warnings(self),
+            outages: found.outages(Scope::Service),
+            warnings: found.warnings,
+            notes: found.notes,
             ..OperatorStatus::default()
         };
-        out.warnings.extend(problems(&out.workers));
-        match self.custodian().map(|custodian| (custodian, custodian.status())) {
-            Some((custodian, Ok(status))) => add_custodian(&mut out, custodian, status),
-            Some((_, Err(e))) => out.warnings.push(format!("the state cannot be read: {e}")),
-            None => out.warnings.push(format!("release authority: {RELEASE_AUTHORITY}")),
+        let of_node = |text| format!("node {} of this {}: {text}", out.node, out.role);
+        out.warnings.extend(problems(&out.workers).into_iter().map(of_node));
+        // An unreadable state is among the outages.
+        if let Some(custodian) = self.custodian()
+            && let Ok(status) = custodian.status()
+        {
+            add_custodian(&mut out, custodian, status);
         }
         Ok(out)
     }
@@ -83,40 +89,6 @@ fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> G
             .is_some_and(|p| !p.has_reached(node.cluster.feature_level())),
         migrated_rows: progress.map_or(0, |p| p.rows),
     }
-}
-
-fn warnings(node: &NodeState) -> Vec<String> {
-    let mut out = node.cluster.warnings();
-    let status = node.cluster.status();
-    if let Some(recovery) = &status.recovered {
-        let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
-        out.push(format!(
-            "RECOVERED without a majority at {} (Unix seconds): writes that only nodes {} acknowledged are lost",
-            recovery.at_s, lost.join(", ")
-        ));
-    }
-    if status.removed {
-        out.push("this node was removed from its cluster; its id cannot be used again".into());
-    }
-    let own = node.trust_sync.store().newest_own();
-    for id in node.cluster.removed_nodes().into_iter().filter(|id| own.endpoints.contains_key(id)) {
-        let revoke = node.revoke_command(id);
-        out.push(format!(
-            "node {id} was removed, but its certificate is still valid; run {revoke}"
-        ));
-    }
-    for (id, why) in &status.rolled_back {
-        let advice = advice(&status.cluster, *id);
-        out.push(format!(
-            "node {id} is excluded, it lost what it had acknowledged: {why}; {advice}"
-        ));
-    }
-    out.extend(crate::server::expiry::warnings(node));
-    let left_s = node.certs.ends().duration_since(SystemTime::now()).unwrap_or_default().as_secs();
-    if left_s < node.config.limits.cert_warn_days * 86_400 {
-        out.push(format!("the peer certificate expires in {} hours; renew it", left_s / 3_600));
-    }
-    out
 }
 
 fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: CustodianStatus) {
@@ -168,5 +140,4 @@ fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: Custod
     out.programs = status.programs.iter().map(|(node, row)| program_status(*node, row)).collect();
     out.cosignatures = Some(status.cosignatures);
     out.closed = status.closed;
-    out.warnings.extend(status.warnings);
 }

@@ -4,6 +4,7 @@ use crate::embedded::layout::lay_out;
 use crate::embedded::{Embedded, topology::Topology};
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
+use quorate_http::health::{HealthApi, Scope};
 use quorate_http::middleware::{Limits, wrap};
 use quorate_http::operator::OperatorCaller;
 use quorate_net::pki::person::Roles;
@@ -57,6 +58,19 @@ impl Deployment {
         let status = reply.status().as_u16();
         let body = to_bytes(reply.into_body(), usize::MAX).await.unwrap();
         (status, serde_json::from_slice(&body).unwrap())
+    }
+
+    /// Waits until the home's metrics have all `lines`, and returns them.
+    async fn wait_for_metrics(&self, lines: &[&str]) -> String {
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        loop {
+            let page = self.nodes.node("ae", 1).unwrap().state.metrics();
+            if lines.iter().all(|wanted| page.lines().any(|line| line == *wanted)) {
+                return page;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{lines:?} are not in {page}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 
     async fn assert_problem(&self, path: &str, body: &str, status: u16, code: &str) {
@@ -157,5 +171,45 @@ async fn bad_input_and_refusals_are_problems() {
         deployment.assert_problem(path, body, 400, code).await;
     }
     deployment.assert_problem("/v1/chats", "", 404, "route_unknown").await;
+    deployment.nodes.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
+    let mut deployment = Deployment::start().await;
+    let healthy = ["quorate_home_fault_tolerance 1", "quorate_status_outages 0"];
+    let page = deployment.wait_for_metrics(&healthy).await;
+    assert_eq!(page.matches("# HELP").count(), page.matches("# TYPE").count(), "{page}");
+    assert!(page.contains("# TYPE quorate_wal_fsync_seconds histogram"), "{page}");
+    for (cluster, path, expected) in [("ch", "/v1/status", 0), ("ae", "/v1/deployment", 1)] {
+        let status = deployment.call(cluster, path, "").await.1;
+        let warnings = status["warnings"].as_array().unwrap().iter().map(Value::to_string);
+        // That limit belongs to the machine that runs the test.
+        let warnings = Vec::from_iter(warnings.filter(|text| !text.contains("RLIMIT_MEMLOCK")));
+        assert_eq!(warnings.len(), expected, "{warnings:?}");
+        assert!(warnings.iter().all(|text| text.contains("has no backup")), "{warnings:?}");
+    }
+
+    deployment.call("ch", "/v1/freeze", r#"{"scope":"all","reason":"seized"}"#).await;
+    deployment.nodes.stop_cluster("is").await;
+    let outage = [
+        "quorate_home_fault_tolerance -1",
+        r#"quorate_ready{scope="cluster"} 1"#,
+        r#"quorate_home_custodian_state{custodian="ch",entity="ch",state="frozen"} 1"#,
+        r#"quorate_home_custodian_state{custodian="is",entity="is",state="unreachable"} 1"#,
+        r#"quorate_home_custodian_state{custodian="sg",entity="sg",state="ok"} 1"#,
+    ];
+    let page = deployment.wait_for_metrics(&outage).await;
+    assert_eq!(page.matches("quorate_home_custodian_state{").count(), 3, "no former state stays");
+    let status = deployment.call("ae", "/v1/deployment", "").await.1;
+    assert!(status["outages"].to_string().contains("no key can be opened"), "{status}");
+    assert!(status["warnings"].to_string().contains("ch is frozen; call ch"), "{status}");
+    for (cluster, why) in [("ae", "no key can be opened"), ("ch", "frozen")] {
+        let node = &deployment.nodes.node(cluster, 1).unwrap().state;
+        assert!(node.not_ready(Scope::Service).concat().contains(why));
+    }
+
+    deployment.nodes.start_cluster("is").await.unwrap();
+    deployment.wait_for_metrics(&["quorate_home_fault_tolerance 0", healthy[1]]).await;
     deployment.nodes.shutdown().await;
 }

@@ -1,0 +1,97 @@
+//! The command line of `quorate-node`. `packaging/manuals.rs` compiles this file, too.
+
+use clap::{Parser, Subcommand};
+use std::path::PathBuf;
+
+/// The directory that the unit runs a node from.
+pub const UNIT_DIR: &str = "/var/lib/quorate";
+
+const AFTER_HELP: &str = "Exit codes:\n  \
+    0   stopped cleanly\n  \
+    1   failed\n  \
+    2   wrong usage or configuration\n  \
+    70  the disk is full, inaccessible or damaged; the last line says what to do\n  \
+    71  a raft group or a background task stopped unexpectedly; start the node again\n  \
+    72  another process runs under this node id; do not start this copy again\n  \
+    73  this version is too old or too new for its data or cluster; the message names the right one\n\n\
+    SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
+    SIGHUP reloads certificates and trusted descriptors, but not the configuration.\n\
+    Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
+
+/// Run a node of a Quorate home or custodian
+#[derive(Debug, Parser)]
+#[command(name = "quorate-node", version, after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
+pub struct Cli {
+    /// The node's configuration
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// List every file that is missing or wrong, and exit. This is safe while the node runs
+    #[arg(long, requires = "config")]
+    pub check: bool,
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create this node's keys, and print its public request for the company's operator
+    Prepare(Prepare),
+    /// Install the certificate and settings from a token, and start the node
+    Enrol(Enrol),
+    /// Show the structure of a stopped node's data directory, without any stored values
+    Dump {
+        /// The data directory
+        dir: PathBuf,
+        /// Show every record of the log
+        #[arg(long)]
+        records: bool,
+        /// Also list keys, log entries and releases. This makes the output confidential
+        #[arg(long)]
+        names: bool,
+        /// Print one JSON value per line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make a stopped node the only member of its cluster after a majority is permanently lost
+    Recover {
+        /// The node's configuration
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Confirm that writes which only the other nodes acknowledged will be lost
+        #[arg(long)]
+        i_accept_losing_acknowledged_writes: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Common {
+    /// The node's directory
+    #[arg(long, default_value = UNIT_DIR)]
+    pub dir: PathBuf,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Prepare {
+    /// Where others reach this node. It uses PORT (default 7101) and the next four ports
+    #[arg(value_name = "HOST[:PORT]")]
+    pub address: String,
+    /// Replace the key of an enrolled node, after its company replaced the CA
+    #[arg(long)]
+    pub new_key: bool,
+    #[command(flatten)]
+    pub common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Enrol {
+    /// The file node-N.token from the company's directory, or - for standard input
+    pub token: PathBuf,
+    /// Only write the files. Otherwise systemd starts the node, or it runs in the foreground
+    #[arg(long)]
+    pub no_start: bool,
+    #[command(flatten)]
+    pub common: Common,
+}
