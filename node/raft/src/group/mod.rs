@@ -86,6 +86,8 @@ pub struct GroupStatus {
     pub lag: BTreeMap<NodeId, Option<u64>>,
     /// Milliseconds since a majority last confirmed a leader, as far as this node knows.
     pub confirmed_ms: Option<u64>,
+    /// Whether this node is still catching up with entries that the others have committed.
+    pub is_behind: bool,
     /// See [`Group::avoid_leading`].
     pub avoids_leading: bool,
     /// Why the group has stopped on this node.
@@ -382,7 +384,7 @@ impl Group {
     }
 
     pub fn status(&self) -> GroupStatus {
-        let confirmed_ms = self.0.contact.age_ms();
+        let (confirmed_ms, is_behind) = (self.0.contact.age_ms(), self.0.contact.is_behind());
         let receiver = self.raft().metrics();
         let m = receiver.borrow_watched();
         let index = |l: &Option<LogId>| l.as_ref().map_or(0, |l| l.index());
@@ -405,6 +407,7 @@ impl Group {
                 .map(|(id, at)| (*id, at.as_ref().map(|l| last_log.saturating_sub(l.index()))))
                 .collect(),
             confirmed_ms,
+            is_behind,
             avoids_leading: self.0.avoids_leading.load(Ordering::Relaxed),
             stopped: m.running_state.as_ref().err().map(ToString::to_string),
         }

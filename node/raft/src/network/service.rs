@@ -240,8 +240,10 @@ impl RaftService {
                 {
                     return Ok(Err(NoSpace::Here.to_string()));
                 }
+                let committed = r.leader_commit.as_ref().map_or(0, |last| last.index());
                 let appended = group.raft().append_entries(r).await.map_err(failed)?;
                 if let Some(ms) = confirmed_ms {
+                    group.contact().record_commit(committed);
                     group.contact().confirm(std::time::Duration::from_millis(ms));
                 }
                 reply.send(appended)

@@ -141,6 +141,8 @@ fn raft_outages(node: &NodeState) -> Vec<String> {
             reasons.push(format!("group {} has no leader that a majority confirms", g.group));
         } else if g.last_applied == 0 {
             reasons.push(format!("group {} has applied nothing yet", g.group));
+        } else if g.is_behind {
+            reasons.push(format!("group {} is catching up with its leader", g.group));
         }
     }
     if node.cluster.is_out_of_space() {
