@@ -28,7 +28,7 @@ pub enum Invariant {
     HonestAudit,
     /// The audit of a dishonest history is not.
     DishonestAudit,
-    /// `quorate status` shows each worker that keeps failing.
+    /// `quorate status` shows each worker that keeps failing, and each stopped custodian.
     VisibleFailure,
     /// No node panics or exits.
     NoCrash,

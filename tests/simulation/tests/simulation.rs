@@ -58,6 +58,8 @@ const VISIBLE_FAILURE: Planted = failpoint(
     "worker::fetch-trust=return;workers::problems=return",
     "pass-weeks 1, pass-weeks 1",
 );
+const HIDDEN_OUTAGE: Planted =
+    failpoint("visible-failure", "home::custodian_condition=return", "outage 1");
 const MODERATION: Planted = failpoint(
     "moderation",
     "home::check_takedown=return",
@@ -72,7 +74,7 @@ const CHARTER: Planted = planted(
      home-weakens-policy 1, home-brings-back-authority 1",
 );
 
-const ALL_PLANTED: [Planted; 18] = [
+const ALL_PLANTED: [Planted; 19] = [
     MISSED_CHANGE,
     LOWERED_MARK,
     MODERATION,
@@ -91,6 +93,7 @@ const ALL_PLANTED: [Planted; 18] = [
     DELETED_CHAT,
     SUBSCRIBERS,
     CHARTER,
+    HIDDEN_OUTAGE,
 ];
 
 struct Ran {
@@ -193,6 +196,7 @@ finds_planted_fault! {
     an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
     an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
     a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
+    a_stopped_custodian_that_the_status_hides_is_found: HIDDEN_OUTAGE,
     a_panic_is_found: NO_CRASH,
     an_ignored_takedown_is_found: MODERATION,
     a_fork_of_the_charter_is_found: CHARTER,

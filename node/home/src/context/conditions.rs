@@ -13,6 +13,7 @@ const FIRST_CONTACT_STEP_MS: u64 = 25;
 
 impl Context {
     pub fn condition(&self, id: &CustodianId) -> Condition {
+        quorate_net::failpoint!("home::custodian_condition", |_| Condition::Ok);
         let answers = self.custodians.answers(id) && self.custodians.state(id).has_feed;
         let is_frozen = self.leases.freezes(id).contains(&FreezeScope::All);
         let state = self.custodians.state(id);

@@ -7,6 +7,7 @@ use crate::machine::now_ms;
 use crate::model::DiskImage;
 use crate::violation::Invariant;
 use crate::world::World;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 pub fn crash(w: &mut World) -> Option<()> {
@@ -25,6 +26,28 @@ pub fn crash(w: &mut World) -> Option<()> {
             w.deployment.start(host);
         }
     }
+    Some(())
+}
+
+/// Stops one or two custodians for a while. The home's status must not count them as available.
+pub fn outage(w: &mut World) -> Option<()> {
+    let stopped = BTreeSet::from([w.pick_custodian()?, w.pick_custodian()?]);
+    let mut hosts = Vec::from_iter(stopped.iter().flat_map(|name| w.deployment.hosts_of(name)));
+    hosts.retain(|host| w.deployment.node(*host).is_running());
+    hosts.iter().for_each(|host| w.deployment.crash(*host));
+    w.deployment.run_for(MINUTE_MS / 2);
+    let status = w.quorate("status").json_lines().find(|line| line["clusters"].is_array());
+    let clusters = status.iter().flat_map(|status| status["clusters"].as_array()).flatten();
+    for name in stopped {
+        w.tell(format!("{name} was stopped for 30 s"));
+        if let Some(shown) = clusters.clone().find(|cluster| cluster["name"] == name)
+            && (shown["available"] == true || shown["state"] == "ok")
+        {
+            let what = format!("the status shows the stopped custodian {name} as working");
+            w.violate(Invariant::VisibleFailure, None, what);
+        }
+    }
+    hosts.into_iter().for_each(|host| w.deployment.start(host));
     Some(())
 }
 

@@ -169,6 +169,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("transfer-leader", 2, operators::transfer_leader),
         action("crash", 4, faults::crash),
         action("crash-during-next", 5, faults::crash_during_next),
+        action("outage", 1, faults::outage),
         action("partition", 4, faults::partition),
         action("delay", 3, faults::delay),
         action("wrong-clock", 2, faults::wrong_clock),
