@@ -403,6 +403,19 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
+  - name: QuorateErasureWithoutNewKey fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_erasures_delayed{company="ch",instance="n1"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateErasureWithoutNewKey"}', value: 1}]}
+  - name: QuorateErasureWithoutNewKey is silent at 0
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_erasures_delayed{company="ch",instance="n1"}', values: 0x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
   - name: QuorateChainForked fires
     interval: 5m
     input_series:

@@ -253,6 +253,14 @@ groups:
           summary: "Home {{ $labels.home }} asked {{ $labels.company }} to destroy more keys than its budget allows."
           runbook: docs/operations/alerts.md#quorateerasurebudgetexceeded
 
+      - alert: QuorateErasureWithoutNewKey
+        expr: max by (company) (quorate_custodian_erasures_delayed) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.company }} will destroy {{ $value }} shares within a day, although no new key replaces them."
+          runbook: docs/operations/alerts.md#quorateerasurewithoutnewkey
+
       - alert: QuorateChainForked
         expr: max by (company) (quorate_custodian_chains_forked) > 0
         for: 1m

@@ -52,6 +52,7 @@ impl Custodian {
         let overview = replica.view(quorate_custody::overview)?;
         let (waiting, erasures) = (self.cosigning.waiting()?, self.pending_erasures(None)?);
         let pending = erasures.erasures.iter().filter(|e| e.state != ErasureState::Cancelled);
+        let delayed = replica.view(|kv| quorate_custody::delayed_erasures(kv, replica.now()))?;
         let forks = replica.view(quorate_custody::forks)?.len()
             + replica.view(quorate_custody::disputed_accounts)?.len();
         let is_leader = replica.consensus.lead().is_leader;
@@ -73,6 +74,7 @@ impl Custodian {
             ("quorate_custodian_permissions_waiting", waiting.len() as f64),
             ("quorate_custodian_permissions_waiting_seconds", waited),
             ("quorate_custodian_erasures_pending", pending.count() as f64),
+            ("quorate_custodian_erasures_delayed", delayed as f64),
             ("quorate_custodian_chains_behind", behind as f64),
             ("quorate_custodian_chains_forked", forks as f64),
             ("quorate_custodian_audit_age_seconds", audit_age),

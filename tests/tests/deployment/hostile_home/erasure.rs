@@ -190,6 +190,7 @@ fn attack(world: &World) -> ChatId {
     assert_eq!(release(NEW), Ok(()));
     let status = world.quorate_ok(&["custodian", "status", "ch"]);
     assert!(status.contains("will be destroyed within a day"), "{status}");
+    assert!(world.metric(&node("ch", 1), "quorate_custodian_erasures_delayed") > 0.0);
     chat
 }
 

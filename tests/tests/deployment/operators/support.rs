@@ -21,6 +21,8 @@ const PASSPHRASE: &str = "the passphrase in the safe";
 const TITLE: &str = "title of a private chat";
 const MESSAGE: &str = "text of a private message";
 const REASON: &str = "inquiry into a named person";
+/// That a hold exists is confidential, even without the id of its chat.
+const HOLD: &str = "is under a legal hold";
 const PARTIAL: Option<i32> = Some(6);
 
 /// Gives `ch` a webhook and the home a bucket's credentials. Neither server answers.
@@ -42,6 +44,7 @@ fn plant_secrets(world: &World) -> Vec<Vec<u8>> {
     world.send(&chat, &[MESSAGE.into()]);
     assert_eq!(world.texts(&chat), [MESSAGE]);
     world.quorate_ok(&["custodian", "freeze", "ch", "--chat", &chat, "--reason", REASON]);
+    world.quorate_ok(&["custodian", "hold", "ch", "--chat", &chat, "--reason", REASON]);
     let replace = ["custodian", "keys", "replace-slot", "ch", "--reason", "a second slot"];
     with_passphrase(world, &replace, PASSPHRASE);
     let shown = world.quorate_ok(&["--json", "custodian", "keys", "show", "ch"]);
@@ -49,6 +52,7 @@ fn plant_secrets(world: &World) -> Vec<Vec<u8>> {
     let slot = &views[0].waiting[0].public;
     let texts = [WEBHOOK_TOKEN, BUCKET_KEY_ID, BUCKET_SECRET, PASSPHRASE, TITLE, MESSAGE, REASON];
     let mut secrets = Vec::from(texts.map(Vec::from));
+    secrets.push(HOLD.into());
     secrets.extend([&chat, slot].map(|digits| hex::decode(digits).unwrap()));
 
     let mut files = Vec::new();
@@ -104,7 +108,11 @@ pub fn bundles_hold_no_secret(world: &mut World, at_home: &Shell, at_ch: &Shell)
     let careless = |script: &str| leaks(&at_ch.execute(script).out, &secrets);
     assert_eq!(careless("cat d/ch/node-1/config.toml"), [WEBHOOK_TOKEN]);
     assert_eq!(careless("cat d/ae/node-1/bucket.env"), [BUCKET_KEY_ID, BUCKET_SECRET]);
-    assert!(careless("quorate --json custodian status ch").contains(&REASON.to_owned()));
+    let in_status = careless("quorate --json custodian status ch");
+    assert!(
+        [REASON, HOLD].iter().all(|text| in_status.contains(&text.to_string())),
+        "{in_status:?}"
+    );
     for key in ["root", "node", "log", "issuer"] {
         assert!(!careless(&format!("cat d/ch/node-1/{key}.key")).is_empty(), "{key}");
     }
