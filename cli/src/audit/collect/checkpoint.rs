@@ -5,14 +5,15 @@ use crate::audit::logs::{LogSource, Logs};
 use futures::future::join_all;
 use quorate_client::exit::Failure;
 use quorate_core::types::CustodianId;
-use quorate_log::publish::{Note, TlogPolicy};
+use quorate_log::publish::{Checkpoint, Note, TlogPolicy};
 use quorate_protocol::api::audit::WITNESSED;
 use quorate_review::WitnessAnswer;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// After a witness failed, a custodian can serve an older checkpoint for 10 s.
 pub const WAIT_S: u64 = 20;
+/// After a witness failed, an honest custodian can serve an older checkpoint for 10 s.
+const OUTDATED_MAX: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(500);
 
 pub struct Witnessed {
@@ -24,6 +25,8 @@ pub struct Witnessed {
 }
 
 /// Polls for up to `wait` until the checkpoint is confirmed and has at least `least` entries.
+///
+/// An outdated checkpoint would count as a breach, so it gets 12 s even if `wait` ends sooner.
 pub async fn fetch(
     client: &LogClient,
     (logs, policy): (&Logs, &TlogPolicy),
@@ -32,7 +35,9 @@ pub async fn fetch(
 ) -> Result<Witnessed, Failure> {
     let (log, until) = (&client.place, Instant::now() + wait);
     let witnesses: Vec<_> = logs.places.values().filter(|w| w.custodian != log.custodian).collect();
+    let mut outdated_since = None;
     loop {
+        let asked = Instant::now();
         // The witnesses come first, so that an honest log contains everything they name.
         let replies = join_all(witnesses.iter().map(|witness| ask(logs, witness, log))).await;
         let mut note = client.checkpoint().await?;
@@ -56,7 +61,9 @@ pub async fn fetch(
             Ok(size) => Some(format!("it shows {size} entries, but has signed for {needed}")),
             Err(e) => Some(e.to_string()),
         };
-        if doubt.is_none() || Instant::now() >= until {
+        let may_catch_up = Checkpoint::parse(note.text()).is_ok_and(|shown| shown.size < needed)
+            && asked < *outdated_since.get_or_insert_with(Instant::now) + OUTDATED_MAX;
+        if doubt.is_none() || (Instant::now() >= until && !may_catch_up) {
             return Ok(Witnessed { note, answers, doubt });
         }
         tokio::time::sleep(POLL).await;

@@ -36,7 +36,7 @@ pub struct Sources {
     /// Log policy file: whose cosignatures are required [default: more than half of the other custodians]
     #[arg(long, value_name = "FILE")]
     pub(crate) policy: Option<PathBuf>,
-    /// Wait this long for a custodian that lags behind, before reporting it
+    /// Wait this long for cosignatures; a log that lags behind always gets 12 seconds
     #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S, value_parser = clap::value_parser!(u64).range(..=120))]
     wait: u64,
 }
