@@ -16,6 +16,13 @@ pub(super) struct OtherCluster(Deployment);
 
 impl OtherCluster {
     pub(super) fn start(world: &World, port_offset: u16) -> Self {
+        let mut cluster = Self::lay_out(world, port_offset);
+        cluster.restart(&[]);
+        cluster
+    }
+
+    /// Copies the world's files. They change as soon as another cluster spreads its descriptor.
+    fn lay_out(world: &World, port_offset: u16) -> Self {
         let dir = world.scratch().join(format!("other-{port_offset}"));
         let place = world.d.node(&node(HOME, 1));
         let ports = [place.peer, place.operator, place.health, place.client.unwrap()];
@@ -31,9 +38,7 @@ impl OtherCluster {
             ports[0].1
         ));
         assert_eq!(ran.code, Some(0), "{ran:?}");
-        let mut cluster = Self(Deployment::of(Layout::load(&dir).unwrap()));
-        cluster.restart(&[]);
-        cluster
+        Self(Deployment::of(Layout::load(&dir).unwrap()))
     }
 
     fn restart(&mut self, env: &[(&str, &str)]) {
@@ -136,7 +141,8 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
 #[test]
 fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed() {
     let (world, chat, target) = start_with_backup();
-    let [winner, mut loser] = [100, 110].map(|offset| OtherCluster::start(&world, offset));
+    let [mut winner, mut loser] = [100, 110].map(|offset| OtherCluster::lay_out(&world, offset));
+    winner.restart(&[]);
     let restore = &restore_args(&world, &target);
     // The loser begins first, and is interrupted while it loads the files.
     loser.restart(&[("FAILPOINTS", "home::restore_after_part=panic")]);
