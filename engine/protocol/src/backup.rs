@@ -80,6 +80,16 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Appends an index page to a shard, which must exist.
+    pub fn add_page(&mut self, shard: u32, page: &[PartInfo], hash: PartHash) {
+        self.shards[shard as usize].push(hash);
+        for info in page {
+            self.parts += 1;
+            self.records += info.records.iter().map(|(_, count)| count).sum::<u64>();
+            self.chunks += info.chunks.len() as u64;
+        }
+    }
+
     /// Appends the changes up to a later instant.
     pub fn extend(&mut self, changes: &Self) {
         for (pages, more) in self.shards.iter_mut().zip(&changes.shards) {
@@ -190,9 +200,9 @@ pub enum SnapshotRequest {
     Index { of: SnapshotRows, after: Binary },
     /// Returns the part after a key.
     Part { of: SnapshotRows, after: Binary },
-    /// Returns an encoded [`SignedFile`].
+    /// Returns an encoded [`SignedFile`], if the manifest has exactly the pages that were served.
     Sign(Manifest),
-    /// Records that the backup of this time is durable and verified.
+    /// Records that the backup of this time is durable and verified. It must be the last one signed.
     Complete(WallMs),
     /// Fails if another backup has begun.
     IsNewest,

@@ -80,6 +80,8 @@ impl Writer<'_> {
             if page.is_empty() {
                 return Ok(());
             }
+            let hash = blake3::hash(&file.0).into();
+            manifest.add_page(of.shard, &page, hash);
             let mut parts = Vec::new();
             for info in &page {
                 parts.push(self.part(
@@ -87,9 +89,6 @@ impl Writer<'_> {
                     std::mem::replace(&mut after, info.last_key.clone()),
                     info,
                 ));
-                manifest.parts += 1;
-                manifest.records += info.records.iter().map(|(_, count)| count).sum::<u64>();
-                manifest.chunks += info.chunks.len() as u64;
             }
             stream::iter(parts).buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
             let chunks = Vec::from_iter(page.into_iter().flat_map(|info| info.chunks));
@@ -98,11 +97,9 @@ impl Writer<'_> {
                 .buffer_unordered(IN_FLIGHT_MAX)
                 .try_collect::<()>()
                 .await?;
-            let hash = blake3::hash(&file.0).into();
             for name in self.lacking(&hash, file.0.len() as u64, &COPIES).await? {
                 self.write(&name, &file).await?;
             }
-            manifest.shards[of.shard as usize].push(hash);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod files;
 mod restore;
+mod served;
 mod shards;
 mod snapshot;
 mod takeover;
@@ -74,7 +75,7 @@ impl Backups {
                         json!(snapshot.read(begun_ms, of, after, false).await?)
                     }
                     SnapshotRequest::Sign(manifest) => {
-                        snapshot.indexes(begun_ms, manifest.at_ms)?;
+                        let manifest = snapshot.approve(begun_ms, &manifest)?;
                         let manifest = Manifest { level, first_ms: first_ms()?, ..manifest };
                         json!(sign(&home.parts.cx, None, codec::encode(BACKUP_VERSION, &manifest))?)
                     }

@@ -1,5 +1,6 @@
 //! Keeps views of all shards at one instant while a backup reads them.
 
+use super::served::ServedPages;
 use super::shards::{catch_up, catch_up_with, commit, commit_everywhere};
 use crate::error::{OperationError, Result, invalid, not_done, unavailable};
 use crate::forward::Home;
@@ -9,7 +10,7 @@ use quorate_core::types::{WallMs, codec};
 use quorate_home::backup::parts::{self, RowChanges};
 use quorate_home::command::BackupStep;
 use quorate_home::read;
-use quorate_protocol::backup::{BACKUP_VERSION, BackupPurpose, SnapshotRows};
+use quorate_protocol::backup::{BACKUP_VERSION, BackupPurpose, IndexPage, Manifest, SnapshotRows};
 use quorate_protocol::binary::Binary;
 use quorate_raft::store::View;
 use std::collections::BTreeMap;
@@ -35,6 +36,9 @@ struct Run {
     begun_ms: WallMs,
     /// By time: the latest one, and at most one more that a full backup still reads.
     snapshots: BTreeMap<WallMs, Snapshot>,
+    served: ServedPages,
+    /// The time of the last manifest that was approved for signing.
+    signed_ms: Option<WallMs>,
     is_following: bool,
     is_idle: bool,
 }
@@ -135,7 +139,10 @@ impl Slot {
         }
         if !is_pruning {
             let snapshot = take_and_release(home).await?;
-            self.with(begun_ms, |run| Some(run.snapshots.insert(begun_ms, snapshot)))?;
+            self.with(begun_ms, |run| {
+                run.served.add_snapshot(begun_ms, snapshot.views.len(), None);
+                Some(run.snapshots.insert(begun_ms, snapshot))
+            })?;
         }
         Ok(begun_ms)
     }
@@ -149,7 +156,8 @@ impl Slot {
         keep_ms: Option<WallMs>,
     ) -> Result<WallMs> {
         let at_ms = home.parts.cx.clock.wall().max(since_ms.saturating_add(1));
-        self.with(begun_ms, |_| Some(()))?;
+        // Otherwise concurrent requests could put an older snapshot after a newer one.
+        self.with(begun_ms, |run| run.snapshots.range(since_ms..).next().map(drop))?;
         let mut snapshot = take_and_release(home).await?;
         self.with(begun_ms, |run| {
             let latest_ms = *run.snapshots.last_key_value()?.0;
@@ -165,6 +173,7 @@ impl Slot {
             };
             snapshot.changed = changed;
             run.snapshots.retain(|at_ms, _| Some(*at_ms) == keep_ms);
+            run.served.add_snapshot(at_ms, snapshot.views.len(), keep_ms);
             run.snapshots.insert(at_ms, snapshot);
             Some(Ok(at_ms))
         })?
@@ -180,9 +189,16 @@ impl Slot {
         found.ok_or_else(lost_snapshot)
     }
 
-    /// Returns the log index of each shard in a snapshot.
-    pub fn indexes(&self, begun_ms: WallMs, at_ms: WallMs) -> Result<Vec<u64>> {
-        self.with(begun_ms, |run| Some(run.snapshots.get(&at_ms)?.indexes.clone()))
+    /// Returns the manifest to sign, if `claimed` has exactly the pages that this node served.
+    pub fn approve(&self, begun_ms: WallMs, claimed: &Manifest) -> Result<Manifest> {
+        let own = self.with(begun_ms, |run| {
+            Some(run.served.manifest(claimed).inspect(|own| run.signed_ms = Some(own.at_ms)))
+        })?;
+        own.ok_or_else(|| {
+            invalid(
+                "the manifest differs from the pages that this node served; run the backup again",
+            )
+        })
     }
 
     /// Encodes the index page or the part after a key.
@@ -201,20 +217,32 @@ impl Slot {
             };
             Some((snapshot.views.get(shard)?.clone(), keys))
         })?;
-        let file = blocking(move || {
+        let from = after.0.clone();
+        let read = blocking(move || {
             let changes = RowChanges { kv: &*view, keys: &keys };
-            let encode = |page| codec::encode(BACKUP_VERSION, &page);
+            let encode = |page: IndexPage| (codec::encode(BACKUP_VERSION, &page), Some(page));
             match (is_index, of.only_changes) {
-                (true, true) => changes.index(&after.0).map(encode),
-                (true, false) => parts::index(&*view, &after.0).map(encode),
-                (false, true) => parts::part(&changes, &after.0),
-                (false, false) => parts::part(&*view, &after.0),
+                (true, true) => changes.index(&from).map(encode),
+                (true, false) => parts::index(&*view, &from).map(encode),
+                (false, true) => parts::part(&changes, &from).map(|file| (file, None)),
+                (false, false) => parts::part(&*view, &from).map(|file| (file, None)),
             }
         });
-        file.await?.map(Binary).map_err(not_done)
+        let (file, page) = read.await?.map_err(not_done)?;
+        if let Some(page) = page {
+            let hash = blake3::hash(&file).into();
+            self.with(begun_ms, |run| {
+                run.served.add_page(of, &after, &page, hash);
+                Some(())
+            })?;
+        }
+        Ok(Binary(file))
     }
 
     pub async fn complete(&self, home: &Home, begun_ms: WallMs, at_ms: WallMs) -> Result<()> {
+        if self.with(begun_ms, |run| Some(run.signed_ms))? != Some(at_ms) {
+            return Err(invalid("this backup has no signed manifest; run the backup again"));
+        }
         let indexes = self.with(begun_ms, |run| {
             let snapshot = run.snapshots.get_mut(&at_ms)?;
             if !run.is_following {
