@@ -2,24 +2,26 @@
 //!
 //! A deployment directory holds `client.toml`, or `layout.toml` if the whole deployment runs on this machine. Its
 //! folder `client/` keeps what this client must remember: a secret, journals of imports, and which
-//! nodes answered last.
+//! nodes answered last or are revoked.
 
 use crate::accounts::keystore::Keystore;
 use crate::accounts::service::ServiceFile;
 use crate::accounts::signer::{GRANT_LIFE_S, Signer};
 use crate::accounts::trust::{self, TrustedCustodians};
-use crate::client::transport::tls_config;
+use crate::client::transport::operator_tls_config;
 use crate::client::{Client, ClientOptions, Identity};
 use crate::exit::{Exit, Failure};
 use crate::private_file;
+use crate::revocations::Revocations;
 use crate::small_file::read_limited;
 use quorate_core::types::{AccountId, HomeId, Secret};
 use quorate_net::clock::system_clock;
 use quorate_net::layout::{ClusterLayout, Layout};
-use quorate_net::pki::TrustStore;
 use quorate_net::pki::charter::Charter;
 use quorate_net::pki::expiry::CredentialExpiry;
+use quorate_net::pki::people::REQUESTED_KEY_FILE;
 use quorate_net::pki::person::Person;
+use quorate_net::pki::{Descriptor, TrustStore};
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +30,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// Longest wait for revocations before a request to any one node, which may be an urgent freeze.
+const LEARN_BRIEFLY_MS: u64 = 2_000;
+/// Longest wait for revocations before a request that waits for every node anyway.
+const LEARN_MS: u64 = 10_000;
 
 /// `client.toml`. Paths are relative to its directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +145,13 @@ impl Deployment {
         let dir =
             dir.ok_or_else(|| missing("given, and neither XDG_STATE_HOME nor HOME is set"))?;
         let path = dir.join("client.toml");
+        if !path.exists()
+            && dir.join(REQUESTED_KEY_FILE).exists()
+            && !dir.join("layout.toml").exists()
+        {
+            let next = "give your request to the holder of the root key, and run `quorate person install FILE` with the answer";
+            return Err(Failure::usage(format!("{} has no certificate yet", dir.display()), next));
+        }
         let why = format!("at {}: it has neither client.toml nor layout.toml", dir.display());
         let mut this = Self { dir, file: ClientFile::default(), grant_life_s: GRANT_LIFE_S };
         this.file = match read_limited(&path) {
@@ -161,15 +175,67 @@ impl Deployment {
     }
 
     /// Connects to a cluster's operator plane, with the operator's certificate.
+    ///
+    /// It refuses the nodes whose revocation this machine knows.
     pub fn operator(&self, cluster: &str) -> Result<Client, Failure> {
-        let client = self.operator_at(cluster, &self.operator_file(cluster)?.endpoints)?;
-        Ok(self.remembering(client, &format!("last-node-{cluster}")))
+        self.any_node(&self.revocations(cluster)?)
     }
 
     /// Connects to the operator plane of each node of a cluster separately.
     pub fn operator_of_each(&self, cluster: &str) -> Result<Vec<Client>, Failure> {
-        let endpoints = &self.operator_file(cluster)?.endpoints;
-        endpoints.chunks(1).map(|one| self.operator_at(cluster, one)).collect()
+        self.each_node(&self.revocations(cluster)?)
+    }
+
+    /// Like [`Self::operator`], but first asks all nodes which ones are revoked.
+    ///
+    /// Use it if a false confirmation would do harm.
+    pub async fn checked_operator(&self, cluster: &str) -> Result<Client, Failure> {
+        self.any_node(&self.newest_revocations(cluster, LEARN_BRIEFLY_MS).await?)
+    }
+
+    /// Like [`Self::operator_of_each`], but first asks all nodes which ones are revoked.
+    ///
+    /// Use it to send a secret.
+    pub async fn checked_operator_of_each(&self, cluster: &str) -> Result<Vec<Client>, Failure> {
+        self.each_node(&self.newest_revocations(cluster, LEARN_MS).await?)
+    }
+
+    fn any_node(&self, revoked: &Revocations) -> Result<Client, Failure> {
+        let cluster = &revoked.company.id;
+        let client = self.operator_at(revoked, &self.operator_file(cluster)?.endpoints)?;
+        Ok(self.remembering(client, &format!("last-node-{cluster}")))
+    }
+
+    fn each_node(&self, revoked: &Revocations) -> Result<Vec<Client>, Failure> {
+        let endpoints = &self.operator_file(&revoked.company.id)?.endpoints;
+        endpoints.chunks(1).map(|one| self.operator_at(revoked, one)).collect()
+    }
+
+    fn revocations(&self, cluster: &str) -> Result<Revocations, Failure> {
+        // A company's directory has its descriptor beside its CA, and a person's has it in `trust`.
+        let own = self.dir.join(&self.operator_file(cluster)?.ca).with_file_name("descriptor.json");
+        let trusted = self.trust_dir(None).map(|dir| dir.join(format!("{cluster}.json")));
+        let known =
+            [own].into_iter().chain(trusted).filter_map(|path| Descriptor::load(&path).ok());
+        Revocations::load(known.filter(|d| d.id == cluster), self.state_dir().ok()).ok_or_else(|| {
+            let what = format!("{} has no valid descriptor of {cluster}", self.dir.display());
+            let next = "copy the company's descriptor.json beside its CA file, or run `quorate person install FILE` again";
+            Failure::usage(what, next)
+        })
+    }
+
+    async fn newest_revocations(
+        &self,
+        cluster: &str,
+        wait_ms: u64,
+    ) -> Result<Revocations, Failure> {
+        let mut revoked = self.revocations(cluster)?;
+        // A single node would not report its own revocation.
+        if self.operator_file(cluster)?.endpoints.len() > 1 {
+            let nodes = self.each_node(&revoked)?;
+            revoked.learn(&nodes, wait_ms).await;
+        }
+        Ok(revoked)
     }
 
     fn operator_file(&self, cluster: &str) -> Result<&OperatorFile, Failure> {
@@ -191,7 +257,8 @@ impl Deployment {
         all.filter(|e| !e.has_passed(now_ms)).filter_map(|e| e.warning(now_ms)).collect()
     }
 
-    fn operator_at(&self, cluster: &str, endpoints: &[String]) -> Result<Client, Failure> {
+    fn operator_at(&self, revoked: &Revocations, endpoints: &[String]) -> Result<Client, Failure> {
+        let cluster = &revoked.company.id;
         let file = self.operator_file(cluster)?;
         let ca = self.read("the CA file", &file.ca)?;
         let certificate = self.read("the operator's certificate", &file.certificate)?;
@@ -202,7 +269,8 @@ impl Deployment {
             return Err(Failure::new(Exit::Denied, code, what, expiry.remedy));
         }
         let key = Zeroizing::new(self.read("the operator's key", &file.key)?);
-        tls_config(&ca, Some(Identity { certificate_pem: &certificate, key_pem: &key }))
+        let identity = Identity { certificate_pem: &certificate, key_pem: &key };
+        operator_tls_config(&ca, identity, &revoked.company, revoked.nodes.clone())
             .and_then(|tls| Client::with_tls(endpoints, tls, ClientOptions::default()))
             .map_err(|e| self.invalid("client.toml", format!("operator plane of {cluster}: {e}")))
     }

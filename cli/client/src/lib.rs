@@ -42,6 +42,7 @@ pub mod forward;
 pub mod names;
 pub mod objects;
 pub mod private_file;
+mod revocations;
 pub mod small_file;
 
 pub use accounts::location::{self, KeystoreChoice};

@@ -6,8 +6,10 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::NodeId;
 use quorate_custody::unlock::propose_command;
 use quorate_net::config::ClusterRole;
+use quorate_net::pki::Descriptor;
 use quorate_net::pki::enrolment::{NodeRequest, TOKEN_HOURS};
 use quorate_net::pki::entity::{Entity, EntityError, NodeSpec};
+use quorate_net::pki::files::{self, Access};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +18,15 @@ pub enum EntityCommand {
     /// Announce a new node under an unused id, and write its token
     NewNode(NodeChange),
     /// Give a node a new address, and write its token. It keeps its id and its data
-    MoveNode(NodeChange),
+    MoveNode(MoveArgs),
+    /// Bring an old copy of the company's directory up to date, from signed descriptors
+    CatchUp {
+        /// The old copy, with ca.key and identity.key
+        dir: PathBuf,
+        /// The files trust/*.json of a running node of any company
+        #[arg(required = true)]
+        descriptors: Vec<PathBuf>,
+    },
     /// Write a fresh token for a node, for `quorate-node enrol`
     Token {
         /// The company's directory, with ca.key and identity.key
@@ -35,6 +45,9 @@ pub enum EntityCommand {
         /// Confirm: the old CA's key is overwritten
         #[arg(long, required = true)]
         yes: bool,
+        /// Make another CA although your last one is not yet in the charter. A revision with that one becomes useless
+        #[arg(long)]
+        again: bool,
     },
 }
 
@@ -48,6 +61,21 @@ pub struct NodeChange {
     /// Do not contact the running nodes; `quorate setup push` does that later
     #[arg(long)]
     no_push: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct MoveArgs {
+    /// The company's directory, with ca.key and identity.key
+    dir: PathBuf,
+    /// The node's id, and the output of `quorate-node prepare` on its machine; separate several by commas
+    #[arg(long = "node", value_name = "ID=REQUEST", value_parser = parse_node, value_delimiter = ',', required = true)]
+    nodes: Vec<(NodeId, NodeRequest)>,
+    /// Do not contact the running nodes; `quorate setup push` does that later
+    #[arg(long)]
+    no_push: bool,
+    /// Make exactly these nodes a new, empty cluster for `quorate home restore`; implies --no-push
+    #[arg(long)]
+    restore: bool,
 }
 
 fn parse_node(text: &str) -> Result<(NodeId, NodeRequest), String> {
@@ -71,9 +99,41 @@ pub(crate) fn failed(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "entity", e.to_string(), next)
 }
 
+fn node_failure(entity: &Entity, error: EntityError) -> Failure {
+    let EntityError::NoNode { .. } = error else { return failed(error) };
+    let (role, dir) = (entity.descriptor.role, entity.dir.display());
+    let next = format!(
+        "name one of them; if {dir} is an old copy, first run `quorate {role} catch-up {dir} FILE...` with trust/*.json of any company's running node"
+    );
+    Failure { next, ..failed(error) }
+}
+
+/// Names the files on other machines that have the former addresses of the company's nodes.
+pub(crate) fn outdated_copies(entity: &Entity) -> Result<String, Failure> {
+    let (dir, local) = (entity.dir.display(), entity.local_operator().map(|person| person.number));
+    let mut text = format!("\nWhen all nodes are in place:\n  Renew the offline copies of {dir}.");
+    let mut people = entity.people().map_err(failed)?;
+    people.retain(|person| Some(person.number) != local && !entity.has_revoked(person));
+    if !people.is_empty() {
+        let names = Vec::from_iter(people.into_iter().map(|person| person.name)).join(", ");
+        text += &format!(
+            "\n  Give {names} the new addresses: `quorate --deployment {dir} person renew NAME`, then `person install` on their machines."
+        );
+    }
+    if entity.descriptor.role == ClusterRole::Home {
+        text += &format!("\n  Give users the new `endpoints` in {dir}/client.toml.");
+    }
+    Ok(text)
+}
+
 /// The entity in `dir`, which must have this role.
 pub(crate) fn open(role: ClusterRole, dir: &Path) -> Result<Entity, Failure> {
     let next = "name the entity's own directory, which has ca.key and identity.key";
+    if !dir.is_dir() {
+        let what = format!("there is no directory {}", dir.display());
+        let next = "give the path of the company's directory, not its name; it has ca.key and identity.key";
+        return Err(Failure::new(Exit::Failed, "entity", what, next));
+    }
     let entity =
         Entity::open(dir).map_err(|e| Failure::new(Exit::Failed, "entity", e.to_string(), next))?;
     if entity.descriptor.role != role {
@@ -90,21 +150,17 @@ pub(crate) async fn run(
 ) -> CommandResult {
     match command {
         EntityCommand::NewNode(change) => new_node(role, change, context).await,
-        EntityCommand::MoveNode(NodeChange { dir, node: (id, request), no_push }) => {
-            let (mut entity, node) = (open(role, &dir)?, NodeSpec::of_request(role, id, request));
-            let skipped = entity.move_node(&node).map_err(failed)?;
-            announce(&entity, &skipped, no_push, context).await?;
-            report_token(&entity, id, &format!("Moved node {id} to {}.", node.peer), "", context)
-        }
+        EntityCommand::MoveNode(args) => move_nodes(role, args, context).await,
+        EntityCommand::CatchUp { dir, descriptors } => catch_up(role, &dir, &descriptors, context),
         EntityCommand::Token { dir, node, request } => {
             let entity = open(role, &dir)?;
             require_charter(&entity)?;
             if let Some(request) = request {
-                entity.rekey_node(node, request).map_err(failed)?;
+                entity.rekey_node(node, request).map_err(|e| node_failure(&entity, e))?;
             }
             report_token(&entity, node, &format!("Wrote a token for node {node}."), "", context)
         }
-        EntityCommand::ReplaceCa { dir, .. } => replace_ca(role, &dir, context),
+        EntityCommand::ReplaceCa { dir, again, .. } => replace_ca(role, &dir, again, context),
     }
 }
 
@@ -149,13 +205,68 @@ fn report_token(
     next: &str,
     context: &Context,
 ) -> CommandResult {
-    let token = entity.write_token(node).map_err(failed)?;
+    let token = entity.write_token(node).map_err(|e| node_failure(entity, e))?;
     let address = entity.descriptor.endpoints.get(&node);
     context.done(&json!({ "node": node, "address": address, "token": token }), || {
         format!(
             "{done}\nWithin {TOKEN_HOURS} hours, copy {} to the node and run there: quorate-node enrol node-{node}.token{next}",
             token.display()
         )
+    })
+}
+
+async fn move_nodes(role: ClusterRole, args: MoveArgs, context: &Context) -> CommandResult {
+    let MoveArgs { dir, mut nodes, no_push, restore } = args;
+    if restore && role != ClusterRole::Home {
+        let next = "replace a lost custodian as docs/operations/replace.md says";
+        return Err(Failure::usage("only a home can be restored", next));
+    }
+    nodes.sort_by_key(|(id, _)| *id);
+    if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        return Err(Failure::usage("a node is named twice", "give each machine its own id"));
+    }
+    let nodes = Vec::from_iter(nodes.into_iter().map(|(id, r)| NodeSpec::of_request(role, id, r)));
+    let mut entity = open(role, &dir)?;
+    let skipped = entity.move_nodes(&nodes, restore).map_err(|e| node_failure(&entity, e))?;
+    announce(&entity, &skipped, no_push || restore, context).await?;
+    let mut closing = outdated_copies(&entity)?;
+    if restore {
+        let ids = Vec::from_iter(nodes.iter().map(|node| node.id.to_string())).join(", ");
+        closing = format!(
+            "\nThe new cluster has exactly these nodes: {ids}. When they run, use `quorate home restore`.{closing}"
+        );
+    }
+    for (count, NodeSpec { id, peer, .. }) in (1..).zip(&nodes) {
+        let next = if count == nodes.len() { closing.as_str() } else { "" };
+        report_token(&entity, *id, &format!("Moved node {id} to {peer}."), next, context)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn catch_up(role: ClusterRole, dir: &Path, files: &[PathBuf], context: &Context) -> CommandResult {
+    let (mut entity, next) = (open(role, dir)?, "name all files trust/*.json of a running node");
+    let all: Result<Vec<_>, _> = files.iter().map(|path| Descriptor::load(path)).collect();
+    let (all, name) = (all.map_err(|e| Failure::usage(e, next))?, entity.descriptor.id.clone());
+    if all.iter().all(|descriptor| descriptor.id != name) {
+        return Err(Failure::usage(format!("no file is the descriptor of {name}"), next));
+    }
+    let mut skipped = Vec::new();
+    for own in all.iter().filter(|descriptor| descriptor.id == name) {
+        skipped.extend(entity.catch_up(own).map_err(failed)?);
+    }
+    skipped.extend(entity.catch_up_with_others(&all).map_err(failed)?);
+    warn_skipped(&skipped, "run `quorate setup push`");
+    super::setup::write_client_file(&entity)?;
+    let own = &entity.descriptor;
+    if entity.authority().cert_pem() != own.ca_pem {
+        remark(format!(
+            "warning: this copy lacks the key of the present CA; use a later copy, or run `quorate {role} replace-ca`"
+        ));
+    }
+    context.done(&json!({"revision": own.revision, "nodes": own.endpoints}), || {
+        let nodes = own.endpoints.iter().map(|(id, at)| format!("\n  node {id} at {at}"));
+        let (revision, nodes) = (own.revision, String::from_iter(nodes));
+        format!("Caught up with revision {revision} of the descriptor of {name}:{nodes}")
     })
 }
 
@@ -177,16 +288,35 @@ async fn new_node(role: ClusterRole, change: NodeChange, context: &Context) -> C
         _ => String::new(),
     };
     let next = format!(
-        "{approval}\nThen run: quorate --deployment {} cluster add-node {cluster} --node {id} --address {address}",
-        dir.display()
+        "{approval}\nThen run: quorate --deployment {} cluster add-node {cluster} --node {id} --address {address}{}",
+        dir.display(),
+        outdated_copies(&entity)?
     );
     report_token(&entity, id, &format!("Created node {id} at {address}."), &next, context)
 }
 
-fn replace_ca(role: ClusterRole, dir: &Path, context: &Context) -> CommandResult {
+/// Returns whether `replace-ca` has made a CA that is in no accepted charter.
+fn has_pending_ca(entity: &Entity) -> Result<bool, Failure> {
+    let own = &entity.descriptor;
+    Ok(match &entity.accepted().map_err(failed)?.charter {
+        Some(charter) => charter.members.get(&own.id).is_some_and(|it| it.ca_pem != own.ca_pem),
+        None => (1..own.revision).any(|n| entity.dir.join(format!("descriptor-{n}.json")).exists()),
+    })
+}
+
+fn replace_ca(role: ClusterRole, dir: &Path, again: bool, context: &Context) -> CommandResult {
     let mut entity = open(role, dir)?;
-    warn_skipped(&entity.replace_ca().map_err(failed)?, "enrol it with a new key");
-    entity.reissue_local_operator().map_err(failed)?;
+    // This file tells an interrupted command, which starts over, from a finished one.
+    let marker = dir.join("replace-ca.unfinished");
+    let done = if again || marker.exists() || !has_pending_ca(&entity)? {
+        files::replace(&marker, b"", Access::Public)?;
+        warn_skipped(&entity.replace_ca().map_err(failed)?, "enrol it with a new key");
+        entity.reissue_local_operator().map_err(failed)?;
+        std::fs::remove_file(&marker).map_err(|e| Failure::file("remove", &marker, &e))?;
+        "Replaced the CA and operator.crt."
+    } else {
+        "Changed nothing: the CA is already replaced. For another one, add --again. Otherwise finish these steps."
+    };
     let descriptor = dir.join("descriptor.json");
     let mut remote = entity.descriptor.endpoints.clone();
     remote.retain(|id, _| !entity.is_local(*id));
@@ -200,7 +330,7 @@ fn replace_ca(role: ClusterRole, dir: &Path, context: &Context) -> CommandResult
             )
         });
         format!(
-            "Replaced the CA and operator.crt. Other people need `quorate person renew NAME`.\n\
+            "{done}\nOther people need `quorate person renew NAME`.\n\
              Send {} to the home, which runs `quorate setup revise descriptor.json`. All companies accept that revision.{}",
             descriptor.display(),
             steps.collect::<String>()

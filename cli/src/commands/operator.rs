@@ -63,7 +63,7 @@ pub(crate) async fn operate(
     operation: &impl Operation<Reply = OperatorReply>,
     context: &Context,
 ) -> CommandResult {
-    let done = context.deployment()?.operator(cluster)?.call(operation).await?;
+    let done = context.deployment()?.checked_operator(cluster).await?.call(operation).await?;
     context.done(&done, || with_entry(&done))
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn ask_each<O: Operation>(
     operation: &O,
     context: &Context,
 ) -> Result<(Vec<(Client, O::Reply)>, Vec<Failure>), Failure> {
-    let clients = context.deployment()?.operator_of_each(cluster)?;
+    let clients = context.deployment()?.checked_operator_of_each(cluster).await?;
     let answers = join_all(clients.iter().map(|client| client.call(operation))).await;
     let (mut answered, mut missing) = (Vec::new(), Vec::new());
     for (client, answer) in clients.into_iter().zip(answers) {

@@ -188,7 +188,7 @@ impl FreezeDrill {
         }
         let start = Instant::now();
         let requests = self.custodians.iter().map(async |custodian| {
-            let operator = self.deployment.operator(custodian)?;
+            let operator = self.deployment.checked_operator(custodian).await?;
             Ok::<_, Failure>(operator.call(&FreezeShares { body: self.freeze.clone() }).await?)
         });
         try_join_all(requests).await?;

@@ -78,7 +78,8 @@ impl OperatorCaller {
         if roles.allow(role) {
             return Ok(());
         }
-        tracing::warn!(operator = name, %role, "refused a person who lacks a role");
+        count_refusal("role");
+        quorate_net::warn_throttled!(operator = name, %role, "refused a person who lacks a role");
         let detail = format!("this needs the role {role}, and {name} has only {roles}");
         Err(problem::ROLE_MISSING.because(detail))
     }
@@ -87,6 +88,10 @@ impl OperatorCaller {
     pub fn operator(&self) -> Operator {
         Operator { name: self.name.clone(), certificate: self.certificate }
     }
+}
+
+fn count_refusal(reason: &'static str) {
+    metrics::counter!("quorate_operator_refused_total", "reason" => reason).increment(1);
 }
 
 /// Adds the console and the document to `routes`, for operators of `own` only.
@@ -167,7 +172,8 @@ fn identify(own: &OwnCluster, request: &Request) -> HttpResult<OperatorCaller> {
     let now_ms = rustls::pki_types::UnixTime::now().as_secs() * 1_000;
     let expiry = CredentialExpiry::of_person(cluster, &person);
     if (own.is_revoked)(person.number) {
-        tracing::warn!(operator = person.name, "refused a revoked certificate");
+        count_refusal("revoked");
+        quorate_net::warn_throttled!(operator = person.name, "refused a revoked certificate");
         return Err(problem::CERTIFICATE_REVOKED.because(format!("{} was revoked", expiry.subject)));
     }
     if expiry.has_passed(now_ms) {

@@ -28,9 +28,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub enum MembershipError {
     #[error("node {node} cannot join: {reason}")]
     Refused { node: NodeId, reason: String },
-    #[error(
-        "node {node} at {address} does not answer: {reason}; start it first, with no `nodes` in its configuration"
-    )]
+    #[error("node {node} at {address} does not answer: {reason}")]
     Unreachable { node: NodeId, address: String, reason: String },
     #[error("node {0} is not a member of this cluster")]
     NoMember(NodeId),

@@ -217,10 +217,17 @@ groups:
           summary: "{{ $labels.company }} lost a part of its log and releases no shares."
           runbook: docs/operations/alerts.md#quorateclosed
 
+      # The longer of a witness's lag and its silence. The witness of an idle log has no lag.
+      - record: witness:cosigning_delay:seconds
+        expr: |
+          max by (company, witness) (quorate_custodian_witness_silent_seconds)
+          > min by (company, witness) (quorate_custodian_cosigning_lag_seconds)
+          or min by (company, witness) (quorate_custodian_cosigning_lag_seconds)
+
       - alert: QuorateWitnessBehind
         expr: |
-          min by (company, witness) (quorate_custodian_cosigning_lag_seconds) > 120
-          unless on (company) min by (company) (quorate_custodian_cosigning_lag_seconds) > 120
+          witness:cosigning_delay:seconds > 120
+          unless on (company) min by (company) (witness:cosigning_delay:seconds) > 120
           and on (company) quorate_ready{scope="node"} == 1
         for: 5m
         labels: {severity: warning}
@@ -230,7 +237,7 @@ groups:
 
       - alert: QuorateNoWitness
         expr: |
-          min by (company) (quorate_custodian_cosigning_lag_seconds) > 120
+          min by (company) (witness:cosigning_delay:seconds) > 120
           and on (company) quorate_ready{scope="node"} == 1
         for: 5m
         labels: {severity: warning}
@@ -432,7 +439,7 @@ groups:
       - alert: QuorateOtherWarning
         expr: |
           max by (company) (quorate_status_warnings) > 0
-          unless on (company) ALERTS{alertstate="firing", alertname=~"Quorate(Custodian.*|Home.*|.*Backup.*|.*Witness.*|NoMajority|NodeDown|NodeLocked)"}
+          unless on (company) ALERTS{alertstate="firing", alertname=~"Quorate(Custodian.*|CertificateRefused|Home.*|.*Backup.*|.*Witness.*|NoMajority|NodeDown|NodeLocked)"}
         for: 30m
         labels: {severity: warning}
         annotations:

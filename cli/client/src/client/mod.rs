@@ -266,7 +266,7 @@ impl Client {
     async fn send(&self, request: &Request) -> Result<Bytes, ClientError> {
         let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
-        let mut budget_wait_ms = 0;
+        let (mut budget_wait_ms, mut last_problem) = (0, None);
         loop {
             let grant = self.authorization(request)?;
             let node = self.choice.preferred();
@@ -320,7 +320,14 @@ impl Client {
             attempt += 1;
             sent |= error.outcome() == Outcome::Unknown;
             let wait_ms = retry_after(&error).filter(|_| attempt < self.options.attempts_max);
-            let Some(wait_ms) = wait_ms else { return Err(error) };
+            let Some(wait_ms) = wait_ms else {
+                // One node's answer says more than that another node is down.
+                let is_down = matches!(error, ClientError::NotSent { .. });
+                return Err(last_problem.filter(|_| is_down).map_or(error, ClientError::Problem));
+            };
+            if let ClientError::Problem(problem) = &error {
+                last_problem = Some(problem.clone());
+            }
             self.choice.leave(node, (node + 1) % self.transport.nodes());
             let rounds = (attempt - 1) / self.transport.nodes() as u32;
             let backoff = (BACKOFF_MS << rounds.min(10)).max(wait_ms).min(BACKOFF_MS_MAX);

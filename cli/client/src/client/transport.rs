@@ -11,10 +11,13 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_M
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_core::types::NodeId;
+use quorate_net::pki::{Descriptor, tls};
 use quorate_net::platform::TcpStream;
 use quorate_protocol::api::{HEARTBEAT_HEADER, LEADER_HEADER, REQUEST_HEADER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
@@ -115,12 +118,11 @@ pub struct Identity<'a> {
     pub key_pem: &'a [u8],
 }
 
-/// TLS 1.3 with the CA in `ca_pem` as the only root, and a client certificate where one is given.
-pub fn tls_config(
-    ca_pem: &[u8],
-    identity: Option<Identity<'_>>,
-) -> Result<Arc<rustls::ClientConfig>, SetupError> {
-    let bad_ca = |e: &dyn std::fmt::Display| SetupError::Ca(e.to_string());
+fn bad_ca(why: &dyn std::fmt::Display) -> SetupError {
+    SetupError::Ca(why.to_string())
+}
+
+fn roots_of(ca_pem: &[u8]) -> Result<rustls::RootCertStore, SetupError> {
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_pem) {
         roots.add(certificate.map_err(|e| bad_ca(&e))?).map_err(|e| bad_ca(&e))?;
@@ -128,11 +130,37 @@ pub fn tls_config(
     if roots.is_empty() {
         return Err(bad_ca(&"it is empty"));
     }
+    Ok(roots)
+}
+
+/// Like [`tls_config`], but accepts only the nodes of `company` that are not `revoked`.
+pub(crate) fn operator_tls_config(
+    ca_pem: &[u8],
+    identity: Identity<'_>,
+    company: &Descriptor,
+    revoked: BTreeSet<NodeId>,
+) -> Result<Arc<rustls::ClientConfig>, SetupError> {
+    let mut config = tls_config(ca_pem, Some(identity))?;
+    let own = CertificateDer::from_pem_slice(identity.certificate_pem);
+    let own = own.map_err(|e| SetupError::Identity(e.to_string()))?;
+    let verifier = tls::operator_verifier(roots_of(ca_pem)?, company, revoked, &own);
+    // rustls calls any custom verifier "dangerous". This one adds checks to the default.
+    Arc::make_mut(&mut config)
+        .dangerous()
+        .set_certificate_verifier(verifier.map_err(|e| bad_ca(&e))?);
+    Ok(config)
+}
+
+/// TLS 1.3 with the CA in `ca_pem` as the only root, and a client certificate where one is given.
+pub fn tls_config(
+    ca_pem: &[u8],
+    identity: Option<Identity<'_>>,
+) -> Result<Arc<rustls::ClientConfig>, SetupError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| bad_ca(&e))?
-        .with_root_certificates(roots);
+        .with_root_certificates(roots_of(ca_pem)?);
     let mut config = match identity {
         None => config.with_no_client_auth(),
         Some(identity) => {

@@ -7,9 +7,10 @@ use crate::output::remark;
 use crate::prompt::require_consent;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_net::pki::Descriptor;
 use quorate_protocol::api::operator::{
     AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster, GetNodeStatus,
-    RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
+    GetTrust, RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
 };
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,9 +33,9 @@ pub enum ClusterCommand {
         /// A node id that this cluster never used
         #[arg(long)]
         node: u64,
-        /// HOST:PORT of its peer plane
+        /// HOST:PORT of its peer plane [default: the one in the descriptor]
         #[arg(long)]
-        address: String,
+        address: Option<String>,
     },
     /// Remove a node; its id is never used again
     RemoveNode {
@@ -59,9 +60,9 @@ pub enum ClusterCommand {
         /// The new node's id, never used before in this cluster
         #[arg(long, value_name = "NODE")]
         with: u64,
-        /// HOST:PORT of the new node's peer plane
+        /// HOST:PORT of the new node's peer plane [default: the one in the descriptor]
         #[arg(long)]
-        address: String,
+        address: Option<String>,
         /// Do not ask, even if only one voter remains
         #[arg(long)]
         yes: bool,
@@ -106,6 +107,7 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             context.done(&view, || text(&view))
         }
         ClusterCommand::AddNode { cluster, node, address } => {
+            let address = address_of(&cluster, node, address, context).await?;
             if !context.output.json {
                 remark(format!(
                     "Waiting for node {node}. It must run and, at a custodian, be approved by the officers."
@@ -125,6 +127,7 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             }
             let operator = context.deployment()?.operator(&cluster)?;
             let view = operator.call(&GetCluster {}).await?;
+            let address = address_of(&cluster, with, address, context).await?;
             let add = AddClusterNode { body: AddNode { node: with, address } };
             if view.members.iter().all(|m| m.node != node) {
                 remark(format!("Node {node} is not a member, so no node is removed."));
@@ -150,6 +153,28 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             operate(&cluster, &ChangeLeader { body: TransferLeader { group, to } }, context).await
         }
     }
+}
+
+/// Returns `given`, or the node's address in the newest descriptor here or at the nodes.
+async fn address_of(
+    cluster: &str,
+    node: u64,
+    given: Option<String>,
+    context: &Context,
+) -> Result<String, Failure> {
+    if let Some(address) = given {
+        return Ok(address);
+    }
+    let deployment = context.deployment()?;
+    let view = deployment.operator(cluster)?.call(&GetTrust {}).await?;
+    let remote =
+        view.descriptors.iter().flat_map(|d| serde_json::from_str::<Descriptor>(d.0.get()));
+    let local = deployment.trust(None)?.and_then(|trust| trust.get(cluster).as_deref().cloned());
+    let newest = remote.chain(local).filter(|d| d.id == cluster).max_by_key(|d| d.revision);
+    newest.and_then(|d| d.endpoints.get(&node).cloned()).ok_or_else(|| {
+        let next = "create it with `new-node`, and run `quorate setup push` if you gave --no-push";
+        Failure::usage(format!("the descriptor of {cluster} has no node {node}"), next)
+    })
 }
 
 /// Waits until a custodian's new node has the key that wraps the shares. A locked one lacks it.
@@ -225,11 +250,11 @@ fn text(view: &ClusterView) -> String {
     for m in &view.members {
         let (node, kind) = (m.node, if m.voter { "voter" } else { "learner" });
         out += &format!("\n  node {node} at {}: {kind}", m.address);
-        out += &format!(", version {}", m.version.as_deref().unwrap_or("unknown"));
+        out += &m.version.as_ref().map_or(", does not answer".into(), |v| format!(", version {v}"));
         if let Some(why) = &m.rolled_back {
             out += &format!(
                 "\n    OUT: {why}; put back the disk that it had last, or replace it: start a new node and run \
-                 `quorate cluster replace-node {cluster} --node {node} --with ID --address HOST:PORT`"
+                 `quorate cluster replace-node {cluster} --node {node} --with ID`"
             );
         }
     }

@@ -1,6 +1,6 @@
 //! `quorate home|custodian revoke-node`: makes all companies refuse a node's certificate.
 
-use crate::commands::entity::{open, warn_skipped};
+use crate::commands::entity::{open, outdated_copies, warn_skipped};
 use crate::commands::{Context, setup};
 use crate::prompt;
 use futures::future::join_all;
@@ -53,13 +53,14 @@ pub async fn run(role: ClusterRole, args: RevokeNodeArgs, context: &Context) -> 
     setup::write_client_file(&entity)?;
     let pushed = if no_push { Vec::new() } else { setup::push_bundle(&dir, context).await? };
     let value = json!({"node": node, "revision": entity.descriptor.revision, "pushed": pushed});
+    let copies = outdated_copies(&entity)?;
     context.done(&value, || match no_push {
         true => format!(
-            "Signed the revocation of node {node} of {name}. It takes effect with `quorate --deployment {} setup push`.",
+            "Signed the revocation of node {node} of {name}. It takes effect with `quorate --deployment {} setup push`.{copies}",
             dir.display()
         ),
         false => format!(
-            "{}\nRevoked node {node} of {name}. Your nodes now tell the other companies.",
+            "{}\nRevoked node {node} of {name}. Your nodes now tell the other companies.{copies}",
             pushed.join("\n")
         ),
     })

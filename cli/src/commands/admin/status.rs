@@ -4,7 +4,8 @@ use super::span;
 use super::workers::WorkersArg;
 use crate::commands::Context;
 use crate::output::{remark, table, until_reader_leaves};
-use quorate_client::client::{Client, ClientError};
+use futures::future::join_all;
+use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_protocol::api::operator::GetHomeStatus;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// Certificates that expire sooner are marked.
 const EXPIRY_WARN_MS: u64 = 14 * 24 * 3600 * 1000;
+/// How long the other nodes may take after one has reported an outage.
+const OTHER_NODES_MS_MAX: u64 = 5_000;
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {
@@ -53,6 +56,55 @@ impl Source {
         })
     }
 
+    /// Returns a source for each node, which asks only once.
+    fn of_each_node(&self, context: &Context) -> Result<Vec<Self>, Failure> {
+        let deployment = context.deployment()?;
+        let client_planes = |like: &Client| -> Result<Vec<Client>, Failure> {
+            let at = |endpoint: &String| {
+                let mut one = deployment.clone();
+                one.file.endpoints = vec![endpoint.clone()];
+                one.client(like.signer().cloned())
+            };
+            deployment.file.endpoints.iter().map(at).collect()
+        };
+        let (clients, source): (_, fn(Client) -> Self) = match self {
+            Self::Operator(_) => {
+                (deployment.operator_of_each(&deployment.file.home)?, Self::Operator)
+            }
+            Self::User(client) => (client_planes(client)?, Self::User),
+            Self::Anonymous(client) => (client_planes(client)?, Self::Anonymous),
+        };
+        let once = ClientOptions {
+            attempts_max: 1,
+            attempt_ms_max: OTHER_NODES_MS_MAX,
+            ..Default::default()
+        };
+        Ok(clients.iter().map(|client| source(client.with_options(once))).collect())
+    }
+
+    /// Fetches a working node's report, because the first may be removed, cut off or catching up.
+    async fn fetch_best(&self, context: &Context) -> Result<Report, ClientError> {
+        let first = self.fetch().await?;
+        if first.outages() == 0 {
+            return Ok(first);
+        }
+        let nodes = self.of_each_node(context).ok().filter(|all| all.len() > 1).unwrap_or_default();
+        let reports = join_all(nodes.iter().map(Self::fetch)).await.into_iter().flatten();
+        let better = reports.filter(|report| report.outages() < first.outages());
+        let Some(mut best) = better.min_by_key(Report::outages) else { return Ok(first) };
+        if let (Report::Full(first), Report::Full(best)) = (&first, &mut best)
+            && first.node != best.node
+        {
+            let own = first.outages.iter().filter(|outage| !best.outages.contains(outage));
+            let own = Vec::from_iter(own.map(String::as_str)).join("; ");
+            best.warnings.push(format!(
+                "node {} does not serve users (if it was removed, stop it). It reports: {own}",
+                first.node
+            ));
+        }
+        Ok(best)
+    }
+
     async fn fetch(&self) -> Result<Report, ClientError> {
         Ok(match self {
             Self::Operator(client) => Report::Full(Box::new(client.call(&GetHomeStatus {}).await?)),
@@ -70,6 +122,13 @@ enum Report {
 }
 
 impl Report {
+    fn outages(&self) -> usize {
+        match self {
+            Self::Full(status) => status.outages.len(),
+            Self::Public(public) => usize::from(!public.available),
+        }
+    }
+
     fn is_available(&self) -> bool {
         match self {
             Self::Full(status) => status.policy.margin.is_some() && status.outages.is_empty(),
@@ -95,7 +154,7 @@ pub async fn run(args: StatusArgs, context: &Context) -> CommandResult {
 async fn print(args: StatusArgs, context: &Context) -> CommandResult {
     let source = Source::choose(context)?;
     loop {
-        match source.fetch().await {
+        match source.fetch_best(context).await {
             Ok(status) => {
                 if args.watch && !context.output.json {
                     context.output.line(&"\x1b[2J\x1b[H")?;

@@ -310,7 +310,7 @@ pub async fn run(command: KeysCommand, context: &Context) -> CommandResult {
             show(&[node.ask(&CancelCeremony { body: request }).await.0], context)
         }
         KeysCommand::Rotate { at: At { custodian, reason }, kind } => {
-            let operator = context.deployment()?.operator(&custodian)?;
+            let operator = context.deployment()?.checked_operator(&custodian).await?;
             let rotate = async |kind: KeyKindName| -> Result<KeysReply, Failure> {
                 let request = RotateRequest { kind, reason: reason.clone() };
                 Ok(operator.call(&RotateKey { body: request }).await?)

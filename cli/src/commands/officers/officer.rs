@@ -184,7 +184,7 @@ fn list(view: &OfficersView) -> Result<String, Failure> {
     }));
     for t in of(TrustedState::Waits) {
         out += &format!(
-            "\nWAITING FOR OFFICERS: {}\n  an operator added it to the trust directory; it has no effect yet\n  \
+            "\nWAITING FOR OFFICERS: {}\n  it is in the trust directory, but was never approved or was withdrawn; `quorate custodian status` says which\n  \
              it needs a revision of the charter that lists it, or readmits it after a withdrawal; `quorate setup status` shows the next step",
             trusted(t)
         );

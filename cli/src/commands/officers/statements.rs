@@ -140,7 +140,7 @@ pub(crate) async fn submit(
     envelope: &Envelope,
     context: &Context,
 ) -> Result<OperatorReply, Failure> {
-    post(&context.deployment()?.operator(custodian)?, envelope).await
+    post(&context.deployment()?.checked_operator(custodian).await?, envelope).await
 }
 
 pub(crate) async fn submit_and_show(

@@ -1,10 +1,11 @@
 //! `officer accept` and `setup accept`: a person checks a charter, and accepts it for their company.
 
 use super::company::{
-    Company, SetupPlan, directory, failed, load_charter, lock, refused, write_client_file,
+    Company, DO_NOT_ACCEPT, SetupPlan, directory, failed, load_charter, lock, refused,
+    write_client_file,
 };
-use super::invitation::Invitation;
-use super::push::{push_bundle, submit};
+use super::push::{install_bundle, submit};
+use super::roster::KnownRoster;
 use super::text::{describe, listed};
 use crate::commands::Context;
 use crate::commands::officers::statements::read_key;
@@ -24,8 +25,6 @@ use std::path::{Path, PathBuf};
 
 /// A signature has the charter's date. A later date would let it outlast a withdrawal.
 const AHEAD_MS_MAX: u64 = 60_000;
-const DO_NOT_ACCEPT: &str =
-    "nothing was accepted; tell the other companies, and ask the home for a correct charter";
 const KEY: Required<PathBuf> = Required {
     flag: "--key",
     what: "your key file from `quorate officer init-key`",
@@ -86,7 +85,7 @@ pub struct OfficerAcceptArgs {
     /// Your custodian, if you are not one of its first officers
     #[arg(long, value_name = "NAME")]
     custodian: Option<CustodianId>,
-    /// The charter that your custodian has in effect, if you did not sign that one yourself
+    /// The charter that your custodian has in effect, if you did not sign that one yourself. Get it from your own operator
     #[arg(long, value_name = "CHARTER")]
     since: Option<PathBuf>,
 }
@@ -101,6 +100,28 @@ pub struct AcceptArgs {
     /// Do not contact your nodes; run `setup push` later
     #[arg(long)]
     no_push: bool,
+    /// Accept signatures although the officers or their quorum differ from those that this directory knows
+    #[arg(long, requires = "no_push")]
+    officers_changed: bool,
+}
+
+pub(super) fn show(file: Option<&Path>, context: &Context) -> CommandResult {
+    let charter = match file {
+        Some(path) => load_charter(path)?,
+        None => Charter::in_dir(&directory(context)?.join("trust"))?,
+    };
+    let dir = directory(context).ok().filter(|dir| file.is_some() && Company::is_in(dir));
+    let company = dir.map(Company::load_for_viewing).transpose()?;
+    company.iter().try_for_each(|company| company.check(&charter))?;
+    let checked_for = company.as_ref().map(|company| &company.own.id);
+    let note = match checked_for {
+        Some(name) => format!("\nChecked: it has the true keys of {name}."),
+        None if file.is_none() => String::new(),
+        None => "\nWarning: your company's keys were not checked. To read out the hash for a company, name its directory with --deployment DIR.".into(),
+    };
+    let known = company.as_ref().and_then(|company| company.accepted.charter.as_ref());
+    let value = json!({"hash": charter.hash(), "checked_for": checked_for, "charter": charter});
+    context.done(&value, || describe(&charter, known) + &note)
 }
 
 fn require_current(charter: &Charter) -> Result<(), Failure> {
@@ -131,9 +152,12 @@ pub(crate) fn as_officer(args: OfficerAcceptArgs, context: &Context) -> CommandR
     };
     let own: Vec<_> =
         charter.members.values().filter(is_own).filter_map(Descriptor::custodian).collect();
-    if own.is_empty() && charter.revision == 1 {
-        let next = "check --key; if it is right, your custodian's answer is wrong or was replaced: tell your operator";
-        return Err(refused("the charter names no officer with your key", next));
+    let unlisted = || {
+        let next = "check --key and --custodian. If you became an officer later, add --since with the earlier charter from your own operator. Otherwise your custodian's answer is wrong or was replaced: tell your operator";
+        refused("the charter names no officer with your key at your custodian", next)
+    };
+    if own.is_empty() && args.since.is_none() {
+        return Err(unlisted());
     }
     let custodian =
         CUSTODIAN.one(args.custodian.or(own.first().filter(|_| own.len() == 1).cloned()))?;
@@ -142,6 +166,13 @@ pub(crate) fn as_officer(args: OfficerAcceptArgs, context: &Context) -> CommandR
     for path in Some(&memory).filter(|path| path.exists()).into_iter().chain(&args.since) {
         let next = format!("{DO_NOT_ACCEPT} (it was compared with {})", path.display());
         charter.check_follows(known.insert(load_charter(path)?)).map_err(|e| refused(e, next))?;
+    }
+    // For an officer who is not listed, only an earlier charter shows that the custodian is theirs.
+    let identifies = |known: &Charter| {
+        known.revision < charter.revision && known.members.contains_key(custodian.as_str())
+    };
+    if !own.contains(&custodian) && !known.as_ref().is_some_and(identifies) {
+        return Err(unlisted());
     }
     require_current(&charter)?;
     let signature = charter.sign(&custodian, &key).map_err(|e| refused(e, DO_NOT_ACCEPT))?;
@@ -207,16 +238,10 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
     let _lock = lock(&company.dir)?;
     let charter = load_charter(&args.compared.charter)?;
     let offline = |e| Failure::usage(e, "run this where your ca.key and identity.key are");
-    let entity = Entity::open(&company.dir).map_err(offline)?;
-    entity.check_charter(&charter).map_err(|e| refused(e, DO_NOT_ACCEPT))?;
+    let mut entity = Entity::open(&company.dir).map_err(offline)?;
+    company.check(&charter)?;
     let (known, own) = (company.accepted.charter.as_ref(), &company.own);
     let is_founding = company.is_founding(&charter);
-    if known.is_none()
-        && own.role != ClusterRole::Home
-        && SetupPlan::load(&company.dir)?.invitation != Invitation::of(charter.home()).to_string()
-    {
-        return Err(refused("the charter's home is not the one that invited you", DO_NOT_ACCEPT));
-    }
     let mut text = describe(&charter, known);
     if !charter.members[&own.id].has_revocations_of(own) {
         text += "\nWarning: it lacks your latest revocations. A new member learns of them only when its nodes reach the others.";
@@ -224,6 +249,13 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
     args.compared.confirm(&charter, &text, context)?;
     let signed = own.custodian().map(|id| statements(&charter, &company, &id, args.signatures));
     let signed = signed.transpose()?;
+    if let Some([_, acceptance]) = &signed
+        && args.no_push
+        && !args.officers_changed
+    {
+        let next = "nothing was accepted; ask your officers for their lines. If they have changed, run `quorate setup push` on the connected machine and copy its roster.json here, or add --officers-changed";
+        KnownRoster::load(&company)?.check(acceptance).map_err(|e| refused(e, next))?;
+    }
     let pushes = !is_founding && !args.no_push && own.role != ClusterRole::Authority;
     let mut lines = vec![format!(
         "Accepted revision {} for {} (fingerprint {}).",
@@ -239,13 +271,17 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
         SetupPlan { first_revision: charter.revision, ..SetupPlan::load(&company.dir)? }
             .save(&company.dir)?;
     }
+    // In an old copy of the directory, the charter has later nodes and revocations of the company.
+    if own.role != ClusterRole::Authority {
+        entity.catch_up(&charter.members[&own.id]).map_err(failed)?;
+    }
     for skipped in
         entity.accept_charter(&charter, signed.as_slice().as_flattened()).map_err(failed)?
     {
         remark(format!("warning: skipped {skipped}"));
     }
     // Later revisions keep the operator planes' addresses, which may be those of tunnels.
-    match is_founding {
+    match is_founding || entity.descriptor != *own {
         true => write_client_file(&entity)?,
         false => Company::load(&company.dir)?.write_client_file(None)?,
     }
@@ -259,7 +295,7 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
         tokens.push(token);
     }
     if pushes {
-        lines.extend(push_bundle(&company.dir, context).await?);
+        lines.extend(install_bundle(&Company::load(&company.dir)?).await?);
     }
     if args.no_push && !is_founding {
         lines.push("Your nodes do not have it yet. Copy this directory without the root keys to a connected machine.".into());

@@ -1,5 +1,6 @@
 //! The directory of the company that runs a `setup` command.
 
+use super::invitation::Invitation;
 use crate::commands::Context;
 use quorate_client::deployment::{ClientFile, Deployment, OperatorFile};
 use quorate_client::exit::{Exit, Failure};
@@ -8,7 +9,7 @@ use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::charter::Charter;
 use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::trust::bundle::Bundle;
+use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
 use quorate_net::pki::{Descriptor, Entity, TrustStore};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,6 +19,8 @@ use std::path::{Path, PathBuf};
 pub(super) const PLAN_FILE: &str = "setup.json";
 /// The revision that a home wrote last, whether or not anybody has accepted it.
 pub(super) const PROPOSED_FILE: &str = "proposed.charter";
+pub(super) const DO_NOT_ACCEPT: &str =
+    "nothing was accepted; tell the other companies, and ask the home for a correct charter";
 const HOME_CA_FILE: &str = "home-ca.crt";
 
 /// The choices of `setup new` or `setup join`. Nodes never read them.
@@ -88,6 +91,7 @@ pub(super) struct Company {
     pub dir: PathBuf,
     pub own: Descriptor,
     pub accepted: Bundle,
+    own_file: PathBuf,
 }
 
 impl Company {
@@ -103,7 +107,43 @@ impl Company {
         }
         let own = Descriptor::load(&path).map_err(failed)?;
         let accepted = Bundle::accepted(&dir.join("trust"), &own)?;
-        Ok(Self { dir: dir.to_owned(), own, accepted })
+        Ok(Self { dir: dir.to_owned(), own, accepted, own_file: path })
+    }
+
+    /// Returns whether `dir` belongs to a company, or to one of its people.
+    pub fn is_in(dir: &Path) -> bool {
+        dir.join("descriptor.json").exists() || dir.join("trust").join(ACCEPTED_FILE).exists()
+    }
+
+    /// Loads a company's directory, or the copy of its files in a person's directory.
+    pub fn load_for_viewing(dir: &Path) -> Result<Self, Failure> {
+        if dir.join("descriptor.json").exists() || !Self::is_in(dir) {
+            return Self::load(dir);
+        }
+        let accepted = Bundle::load(&dir.join("trust").join(ACCEPTED_FILE))?;
+        let own_file = dir.join(format!("trust/{}.json", accepted.issuer));
+        let own = Descriptor::load(&own_file).map_err(failed)?;
+        Ok(Self { dir: dir.to_owned(), own, accepted, own_file })
+    }
+
+    /// Checks the parts of `charter` that this company vouches for with its hash.
+    pub fn check(&self, charter: &Charter) -> Result<(), Failure> {
+        let known = self.accepted.charter.as_ref();
+        charter.check_for(&self.own, known).map_err(|e| refused(e, DO_NOT_ACCEPT))?;
+        if known.is_none()
+            && self.own.role != ClusterRole::Home
+            && SetupPlan::load(&self.dir)?.invitation != Invitation::of(charter.home()).to_string()
+        {
+            let what = "the charter's home is not the one that invited you";
+            return Err(refused(what, DO_NOT_ACCEPT));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the company has replaced the CA that its accepted charter lists.
+    pub fn has_unlisted_ca(&self) -> bool {
+        let listed = self.accepted.charter.as_ref().and_then(|c| c.members.get(&self.own.id));
+        listed.is_some_and(|listed| !listed.has_terms_of(&self.own))
     }
 
     pub fn home(context: &Context) -> Result<Self, Failure> {
@@ -131,7 +171,7 @@ impl Company {
 
     /// Loads the newest descriptor that this directory has of each member.
     pub fn trusted(&self) -> Result<std::sync::Arc<TrustStore>, Failure> {
-        TrustStore::load(&self.dir.join("descriptor.json"), &self.dir.join("trust")).map_err(failed)
+        TrustStore::load(&self.own_file, &self.dir.join("trust")).map_err(failed)
     }
 
     /// Returns the addresses and credentials for reaching the nodes.

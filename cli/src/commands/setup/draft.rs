@@ -12,9 +12,10 @@ use quorate_client::now_ms;
 use quorate_core::policy::rename_custodian;
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::Descriptor;
 use quorate_net::pki::charter::{Charter, CharterError, Terms};
 use quorate_net::pki::files::{self, Access};
+use quorate_net::pki::trust::updates::check_update;
+use quorate_net::pki::{Descriptor, TrustStore};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -75,6 +76,7 @@ impl CharterArgs {
         for path in &self.answers {
             let next = "name the file that `quorate setup join` wrote";
             let answer = Descriptor::load(path).map_err(|e| Failure::usage(e, next))?;
+            let is_member = terms.members.contains_key(&answer.id);
             let member = terms.members.entry(answer.id.clone()).or_insert_with(|| answer.clone());
             if member.fingerprint() != answer.fingerprint() {
                 let what = format!("{}: another key has the name {}", path.display(), answer.id);
@@ -83,6 +85,12 @@ impl CharterArgs {
             }
             if answer.revision > member.revision {
                 *member = answer;
+            } else if is_member {
+                remark(format!(
+                    "warning: ignored {}, because it has nothing new about {}. After a new CA, ask for its descriptor.json",
+                    path.display(),
+                    answer.id
+                ));
             }
         }
         Ok(())
@@ -139,7 +147,12 @@ fn check_members(charter: &Charter, accepted: Option<&Charter>) -> Result<(), Fa
             let other = owners.insert(address, name).filter(|other| *other != name);
             if let Some(other) = other.filter(|other| is_new(name) || is_new(other)) {
                 let what = format!("{other} and {name} both have a node at {address}");
-                return Err(refused(what, "ask them which address is wrong, and for a new answer"));
+                // A member can claim any address, and must not keep its successor out that way.
+                if is_new(name) && is_new(other) {
+                    let next = "ask them which address is wrong, and for a new answer";
+                    return Err(refused(what, next));
+                }
+                remark(format!("warning: {what}; ask the new member whether its address is right"));
             }
         }
     }
@@ -180,11 +193,14 @@ impl ReviseArgs {
         let (policy, mut text) = (accepted.policy(), accepted.policy_file.clone());
         let mut named = policy.policy.custodians();
         for (old, new) in &self.replace {
-            // An accepted revision has made this replacement already.
-            if named.contains(new)
-                && !named.contains(old)
-                && accepted.members.contains_key(old.as_str())
-            {
+            if named.contains(new) && !named.contains(old) {
+                let what = format!("the policy already names {new}, and not {old}");
+                let next = format!("did you mean --replace {new}={old}?");
+                if !accepted.members.contains_key(old.as_str()) {
+                    return Err(refused(what, next));
+                }
+                // An accepted revision may have made this replacement already.
+                remark(format!("warning: {what}. Unless you are repeating a command, {next}"));
                 continue;
             }
             if !(named.insert(new.clone()) && named.remove(old)) {
@@ -203,18 +219,35 @@ impl ReviseArgs {
     }
 }
 
+/// Adds each member's newest descriptor, unless that would spoil the revision.
+///
+/// Members sign these updates alone, so none of them must be able to prevent a revision.
+fn with_updates(mut charter: Charter, trusted: &TrustStore) -> Charter {
+    for (name, listed) in charter.members.clone() {
+        let newest = trusted.get(&name).filter(|newest| check_update(&listed, newest).is_ok());
+        let Some(newest) = newest else { continue };
+        let mut terms = Terms::from(charter.clone());
+        terms.members.insert(name.clone(), (*newest).clone());
+        match Charter::try_from(terms) {
+            Ok(updated) => charter = updated,
+            Err(e) => {
+                remark(format!("warning: left out the newest descriptor of {name}; with it, {e}"))
+            }
+        }
+    }
+    charter
+}
+
 pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResult {
     let home = Company::home(context)?;
     let _lock = lock(&home.dir)?;
     let unfounded = || refused("you have accepted no charter yet", "run `quorate setup status`");
     let accepted = home.accepted.charter.as_ref().ok_or_else(unfounded)?;
-    let (mut terms, trusted) = (accepted.next(now_ms()), home.trusted()?);
-    for (name, member) in &mut terms.members {
-        if let Some(newest) = trusted.get(name) {
-            *member = (*newest).clone();
-        }
-    }
+    let mut terms = accepted.next(now_ms());
     args.files.add_to(&mut terms)?;
+    if terms.members[&home.own.id].revision < home.own.revision {
+        terms.members.insert(home.own.id.clone(), home.own.clone());
+    }
     terms.policy_file = args.policy_file(accepted)?;
     let new = args.replace.iter().map(|(_, new)| new).chain(&args.custodians);
     require_answers(&terms, new.cloned().collect())?;
@@ -228,20 +261,54 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
             terms.lost.remove(&id);
         }
     }
-    let charter = accepted.revised(terms).map_err(unusable)?;
+    let charter = with_updates(accepted.revised(terms).map_err(unusable)?, &*home.trusted()?);
+    charter.check_follows(accepted).map_err(unusable)?;
     let [before, after] = [accepted, &charter].map(|c| fault_tolerance(&c.policy().policy));
     if after < before && !args.lower_fault_tolerance {
         let what = format!("the new policy lowers the fault tolerance from {before} to {after}");
         return Err(refused(what, "if you mean that, add --lower-fault-tolerance"));
     }
-    let replaced = &(&accepted.policy().policy.custodians()
-        - &charter.policy().policy.custodians())
-        - &charter.lost;
+    let named = charter.policy().policy.custodians();
+    let replaced = &(&accepted.policy().policy.custodians() - &named) - &charter.lost;
     let exit = args.files.issue(&home, charter, context)?;
+    for name in args.lost.iter().filter(|name| named.contains(*name)) {
+        remark(format!(
+            "warning: {name} is declared lost, but stays in the policy. Check the name, or add --replace {name}=NEW"
+        ));
+    }
     for name in replaced.iter().filter(|_| !context.output.json) {
         remark(format!(
             "{name} must accept it too, and take part in the move. If {name} is gone for good, repeat this command now with --lost {name}."
         ));
     }
     Ok(exit)
+}
+
+#[cfg(test)]
+#[cfg(debug_assertions)]
+mod tests {
+    use super::*;
+    use quorate_net::pki::testkit::entity;
+
+    #[test]
+    fn updates_neither_overfill_a_revision_nor_undo_its_revocations() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = entity(dir.path(), ClusterRole::Home, "ae", 1).descriptor;
+        let (mut listed, mut updates) = (vec![home.clone()], Vec::new());
+        for name in ["br", "ch", "is", "jp", "nz", "sg", "uy"] {
+            let mut member = entity(dir.path(), ClusterRole::Custodian, name, 1);
+            let mut body = (*member.descriptor).clone();
+            body.revoked_people = [if name == "br" { 7 } else { 100_000 }].into();
+            member.publish(body.clone()).unwrap();
+            listed.push(member.descriptor.clone());
+            body.revoked_people = (100_000..101_900).collect();
+            member.publish(body).unwrap();
+            updates.push(member.descriptor);
+        }
+        let custodians = Vec::from_iter(listed.iter().filter_map(Descriptor::custodian));
+        let policy = threshold_policy(&custodians, 4).unwrap();
+        let charter = Terms::first(&listed, &policy, 0).try_into().unwrap();
+        let charter = with_updates(charter, &TrustStore::of(home, updates).unwrap());
+        assert_eq!(["br", "ch", "uy"].map(|name| charter.members[name].revision), [2, 3, 2]);
+    }
 }

@@ -11,6 +11,7 @@ mod create;
 mod draft;
 mod invitation;
 mod push;
+mod roster;
 mod status;
 mod text;
 
@@ -21,7 +22,6 @@ pub(crate) use push::push_bundle;
 
 use crate::commands::Context;
 use quorate_client::exit::CommandResult;
-use quorate_net::pki::charter::Charter;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
@@ -40,6 +40,9 @@ pub enum SetupCommand {
     /// who have missed the last one another 29 days to sign.
     Revise(draft::ReviseArgs),
     /// Show a charter in words, with its hash
+    ///
+    /// With your company's directory, this refuses a file that has other keys for your company, or that does not follow
+    /// your last revision. Without the directory, it shows any charter and checks neither.
     Show {
         /// The charter's file [default: the one that you have accepted]
         charter: Option<PathBuf>,
@@ -63,14 +66,7 @@ pub async fn run(command: SetupCommand, context: &Context) -> CommandResult {
         SetupCommand::Join(args) => create::join(args, context),
         SetupCommand::Charter(args) => draft::charter(&args, context),
         SetupCommand::Revise(args) => draft::revise(&args, context).await,
-        SetupCommand::Show { charter } => {
-            let charter = match charter {
-                Some(path) => company::load_charter(&path)?,
-                None => Charter::in_dir(&company::directory(context)?.join("trust"))?,
-            };
-            let value = serde_json::json!({"hash": charter.hash(), "charter": charter});
-            context.done(&value, || text::describe(&charter, None))
-        }
+        SetupCommand::Show { charter } => accept::show(charter.as_deref(), context),
         SetupCommand::Accept(args) => accept::as_operator(args, context).await,
         SetupCommand::Push => push::run(context).await,
         SetupCommand::Status(args) => status::run(&args, context).await,

@@ -1,6 +1,7 @@
 //! `setup push`: exchanges signed files between a company's directory and its running nodes.
 
 use super::company::{Company, directory, failed, refused};
+use super::roster::KnownRoster;
 use crate::commands::Context;
 use crate::commands::operator::with_entry;
 use crate::output::remark;
@@ -13,9 +14,7 @@ use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::charter::Charter;
 use quorate_net::pki::trust::updates::store_update;
 use quorate_net::pki::{Descriptor, files};
-use quorate_protocol::api::officers::{
-    GetOfficers, GetProposal, SubmitOfficerStatement, SubmitStatement,
-};
+use quorate_protocol::api::officers::{GetProposal, SubmitOfficerStatement, SubmitStatement};
 use quorate_protocol::api::operator::{GetTrust, InstallTrust, TrustBundle};
 use std::path::Path;
 
@@ -26,16 +25,57 @@ pub(super) async fn run(context: &Context) -> CommandResult {
         let what = format!("{} has no enrolled nodes", company.own.id);
         return Err(Failure::usage(what, "see your next step with `quorate setup status`"));
     };
-    // This comes first: a revocation must not depend on the officers' acceptance.
-    let mut lines = push_bundle(&company.dir, context).await?;
+    let submitted = submit_if_new(&company).await?;
+    // A revocation must not depend on the outcome of a revision that the nodes already have.
+    let mut lines = install_bundle(&company).await?;
     fetch_descriptors(&company).await?;
-    if company.own.role == ClusterRole::Custodian {
-        let json = files::read(&company.dir.join(FIRST_STATEMENTS_FILE))?;
-        lines.push(
-            submit(&company, charter, &serde_json::from_slice(&json).map_err(failed)?).await?,
-        );
+    if submitted.is_none() && company.own.role == ClusterRole::Custodian {
+        lines.push(submit_stored(&company, charter).await?);
     }
+    lines.extend(submitted);
     context.done(&lines, || lines.join("\n"))
+}
+
+async fn submit_stored(company: &Company, charter: &Charter) -> Result<String, Failure> {
+    let json = files::read(&company.dir.join(FIRST_STATEMENTS_FILE))?;
+    submit(company, charter, &serde_json::from_slice(&json).map_err(failed)?).await
+}
+
+/// Submits the officers' acceptance of a revision that a custodian's nodes lack.
+///
+/// This must succeed before they get the bundle, which changes at once whom they trust.
+async fn submit_if_new(company: &Company) -> Result<Option<String>, Failure> {
+    let is_custodian = company.own.role == ClusterRole::Custodian;
+    let revised = company.accepted.charter.as_ref().filter(|c| is_custodian && c.revision > 1);
+    let Some(charter) = revised else { return Ok(None) };
+    let view = company.deployment()?.operator(&company.own.id)?.call(&GetTrust {}).await;
+    let view = view.map_err(|e| unconfirmed(e.into(), &company.dir))?;
+    if view.charter.is_some_and(|known| known.number >= charter.revision) {
+        return Ok(None);
+    }
+    submit_stored(company, charter).await.map(Some).map_err(|e| Failure {
+        what: format!(
+            "nothing was installed, not even a revocation, because the nodes did not take revision {}: {}",
+            charter.revision, e.what
+        ),
+        next: format!(
+            "{}; to drop the revision, see docs/operations/join.md#if-something-goes-wrong",
+            e.next
+        ),
+        ..e
+    })
+}
+
+fn unconfirmed(failure: Failure, dir: &Path) -> Failure {
+    Failure {
+        what: format!("the change is saved, but no node has confirmed it: {}", failure.what),
+        next: format!(
+            "{}; then run `quorate --deployment {} setup push`",
+            failure.next,
+            dir.display()
+        ),
+        ..failure
+    }
 }
 
 /// Submits the officers' acceptance of `charter` unless the custodian has it, and says how it stands.
@@ -50,6 +90,7 @@ pub(super) async fn submit(
         let body = SubmitStatement { statement: statement.into() };
         custodian.call(&SubmitOfficerStatement { body }).await
     };
+    let roster = KnownRoster::fetch(company, &custodian).await?;
     let known = custodian.call(&GetProposal { proposal: ProposalId(acceptance.hash()) }).await;
     match known.map(|proposal| proposal.outcome) {
         Ok(ProposalOutcome::Carried) => Ok(format!("Revision {revision} has taken effect.")),
@@ -59,14 +100,11 @@ pub(super) async fn submit(
             "ask the home for a fresh revision: `quorate setup revise`",
         )),
         Err(_) => {
-            let signed = acceptance.signatures.len();
-            match custodian.call(&GetOfficers {}).await?.roster {
+            let next =
+                "run `quorate setup accept` with a --signature from each officer of a quorum";
+            match roster {
                 None => drop(post(appointment).await?),
-                Some(roster) if signed < roster.quorum => {
-                    let what = format!("{signed} officers have signed, but {} must", roster.quorum);
-                    return Err(refused(what, "run `quorate setup accept` with each --signature"));
-                }
-                Some(_) => {}
+                Some(roster) => roster.check(acceptance).map_err(|e| refused(e, next))?,
             }
             Ok(with_entry(&post(acceptance).await?))
         }
@@ -78,6 +116,12 @@ pub(super) async fn submit(
 /// One node is enough, because the others fetch the bundle from it.
 pub(crate) async fn push_bundle(dir: &Path, _: &Context) -> Result<Vec<String>, Failure> {
     let company = Company::load(dir)?;
+    let submitted = submit_if_new(&company).await?;
+    Ok(install_bundle(&company).await?.into_iter().chain(submitted).collect())
+}
+
+/// Does the work of [`push_bundle`], once the officers' acceptance is submitted.
+pub(super) async fn install_bundle(company: &Company) -> Result<Vec<String>, Failure> {
     let nodes = company.deployment()?.operator_of_each(&company.own.id)?;
     let bundle = serde_json::value::to_raw_value(&company.accepted).map_err(Failure::internal)?;
     let install = InstallTrust { body: TrustBundle(bundle) };
@@ -87,18 +131,9 @@ pub(crate) async fn push_bundle(dir: &Path, _: &Context) -> Result<Vec<String>, 
         // A refusal says more than a node that is down.
         let failure = replies.into_iter().filter_map(Result::err).max_by_key(|e| e.exit as u8);
         let failure = failure.unwrap_or_else(|| failed("client.toml names no node"));
-        return Err(Failure {
-            what: format!("the change is saved, but no node has confirmed it: {}", failure.what),
-            next: format!(
-                "{}; then run `quorate --deployment {} setup push`",
-                failure.next,
-                dir.display()
-            ),
-            ..failure
-        });
+        return Err(unconfirmed(failure, &company.dir));
     }
-    let listed = company.accepted.charter.as_ref().and_then(|c| c.members.get(&company.own.id));
-    if listed.is_some_and(|listed| !listed.has_terms_of(&company.own)) {
+    if company.has_unlisted_ca() {
         remark(
             "warning: the charter lacks your new CA. Until they accept a revision with this descriptor.json, the other companies ignore your changes, also revocations",
         );

@@ -11,7 +11,7 @@ use quorate_net::pki::Descriptor;
 use quorate_net::pki::charter::Charter;
 use quorate_protocol::api::audit::GetCharter;
 use quorate_protocol::api::moves::{GetMove, MoveState};
-use quorate_protocol::api::operator::{GetHomeStatus, GetNodeStatus, GetTrust};
+use quorate_protocol::api::operator::{GetHomeStatus, GetNodeStatus, GetTrust, OperatorStatus};
 use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;
@@ -21,6 +21,8 @@ const POLL: Duration = Duration::from_secs(2);
 const ONE_ATTEMPT: ClientOptions =
     ClientOptions { attempt_ms_max: 5_000, connect_ms_max: 3_000, attempts_max: 1 };
 const ENROL: &str = "`quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
+const NEW_CA: &str = "if it has a new CA, it enrols all its nodes again, the home runs `quorate setup revise` with its descriptor.json, and everybody accepts that. Otherwise find out who answers at this address";
+const BEHIND: &str = "you are behind: get that revision, and accept it. In a person's directory, install a new file from `quorate person renew NAME`";
 const ACCEPT: &str = "its officers run `quorate officer accept CHARTER`, then its operator `quorate setup accept CHARTER`";
 
 #[derive(Debug, clap::Args)]
@@ -58,7 +60,7 @@ impl Standing {
 pub(super) async fn run(args: &SetupStatusArgs, context: &Context) -> CommandResult {
     let mut shown = Vec::new();
     loop {
-        let company = Company::load(directory(context)?)?;
+        let company = Company::load_for_viewing(directory(context)?)?;
         let all = standings(&company).await?;
         let is_complete = all.iter().all(|standing| standing.next.is_none());
         if all != shown {
@@ -102,15 +104,29 @@ async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {
     let Some(charter) = &company.accepted.charter else {
         return if all.is_empty() { before_charter(company) } else { Ok(all) };
     };
-    if own.role != ClusterRole::Authority {
-        let silent = |e: Failure| {
-            vec![Standing::waits(&own.id, format!("operator plane: {}", e.what), e.next)]
+    if company.has_unlisted_ca() && proposed.is_none() {
+        let next = match own.role {
+            ClusterRole::Home => "`quorate setup revise`".into(),
+            _ => format!("send descriptor.json to the home; with the home's revision, {ACCEPT}"),
         };
-        all.extend(own_tasks(company, charter).await.unwrap_or_else(silent));
+        all.push(Standing::your_turn(&own.id, "has a new CA, which the charter lacks", next));
     }
+    let has_nodes = own.role != ClusterRole::Authority;
+    let fetched = if has_nodes { fetch_descriptors(company).await } else { Ok(()) };
     let trusted = company.trusted()?;
     let members: Vec<_> = charter.members.keys().filter_map(|name| trusted.get(name)).collect();
-    all.extend(join_all(members.iter().map(|member| ask(member, charter))).await);
+    let answers = join_all(members.iter().map(|member| ask(member, charter))).await;
+    if has_nodes {
+        let are_others_done = answers.iter().all(|it| it.name == own.id || it.next.is_none());
+        let tasks = match fetched {
+            Ok(()) => own_tasks(company, charter, are_others_done).await,
+            Err(e) => Err(e),
+        };
+        all.extend(tasks.unwrap_or_else(|e| {
+            vec![Standing::waits(&own.id, format!("operator plane: {}", e.what), e.next)]
+        }));
+    }
+    all.extend(answers);
     Ok(all)
 }
 
@@ -132,29 +148,65 @@ fn before_charter(company: &Company) -> Result<Vec<Standing>, Failure> {
 }
 
 /// Asks the company's own nodes for what only its operator can see.
-async fn own_tasks(company: &Company, charter: &Charter) -> Result<Vec<Standing>, Failure> {
+async fn own_tasks(
+    company: &Company,
+    charter: &Charter,
+    are_others_done: bool,
+) -> Result<Vec<Standing>, Failure> {
     let (name, mut tasks) = (&company.own.id, Vec::new());
-    fetch_descriptors(company).await?;
     let nodes = company.deployment()?.operator(name)?;
-    if nodes.call(&GetTrust {}).await?.charter.is_none_or(|known| known.number < charter.revision) {
+    let installed = nodes.call(&GetTrust {}).await?.charter.map_or(0, |known| known.number);
+    if installed > charter.revision {
+        let state = format!("its nodes have revision {installed}");
+        return Ok(vec![Standing::your_turn(name, state, BEHIND)]);
+    }
+    if installed < charter.revision {
         let state = format!("its nodes lack revision {}", charter.revision);
         tasks.push(Standing::waits(name, state, "`quorate setup push`"));
     }
+    let status = nodes.call(&GetNodeStatus {}).await?;
+    tasks.extend(nodes_to_add(&company.own, &status));
     if company.own.role == ClusterRole::Custodian {
-        if !nodes.call(&GetNodeStatus {}).await?.unlocked {
+        if !status.unlocked {
             tasks.push(Standing::your_turn(name, "is locked", "see docs/operations/keys.md"));
         }
         return Ok(tasks);
     }
-    let policy = nodes.call(&GetHomeStatus {}).await?.policy;
-    if policy.id != charter.policy().policy.id() {
-        let next = "when the custodians have the revision, run `quorate move start`";
-        tasks.push(Standing::your_turn(name, "still uses the former policy", next));
+    let policy = &charter.policy().policy;
+    if nodes.call(&GetHomeStatus {}).await?.policy.id != policy.id() {
+        let state = "still uses the former policy";
+        tasks.push(match are_others_done {
+            true => Standing::your_turn(name, state, "`quorate move start`"),
+            false => Standing::waits(name, state, "wait for the custodians, then start the move"),
+        });
     } else if !matches!(nodes.call(&GetMove {}).await?.state, MoveState::None | MoveState::Finished)
     {
         tasks.push(Standing::waits(name, "is moving keys", "`quorate move status`"));
+    } else {
+        let members = charter.members.values().filter_map(Descriptor::custodian);
+        tasks.extend(members.filter(|id| !policy.custodians().contains(id)).map(|id| {
+            let next = format!("to end its membership, run `quorate setup revise --remove {id}`");
+            Standing::done(name, format!("uses a policy without {id}; {next}"))
+        }));
     }
     Ok(tasks)
+}
+
+/// Lists the nodes in the company's descriptor that have no vote in its cluster.
+fn nodes_to_add(own: &Descriptor, status: &OperatorStatus) -> Vec<Standing> {
+    let voters = Vec::from_iter(status.groups.iter().flat_map(|group| &group.voters));
+    // A node that is not added knows no voters, so it can only speak for itself.
+    let is_outside =
+        |id: &u64| if voters.is_empty() { *id == status.node } else { !voters.contains(&id) };
+    let name = &own.id;
+    let task = |(id, address)| {
+        let next = format!(
+            "once it is enrolled, `quorate cluster add-node {name} --node {id} --address {address}`. If it is gone for good, revoke it"
+        );
+        Standing::waits(name, format!("node {id} is not a voter of the cluster"), next)
+    };
+    let nodes = own.endpoints.iter().filter(|(id, _)| !own.removed_nodes.contains(id));
+    nodes.filter(|(id, _)| is_outside(id)).map(task).collect()
 }
 
 /// Asks each node of a member on its public plane.
@@ -171,6 +223,11 @@ async fn ask(member: &Descriptor, charter: &Charter) -> Standing {
             Err(e) => Err(Failure::internal(e)),
         };
         answer.unwrap_or_else(|e| {
+            // The HTTP client reports TLS errors only as text.
+            if ["BadSignature", "UnknownIssuer"].iter().any(|error| e.what.contains(error)) {
+                let state = format!("{address} has a certificate from another CA");
+                return Standing::waits(name, state, NEW_CA);
+            }
             Standing::waits(name, format!("no answer from {address} ({})", e.what), ENROL)
         })
     };
@@ -195,7 +252,11 @@ async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<S
     let answer = node.call(&GetCharter {}).await?;
     let details = format!("`quorate custodian status {name}` there");
     let Some(known) = answer.in_effect else {
-        return Ok(Standing::waits(name, "is starting, or locked", details));
+        return Ok(Standing::waits(
+            name,
+            "has a node that is starting, locked or not yet added",
+            details,
+        ));
     };
     let state = format!("has revision {} in effect", known.number);
     Ok(if known.hash == charter.hash().to_string() {
@@ -206,7 +267,7 @@ async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<S
             }
         }
     } else if known.number > charter.revision {
-        Standing::your_turn(name, state, "you are behind: get that revision, and accept it")
+        Standing::your_turn(name, state, BEHIND)
     } else if known.number == charter.revision {
         let next = "the home has given out two charters with one number: call all companies";
         Standing::your_turn(name, format!("{state}, but ANOTHER one than you"), next)

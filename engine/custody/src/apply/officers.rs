@@ -2,7 +2,6 @@
 
 use super::decisions::{ActionResult, impossible};
 use super::{Draft, Run};
-use crate::FREEZES_MAX;
 use crate::command::reply::Effect;
 use crate::command::{EraseFields, Freeze, Operator};
 use crate::state::charter::charter;
@@ -13,6 +12,7 @@ use crate::state::rows::{
     self, Cancellation, FreezeKind, FreezeOrigin, FreezeRow, HoldRow, MoveApproval, PolicyRow,
 };
 use crate::state::{tables, view};
+use crate::{FREEZES_MAX, FREEZES_PER_PERSON_MAX};
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{
     Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, Roster, ShredKey, ThawScope,
@@ -59,13 +59,12 @@ impl Run<'_> {
             tables::FREEZE.put(self.kv, key, &FreezeRow { newest_ms: draft.time_ms(), ..row })?;
             return Ok(Effect::Unchanged);
         }
-        // One place is reserved, so that freezing everything is never refused.
-        let others = tables::FREEZE.all().after((FreezeKind::Own, FreezeScope::All));
-        let full = others.raw(self.kv, FREEZES_MAX - 1)?;
-        if c.scope != FreezeScope::All && full.len() == FREEZES_MAX - 1 && !again {
+        if c.scope != FreezeScope::All
+            && !again
+            && let Some(why) = self.chat_freeze_refusal(&c.operator.name)?
+        {
             return Ok(draft.refuse(format!(
-                "{} chats are frozen already; thaw some or freeze everything",
-                full.len()
+                "{why}; freeze everything (without --chat), or have officers thaw some"
             )));
         }
         if let Some(replaced) = tables::FREEZE.get(self.kv, key)? {
@@ -80,6 +79,22 @@ impl Run<'_> {
         };
         tables::FREEZE.put(self.kv, key, &row)?;
         Ok(Effect::Done)
+    }
+
+    /// Returns why the person `name` cannot freeze one more chat.
+    fn chat_freeze_refusal(&self, name: &str) -> Result<Option<String>, KvError> {
+        // One place is reserved, so that freezing everything is never refused.
+        let others = tables::FREEZE.all().after((FreezeKind::Own, FreezeScope::All));
+        let rows = others.values(self.kv, FREEZES_MAX - 1)?;
+        if rows.len() == FREEZES_MAX - 1 {
+            return Ok(Some(format!("{} chats are frozen already", rows.len())));
+        }
+        // The name stays the same when a certificate is renewed.
+        let is_own =
+            |row: &&FreezeRow| matches!(&row.origin, FreezeOrigin::Operator(by) if by.name == name);
+        let own = rows.iter().filter(is_own).count();
+        Ok((own >= FREEZES_PER_PERSON_MAX)
+            .then(|| format!("{name} has frozen {own} chats, and one person cannot freeze more")))
     }
 
     /// Parses a policy from hex, and checks that it names this custodian with its identity key.

@@ -8,6 +8,8 @@ pub(crate) mod trust;
 
 /// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
 pub const FREEZES_MAX: usize = 65_536;
+/// Chats that one person can have frozen at a time. Each needs a thaw of its own by officers.
+pub const FREEZES_PER_PERSON_MAX: usize = 64;
 
 pub use {keys::*, log::*, shares::*};
 

@@ -11,6 +11,13 @@ pub fn charter(kv: &dyn KvRead) -> Result<Option<CharterRow>, KvError> {
     tables::CHARTER.get(kv, ())
 }
 
+/// Returns the names of the homes and authorities that the officers withdrew and did not readmit.
+pub fn withdrawn_parties(kv: &dyn KvRead) -> Result<BTreeSet<String>, KvError> {
+    let Withdrawals { homes, authorities, .. } = Withdrawals::load(kv)?;
+    let homes = homes.keys().map(ToString::to_string);
+    Ok(homes.chain(authorities.keys().map(ToString::to_string)).collect())
+}
+
 impl Withdrawals {
     pub(crate) fn load(kv: &dyn KvRead) -> Result<Self, KvError> {
         Ok(tables::WITHDRAWALS.get(kv, ())?.unwrap_or_default())

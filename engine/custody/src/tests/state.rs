@@ -51,6 +51,26 @@ fn freezes_are_idempotent_and_the_feed_tells_where_they_began() {
 }
 
 #[test]
+fn one_person_freezes_a_limited_number_of_chats_and_always_everything() {
+    let (mut b, max) = (Bench::ready(), crate::FREEZES_PER_PERSON_MAX as u8);
+    let scope = |n| FreezeScope::Chat(chat(n));
+    let by = |name: &str, n| {
+        let operator = Operator { name: name.into(), certificate: [n; 32] };
+        Command::Freeze(Freeze { operator, reason: "seizure".into(), scope: scope(n) })
+    };
+    (0..max).for_each(|n| assert_eq!(b.effect(by("olga", n)), Effect::Done));
+    let refused = b.effect(by("olga", max));
+    assert!(
+        matches!(refused, Effect::Refused { reason, .. } if reason.contains("freeze everything"))
+    );
+    assert!(!b.last_entry().done, "an audit must not replay it");
+    assert_eq!(b.effect(by("olga", 0)), Effect::Unchanged);
+    for command in [by("bo", max), freeze(FreezeScope::All), thaw(scope(0)), by("olga", max + 1)] {
+        assert_eq!(b.effect(command), Effect::Done);
+    }
+}
+
+#[test]
 fn versions_come_into_use_only_by_a_majority_of_the_voters() {
     use KeyKind::*;
     let mut b = Bench::empty();

@@ -45,6 +45,19 @@ impl Custodian {
         })
     }
 
+    /// Says why the keys are not loaded, or `None` if they are.
+    pub fn explain_lock(&self) -> Option<&'static str> {
+        (!self.unlocked()).then(|| match self.keys.vault.lock().is_locked_by_operator() {
+            true => "locked by an operator; rule out danger before you run `quorate custodian unlock`",
+            false => "locked since its start: this node's keys are not loaded; run `quorate custodian unlock`",
+        })
+    }
+
+    /// Says why no home can use this custodian, if approvals or certificates are the reason.
+    pub fn trust_outage(&self) -> Option<&'static str> {
+        self.trust.outage()
+    }
+
     /// Sets the gauges of the present state, for [`quorate_net::metrics::render_gauges`].
     pub fn set_gauges(&self) -> Result<(), KvError> {
         let (replica, metrics) = (&self.replica, &self.replica.metrics);
@@ -88,6 +101,8 @@ impl Custodian {
         erasures.budgets.iter().for_each(|budget| metrics.erasure_budget(budget));
         for lag in self.cosigning.witness_lags()? {
             metrics.cosigning_lag(&lag.witness, lag.entries, lag.age_ms);
+            metrics::gauge!("quorate_custodian_witness_silent_seconds", "witness" => lag.witness.to_string())
+                .set(self.trust.silent_for(&lag.witness));
         }
         Ok(())
     }

@@ -155,6 +155,12 @@ impl Custodian {
             Action::ApproveSlot { keys, .. } if keys.is_empty() => "approve_slot_removal",
             _ => act.name(),
         };
+        let advice = match act {
+            Action::AcceptCharter(revision) if !revision.lost.is_empty() => {
+                "It waits for the other custodians to accept this revision too; the lost ones are then not needed"
+            }
+            _ => LOST_WITNESS_ADVICE,
+        };
         let carried = format!("proposal {id} was carried out: {name}");
         match (effect, self.proposal(id).ok().flatten().map(|state| state.outcome)) {
             (Effect::Shredded(outcomes), _) => {
@@ -170,7 +176,7 @@ impl Custodian {
                 format!("proposal {id} was cancelled while it waited for cosignatures: {name}")
             }
             (Effect::Waits { needed, of }, None | Some(ProposalOutcome::Decided)) => format!(
-                "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this. {LOST_WITNESS_ADVICE}"
+                "proposal {id} is decided: {name}; it is carried out once {needed} of {of} other custodians have cosigned this. {advice}"
             ),
             _ => match act {
                 Action::CancelErasures { scope } => {

@@ -23,7 +23,7 @@ use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::{ClusterRole, Config, KeyProvider};
 use quorate_net::grants::GrantCache;
-use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, services};
+use quorate_net::peer::{Allow, PeerClient, PeerServer, PeerTarget, RefusedCertificate, services};
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::files::{self, FileError};
@@ -73,7 +73,7 @@ impl Custodian {
         let signing = Signing::load(config, own)?;
         let mut vault = Vault::load(&config.data_dir, &place, config.node)?;
         let provider = own_provider(config);
-        let open = match &provider {
+        let open = match provider.as_ref().filter(|_| !vault.is_locked_by_operator()) {
             Some(provider) => vault.open_by(&**provider).map_err(|e| unlock_problem(e, config))?,
             None => false,
         };
@@ -170,6 +170,11 @@ impl TrustDirectory for LocalTrustDirectory {
             })
         };
         all.filter(|(id, _)| id.as_str() != own).filter_map(one).collect()
+    }
+    fn refused_certificate(&self, peer: &PeerCustodian) -> Option<RefusedCertificate> {
+        let role = ClusterRole::Custodian;
+        let to = |node| PeerTarget { role, cluster: peer.id.to_string(), node };
+        peer.nodes.iter().find_map(|node| self.0.refused_certificate(&to(*node)))
     }
     fn call<'a>(
         &'a self,

@@ -87,7 +87,7 @@ impl Custodian {
         let proposer = Arc::new(Proposer::own(&replica));
 
         // A part can use only those above it, so there is no cycle.
-        let trust = part!(Trust { replica } with { directory: given.trust_directory });
+        let trust = part!(Trust { replica } with { directory: given.trust_directory, silences: Mutex::default() });
         let registrar = part!(Registrar { options, replica, proposer, trust } default { refused });
         let transfers = part!(
             Transfers { options, replica, proposer, keys }

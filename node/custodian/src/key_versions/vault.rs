@@ -156,7 +156,7 @@ impl Vault {
     pub fn unlock(&mut self, slot: &str, unlock_key: &Secret<32>) -> Result<(), VaultProblem> {
         let root = self.table.open(&self.place, self.node, slot, unlock_key)?;
         self.open = Some(Open { keys: self.decrypted(&root)?, root: self.protect(root)? });
-        self.mark_locked(false)
+        self.mark_locked(None)
     }
 
     /// Returns the key to which other nodes seal key versions. The first call creates its file.
@@ -181,13 +181,18 @@ impl Vault {
         self.mark().exists()
     }
 
-    /// Sets or clears the marker that keeps an operator's lock across restarts.
-    pub fn mark_locked(&self, locked: bool) -> Result<(), VaultProblem> {
+    /// Returns the reason that an operator gave for the lock.
+    pub fn lock_reason(&self) -> Option<String> {
+        Some(String::from_utf8_lossy(&files::read(&self.mark()).ok()?).into_owned())
+    }
+
+    /// Sets or clears the marker that keeps an operator's lock and its reason across restarts.
+    pub fn mark_locked(&self, reason: Option<&str>) -> Result<(), VaultProblem> {
         let mark = self.mark();
-        match (locked, mark.exists()) {
-            (true, _) => files::replace(&mark, b"locked by an operator\n", Access::Public)?,
-            (false, false) => {}
-            (false, true) => std::fs::remove_file(&mark)
+        match (reason, mark.exists()) {
+            (Some(reason), _) => files::replace(&mark, reason.as_bytes(), Access::Public)?,
+            (None, false) => {}
+            (None, true) => std::fs::remove_file(&mark)
                 .map_err(|source| FileError::Io { path: mark, source })?,
         }
         Ok(())

@@ -214,7 +214,7 @@ impl Cosigning {
         let request = self.ask_cosignature(&n, &mut other.leader, other.seen, published);
         let result = tokio::time::timeout(ROUND_MAX, request).await.unwrap_or_else(|_| {
             other.leader = None;
-            Err("it does not answer".into())
+            Err(self.trust.explain_silence(&n).into())
         });
         if let Err(why) = result.as_ref().map_err(ToString::to_string) {
             if other.failed.as_ref().is_none_or(|f| f.1 != why) {
@@ -257,7 +257,7 @@ impl Cosigning {
                     old = seen;
                 }
                 Some(answer) => return verified(n, &published.note, answer),
-                None => return Err("it does not answer".into()),
+                None => return Err(self.trust.explain_silence(n).into()),
             }
         }
         Err("its newest checkpoint keeps changing".into())
@@ -269,7 +269,7 @@ impl Cosigning {
     async fn compare(&self, n: &PeerCustodian, leader: &mut Option<NodeId>) -> TaskResult<u64> {
         let reply = self.trust.ask_leader(n, leader, to_peer::Witnessed).await;
         let Some(shown) = reply else {
-            return Err("it does not answer".into());
+            return Err(self.trust.explain_silence(n).into());
         };
         let Some(shown) = shown else { return Ok(0) };
         let Some(shown @ Checkpoint { size, root, .. }) = self.own_checkpoint(&shown) else {
@@ -422,6 +422,18 @@ impl Cosigning {
                  rolled back, and may have forgotten freezes and shreds: nothing is released until its officers accept the loss \
                  (`quorate officer propose … accept-checkpoint`, docs/operations/incidents.md)"
             ));
+        }
+        for peer in self.trust.approved_peers() {
+            // A witness of an idle log does not lag, but the next decision would wait for it.
+            let silent = self.trust.silent_for(&peer.id);
+            if silent > COSIGNING_LAG_WARN {
+                let (id, why, seconds) =
+                    (&peer.id, self.trust.explain_silence(&peer), silent.as_secs());
+                out.push(format!(
+                    "witness {id} of {} is unavailable for {seconds} s: {why}",
+                    peer.entity
+                ));
+            }
         }
         for lag in lags.iter().filter(|l| l.age_ms > ms(COSIGNING_LAG_WARN)) {
             out.push(format!(

@@ -6,6 +6,7 @@ use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy, invalid};
 use crate::trust::messages::{ExchangeReply, ExchangeRequest, FORMAT};
 use crate::trust::{PeerCustodian, TrustDirectory};
+use parking_lot::Mutex;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::policy::Policy;
@@ -13,17 +14,21 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{AuthorityId, CustodianId, NodeId, codec};
 use quorate_custody::Party;
 use quorate_http::registry::{CallingAuthority, RegistryError};
+use quorate_net::peer::RefusedCertificate;
 use quorate_protocol::api::officers::{TrustedRole, TrustedState, TrustedView};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Legal entity and key (or hash of the key or CA) of each party.
 type Parties = BTreeMap<Party, (String, [u8; 32])>;
 
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A leader asks its peers far more often. After a longer pause, earlier failures say nothing.
+const ASKING_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
     (Party::Authority(record.id), (record.entity, record.identity_key.0))
@@ -33,6 +38,13 @@ fn authority(record: AuthorityRecord) -> (Party, (String, [u8; 32])) {
 pub(crate) struct Trust {
     pub replica: Arc<Replica>,
     pub directory: Arc<dyn TrustDirectory>,
+    pub silences: Mutex<BTreeMap<CustodianId, Silence>>,
+}
+
+/// The first and the last request to a peer since it last answered.
+pub(crate) struct Silence {
+    first: Instant,
+    last: Instant,
 }
 
 impl Trust {
@@ -134,11 +146,59 @@ impl Trust {
         Ok(self.parties()?.into_iter().filter(|(_, t)| t.state == TrustedState::Waits).collect())
     }
 
+    /// Returns for how long this node has asked `peer` in vain. Only a leader asks regularly.
+    pub(crate) fn silent_for(&self, peer: &CustodianId) -> Duration {
+        let silences = self.silences.lock();
+        let current = silences.get(peer).filter(|s| s.last.elapsed() < ASKING_PAUSE_MAX);
+        current.map_or(Duration::ZERO, |silence| silence.last - silence.first)
+    }
+
+    fn record_request(&self, peer: &CustodianId) {
+        let (mut silences, now) = (self.silences.lock(), Instant::now());
+        silences.retain(|_, silence| silence.last.elapsed() < ASKING_PAUSE_MAX);
+        silences.entry(peer.clone()).or_insert(Silence { first: now, last: now }).last = now;
+    }
+
+    pub(crate) fn explain_silence(&self, peer: &PeerCustodian) -> &'static str {
+        match self.directory.refused_certificate(peer) {
+            Some(RefusedCertificate::Own) => {
+                "it refuses this node's certificate, which has expired, is revoked, or comes from a new CA"
+            }
+            Some(RefusedCertificate::Peer) => {
+                "its certificate has expired, is revoked, or comes from a new CA"
+            }
+            None => "it does not answer",
+        }
+    }
+
+    /// Says why no home can use this custodian, if approvals or certificates are the reason.
+    pub(crate) fn outage(&self) -> Option<&'static str> {
+        let peers = self.approved_peers();
+        let refuses = |peer: &PeerCustodian| {
+            !self.silent_for(&peer.id).is_zero()
+                && self.directory.refused_certificate(peer) == Some(RefusedCertificate::Own)
+        };
+        // A single peer's refusal can be its own fault.
+        if peers.len() > 1 && peers.iter().all(refuses) {
+            return Some(
+                "all other custodians refuse this node's certificate; if its CA is new, `quorate setup status` shows who must accept it",
+            );
+        }
+        let has_no_home = self.replica.view(quorate_custody::homes).ok()?.is_empty();
+        has_no_home.then_some("no home is approved, so no share is stored or released")
+    }
+
     pub(crate) fn trust_warnings(&self) -> Vec<String> {
+        let withdrawn = self.replica.view(quorate_custody::withdrawn_parties).unwrap_or_default();
         let warning = |(party, TrustedView { entity, .. }): (Party, _)| {
             let (role, id) = party.describe();
+            if withdrawn.contains(id) {
+                return format!(
+                    "the officers withdrew {role} {id} of {entity}; ask them why. If they want it back, the home runs `quorate setup revise --readmit {id}`"
+                );
+            }
             format!(
-                "{role} {id} of {entity} is in the trust directory and not approved, so it has no effect; a revision of the charter that admits it must take effect here (`quorate setup status`). If the officers withdrew it, the home runs `quorate setup revise --readmit {id}`"
+                "{role} {id} of {entity} is in the trust directory and not approved, so it has no effect; a revision of the charter that admits it must take effect here (`quorate setup status`)"
             )
         };
         self.unapproved().unwrap_or_default().into_iter().map(warning).collect()
@@ -153,6 +213,8 @@ impl Trust {
         leader: &mut Option<NodeId>,
         ask: R,
     ) -> Option<R::Reply> {
+        // The caller may give up before this function returns.
+        self.record_request(&other.id);
         let body = codec::encode::<ExchangeRequest>(FORMAT, &ask.into());
         let mut next: Vec<NodeId> = other.nodes.iter().rev().copied().collect();
         next.extend(*leader);
@@ -178,6 +240,7 @@ impl Trust {
                 Ok(ExchangeReply::NotLeader { leader: named }) => next.extend(named),
                 Ok(ExchangeReply::Busy(_)) | Err(_) => {}
                 Ok(reported) => {
+                    self.silences.lock().remove(&other.id);
                     *leader = Some(node);
                     return R::read_reply(reported).ok();
                 }

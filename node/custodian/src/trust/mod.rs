@@ -9,6 +9,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_log::publish::VerifierKey;
+use quorate_net::peer::RefusedCertificate;
 use std::collections::BTreeMap;
 
 /// A home in the trust directory.
@@ -42,6 +43,10 @@ pub trait TrustDirectory: Send + Sync + 'static {
     /// Returns the identity authorities, each with its signed key rotations.
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)>;
     fn custodians(&self) -> Vec<PeerCustodian>;
+    /// Returns whose certificate was refused in the last attempt to connect to `peer`.
+    fn refused_certificate(&self, _peer: &PeerCustodian) -> Option<RefusedCertificate> {
+        None
+    }
     fn call<'a>(
         &'a self,
         custodian: &'a CustodianId,

@@ -124,6 +124,7 @@ impl Unlocking {
     pub(crate) fn key_warnings(&self, notes: &mut Vec<String>) -> Vec<String> {
         let mut vault = self.keys.vault.lock();
         let mut out = Vec::new();
+        notes.extend(vault.lock_reason().map(|reason| format!("reason for the lock: {reason}")));
         let has_no_keys = vault.is_open() && vault.keys().next().is_none();
         if has_no_keys && let Ok(key) = vault.node_fingerprint() {
             let node = self.replica.consensus.node();
@@ -376,8 +377,8 @@ impl Unlocking {
         let old = {
             let mut vault = self.keys.vault.lock();
             vault.lock();
-            // Without the marker, a peer could hand the keys back after a restart.
-            if let Err(e) = vault.mark_locked(true) {
+            // Without the marker, a peer or the key provider would unlock the node after a restart.
+            if let Err(e) = vault.mark_locked(Some(reason)) {
                 tracing::error!("the lock will not survive a restart: {e}");
             }
             let mut ring = self.keys.ring.write();

@@ -191,7 +191,7 @@ pub fn warnings(cx: &Context) -> Vec<String> {
         all.push("shares moved after the restored backup, and custodians may still hold old ones; run `quorate custodian refresh`".into());
     }
     if unproven > 0 {
-        all.push(format!("keys that moved without redundancy, and keep their old shares until their first read: {unproven}"));
+        all.push(format!("keys that moved without redundancy, and keep their old shares until their first read: {unproven}; only a read that asks the custodians counts, so restart the home's nodes one by one, and have members read these chats in full"));
     }
     all
 }

@@ -89,8 +89,12 @@ fn custodian_outage(cx: &Context) -> Option<String> {
         working.retain(|id| cx.condition(id) != Condition::DiskFull);
     }
     (!policy.satisfied_by(&working)).then(|| {
-        let missing = join_names(&(&policy.custodians() - &working));
-        format!("{what}, because too many custodians are unavailable: {missing}")
+        let missing = &policy.custodians() - &working;
+        let why = match missing.iter().all(|id| cx.condition(id) == Condition::Unknown) {
+            true => "this node still waits for the first answer of these custodians",
+            false => "too many custodians are unavailable",
+        };
+        format!("{what}, because {why}: {}", join_names(&missing))
     })
 }
 
@@ -165,7 +169,8 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
     let outages = clusters[0].cause.clone().into_iter().chain(custodian_outage(cx)).collect();
     let custodians = cx.transport.custodians();
     clusters.extend(custodians.keys().filter_map(|id| custodian_cluster(cx, id, audience)));
-    warnings.extend(local_warnings(cx, audience));
+    // Causes come before the failing workers that they explain.
+    warnings.splice(..0, local_warnings(cx, audience));
     let Meta { under_replicated, outbox, .. } = cx.totals(&mut Vec::new());
     let (live, oldest_ms, limits) = cx.leases.metrics();
     Status {

@@ -30,6 +30,12 @@ pub async fn while_connected<T>(shards: &[Shard], work: impl Future<Output = T>)
 impl Context {
     pub fn cut_off_reason(&self) -> String {
         let (node, home) = (self.config.node, &self.config.home);
+        if self.shards.iter().all(|shard| shard.group.members().voters.is_empty()) {
+            return format!(
+                "node {node} has joined no cluster of home {home}; add it with `quorate cluster add-node`. \
+                 For a restore, enrol all new nodes with the tokens of `quorate home move-node --restore`"
+            );
+        }
         format!("node {node} is cut off from the majority of home {home}; use another node")
     }
 

@@ -197,7 +197,7 @@ const home = async (read, status) => {
     panel("leases", "Keys in memory", facts([
       ["live", many(leases.live, "key") + " of at most " + count(leases.max)],
       ["oldest", !leases.live ? "none" : span(leases.oldest_ms) + "; leases expire after " + span(leases.age_ms_max)],
-      ["memory", leases.memory_locked ? pill("good", "locked") : pill("bad", "not locked: keys may reach a swap file")],
+      ["memory", leases.memory_locked ? pill("good", "never swapped") : pill("bad", "not locked: keys may reach a swap file")],
     ])),
     register && panel("register", "Metadata disclosures", register.number ? facts([
       ["entries", count(register.number)],

@@ -1,6 +1,6 @@
 //! Records in an entity's directory that its operator and its officers have accepted a charter.
 
-use super::charter::{Charter, CharterError};
+use super::charter::Charter;
 use super::entity::{Entity, EntityError, Skipped};
 use super::files::{self, Access};
 use super::trust::TrustError;
@@ -14,25 +14,14 @@ pub const LOCAL_OFFICERS_DIR: &str = "officers";
 pub const LOCAL_OFFICERS: [&str; 3] = ["anna", "bo", "cy"];
 
 impl Entity {
-    /// Checks that `charter` has this entity, and takes back nothing that it has accepted.
-    pub fn check_charter(&self, charter: &Charter) -> Result<(), EntityError> {
-        let (accepted, own) = (self.accepted()?, &self.descriptor);
-        let check = || {
-            charter.members.get(&own.id).ok_or_else(|| CharterError::NoMember(own.id.clone()))?;
-            charter.check_agrees_with(own)?;
-            accepted.charter.iter().try_for_each(|known| charter.check_follows(known))
-        };
-        Ok(check().map_err(TrustError::Charter)?)
-    }
-
     /// Trusts exactly the members of `charter`. A custodian passes its officers' `statements`.
     pub fn accept_charter(
         &self,
         charter: &Charter,
         statements: &[Envelope],
     ) -> Result<Skipped, EntityError> {
-        self.check_charter(charter)?;
         let mut draft = self.draft()?;
+        charter.check_for(&self.descriptor, draft.charter.as_ref()).map_err(TrustError::Charter)?;
         draft.members.retain(|name, _| charter.members.contains_key(name));
         for descriptor in charter.members.values() {
             match draft.add(descriptor) {

@@ -58,8 +58,14 @@ pub enum EntityError {
     NoAuthority(String),
     #[error("{cluster} has or had a node {node}; node ids are never reused: choose a higher one")]
     NodeExists { cluster: String, node: NodeId },
-    #[error("{cluster} has no node {node}")]
-    NoNode { cluster: String, node: NodeId },
+    #[error("{cluster} has no node {node}; its nodes are: {known}")]
+    NoNode { cluster: String, node: NodeId, known: String },
+    #[error(
+        "this directory lacks the present request of node {node}; run `quorate-node prepare {address}` on the node, and then `quorate {role} token DIR --node {node} --request REQUEST`"
+    )]
+    NoRequest { role: ClusterRole, node: NodeId, address: String },
+    #[error("the descriptor of {0} is from another deployment, or signed with another key")]
+    OtherIdentity(String),
     #[error(transparent)]
     Enrol(#[from] EnrolError),
     #[error(
@@ -399,8 +405,12 @@ impl Entity {
 
     /// Signs `body` as the next revision and writes it here and to every node's directory.
     pub fn publish(&mut self, mut body: Body) -> Result<Skipped, EntityError> {
-        let mut trusted = self.draft()?;
         body.revision = self.descriptor.revision + 1;
+        self.sign_and_store(body)
+    }
+
+    pub(super) fn sign_and_store(&mut self, body: Body) -> Result<Skipped, EntityError> {
+        let mut trusted = self.draft()?;
         let next = Descriptor::sign(body, &self.identity)?;
         trusted.add(&next)?;
         // A descriptor that fits into no bundle must not be saved.

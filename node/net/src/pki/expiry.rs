@@ -107,7 +107,7 @@ pub fn of_company(company: &Descriptor) -> Vec<CredentialExpiry> {
     });
     let key = company.statement_keys.last().map(|key| CredentialExpiry {
         kind: CredentialKind::Authority,
-        subject: format!("the statement key of authority {name}, with its client certificate,"),
+        subject: format!("the statement key of authority {name} (with its client certificate)"),
         expires_ms: key.not_after_ms,
         remedy: format!("{name} must run `quorate --deployment DIR identity rotate`"),
     });

@@ -12,6 +12,7 @@
 pub mod approvals;
 pub mod attest;
 pub mod ca;
+mod catch_up;
 pub mod charter;
 pub mod descriptor;
 mod drill;

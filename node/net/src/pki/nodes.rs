@@ -34,6 +34,10 @@ impl NodeRecord {
     }
 }
 
+fn founders(nodes: &[NodeSpec]) -> Vec<ClusterNode> {
+    nodes.iter().map(|node| ClusterNode { id: node.id, peer: node.peer.clone() }).collect()
+}
+
 impl Entity {
     fn record_path(&self, node: NodeId) -> PathBuf {
         self.dir.join(RECORDS_DIR).join(format!("{node}.json"))
@@ -45,11 +49,37 @@ impl Entity {
         endpoints.keys().copied().filter(|id| !removed_nodes.contains(id)).collect()
     }
 
+    pub(super) fn no_node(&self, node: NodeId) -> EntityError {
+        let known = Vec::from_iter(self.node_ids().iter().map(NodeId::to_string)).join(", ");
+        EntityError::NoNode { cluster: self.descriptor.id.clone(), node, known }
+    }
+
+    fn peer_address(&self, node: NodeId) -> Result<String, EntityError> {
+        let Body { endpoints, removed_nodes, .. } = &*self.descriptor;
+        let address = endpoints.get(&node).filter(|_| !removed_nodes.contains(&node));
+        address.cloned().ok_or_else(|| self.no_node(node))
+    }
+
+    /// Reads a record, even that of a node that another copy of this directory has moved since.
+    fn stored_record(&self, node: NodeId) -> Result<Option<NodeRecord>, EntityError> {
+        let path = self.record_path(node);
+        Ok(path.exists().then(|| files::read_json(&path)).transpose()?)
+    }
+
     fn node_record(&self, node: NodeId) -> Result<NodeRecord, EntityError> {
-        if !self.node_ids().contains(&node) {
-            return Err(EntityError::NoNode { cluster: self.descriptor.id.clone(), node });
-        }
-        Ok(files::read_json(&self.record_path(node))?)
+        let (role, address) = (self.descriptor.role, self.peer_address(node)?);
+        let current = self.stored_record(node)?.filter(|record| record.peer == address);
+        current.ok_or(EntityError::NoRequest { role, node, address })
+    }
+
+    /// Returns the settings of a known node at the address in `node`, even without its record.
+    fn settings_at(&self, node: &NodeSpec) -> Result<Config, EntityError> {
+        self.peer_address(node.id)?;
+        let Some(NodeRecord { mut config, .. }) = self.stored_record(node.id)? else {
+            return Ok(self.joining_config(node, &self.node_settings()?));
+        };
+        enrolment::move_listeners(&mut config.listen, &node.listen);
+        Ok(config)
     }
 
     fn save_node_record(&self, node: &NodeSpec, config: Config) -> Result<(), EntityError> {
@@ -71,9 +101,7 @@ impl Entity {
     pub(super) fn record_founding_nodes(&self, spec: &EntitySpec) -> Result<(), EntityError> {
         for node in &spec.nodes {
             let mut config = self.default_config(node, spec.key_provider);
-            let founders = spec.nodes.iter();
-            config.nodes =
-                founders.map(|n| ClusterNode { id: n.id, peer: n.peer.clone() }).collect();
+            config.nodes = founders(&spec.nodes);
             (config.store.kind, config.raft) = (spec.store, spec.raft.clone());
             config.home = config.home.map(|default| spec.home.clone().unwrap_or(default));
             self.save_node_record(node, config)?;
@@ -84,8 +112,11 @@ impl Entity {
     /// Returns `host:port` of each node's operator plane.
     pub fn operator_addresses(&self) -> Result<Vec<String>, EntityError> {
         let address = |id| {
-            let node = self.node_record(id)?.into_spec();
-            Ok(format!("{}:{}", node.host(), node.listen.operator.port()))
+            let peer = self.peer_address(id)?;
+            let (host, port) = peer.rsplit_once(':').unwrap_or_default();
+            let usual = port.parse::<u16>().unwrap_or_default().saturating_add(1);
+            let port = self.node_record(id).map_or(usual, |r| r.config.listen.operator.port());
+            Ok(format!("{host}:{port}"))
         };
         self.node_ids().into_iter().map(address).collect()
     }
@@ -95,9 +126,15 @@ impl Entity {
     /// A local node's configuration comes first, because it has the operator's changes.
     pub fn node_settings(&self) -> Result<Config, EntityError> {
         let ids = self.node_ids();
-        match ids.iter().find_map(|id| enrolment::read_settings(&self.config_path(*id)).ok()) {
-            Some(local) => Ok(local),
-            None => Ok(self.node_record(ids.first().copied().unwrap_or(1))?.config),
+        let local = ids.iter().find_map(|id| enrolment::read_settings(&self.config_path(*id)).ok());
+        // An old copy of the directory may have records only of nodes that are revoked by now.
+        let mut all = ids.iter().chain(self.descriptor.removed_nodes.iter().rev());
+        match local.or_else(|| all.find_map(|id| Some(self.stored_record(*id).ok()??.config))) {
+            Some(settings) => Ok(settings),
+            None => {
+                let what = "it has no node's settings; take it from any copy of this directory";
+                Err(files::content(&self.dir.join(RECORDS_DIR), what).into())
+            }
         }
     }
 
@@ -184,13 +221,20 @@ impl Entity {
 
     /// Records a node's new key. The old key stays valid until the CA is replaced.
     pub fn rekey_node(&self, node: NodeId, request: NodeRequest) -> Result<(), EntityError> {
-        let record = self.node_record(node)?;
-        if request.address() != record.request.address() {
-            let (role, address) = (self.descriptor.role, record.request.address());
+        let (role, requested) = (self.descriptor.role, request.address());
+        let (address, config, spec) = match self.node_record(node) {
+            Ok(old) => {
+                (old.request.address(), old.config.clone(), NodeSpec { request, ..old.into_spec() })
+            }
+            Err(EntityError::NoRequest { address, .. }) => {
+                let spec = NodeSpec::of_request(role, node, request);
+                (address, self.settings_at(&spec)?, spec)
+            }
+            Err(other) => return Err(other),
+        };
+        if requested != address {
             return Err(EntityError::OtherAddress { role, node, address });
         }
-        let config = record.config.clone();
-        let spec = NodeSpec { request, ..record.into_spec() };
         self.check_key(&spec)?;
         self.save_node_record(&spec, config)?;
         self.enrol_if_local(node)
@@ -228,18 +272,42 @@ impl Entity {
         if endpoints.contains_key(&node.id) || removed_nodes.contains(&node.id) {
             return Err(EntityError::NodeExists { cluster: id.clone(), node: node.id });
         }
+        self.place_node(node, self.joining_config(node, like))
+    }
+
+    fn joining_config(&self, node: &NodeSpec, like: &Config) -> Config {
         // `nodes` stays empty: a joining node waits to be added and never forms a cluster.
         let mut config = self.default_config(node, like.keys.provider);
         let like = like.clone();
         (config.store, config.raft) = (like.store, like.raft);
         (config.home, config.keys.pkcs11) = (like.home, like.keys.pkcs11);
-        self.place_node(node, config)
+        config
     }
 
-    /// Gives a node a new address. Its other planes keep their ports if the peer plane does.
-    pub fn move_node(&mut self, node: &NodeSpec) -> Result<Skipped, EntityError> {
-        let mut config = self.node_record(node.id)?.config;
-        enrolment::move_listeners(&mut config.listen, &node.listen);
+    /// Gives nodes new addresses. Their other planes keep their ports if the peer plane does.
+    ///
+    /// With `as_founders`, they form a new cluster when they start empty.
+    pub fn move_nodes(
+        &mut self,
+        nodes: &[NodeSpec],
+        as_founders: bool,
+    ) -> Result<Skipped, EntityError> {
+        let mut configs = Vec::new();
+        for (i, node) in nodes.iter().enumerate() {
+            nodes[..i].iter().try_for_each(|other| check_distinct(other, node))?;
+            configs.push(self.settings_at(node)?);
+        }
+        let mut skipped = Vec::new();
+        for (node, mut config) in nodes.iter().zip(configs) {
+            if as_founders {
+                config.nodes = founders(nodes);
+            }
+            skipped.extend(self.move_node(node, config)?);
+        }
+        Ok(skipped)
+    }
+
+    fn move_node(&mut self, node: &NodeSpec, config: Config) -> Result<Skipped, EntityError> {
         let moved = NodeSpec { listen: config.listen.clone(), ..node.clone() };
         let mut skipped = self.place_node(&moved, config)?;
         skipped.extend(self.update_nodes(|dir| {

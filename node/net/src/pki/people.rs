@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 pub const CERTIFICATE_FILE: &str = "operator.crt";
 pub const KEY_FILE: &str = "operator.key";
 /// A key that waits for its certificate. The present key works until then.
-const REQUESTED_KEY_FILE: &str = "requested.key";
+pub const REQUESTED_KEY_FILE: &str = "requested.key";
 /// Keeps the bundle below its size limit.
 const PEOPLE_MAX: usize = 128;
 

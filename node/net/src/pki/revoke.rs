@@ -10,7 +10,7 @@ impl Entity {
     pub fn revoke_node(&mut self, node: NodeId) -> Result<Skipped, EntityError> {
         let mut body = (*self.descriptor).clone();
         if body.endpoints.remove(&node).is_none() && !body.removed_nodes.contains(&node) {
-            return Err(EntityError::NoNode { cluster: body.id, node });
+            return Err(self.no_node(node));
         }
         if body.endpoints.is_empty() {
             return Err(EntityError::Nodes { role: body.role, cluster: body.id, nodes: 0 });

@@ -1,17 +1,20 @@
 //! The rustls configuration of each plane.
 
+use super::descriptor::Descriptor;
 use super::identity::{CertIdentity, CertRole};
 use super::rotate::CertSource;
 use super::trust::TrustStore;
-use super::verify::{Accept, Verifier};
-use quorate_core::types::CustodianId;
-use rustls::client::Resumption;
+use super::verify::{Accept, OperatorPlaneVerifier, Verifier};
+use quorate_core::types::{CustodianId, NodeId};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// ALPN of the peer plane. Increment the number when the framing changes.
@@ -107,9 +110,22 @@ pub fn operator_server(trust: &Arc<TrustStore>, source: &Arc<CertSource>) -> Arc
     server(public_provider(), verifier(trust, accept), source, HTTP_ALPN)
 }
 
-/// Connects to the cluster `trust.own()` with the operator's certificate in `source`.
-pub fn operator_client(trust: &Arc<TrustStore>, source: &Arc<CertSource>) -> Arc<ClientConfig> {
-    mutual_client(verifier(trust, Accept::OwnNode), source, HTTP1)
+/// Verifies an operator plane: a node of `company` under `roots`, which is not `revoked`.
+///
+/// `operator` is the client's own certificate. A restore drill shows that same one.
+pub fn operator_verifier(
+    roots: RootCertStore,
+    company: &Descriptor,
+    revoked: BTreeSet<NodeId>,
+    operator: &[u8],
+) -> Result<Arc<dyn ServerCertVerifier>, rustls::Error> {
+    let host = WebPkiServerVerifier::builder_with_provider(roots.into(), public_provider());
+    let host = host.build().map_err(|e| rustls::Error::General(e.to_string()))?;
+    let role = match CertIdentity::of_certificate(operator) {
+        Ok(own) if own.role == CertRole::Drill => own.role,
+        _ => company.role.into(),
+    };
+    Ok(Arc::new(OperatorPlaneVerifier { host, role, revoked }))
 }
 
 pub fn registry_server(trust: &Arc<TrustStore>, source: &Arc<CertSource>) -> Arc<ServerConfig> {

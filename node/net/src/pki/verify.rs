@@ -13,7 +13,8 @@
 use super::identity::{CertIdentity, CertRole};
 use super::trust::TrustStore;
 use crate::config::ClusterRole;
-use quorate_core::types::{CustodianId, DeploymentId};
+use quorate_core::types::{CustodianId, DeploymentId, NodeId};
+use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::verify_tls13_signature;
@@ -24,6 +25,7 @@ use rustls::{
     SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -35,8 +37,6 @@ pub enum Accept {
     Exactly(CertIdentity),
     /// An operator of this node's cluster.
     OwnOperator,
-    /// Any node of this cluster.
-    OwnNode,
     AnyAuthority,
     NodeOf(CustodianId),
 }
@@ -100,10 +100,6 @@ impl Verifier {
             Accept::OwnOperator => (
                 who.role == CertRole::Operator && who.cluster == own.id,
                 format!("an operator of {}", own.id),
-            ),
-            Accept::OwnNode => (
-                who.role == CertRole::from(own.role) && who.cluster == own.id,
-                format!("a node of {} {}", own.role, own.id),
             ),
             Accept::AnyAuthority => {
                 (who.role == CertRole::Authority, "an identity authority".to_owned())
@@ -231,5 +227,58 @@ impl ServerCertVerifier for Verifier {
     }
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+/// Verifies a node for an operator, who has the company's CA and no [`TrustStore`].
+#[derive(Debug)]
+pub(super) struct OperatorPlaneVerifier {
+    /// Checks the chain and the dialled host name.
+    pub host: Arc<WebPkiServerVerifier>,
+    pub role: CertRole,
+    pub revoked: BTreeSet<NodeId>,
+}
+
+impl ServerCertVerifier for OperatorPlaneVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        // People read this error, and rustls prints a certificate error with `Debug`.
+        let refusal = |why: Rejection| Error::General(why.to_string());
+        let who = CertIdentity::of_certificate(end_entity).map_err(|e| refusal(e.into()))?;
+        let issuers = who.own_issuers(intermediates);
+        let verified = self.host.verify_server_cert(end_entity, &issuers, name, ocsp, now)?;
+        if who.role != self.role {
+            let expected = format!("a {} node", self.role);
+            return Err(refusal(Rejection::NotAccepted { who, expected }));
+        }
+        if who.role != CertRole::Drill && self.revoked.contains(&who.node) {
+            return Err(refusal(Rejection::RemovedNode(who)));
+        }
+        Ok(verified)
+    }
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(no_tls12())
+    }
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.host.verify_tls13_signature(message, cert, dss)
+    }
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.host.supported_verify_schemes()
     }
 }

@@ -32,10 +32,12 @@ impl Worker for ProblemLog {
         let (outages, ended_outages) = self.outages.update(&found.outages(Scope::Service));
         let (warnings, ended_warnings) = self.warnings.update(&found.warnings);
         let (cluster, node) = (&node.config.cluster, node.config.node);
-        for text in ended_outages.iter().chain(&ended_warnings) {
-            tracing::info!(cluster, node, "resolved: {text}");
-        }
+        // A warning can end because things got worse, so a new outage comes first.
         outages.iter().for_each(|text| tracing::error!(cluster, node, "outage: {text}"));
+        let verb = if outages.is_empty() { "resolved" } else { "superseded" };
+        for text in ended_outages.iter().chain(&ended_warnings) {
+            tracing::info!(cluster, node, "{verb}: {text}");
+        }
         warnings.iter().for_each(|text| tracing::warn!(cluster, node, "warning: {text}"));
         Ok(Next::Idle)
     }

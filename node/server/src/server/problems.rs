@@ -59,8 +59,8 @@ impl Problems {
         if let Err(why) = custodian.require_signing_keys() {
             add(Scope::Node, &why);
         }
-        if !custodian.unlocked() {
-            add(Scope::Node, "locked: this node's keys are not loaded; `quorate custodian unlock`");
+        if let Some(why) = custodian.explain_lock() {
+            add(Scope::Node, why);
         }
         let status = match custodian.status() {
             Ok(status) => status,
@@ -68,6 +68,8 @@ impl Problems {
         };
         if let Some(why) = why_not_serving(custodian, &status) {
             add(Scope::Node, why);
+        } else if let Some(why) = custodian.trust_outage() {
+            add(Scope::Service, why);
         }
         if status.overview.frozen_all {
             add(Scope::Service, "frozen: no share is released until the officers end the freeze");

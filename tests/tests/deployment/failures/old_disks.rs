@@ -75,11 +75,8 @@ fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     counted.unwrap();
 
     // Replace the node, as the message advises.
-    let address = join(&mut world, HOME, 4).to_string();
-    Shell::at(&world, HOME, 3)
-        .set("NEW_NODE", 4)
-        .set("ADDRESS", address)
-        .run("nodes#one-node-lost/2");
+    join(&mut world, HOME, 4);
+    Shell::at(&world, HOME, 3).set("NEW_NODE", 4).run("nodes#one-node-lost/2");
     world.d.kill(&victim);
     world.wait_ready();
     load.wait_for(20, WAIT);

@@ -1,7 +1,8 @@
 //! The commands that set up and check a node's directory.
 
-use super::guide::Shell;
-use crate::world::{HOME, Ran, World, node, topology};
+use super::guide::{Shell, script};
+use crate::operators::entities::{free_ports, start_enrolled};
+use crate::world::{HOME, Ran, TESTER, World, eventually, node, topology};
 use quorate_net::config::Config;
 use quorate_net::pki::{Descriptor, renewal};
 use std::time::{Duration, SystemTime};
@@ -23,7 +24,13 @@ fn a_node_starts_from_its_token_and_replaces_invalid_certificates_by_itself() {
     let home = world.d.node(&node(HOME, 1));
     shell.set("ADDRESS", home.peer).set("CLIENT", home.client.unwrap());
     for (command, code, error) in [
-        ("quorate home token ae --node 9", 1, "has no node 9"),
+        ("quorate home token ae --node 9", 1, "has no node 9; its nodes are: 1"),
+        ("cd ch; quorate home token ae --node 1", 1, "the path of the company's directory"),
+        (
+            "quorate --deployment bo person request; quorate --deployment bo status",
+            2,
+            "person install",
+        ),
         ("quorate custodian token ae --node 1", 2, "belongs to a home"),
         (
             "quorate home token ae --node 1; quorate-node enrol ae/node-1.token --dir ch/node-1",
@@ -59,6 +66,87 @@ fn a_node_starts_from_its_token_and_replaces_invalid_certificates_by_itself() {
     let chat = world.chat("renewal");
     world.send(&chat, &["after".into()]);
     assert_eq!(world.texts(&chat), ["after"]);
+
+    ok(&shell, "mkdir old; tar -c -C ae --exclude='node-*' . | tar -xp -C old");
+    shell.set("QUORATE_KEYSTORE", world.dir().join("keystores").join(TESTER).display());
+    replace_founder(&mut world, shell.set("QUORATE_DEPLOYMENT", HOME).set("TARGET", "target"));
+    restore_from_old_copy(&mut world, shell.set("QUORATE_DEPLOYMENT", "old").set("NAME", "old"));
+    until(&shell, &format!("quorate message history {chat}"), 0, "after");
+}
+
+/// Repeats a script until it ends with `code` and prints `text`.
+#[track_caller]
+fn until(shell: &Shell, script: &str, code: i32, text: &str) {
+    let attempt = || {
+        let ran = shell.execute(script);
+        let has_text = ran.out.contains(text) || ran.err.contains(text);
+        anyhow::ensure!(ran.code == Some(code) && has_text, "{script}: {ran:?}");
+        Ok(())
+    };
+    eventually(Duration::from_secs(90), attempt).unwrap();
+}
+
+/// Replaces the home's only node by node 2, makes a backup, and loses that node too.
+fn replace_founder(world: &mut World, shell: &Shell) {
+    let (dir, address) = (world.dir().join("second"), format!("127.0.0.1:{}", free_ports()));
+    ok(shell, "quorate person add bo $(quorate --deployment bo person request) --roles backup");
+    shell.on_node(&dir).set("NEW_NODE", 2).set("ADDRESS", &address);
+    let created = shell.run("nodes#one-node-lost/1");
+    assert!(created.contains("Give bo the new addresses"), "{created}");
+    let add = "quorate cluster add-node ae --node 2";
+    until(shell, add, 3, "if node 2 is not running");
+    start_enrolled(world, &dir, &address);
+    until(shell, add, 0, &address);
+    let remove = "quorate cluster remove-node ae --node 1 --yes || true";
+    let ask_first = "rm -f ae/client/last-node-ae; quorate status";
+    until(shell, &format!("{remove}; {ask_first}"), 0, "node ae/1 does not serve users");
+    world.d.kill(&node(HOME, 1));
+    until(shell, "quorate home revoke-node ae --node 1 --yes", 0, "offline copies");
+    until(
+        shell,
+        "for c in ch is sg; do cmp ae/descriptor.json $c/node-1/trust/ae.json; done",
+        0,
+        "",
+    );
+    shell.run_until("restore#backups/1", "Wrote");
+    // A later charter also brings an old copy up to date.
+    ok(
+        shell,
+        "quorate setup revise; cp -a old other
+        HASH=$(quorate --json setup show ae/proposed.charter | jq -r .hash)
+        quorate --deployment other setup accept ae/proposed.charter --hash $HASH --no-push
+        cmp ae/descriptor.json other/descriptor.json",
+    );
+    world.d.kill(&node(HOME, 2));
+}
+
+/// Tries the revoked node 1 first, so that both copies of the directory have changed.
+fn restore_from_old_copy(world: &mut World, shell: &Shell) {
+    let address = format!("127.0.0.1:{}", free_ports());
+    let prepare = |world: &World, id: u64| {
+        let dir = world.dir().join(format!("restored-{id}"));
+        let request = shell.on_node(&dir).set("ADDRESS", &address).run("restore#restore/1");
+        shell.set("NODE", id).set("NODES", format!("{id}={}", request.trim()));
+        dir
+    };
+    let restore = |world: &mut World, id, move_node: &str, code, text| {
+        let dir = prepare(world, id);
+        ok(shell, move_node);
+        shell.run("restore#restore/3");
+        start_enrolled(world, &dir, &address);
+        until(shell, &script("restore#restore/4"), code, text);
+    };
+    let as_founder = &script("restore#restore/2");
+    prepare(world, 2);
+    assert_ends(&shell.execute(as_founder), 1, "quorate home catch-up old");
+    restore(world, 1, as_founder, 4, "quorate home catch-up");
+    world.d.kill(&node(HOME, 1));
+    shell.set("RECEIVED", "ch/node-1/trust").run("restore#bring-an-old-copy-up-to-date");
+    assert_ends(&shell.execute(as_founder), 1, "its nodes are: 2");
+    restore(world, 2, "quorate home move-node old --node $NODES --no-push", 3, "joined no cluster");
+    world.d.kill(&node(HOME, 2));
+    restore(world, 2, as_founder, 0, "Restored");
+    until(shell, "cmp old/descriptor.json ch/node-1/trust/ae.json", 0, "");
 }
 
 #[test]

@@ -284,12 +284,30 @@ fn replace_lost(all: &[Company]) {
             assert!(is_new || changes.iter().all(|change| screen.contains(change)), "{screen}");
             signatures += &format!(" --signature {}", last_line(&screen));
         }
-        company.operator.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
+        company.operator.set("SIGNATURES", signatures).run("replace#accept-the-revision/1");
+        match company.name {
+            "is" => accept_offline(company),
+            _ => drop(company.operator.run("replace#accept-the-revision/3")),
+        }
     }
+    // The new custodian does not run yet, so the home cannot start the move.
+    ok(home, "quorate --json setup status | jq -e 'all(.parties[]; .is_your_turn | not)'");
     new.on_nodes("join#start-the-nodes/1");
     new.operator.run("join#start-the-nodes/2");
     assert_prints(&home.try_run("join#start-the-nodes/2"), 5, &["quorate move start"]);
     home.run_until("replace#move-the-shares", "Finished");
+    home.run_until("join#start-the-nodes/2", "setup revise --remove sg");
+}
+
+/// Accepts the revision with `--no-push`, at first with the signature of a stranger.
+fn accept_offline(Company { operator, nodes, .. }: &Company) {
+    let accept = "quorate setup accept $CHARTER --hash $HASH $SIGNATURES --no-push";
+    let sign = "quorate officer init-key --out x.key
+        X=$(quorate officer accept $CHARTER --hash $HASH --key x.key --custodian $NAME --since first.charter | tail -1)";
+    ok(operator, &format!("{sign}; {accept} --signature $X --officers-changed"));
+    assert_prints(&operator.execute("quorate setup push"), 5, &["not one of your officers"]);
+    ok(&nodes[0], "test ! -e node/trust/jp.json");
+    ok(operator, &format!("{accept}; quorate setup push"));
 }
 
 /// Also checks that no private key of a node is on the operator's machine, or the other way round.
@@ -317,7 +335,7 @@ node() { quorate-node prepare 127.0.0.1:$1 --dir node-$1; }
 key() { quorate officer init-key --out $1.key | tail -1; }
 answer() { at $1 join $INVITATION $2 --entity $2 --nodes $(node $3) --officer a=$(key a) --officer b=$(key b) "${@:4}"; }
 hash() { quorate --json setup show $1 | jq -r .hash; }
-sign() { quorate --json officer accept $2 --key $1.key --hash $(hash $2) --custodian ch | jq -r .signature; }
+sign() { quorate --json officer accept $2 --key $1.key --hash $(hash $2) --custodian ch "${@:3}" | jq -r .signature; }
 accept() { at $1 accept $2 --hash $(hash $2) "${@:3}"; }
 new() { at ae new ae --entity ae --nodes $(node 7000) "$@"; }
 "#;
@@ -350,6 +368,11 @@ fn bad_input_gets_a_clear_error_and_repeats_are_harmless() {
 
     ok(&shell, "cp -a ch before; key stranger; A=$(sign a good) B=$(sign b good)");
     fails("accept ch swapped", 5, "another identity key for ch");
+    let shown = shell.execute("at ch show swapped");
+    assert_prints(&shown, 5, &["another identity key for ch"]);
+    assert_eq!(shown.out, "");
+    assert!(ok(&shell, "at ch show good").contains("true keys of ch"));
+    assert!(ok(&shell, "quorate setup show swapped").contains("not checked"));
     fails("at is accept swapped --hash $(hash good)", 5, "another hash");
     fails("at ch accept good", 2, "nothing was accepted");
     fails("sign a swapped", 5, "contradicts revision 1");
@@ -364,5 +387,28 @@ fn bad_input_gets_a_clear_error_and_repeats_are_harmless() {
     fails("jq '.issued_ms = 1' second >late; sign a late", 5, "too old");
     fails("jq '.revision = 3' second >skips; quorate setup show skips", 5, "does not name each");
     fails("accept ch second --signature $A --signature $B", 5, "has not signed this charter");
+    fails("sign stranger second", 5, "no officer with your key");
+    fails("sign stranger second --since second", 5, "no officer with your key");
+    ok(&shell, "A=$(sign a second) B=$(sign stranger second --since good); cp -a ch first");
+    fails(
+        "accept ch second --no-push --signature $A --signature $B",
+        5,
+        "not one of your officers",
+    );
+    ok(&shell, "diff -r first ch");
     fails("accept ae second --no-push; accept ae good", 5, "already accepted revision 2");
+
+    let prints = |script, text| assert_prints(&shell.execute(script), 0, &[text]);
+    ok(&shell, "mv node-7030 node-of-sg; answer nz nz 7030");
+    prints("at ae revise ch/ch.answer", "ignored ch/ch.answer");
+    fails("at ae revise nz/nz.answer --replace nz=sg", 5, "did you mean --replace sg=nz?");
+    prints("at ae revise nz/nz.answer --replace sg=nz", "nz and sg both have a node");
+    prints("at ae revise nz/nz.answer --replace sg=nz --lost is", "stays in the policy");
+
+    let replace_ca = |option: &str| {
+        ok(&shell, &format!("quorate custodian replace-ca ch --yes {option} >&2; cat ch/*.crt"))
+    };
+    let replaced = replace_ca("");
+    assert_eq!(replaced, replace_ca(""));
+    assert_ne!(replaced, replace_ca("--again"));
 }

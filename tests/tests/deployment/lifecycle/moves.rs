@@ -74,7 +74,9 @@ fn revise(world: &World, change: &str) {
     company(world, HOME, NEXT).set("CHANGE", change).run("replace#revise-the-charter");
 }
 
-fn accept(world: &World, names: &[&str], charter: &str) {
+/// Returns the output of the operators' commands.
+fn accept(world: &World, names: &[&str], charter: &str) -> String {
+    let mut out = String::new();
     let hash = Charter::load(&world.dir().join(charter)).unwrap().hash();
     for name in names {
         let shell = company(world, name, charter);
@@ -87,8 +89,9 @@ fn accept(world: &World, names: &[&str], charter: &str) {
         };
         let signatures: String =
             ["anna", "bo"].iter().filter(|_| *name != HOME).map(sign).collect();
-        shell.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
+        out += &shell.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
     }
+    out
 }
 
 /// Has the home sign a bundle with `charter`, without the checks of `setup accept`.
@@ -221,7 +224,8 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     world.start_joined("nz");
     // Both revisions wait at `ch`, so `nz` cosigns the second before the first makes it a witness.
     accept(&world, &["ch"], without_loss.0.to_str().unwrap());
-    accept(&world, &["ch", "is"], revision.0.to_str().unwrap());
+    let out = accept(&world, &["ch", "is"], revision.0.to_str().unwrap());
+    assert!(out.contains("waits for the other custodians to accept"), "{out}");
     let plan_has = |filter: &str| {
         let script = format!("quorate --json move start | jq -e '.obstacles | {filter}'");
         until(|| shell.execute(&script).code == Some(0));

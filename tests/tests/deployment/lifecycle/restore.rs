@@ -144,7 +144,8 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
         key.to_str().unwrap(),
     ]);
     assert!(world.quorate_ok(&["status"]).contains("newest backup: none"));
-    assert!(sh.run("restore#backups/1").contains(" old"));
+    sh.run("restore#backups/1");
+    assert!(sh.run("restore#backups/3").contains(" old"));
     let deletion = delete_until_backup(&world, &notes, 1);
 
     // One writer alternates between two shards during the backup.
@@ -167,7 +168,7 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
     });
     assert!(second.code == Some(0) && !second.out.contains("), 0 reused"), "{second:?}");
     world.quorate_ok(&["deletion", "show", &notes, &deletion, "--wait", "unreadable"]);
-    assert_fails(&sh.try_run("restore#restore/2"), "has other data");
+    assert_fails(&sh.try_run("restore#restore/4"), "has other data");
 
     // The backup knows nothing of what follows.
     sh.run_until("replace#refresh-all-shares", "Finished");
@@ -178,15 +179,21 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
     world.quorate_ok(&["chat", "delete", &ended, "--yes", "--wait", "unreadable"]);
     let late = world.chat("late");
     lose_home(&mut world);
-    for place in world.d.layout.home().nodes.clone() {
-        let address = SocketAddr::from(([127, 0, 0, 3], place.peer.port()));
-        sh.on_node(place.config.parent().unwrap());
-        sh.set("NODE", place.id).set("ADDRESS", address).run("restore#restore/1");
+    let places = world.d.layout.home().nodes.clone();
+    let address_of = |peer: SocketAddr| SocketAddr::from(([127, 0, 0, 3], peer.port()));
+    let requests = places.iter().map(|place| {
+        sh.on_node(place.config.parent().unwrap()).set("ADDRESS", address_of(place.peer));
+        format!("{}={}", place.id, sh.run("restore#restore/1").trim())
+    });
+    sh.set("NODES", Vec::from_iter(requests).join(",")).run("restore#restore/2");
+    for place in &places {
+        let address = address_of(place.peer);
+        sh.on_node(place.config.parent().unwrap()).set("NODE", place.id).run("restore#restore/3");
         edit_config(&place.config, ([0, 0, 0, 0], address.port()).into(), address);
     }
     start(&mut world);
     assert_fails(&sh.try_run("restore#backups/1"), "nothing to back up");
-    let restored = sh.try_run("restore#restore/2");
+    let restored = sh.try_run("restore#restore/4");
     assert_losses(
         &restored,
         &[(&late, "created after the backup"), (&ended, "deleted after the backup")],

@@ -56,6 +56,7 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     home.on_node(&world.dir().join("ae/node-1")).set("ADDRESS", world.d.node(&node(HOME, 1)).peer);
     home.run("nodes#replace-the-ca");
     assert_ne!(Descriptor::load(&path).unwrap().ca_pem, old.ca_pem);
+    assert!(world.setup(HOME, &["status"]).out.contains("has a new CA, which the charter lacks"));
     home.run("incidents#the-home-is-breached/3");
     // Repeating the command returns the same revision.
     let revision = world.revise(&[path.to_str().unwrap(), "--readmit", HOME]);
@@ -76,6 +77,8 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     accept(&world, "ch");
     ch.run("incidents#the-home-is-breached/4");
     assert_readable(&mut world, &chat);
+    let behind = world.setup("sg", &["status"]);
+    assert!(behind.out.contains("has a certificate from another CA"), "{behind:?}");
 
     // Control: those of `is` do not.
     let decided = is.set("WITNESSES", 1).try_run("plan#choose-the-number-of-witnesses");

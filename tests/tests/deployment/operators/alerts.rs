@@ -123,7 +123,7 @@ impl Prometheus {
         for rule in groups.iter().flat_map(|group| group["rules"].as_array().unwrap()) {
             ensure!(rule["health"] == "ok", "{rule}");
             for alert in
-                rule["alerts"].as_array().unwrap().iter().filter(|a| a["state"] == "firing")
+                rule["alerts"].as_array().into_iter().flatten().filter(|a| a["state"] == "firing")
             {
                 let [company, name, custodian, witness] =
                     ["company", "alertname", "custodian", "witness"]
@@ -234,12 +234,18 @@ fn five_outages_raise_the_right_alerts_and_their_runbooks_name_the_cause() {
     let peers =
         ["ch: WitnessBehind is", "sg: WitnessBehind is", "ch: OtherWarning", "sg: OtherWarning"];
     world.quorate_ok(&["custodian", "lock", "is", "--reason", "a test"]);
+    // Its key file must not undo the lock.
+    world.d.kill(&node("is", 1));
+    world.d.start_node(&node("is", 1)).unwrap();
     prometheus.expect_alerts(
         &["ae: CustodianLocked is", "ae: NoFaultTolerance", "is: NodeLocked"],
         &peers,
     );
     expect_cause(&world, HOME, "CustodianLocked", &["locked", "Keys of is"]);
-    expect_cause(&world, "is", "NodeLocked", &["locked"]);
+    expect_cause(&world, "is", "NodeLocked", &["locked by an operator"]);
+    assert!(
+        world.quorate(&["custodian", "status", "is"]).out.contains("reason for the lock: a test")
+    );
     world.quorate_ok(&["custodian", "unlock", "is", "--own"]);
 
     // 2. It is stopped. The healthy ones then cannot prove new receipts, and must get no blame.
@@ -265,10 +271,7 @@ fn five_outages_raise_the_right_alerts_and_their_runbooks_name_the_cause() {
     clear_logs(&world);
     world.d.kill(&node("sg", 1));
     let second = ["ae: CustodianUnreachable sg", "sg: NodeDown", "ae: NoKeyCanBeOpened"];
-    prometheus.expect_alerts(
-        &[&stopped[..], &second].concat(),
-        &["ch: WitnessBehind is", "ch: NoWitness"],
-    );
+    prometheus.expect_alerts(&[&stopped[..], &second, &["ch: NoWitness"]].concat(), &[]);
     expect_cause(&world, HOME, "NoKeyCanBeOpened", &["no key can be opened"]);
     expect_cause(&world, HOME, "NoKeyCanBeOpened", &["does not answer", "Keys of sg"]);
     world.d.start_all().unwrap();
@@ -280,13 +283,19 @@ fn five_outages_raise_the_right_alerts_and_their_runbooks_name_the_cause() {
     world.d.kill(&node(HOME, 3));
     prometheus.expect_alerts(&["ae: NoMajority", "ae: NodeDown"], &[]);
     expect_cause(&world, HOME, "NoMajority", &["no leader"]);
+    expect_line(&["group 0", "no leader"], || world.quorate(&["cluster", "show", HOME]).out);
     world.d.start_all().unwrap();
 
     // 5. A custodian's officers withdraw the home.
     clear_logs(&world);
     world.decide("sg", &["withdraw-home", HOME]);
-    prometheus
-        .expect_alerts(&["ae: HomeNotApproved sg", "ae: NoFaultTolerance"], &["sg: OtherWarning"]);
+    prometheus.expect_alerts(
+        &["ae: HomeNotApproved sg", "ae: NoFaultTolerance", "sg: OtherOutage"],
+        &["sg: OtherWarning"],
+    );
+    expect_line(&["the officers withdrew home ae"], || {
+        world.quorate(&["custodian", "status", "sg"]).out
+    });
     expect_cause(&world, HOME, "HomeNotApproved", &["approved", "Keys of sg"]);
 
     for name in [node(HOME, 1), node("ch", 1)] {
@@ -299,4 +308,14 @@ fn five_outages_raise_the_right_alerts_and_their_runbooks_name_the_cause() {
     }
     let rules = shipped("alerts.yml") + "quorate_invented";
     assert_eq!(unknown_metrics(&prometheus, &rules), ["quorate_invented"]);
+
+    // A custodian's new CA has its own words on both sides.
+    let ch = node("ch", 1);
+    world.d.kill(&ch);
+    let shell = Shell::at(&world, "ch", 1);
+    shell.on_node(&world.dir().join("ch/node-1")).set("ADDRESS", world.d.node(&ch).peer);
+    shell.run("nodes#replace-the-ca");
+    world.d.start_node(&ch).unwrap();
+    expect_cause(&world, HOME, "CertificateRefused", &["new CA", "Keys of ch"]);
+    expect_cause(&world, "ch", "NoWitness", &["refuse this node's certificate"]);
 }

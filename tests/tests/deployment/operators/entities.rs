@@ -6,18 +6,43 @@ use quorate_net::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::time::Duration;
 
 /// Number of consecutive ports that a node needs.
 const PORTS: u16 = 5;
 
 /// The first of [`PORTS`] free ports in a row.
-fn free_ports() -> u16 {
+pub(crate) fn free_ports() -> u16 {
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     (0..1_000)
         .map(|_| rand::random_range(20_000..30_000))
         .find(|first| (*first..first + PORTS).all(free))
         .unwrap()
+}
+
+/// Starts the node in `dir`, in place of any stopped one with its id.
+pub(crate) fn start_enrolled(world: &mut World, dir: &Path, address: &str) {
+    let path = dir.join("config.toml");
+    let config = Config::load(&path).unwrap();
+    let (cluster, id) = (config.cluster.as_str(), config.node);
+    let local = |at: SocketAddr| SocketAddr::from(([127, 0, 0, 1], at.port()));
+    let layout = NodeLayout {
+        id,
+        config: path,
+        peer: address.parse().unwrap(),
+        operator: local(config.listen.operator),
+        health: config.listen.health,
+        client: config.listen.client.map(local),
+        registry: config.listen.registry.map(local),
+        audit: config.listen.audit.map(local),
+    };
+    let clusters = world.d.layout.clusters.iter_mut();
+    let mut found = clusters.filter(|c| c.name == cluster);
+    let nodes = &mut found.next().unwrap().nodes;
+    nodes.retain(|other| other.id != id);
+    nodes.push(layout);
+    world.d.start_node(&node(cluster, id)).unwrap();
 }
 
 /// Creates, starts and adds node `id`. Nobody at another company acts.
@@ -34,23 +59,7 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64) {
     assert_eq!(other.code, Some(1), "{other:?}");
     assert!(other.err.contains(&format!("node {id}")), "{other:?}");
 
-    let path = dir.join("config.toml");
-    let config = Config::load(&path).unwrap();
-    let local = |at: SocketAddr| SocketAddr::from(([127, 0, 0, 1], at.port()));
-    let layout = NodeLayout {
-        id,
-        config: path,
-        peer: address.parse().unwrap(),
-        operator: local(config.listen.operator),
-        health: config.listen.health,
-        client: config.listen.client.map(local),
-        registry: config.listen.registry.map(local),
-        audit: config.listen.audit.map(local),
-    };
-    let clusters = world.d.layout.clusters.iter_mut();
-    let mut found = clusters.filter(|c| c.name == cluster);
-    found.next().unwrap().nodes.push(layout);
-    world.d.start_node(&node(cluster, id)).unwrap();
+    start_enrolled(world, &dir, &address);
     if role == "custodian" {
         let shell = Shell::at(world, cluster, id);
         shell.set("NEW_NODE", id).run_until("nodes#approve-a-custodians-new-node", "");

@@ -2,6 +2,10 @@
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, Ran, World, eventually, libfaketime, node, quorate_shifted, topology};
+use quorate_client::deployment::Deployment;
+use quorate_protocol::backup::{
+    BackupPurpose, BackupRequest, Manifest, RunBackupStep, SnapshotRequest,
+};
 use std::time::Duration;
 
 const USAGE: i32 = 2;
@@ -35,6 +39,7 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
 
     let (ada, ch) = (add(&world, "ch", "ada", "freeze"), node("ch", 1));
     expect(ada.execute("quorate cluster finalize-upgrade ch"), DENIED, "needs the role operate");
+    expect(ada.execute("quorate setup status"), 0, "is: has revision 1 in effect");
     let later = quorate_shifted("+91d")
         .arg("--deployment")
         .arg(world.scratch().join("ada"))
@@ -84,6 +89,7 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
     for dir in ["ada", "stolen"] {
         expect(ada.execute(&format!("{FREEZE} --deployment {dir}")), DENIED, "was revoked");
     }
+    assert!(world.metric(&ch, r#"quorate_operator_refused_total{reason="revoked"}"#) >= 2.0);
 
     // The root key can replace even the last operator.
     let company = world.dir().join("ch");
@@ -121,6 +127,21 @@ fn a_backup_machine_only_backs_up(world: &World) {
     expect(cron.execute(backup), 0, "");
     expect(cron.execute("quorate home backup --disable"), DENIED, "needs the role operate");
     expect(cron.execute("quorate status"), DENIED, "needs the role view");
+
+    let home =
+        Deployment::find(Some(&world.scratch().join("cron"))).unwrap().operator(HOME).unwrap();
+    let send = |body| world.wait(home.call(&RunBackupStep { body }));
+    let begun = send(BackupRequest::Begin { first_ms: None, purpose: BackupPurpose::Once });
+    let empty: Manifest = serde_json::from_value(begun.unwrap()).unwrap();
+    let invented = Manifest { shards: vec![vec![[7; 32]]; empty.shards.len()], ..empty.clone() };
+    for (step, why) in [
+        (SnapshotRequest::Sign(invented), "differs from the pages"),
+        (SnapshotRequest::Sign(empty.clone()), "differs from the pages"),
+        (SnapshotRequest::Complete(empty.at_ms), "no signed manifest"),
+    ] {
+        let refusal = send(BackupRequest::Snapshot(empty.at_ms, step)).unwrap_err();
+        assert!(refusal.to_string().contains(why), "{refusal}");
+    }
 
     let issue =
         "quorate home service-credential issue --name bot --everybody --days 3 --out bot.key";

@@ -10,7 +10,10 @@ use quorate_net::peer::{CallError, PeerClient, services};
 use quorate_net::pki::{CertSource, Descriptor, TrustStore};
 use quorate_protocol::api::operator::GetTrust;
 use quorate_tests::deployment::http_get;
+use std::io::{Read, Write};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio_rustls::rustls;
 
 /// Shorter than the regular exchange, so only an immediate one passes.
 const WAIT: Duration = Duration::from_secs(40);
@@ -71,6 +74,7 @@ fn add_node(world: &mut World, shell: &Shell) {
     let key = insist(&Shell::at(world, "ch", 2), "op $OPERATOR GET /v1/keys | jq -r .transfer_key");
     assert!(!log_key.exists());
     world.decide("ch", &["approve-node", "2", key.trim()]);
+    insist(shell, "quorate --deployment ch setup status | grep 'add-node ch --node 2'");
     insist(shell, "quorate cluster add-node ch --node 2 --address $ADDRESS");
     world.wait_ready();
     assert!(log_key.exists());
@@ -81,11 +85,12 @@ fn revoke_first_node(world: &mut World, shell: &Shell) {
     let Config { trust, tls, .. } = Config::load(&world.d.node(&node("ch", 1)).config).unwrap();
     let trust = TrustStore::load(&trust.own, &trust.dir).unwrap();
     let certs = CertSource::load("peer", &tls.cert, &tls.key).unwrap();
-    let thief = PeerClient::new(trust, certs, Default::default());
+    let thief = PeerClient::new(trust, certs.clone(), Default::default());
     let call = |world: &World, other| {
         let to = thief.target(other, 1).unwrap();
         world.wait(thief.call(&to, services::FEATURE_LEVEL, vec![], WAIT))
     };
+    let ada = super::people::add(world, "ch", "ada", "operate,freeze");
     let early = shell.try_run("nodes#revoke-a-node");
     assert!(early.code == Some(2) && early.err.contains("still a member"), "{early:?}");
     insist(shell, "quorate cluster transfer-leader ch --to 2");
@@ -106,6 +111,40 @@ fn revoke_first_node(world: &mut World, shell: &Shell) {
     assert!(!insist(&second, status).contains("revoke-node"));
     let own = Deployment::find(Some(&world.dir().join("ch"))).unwrap();
     assert_eq!(own.file.operator["ch"].endpoints.len(), 1);
+    people_refuse_the_thief(world, &ada, &certs);
+}
+
+/// The directory of `ada` is older than the revocation, and lists the thief first.
+fn people_refuse_the_thief(world: &World, ada: &Shell, stolen: &Arc<CertSource>) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let Deployment { dir, mut file, .. } =
+        Deployment::find(Some(&world.scratch().join("ada"))).unwrap();
+    file.operator.get_mut("ch").unwrap().endpoints[0] =
+        format!("https://{}", listener.local_addr().unwrap());
+    file.write(&dir).unwrap();
+    let config = quorate_net::pki::tls::client_plane_server(stolen);
+    std::thread::spawn(move || {
+        for tcp in listener.incoming().flatten() {
+            let mut tls = rustls::StreamOwned::new(
+                rustls::ServerConnection::new(config.clone()).unwrap(),
+                tcp,
+            );
+            while tls.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0) {
+                let _ = tls.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}");
+            }
+        }
+    });
+    let refused = "2>&1 || true; } | grep 'has revoked this node'";
+    insist(ada, &format!("{{ quorate custodian unlock ch --own {refused}"));
+    // The thief's answer would fail the command.
+    let freeze = format!("quorate custodian freeze ch --reason theft --chat {}", "07".repeat(32));
+    assert!(insist(ada, &format!("rm -rf ada/client; {freeze}")).contains("Froze chat"));
+
+    // The directory remembers the revocation when only the thief answers.
+    insist(ada, &format!("{{ quorate custodian keys show ch {refused}"));
+    file.operator.get_mut("ch").unwrap().endpoints.truncate(1);
+    file.write(&dir).unwrap();
+    insist(ada, &format!("{{ {freeze} {refused}"));
 }
 
 #[test]

@@ -17,6 +17,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+const TOO_FEW_CUSTODIANS: &str = "check that these custodians run, and repeat the command. If they refuse this node's certificate \
+    or have moved, your directory may be an old copy: see `quorate home catch-up` in docs/operations/restore.md";
+
 #[derive(Debug, clap::Args)]
 pub struct TakeoverArgs {
     /// Sign the takeover with identity.key from the home's offline directory
@@ -73,7 +76,12 @@ impl TakeoverArgs {
 impl TakeoverSigner {
     async fn ask<T: DeserializeOwned>(&self, request: TakeoverRequest) -> Result<T> {
         let step = RunBackupStep { body: BackupRequest::Takeover(request) };
-        let reply: Value = Box::pin(self.operator.call(&step)).await?;
+        let explain = |failure: Failure| match failure.exit {
+            Exit::NoQuorum => Failure { next: TOO_FEW_CUSTODIANS.into(), ..failure },
+            _ => failure,
+        };
+        let reply: Value =
+            Box::pin(self.operator.call(&step)).await.map_err(|e| explain(e.into()))?;
         serde_json::from_value(reply).map_err(Failure::bad_answer)
     }
 

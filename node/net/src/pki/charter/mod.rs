@@ -284,6 +284,13 @@ impl Charter {
         terms.try_into()
     }
 
+    /// Checks that this charter has the company `own`, and follows its last one.
+    pub fn check_for(&self, own: &Descriptor, accepted: Option<&Self>) -> Result<(), CharterError> {
+        require(self.members.contains_key(&own.id), CharterError::NoMember(own.id.clone()))?;
+        self.check_agrees_with(own)?;
+        accepted.map_or(Ok(()), |known| self.check_follows(known))
+    }
+
     /// Checks that somebody who has accepted `accepted` can accept this charter. A repeat is valid.
     pub fn check_follows(&self, accepted: &Self) -> Result<(), CharterError> {
         let (got, known) = (self.revision, accepted.revision);

@@ -138,7 +138,7 @@ pub fn prepare_new_key(dir: &Path, address: &str) -> Result<NodeRequest, EnrolEr
 
 /// Writes the node's files, and returns whether an existing configuration changed.
 ///
-/// A refused token changes nothing. Data, keys and edited settings always stay.
+/// A refused token changes nothing. Data, keys and edited settings stay, except for `nodes`.
 pub fn enrol(dir: &Path, token: &Token, now_ms: WallMs) -> Result<bool, EnrolError> {
     if !dir.join(ISSUER_KEY).exists() {
         return Err(EnrolError::Unprepared(dir.to_owned()));
@@ -158,6 +158,10 @@ pub fn enrol(dir: &Path, token: &Token, now_ms: WallMs) -> Result<bool, EnrolErr
     let mut config = edited.clone().unwrap_or_else(|| body.config.clone());
     if earlier.as_ref().is_some_and(|earlier| earlier.address != body.request.address()) {
         move_listeners(&mut config.listen, &body.config.listen);
+    }
+    // A restore names new founders. A node that has joined a cluster never founds another one.
+    if !body.config.nodes.is_empty() {
+        config.nodes.clone_from(&body.config.nodes);
     }
     update_peers(&mut config, own);
 

@@ -5,6 +5,7 @@ use crate::config::ClusterRole::{Custodian, Home};
 use crate::pki::attest::attested_by;
 use crate::pki::entity::{self, Entity, EntityError, EntitySpec, NodeSpec};
 use crate::pki::renewal::{NodeIssuer, renew_due};
+use crate::pki::trust::updates::check_update;
 use crate::pki::verify::{Accept, Verifier};
 use crate::pki::{CertIdentity, CertRole, testkit, tls};
 use rustls::server::danger::ClientCertVerifier;
@@ -128,11 +129,46 @@ fn enrolling_again_keeps_keys_and_settings_and_never_goes_back() {
 
     let moved = prepare(&node, "[fd00::1]:8001").unwrap();
     assert_refused(ch.rekey_node(1, moved.clone()), "move-node");
-    ch.move_node(&NodeSpec::of_request(Custodian, 1, moved)).unwrap();
+    ch.move_nodes(&[NodeSpec::of_request(Custodian, 1, moved)], false).unwrap();
     assert!(enrol(&node, &token(&ch, 1), now_ms()).unwrap());
     assert_refused(enrol(&node, &old, now_ms()), "newer token");
     for address in ["[::]:8001", "10.0.0.1:8002", "127.0.0.1:8003", "[fd00::1]:8001"] {
         assert!(read(CONFIG_FILE).contains(address), "{address}");
+    }
+}
+
+#[test]
+fn an_old_copy_catches_up_keeps_all_revocations_and_recreates_its_records() {
+    // The copy's revision is below, equal to and above the published one.
+    for own_changes in 0..4 {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut ch, [_, second]) = remote(dir.path());
+        let (first, mut body) = (ch.descriptor.clone(), (*ch.descriptor).clone());
+        body.endpoints = [(2, "moved:7101".into()), (3, "c3:8001".into())].into();
+        body.ports.remove(&1);
+        (body.revision, body.removed_nodes) = (3, [1].into());
+        let published = Descriptor::sign(body, &ch.identity).unwrap();
+        for person in 0..own_changes {
+            let mut body = (*ch.descriptor).clone();
+            body.revoked_people.insert(10 + person);
+            ch.publish(body).unwrap();
+        }
+        let before = ch.descriptor.clone();
+        assert_refused(ch.catch_up(&remote(&dir.path().join("x")).0.descriptor), "another key");
+        ch.catch_up(&published).unwrap();
+        let merged = ch.descriptor.clone();
+        for earlier in [&first, &before, &published] {
+            assert!(*earlier == merged || check_update(earlier, &merged).is_ok());
+            ch.catch_up(earlier).unwrap();
+            assert_eq!(ch.descriptor, merged);
+        }
+        assert_refused(ch.write_token(1), "its nodes are: 2, 3");
+        assert_refused(ch.write_token(3), "prepare c3:8001");
+        assert_eq!(ch.operator_addresses().unwrap()[1], "c3:8002");
+        for (id, node) in [(2, second), (3, dir.path().join("c3"))] {
+            ch.rekey_node(id, prepare(&node, &merged.endpoints[&id]).unwrap()).unwrap();
+            enrol(&node, &token(&ch, id), now_ms()).unwrap();
+        }
     }
 }
 
@@ -211,6 +247,27 @@ fn a_nodes_issuing_key_vouches_only_for_that_node() {
     let other = CertIdentity { node: 2, ..own };
     let issued = NodeIssuer::load(dir.path()).unwrap().sign(&other, &[], now).unwrap();
     assert!(!accepts(&other, &issued.cert_pem));
+}
+
+#[test]
+fn an_operator_refuses_everything_that_a_revoked_node_can_sign() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = testkit::entity(dir.path(), Home, "ae", 2);
+    let (own, host) = (testkit::certs(&home, 1).identity(), "127.0.0.1");
+    let issuer = NodeIssuer::load(&home.node_dir(1)).unwrap();
+    for (role, node) in CertRole::ALL.into_iter().flat_map(|role| [(role, 1), (role, 2)]) {
+        let who = CertIdentity { role, node, ..own.clone() };
+        let pem = issuer.sign(&who, &[host.into()], SystemTime::now()).unwrap().cert_pem;
+        let chain = Vec::from_iter(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        for revoked in [1, 3] {
+            let roots = crate::pki::trust::roots_of(&home.descriptor).unwrap();
+            let verifier = tls::operator_verifier(roots, &home.descriptor, [revoked].into(), &[]);
+            let (name, now) = (host.try_into().unwrap(), UnixTime::now());
+            let verified =
+                verifier.unwrap().verify_server_cert(&chain[0], &chain[1..], &name, &[], now);
+            assert_eq!(verified.is_ok(), who == own && revoked != 1, "{who}");
+        }
+    }
 }
 
 #[test]

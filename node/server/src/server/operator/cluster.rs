@@ -32,7 +32,7 @@ impl Handle<RemoveClusterNode> for NodeState {
         self.cluster.remove_node(id).await.map_err(membership_failure)?;
         let revoke = self.revoke_command(id);
         confirm(format!(
-            "Removed node {id}. Its id cannot be used again. Next, revoke its certificate: {revoke}"
+            "Removed node {id}. Its id cannot be used again. Next, stop its service for good, and revoke its certificate: {revoke}"
         ))
     }
 }
@@ -126,6 +126,9 @@ fn membership_failure(error: MembershipError) -> Failure {
     match error {
         Refused { .. } | LastVoter(_) | NoMajority { .. } => problem::REFUSED.because(error),
         NoMember(_) => problem::INVALID.because(error),
-        Unreachable { .. } | Step { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
+        Unreachable { node, .. } => Failure::unavailable(error).next_step(format!(
+            "if node {node} is not running, start it with `quorate-node enrol node-{node}.token`; otherwise check its address and log. Then repeat the command"
+        )),
+        Step { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
     }
 }

@@ -1,7 +1,7 @@
 //! Reports the state of the node and its cluster.
 
 use super::handler::{Caller, Reply};
-use crate::server::problems::Problems;
+use crate::server::problems::{Problems, has_majority};
 use crate::server::state::NodeState;
 use quorate_core::types::table::Progress;
 use quorate_core::version::Build;
@@ -76,7 +76,8 @@ fn group_status(node: &NodeState, group: &quorate_raft::group::GroupStatus) -> G
     let progress = node.cluster.group(group.group).and_then(|g| g.view(Progress::read).ok()?.ok());
     GroupStatus {
         group: group.group,
-        leader: group.leader,
+        // Raft keeps naming its last leader on a node that is cut off.
+        leader: group.leader.filter(|_| has_majority(node, group)),
         term: group.term,
         last: group.last_log,
         applied: group.last_applied,

@@ -1,0 +1,68 @@
+//! The revoked nodes of one company, as an operator's machine knows them.
+//!
+//! A person's directory keeps a node's address after its revocation, and the node's certificate
+//! stays valid under the CA.
+
+use crate::client::{Client, ClientOptions};
+use crate::small_file::read_limited;
+use futures::future::join_all;
+use quorate_core::types::NodeId;
+use quorate_net::pki::Descriptor;
+use quorate_net::pki::files::{self, Access};
+use quorate_net::pki::trust::TRUST_ENTRIES_MAX;
+use quorate_protocol::api::operator::GetTrust;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+pub(crate) struct Revocations {
+    /// The company's descriptor on this machine. It can be outdated.
+    pub company: Descriptor,
+    pub nodes: BTreeSet<NodeId>,
+    /// Keeps what nodes have reported, for commands that reach none of them.
+    file: Option<PathBuf>,
+}
+
+impl Revocations {
+    /// Combines the company's descriptors with earlier reports. Returns `None` without a descriptor.
+    pub fn load(
+        mut known: impl Iterator<Item = Descriptor>,
+        state_dir: Option<PathBuf>,
+    ) -> Option<Self> {
+        let company = known.next()?;
+        let file =
+            state_dir.map(|dir| dir.join(format!("revoked-nodes-{}", company.fingerprint())));
+        let stored =
+            file.as_ref().and_then(|file| serde_json::from_slice(&read_limited(file).ok()?).ok());
+        let mut nodes: BTreeSet<NodeId> = stored.unwrap_or_default();
+        nodes.extend(&company.removed_nodes);
+        let mut this = Self { company, nodes, file };
+        this.add(known);
+        Some(this)
+    }
+
+    /// A revocation is final, so every descriptor that the company has signed counts.
+    fn add(&mut self, descriptors: impl Iterator<Item = Descriptor>) {
+        let fingerprint = self.company.fingerprint();
+        for own in descriptors.filter(|d| d.fingerprint() == fingerprint) {
+            self.nodes.extend(&own.removed_nodes);
+        }
+    }
+
+    /// Asks all nodes at once, and ignores those that do not answer within `wait_ms`.
+    pub async fn learn(&mut self, nodes: &[Client], wait_ms: u64) {
+        let once = ClientOptions { attempt_ms_max: wait_ms, attempts_max: 1, ..Default::default() };
+        let nodes = Vec::from_iter(nodes.iter().map(|node| node.with_options(once)));
+        let views = join_all(nodes.iter().map(|node| node.call(&GetTrust {}))).await;
+        let before = self.nodes.len();
+        for view in views.into_iter().flatten() {
+            let all = view.descriptors.iter().take(TRUST_ENTRIES_MAX);
+            self.add(all.filter_map(|signed| serde_json::from_str(signed.0.get()).ok()));
+        }
+        if self.nodes.len() > before
+            && let (Some(file), Ok(json)) = (&self.file, serde_json::to_vec(&self.nodes))
+            && let Err(error) = files::replace(file, &json, Access::Public)
+        {
+            tracing::debug!(%error, "cannot remember the revoked nodes");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Brings an old copy of a company's directory up to date from signed descriptors.
+
+use super::descriptor::{Body, Descriptor};
+use super::entity::{Entity, EntityError, Skipped};
+use super::trust::updates::check_update;
+
+/// Adds the nodes and revocations of `older` to `newer`. A node leaves only by its revocation.
+fn merge(mut newer: Body, older: &Body) -> Body {
+    newer.removed_nodes.extend(&older.removed_nodes);
+    newer.revoked_people.extend(&older.revoked_people);
+    newer.endpoints = older.endpoints.clone().into_iter().chain(newer.endpoints).collect();
+    newer.ports = older.ports.clone().into_iter().chain(newer.ports).collect();
+    newer.endpoints.retain(|id, _| !newer.removed_nodes.contains(id));
+    newer.ports.retain(|id, _| !newer.removed_nodes.contains(id));
+    newer
+}
+
+impl Entity {
+    /// Takes over the changes in a descriptor that another copy of this directory has signed.
+    ///
+    /// If both copies have changed, it signs a revision that follows both. It undoes no revocation.
+    pub fn catch_up(&mut self, published: &Descriptor) -> Result<Skipped, EntityError> {
+        let own = &self.descriptor;
+        if published.fingerprint() != own.fingerprint() {
+            return Err(EntityError::OtherIdentity(own.id.clone()));
+        }
+        let (older, newer) =
+            if own.revision > published.revision { (published, own) } else { (own, published) };
+        let mut body = merge((**newer).clone(), older);
+        if body != **newer || (older != newer && older.revision == newer.revision) {
+            body.revision = body.revision.saturating_add(1);
+        }
+        if body == **own { Ok(Vec::new()) } else { self.sign_and_store(body) }
+    }
+
+    /// Stores those of the other members' descriptors that need no approval, and skips the rest.
+    pub fn catch_up_with_others(&self, all: &[Descriptor]) -> Result<Skipped, EntityError> {
+        let mut draft = self.draft()?;
+        for new in all.iter().filter(|new| new.id != self.descriptor.id) {
+            let known = draft.members.get(&new.id);
+            if known.is_some_and(|known| check_update(&known.descriptor, new).is_ok()) {
+                draft.add(new)?;
+            }
+        }
+        self.accept(draft)
+    }
+}
