@@ -106,12 +106,15 @@ pub fn rejoin_with_altered_link(w: &mut World) -> Option<()> {
 /// Presents the newest grants on the custodian's disk to the home.
 pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
     const REPLAYS: usize = 3;
-    let custodian = w.pick_custodian()?;
+    // The home asks only as many custodians as it needs, so not every one has seen a grant.
+    let holders = Vec::from_iter(w.custodians().into_iter().filter_map(|custodian| {
+        let host = w.deployment.hosts_of(custodian)[0];
+        let disk = read_all_files(&w.deployment.node(host).dir.join("data/wal"));
+        let grants = Vec::from_iter(find_grants(&String::from_utf8_lossy(&disk)).take(REPLAYS));
+        (!grants.is_empty()).then_some((custodian, grants))
+    }));
+    let (custodian, grants) = w.pick(holders)?;
     w.turn_hostile(custodian)?;
-    let host = w.deployment.hosts_of(custodian)[0];
-    let disk = read_all_files(&w.deployment.node(host).dir.join("data/wal"));
-    let grants = Vec::from_iter(find_grants(&String::from_utf8_lossy(&disk)).take(REPLAYS));
-    grants.first()?;
     w.tell(format!("{custodian} presents {} grants from its disk to the home", grants.len()));
     for chat in w.live_chats() {
         let (id, grants) = (w.chat_id(chat), grants.clone());
