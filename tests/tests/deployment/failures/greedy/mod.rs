@@ -208,16 +208,22 @@ fn connections_without_progress_end() {
     let mut attack = Attack::default();
     let head = || request("HEAD", "/unknown", "", 0);
     let idle = eventually(PATIENCE, || world.wait(attack.http2(2, at))).unwrap();
-    let stall = || {
-        let sender = world.wait(attack.http2(2, at))?;
-        Ok((world.wait(send(sender.clone(), request("GET", "/unknown", "", 0)))?, sender))
-    };
-    let (_unread, stalled) = eventually(PATIENCE, stall).unwrap();
+    // The second request never ends, so its stream is open in both directions when time runs out.
+    let stalled = [0, 1].map(|body_bytes| {
+        let stall = || {
+            let sender = world.wait(attack.http2(2, at))?;
+            let get = request("GET", "/unknown", "", body_bytes);
+            Ok((world.wait(send(sender.clone(), get))?, sender))
+        };
+        eventually(PATIENCE, stall).unwrap()
+    });
     let closed = eventually(PATIENCE, || {
         // Other requests on the connection do not excuse the unread reply.
-        ensure!(world.wait(send(stalled.clone(), head())).is_err() && idle.is_closed());
-        for reason in ["idle", "stalled"] {
-            ensure!(count(world, "is", DROPPED, &["audit", reason]) > 0, "none was {reason}");
+        let answers = stalled.each_ref().map(|(_, to)| world.wait(send(to.clone(), head())));
+        ensure!(answers.iter().all(Result::is_err) && idle.is_closed());
+        for (reason, expected) in [("idle", 1), ("stalled", 2)] {
+            let dropped = count(world, "is", DROPPED, &["audit", reason]);
+            ensure!(dropped >= expected, "{dropped} of {expected} were dropped as {reason}");
         }
         Ok(())
     });
