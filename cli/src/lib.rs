@@ -26,6 +26,7 @@ pub mod telegram;
 
 use clap::{ArgMatches, FromArgMatches};
 use commands::{Cli, Context};
+use futures::future::LocalBoxFuture;
 use quorate_client::exit;
 use quorate_net::logging::{self, LogWriter};
 use quorate_protocol::code::ErrorCode;
@@ -51,10 +52,13 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs the command that `arguments` name. They must have been parsed by [`Cli`].
-pub async fn run(arguments: &ArgMatches) -> exit::CommandResult {
-    let cli = Cli::from_arg_matches(arguments).unwrap_or_else(|e| e.exit());
-    protect_keys(arguments)?;
-    cli.command.run(&Context::new(cli.global)).await
+pub fn run(arguments: &ArgMatches) -> LocalBoxFuture<'_, exit::CommandResult> {
+    // Without the box, each crate that awaits this would compile all commands again.
+    Box::pin(async move {
+        let cli = Cli::from_arg_matches(arguments).unwrap_or_else(|e| e.exit());
+        protect_keys(arguments)?;
+        cli.command.run(&Context::new(cli.global)).await
+    })
 }
 
 /// Prints a command's failure to standard error, and returns its exit code.

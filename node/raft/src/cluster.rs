@@ -18,6 +18,7 @@ use crate::processes::{NoSpace, Processes};
 use crate::storage::{OpenGroup, StorageError};
 use crate::wal::Fatal;
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use openraft::{BasicNode, Raft, SnapshotPolicy};
 use parking_lot::RwLock;
 use quorate_core::types::NodeId;
@@ -221,7 +222,17 @@ impl Cluster {
     /// Starts all groups, registers the raft service, and bootstraps a new cluster.
     ///
     /// Groups can elect leaders only once `server` is serving.
-    pub async fn start(
+    pub fn start(
+        options: ClusterOptions,
+        groups: Vec<(GroupId, OpenGroup)>,
+        client: PeerClient,
+        server: &PeerServer,
+    ) -> BoxFuture<'_, Result<Self, ClusterError>> {
+        // Without the box, each crate that awaits this would compile openraft again.
+        Box::pin(Self::start_groups(options, groups, client, server))
+    }
+
+    async fn start_groups(
         options: ClusterOptions,
         groups: Vec<(GroupId, OpenGroup)>,
         client: PeerClient,

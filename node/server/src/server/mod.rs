@@ -19,6 +19,7 @@ mod trust;
 pub use check::check_files;
 pub use policies::PoliciesError;
 
+use futures::future::BoxFuture;
 use quorate_core::types::HomeId;
 use quorate_core::types::machine::Machine;
 use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
@@ -150,13 +151,16 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. On return it listens, but may not be [ready](Self::not_ready) yet.
-    pub async fn start(config: Config) -> Result<Self, StartError> {
-        let dir = config.data_dir.clone();
-        if let Some(space) = Space::of(&dir).filter(|space| space.is_full()) {
-            let reason = format!("data directory {}: only {space}", dir.display());
-            return Err(StartError::Disk { reason, advice: DISK_FULL.into() });
-        }
-        Self::start_parts(config).await.map_err(|e| e.with_advice(&dir))
+    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Without the box, each crate that awaits this would compile most of a node again.
+        Box::pin(async move {
+            let dir = config.data_dir.clone();
+            if let Some(space) = Space::of(&dir).filter(|space| space.is_full()) {
+                let reason = format!("data directory {}: only {space}", dir.display());
+                return Err(StartError::Disk { reason, advice: DISK_FULL.into() });
+            }
+            Self::start_parts(config).await.map_err(|e| e.with_advice(&dir))
+        })
     }
 
     async fn start_parts(config: Config) -> Result<Self, StartError> {
