@@ -56,6 +56,8 @@ pub struct Faults {
     pub loses_mandates: u64,
     /// Reports every statement budget as exhausted.
     pub lacks_budget: bool,
+    /// Never answers the next request for its programs. That request resets the flag.
+    pub withholds_programs: bool,
 }
 
 pub struct TestCustodian {

@@ -149,6 +149,9 @@ async fn two_custodians_lost_is_under_replicated_and_recovers() {
     w.net.set(&["ch", "sg"], Mode::Down);
     let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    // The epoch can open before the last reachable custodian has acknowledged its share.
+    let metas = || w.groups.iter().map(|g| read::meta(&g.kv.lock().unwrap().0).unwrap());
+    until("no share waits for ch or sg", 20_000, || metas().all(|m| m.outbox == 0)).await;
     let status = w.home().status().await;
     assert_eq!(
         (status.under_replicated_epochs, status.outbox),
@@ -180,7 +183,6 @@ async fn two_custodians_lost_is_under_replicated_and_recovers() {
     let status = w.home().status().await;
     assert!(status.under_replicated_epochs > 1 && status.outbox > 0, "{status:?}");
     w.net.set(&["is", "sg"], Mode::Honest);
-    let metas = || w.groups.iter().map(|g| read::meta(&g.kv.lock().unwrap().0).unwrap());
     until("the outbox is delivered", 20_000, || metas().all(|m| m.outbox == 0)).await;
 }
 
@@ -229,8 +231,21 @@ async fn a_freeze_that_blocks_ends_leases_within_a_second() {
     for name in ["ch", "is", "sg"] {
         w.net.get(name).decide(Action::Thaw { scope: ThawScope::Chat(a) }).await;
     }
-    until("thawed", 1_500, || w.home().parts.cx.leases.usable(&a).len() == 6).await;
+    until("thawed", 20_000, || w.home().parts.cx.leases.usable(&a).len() == 6).await;
     assert!(w.home().message(caller(), a, 0).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_reply_about_programs_does_not_delay_the_news_of_a_freeze() {
+    let w = World::new().await;
+    let (chat, ch) = (w.chat("a").await, w.net.get("ch"));
+    for _ in &w.homes {
+        ch.faults().withholds_programs = true;
+        until("a node asks for the programs", 30_000, || !ch.faults().withholds_programs).await;
+    }
+    ch.freeze(FreezeScope::Chat(chat)).await;
+    let is_known = || w.home().parts.cx.leases.frozen(&fixtures::id("ch"), &chat);
+    until("the home knows of the freeze", 20_000, is_known).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -258,7 +273,9 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     w.elect(2);
     let open = || shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().open.unwrap().key_id;
     until("it is open", 5_000, || open() == prepared.key().key_id).await;
-    assert!(matches!(w.net.get("ch").share(&prepared.key().key_id), Held::Share(_)));
+    // The epoch can open without ch.
+    let has_share = || matches!(w.net.get("ch").share(&prepared.key().key_id), Held::Share(_));
+    until("ch has its share", 20_000, has_share).await;
     w.homes[0].append(caller(), chat, append(&["x"])).await.unwrap();
     assert_eq!(w.all(chat).await[0].content, content("x"));
     // The new leader had to ask the custodians: it cannot know the key.

@@ -84,6 +84,11 @@ impl Transport for Link {
                 return Ok((wall() + custodian.faults().clock_ahead_ms).to_be_bytes().to_vec());
             }
             let request = codec::decode("request", PROTOCOL_VERSION, &body).unwrap();
+            if matches!(request, CustodianRequest::Programs)
+                && std::mem::take(&mut custodian.faults().withholds_programs)
+            {
+                return std::future::pending().await;
+            }
             if matches!(request, CustodianRequest::Lookup(_)) {
                 self.0.hold().await;
             }

@@ -22,6 +22,8 @@ struct FeedPoller {
     custodian: CustodianId,
     /// Raised when the condition of its nodes may have changed.
     check_nodes: Signal,
+    /// Raised when it is time to ask which programs its nodes run.
+    fetch_programs: Signal,
     turn: u64,
     /// The position of the latest feed, or 0 after a failure.
     seen: u64,
@@ -30,16 +32,28 @@ struct FeedPoller {
 }
 
 pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
-    let check_nodes = Signal::default();
-    // A worker of its own, so that a silent follower does not delay the news of a freeze.
+    let (check_nodes, fetch_programs) = (Signal::default(), Signal::default());
+    // Workers of their own, so that a slow reply to them does not delay the news of a freeze.
     let worker = workers.add("check-custodian").woken_by([check_nodes.wakeup(0)]);
     worker.spawn_fn(&(cx.clone(), custodian.clone()), |(cx, custodian)| async move {
         cx.custodians.check_nodes(&custodian, NODE_WAIT_MS).await;
         Ok(Next::Idle)
     });
+    let worker = workers.add("fetch-programs").woken_by([fetch_programs.wakeup(0)]);
+    worker.spawn_fn(&(cx.clone(), custodian.clone()), |(cx, custodian)| async move {
+        cx.custodians.probe(&custodian, NODE_WAIT_MS).await;
+        Ok(Next::Idle)
+    });
     let worker = workers.add("poll-feed").woken_by([cx.poll_feeds.wakeup(0)]);
-    let poller =
-        FeedPoller { cx: cx.clone(), custodian, check_nodes, turn: 0, seen: 0, reported: None };
+    let poller = FeedPoller {
+        cx: cx.clone(),
+        custodian,
+        check_nodes,
+        fetch_programs,
+        turn: 0,
+        seen: 0,
+        reported: None,
+    };
     worker.backoff_max(Duration::from_millis(FEED_MS)).spawn(poller);
 }
 
@@ -47,7 +61,7 @@ impl Worker for FeedPoller {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let asked = self.cx.clock.mono();
         let polled = self.poll(asked).await;
-        let Self { cx, custodian, check_nodes, turn, reported, .. } = self;
+        let Self { cx, custodian, check_nodes, fetch_programs, turn, reported, .. } = self;
         if !cx.custodians.answers(custodian) {
             cx.custodians.state(custodian).observed.forget_withheld();
         }
@@ -62,7 +76,7 @@ impl Worker for FeedPoller {
             check_nodes.raise();
         }
         if turn.is_multiple_of(NODES_EVERY) {
-            cx.custodians.probe(custodian, NODE_WAIT_MS).await;
+            fetch_programs.raise();
         }
         *turn += 1;
         polled.map(|()| Next::within_ms((asked + FEED_MS).saturating_sub(cx.clock.mono())))
