@@ -38,10 +38,11 @@ const fn planted(
 }
 
 /// The first three are found fastest: two faults of the harness, and one of the nodes.
+/// They have the same setup, so that they share one control run.
 const PLANTED: &[Planted] = &[
     planted("acknowledge-before-commit", &["lists"], "append", "none", (20, 40)),
     planted("write-dropped", &["lists"], "append", "none", (20, 40)),
-    planted("outbox-kept", &["recovery"], "append", "none", (20, 20)),
+    planted("outbox-kept", &["recovery"], "append", "none", (20, 40)),
     planted("page-repeats", &["lists"], "append", "none", (20, 40)),
     planted("page-reversed", &["lists"], "append", "none", (20, 40)),
     planted("page-cuts-last", &["lists"], "append", "none", (20, 40)),
@@ -125,8 +126,10 @@ impl Setup {
         let Self { workload, nemesis, time_s, rate, concurrency } = self;
         let load = format!("--time {time_s} --rate {rate} --concurrency {concurrency}");
         let faults = format!("--nemesis {nemesis} --env QUORATE_PLANTED={fault}");
+        // Without a nemesis, no election is needed, and nothing explains the refusals during one.
+        let topology = if *nemesis == "none" { "tiny-slow" } else { "tiny" };
         let command = format!(
-            "quorate-jepsen run --workload {workload} --topology tiny --seed {seed} {load} {faults}"
+            "quorate-jepsen run --workload {workload} --topology {topology} --seed {seed} {load} {faults}"
         );
         let child = child_command(&command, common)?.stdout(Stdio::piped()).spawn()?;
         let output = String::from_utf8(child.wait_with_output().await?.stdout)?;

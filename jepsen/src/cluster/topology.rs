@@ -9,6 +9,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("small", "home of three, five custodians of one node each, any 3: eight processes"),
     ("clustered", "home of three, custodians of three, one and one, any 2: eight processes"),
     ("wide", "home of three, three custodians of three nodes each, any 2: twelve processes"),
+    ("tiny-slow", "like tiny, with longer election timeouts for a slow machine"),
 ];
 
 /// Small limits, so that even a short run takes snapshots and expires leases.
@@ -89,6 +90,7 @@ pub fn find(name: &str) -> anyhow::Result<String> {
         "small" => built_in(3, &[1, 1, 1, 1, 1]),
         "clustered" => built_in(2, &[3, 1, 1]),
         "wide" => built_in(2, &[3, 3, 3]),
+        "tiny-slow" => find("tiny")? + "slow_elections = true\n",
         file if std::path::Path::new(file).is_file() => std::fs::read_to_string(file)?,
         other => {
             let names: Vec<_> = BUILT_IN.iter().map(|(n, _)| *n).collect();

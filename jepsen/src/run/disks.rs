@@ -90,7 +90,8 @@ fn wait_delivered(cluster: &Cluster) -> anyhow::Result<()> {
     let delivered = poll(DELIVERED_MAX, 500, || {
         // The home updates this metric only on a status request, so ask for the status.
         let status = cluster.quorate.json(&["status"]).unwrap_or_default();
-        waiting = status["outbox"].as_u64().unwrap_or(0);
+        // A failed request does not show that the waiting shares were delivered.
+        waiting = status["outbox"].as_u64().unwrap_or(waiting);
         waiting == 0
     });
     ensure!(delivered, "{waiting} sealed shares are still in the home's outbox after recovery");
