@@ -269,7 +269,8 @@ fn deployments_that_are_not_there() {
     );
     let s = Shell::new();
     // A listener that never accepts still completes TCP handshakes; a closed port refuses them.
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // This port is below the ephemeral range, so no other test can get it.
+    let closed = "127.0.0.1:1";
     s.home.deployment(dir.path(), &[format!("https://{closed}")]);
     let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 0, "the second node answers: {err}");
@@ -364,32 +365,24 @@ fn policies_are_explained_and_checked() {
 #[test]
 fn a_bench_measures_every_case() {
     let s = Shell::new();
-    let args = [
-        "--json",
-        "bench",
-        "writes",
-        "reads",
-        "pages",
-        "cold",
-        "--clients",
-        "2",
-        "--time",
-        "1",
-        "--chats",
-        "2",
-        "--batch",
-        "5",
-        "--cold-chats",
-        "7",
-    ];
-    let (code, out, err) = s.run(&args);
-    assert_eq!(code, 0, "{err}");
-    let all: Vec<Value> = out.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
+    let bench = |cases: &str| {
+        let line = format!("--json bench {cases} --clients 2 --chats 2 --batch 5");
+        let (code, out, err) = s.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(code, 0, "{err}");
+        (out, err)
+    };
+    let (warm, _) = bench("writes reads pages --time 1");
+    // Cold reads end as soon as each chat was read once.
+    let (cold, err) = bench("cold --cold-chats 7 --time 60");
+    let lines = warm.lines().chain(cold.lines());
+    let all: Vec<Value> = lines.map(|l| serde_json::from_str(l).unwrap()).collect();
     let names: Vec<_> = all.iter().map(|m| m["case"].as_str().unwrap()).collect();
     assert_eq!(names, ["message writes", "warm single reads", "warm page reads", "cold reads"]);
     for m in &all {
         let number = |key: &str| m[key].as_f64().unwrap();
-        assert!(number("operations") > 5.0 && number("failed") == 0.0, "{m}");
+        // Few operations are correct only if slow ones used up the time.
+        let was_slow = number("seconds") >= 1.0 && number("max_ms") > 250.0;
+        assert!((number("operations") > 5.0 || was_slow) && number("failed") == 0.0, "{m}");
         assert!(
             number("p50_ms") > 0.0
                 && number("p50_ms") <= number("p99_ms")

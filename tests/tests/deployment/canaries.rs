@@ -148,17 +148,20 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     assert!(read == whole, "the control does not find the object");
     assert!(world.quorate_ok(&["object", "list", &chats[0]]).contains(&named));
     std::thread::sleep(std::time::Duration::from_secs(1)); // Receipts are journalled five times a second.
-    let counted: Vec<f64> = CUSTODIANS
-        .iter()
-        .map(|c| world.metric(&node(c, 1), "quorate_custodian_releases_total"))
-        .collect();
     world.wait_equal_states(HOME, std::time::Duration::from_secs(30));
-    for name in world.d.names() {
-        match name == node(HOME, 2) {
-            true => world.d.kill(&name),
-            false => world.d.stop(&name).unwrap(),
-        }
-    }
+    world.d.stop(&node(HOME, 1)).unwrap();
+    world.d.kill(&node(HOME, 2));
+    world.d.stop(&late).unwrap();
+    // Count as late as possible, because a hedged request can outlast the read that caused it.
+    let counted = CUSTODIANS.map(|custodian| {
+        let name = node(custodian, 1);
+        let is_late =
+            |l: &str| l.contains(r#"kind="release""#) && l.contains(r#"result="unknown""#);
+        let sent = world.metric(&name, "quorate_custodian_releases_total") as usize;
+        let was_late = world.metrics(&name).lines().any(is_late);
+        world.d.stop(&name).unwrap();
+        (sent, was_late)
+    });
 
     let (found, searched) = search(world.dir(), &patterns);
     assert!(found.is_empty(), "plaintext in {found:?}");
@@ -169,10 +172,11 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
 
     let receipts = receipts(&world);
     assert!(receipts.len() >= 2, "{receipts:?}");
-    for (custodian, counted) in CUSTODIANS.iter().zip(counted) {
+    for (custodian, (sent, was_late)) in CUSTODIANS.iter().zip(counted) {
         let recorded = releases(&world, custodian);
         let keys: usize = recorded.iter().map(|(_, n)| n).sum();
-        assert_eq!(keys as f64, counted, "{custodian}: {recorded:?}");
+        // A release that is committed after its deadline is recorded but not sent.
+        assert!(keys == sent || (was_late && keys > sent), "{custodian} sent {sent}: {recorded:?}");
         let entries: BTreeSet<u64> = recorded.iter().map(|(i, _)| *i).collect();
         let named = receipts.iter().filter(|r| r.custodian.as_str() == *custodian);
         for receipt in named {

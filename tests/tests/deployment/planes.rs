@@ -36,8 +36,6 @@ use tokio_rustls::rustls;
 
 const TABLE: &str = "tests/tests/deployment/planes.txt";
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A connection that stays open this long counts as accepted.
-const SILENCE: Duration = Duration::from_millis(1_500);
 
 /// The source paths that define each plane's routes.
 const PLANES: [(&str, &str); 6] = [
@@ -265,7 +263,7 @@ pub(crate) fn body(path: &str) -> &'static str {
     }
 }
 
-/// Whether the peer plane keeps a connection with this certificate open.
+/// Whether the peer plane greets a caller with this certificate.
 async fn knock(at: SocketAddr, credential: &Credential) -> String {
     let tcp = tokio::net::TcpStream::connect(at).await.unwrap();
     let name = ServerName::try_from("127.0.0.1").unwrap();
@@ -274,9 +272,10 @@ async fn knock(at: SocketAddr, credential: &Credential) -> String {
     };
     // TLS 1.3 tells the client of a refused certificate only when it reads.
     let mut byte = [0];
-    match tokio::time::timeout(SILENCE, tls.read(&mut byte)).await {
-        Err(_) | Ok(Ok(1)) => "in".into(),
+    match tokio::time::timeout(PATIENCE, tls.read(&mut byte)).await {
+        Ok(Ok(1)) => "in".into(),
         Ok(_) => "tls".into(),
+        Err(_) => panic!("{at} neither greets nor refuses {}", credential.name),
     }
 }
 

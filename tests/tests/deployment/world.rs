@@ -468,12 +468,13 @@ pub fn eventually<T>(
     limit: Duration,
     mut look: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let until = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         match look() {
             Ok(found) => return Ok(found),
-            Err(e) if Instant::now() > until => return Err(e.context(format!("after {limit:?}"))),
-            Err(_) => sleep(POLL),
+            Err(e) if began.elapsed() > limit => return Err(e.context(format!("after {limit:?}"))),
+            // Most attempts start a program, so a long wait would take a core from other tests.
+            Err(_) => sleep((began.elapsed() / 10).clamp(POLL, 10 * POLL)),
         }
     }
 }

@@ -40,7 +40,13 @@ async fn a_shred_and_a_freeze_wait_for_the_releases_before_them() {
         let scope = FreezeScope::Chat(chat());
         freezing.freeze(operator(), scope, "seizure".into()).await
     });
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let are_applied = || {
+        let kv = &bench.shared.state.lock().unwrap().0;
+        let share = quorate_custody::share(kv, &key(1)).unwrap();
+        matches!(share, quorate_custody::Held::Tombstone(_))
+            && !quorate_custody::feed(kv).unwrap().freezes.is_empty()
+    };
+    bench.until(are_applied).await;
     // Both act at once, and neither is confirmed.
     assert_eq!(
         released(&c, &home, 3, &[1, 2]).await,

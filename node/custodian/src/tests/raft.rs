@@ -68,12 +68,7 @@ async fn node(
         nodes: all.clone(),
         endpoints: Default::default(),
         listen,
-        raft: RaftOptions {
-            heartbeat_ms: 150,
-            election_ms_min: 500,
-            election_ms_max: 1_000,
-            ..RaftOptions::default()
-        },
+        raft: RaftOptions::default(),
         data_dir: None,
         ended: Fatal::new(|_| {}),
         duplicate: Fatal::new(|_| {}),

@@ -68,11 +68,14 @@ async fn request_arrived(bench: &Bench) {
 
 #[tokio::test]
 async fn a_full_plane_says_so_at_once() {
-    let bench = Bench::with(limits(5_000, 1), ServeLimits::default()).await;
+    let bench = Bench::with(limits(60_000, 1), ServeLimits::default()).await;
+    // The handshake must not use up the time in which the plane is full.
+    let stream = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
     *bench.home.delay_ms.lock().unwrap() = 1_000;
     let (first, second) = tokio::join!(bench.call("GET", "/v1/chats", ""), async {
         request_arrived(&bench).await;
-        bench.call("GET", "/v1/chats", "").await
+        *bench.home.delay_ms.lock().unwrap() = 0;
+        send(stream, request("GET", "/v1/chats", "", &[GRANT])).await
     });
     assert_eq!(first.status, 200);
     let problem = second.problem(503, "overloaded");
@@ -93,39 +96,39 @@ async fn a_bug_is_a_problem_and_the_node_goes_on() {
     assert_eq!(bench.call("GET", "/v1/chats", "").await.status, 200);
 }
 
-/// Milliseconds until the other end closes, or a panic after ten seconds.
-async fn closed_after(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> u128 {
-    let started = Instant::now();
+/// Waits until the other end closes. Panics after ten seconds.
+async fn wait_for_close(stream: &mut (impl tokio::io::AsyncRead + Unpin)) {
     let mut sink = Vec::new();
     let read = stream.read_to_end(&mut sink);
     let ended = tokio::time::timeout(Duration::from_secs(10), read).await;
     assert!(ended.is_ok(), "the server keeps a silent connection open");
-    started.elapsed().as_millis()
 }
 
 #[tokio::test]
 async fn slow_handshakes_and_slow_heads_are_closed() {
-    let quick = ServeLimits { handshake_ms_max: 200, head_ms_max: 300, ..ServeLimits::default() };
+    let quick = ServeLimits { handshake_ms_max: 200, ..ServeLimits::default() };
     let bench = Bench::with(Limits::default(), quick).await;
+    let began = Instant::now();
     let mut silent = TcpStream::connect(bench.running.address).await.unwrap();
-    assert!(closed_after(&mut silent).await >= 150, "closed before the handshake's deadline");
+    wait_for_close(&mut silent).await;
+    assert!(began.elapsed().as_millis() >= 150, "closed before the handshake's deadline");
 
+    // The next handshakes must succeed, so they get the default deadline.
+    let quick = ServeLimits { head_ms_max: 300, ..ServeLimits::default() };
+    let bench = Bench::with(Limits::default(), quick).await;
     // A head that never ends, one byte at a time: the deadline is for all of it.
     let mut slow = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
-    let dripping = async {
-        for byte in b"GET /v1/status HTTP/1.1\r\nhost: l\r\nx: ".iter().chain([b'y'; 200].iter()) {
-            if slow.write_all(&[*byte]).await.is_err() {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+    let head = b"GET /v1/status HTTP/1.1\r\nhost: l\r\nx: ".iter().chain(&[b'y'; 200]);
+    for (sent, byte) in head.enumerate() {
+        if slow.write_all(&[*byte]).await.is_err() {
+            break;
         }
-    };
-    let before = Instant::now();
-    dripping.await;
-    assert!(before.elapsed() < Duration::from_millis(3_000), "dripped for as long as it liked");
+        assert!(sent < 130, "dripped for as long as it liked");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 
     let mut mute = connect(bench.running.address, bench.ca.connector(None)).await.unwrap();
-    closed_after(&mut mute).await;
+    wait_for_close(&mut mute).await;
 }
 
 #[tokio::test]

@@ -18,10 +18,22 @@ use tokio_util::sync::CancellationToken;
 
 const WAIT: Duration = Duration::from_secs(5);
 
-/// Echoes; `sleep` first sleeps, `panic` panics, `count` counts.
+/// Echoes; `sleep` first sleeps, `hold` waits for `resume`, `panic` panics.
 #[derive(Default)]
 struct Echo {
     calls: AtomicUsize,
+    resume: tokio::sync::Notify,
+}
+
+impl Echo {
+    async fn wait_for_calls(&self, count: usize) {
+        let arrived = async {
+            while self.calls.load(Ordering::SeqCst) < count {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(4 * WAIT, arrived).await.expect("the requests arrive");
+    }
 }
 
 #[async_trait]
@@ -30,6 +42,9 @@ impl Service for Echo {
         self.calls.fetch_add(1, Ordering::SeqCst);
         if body.starts_with(b"sleep") {
             tokio::time::sleep(Duration::from_millis(600)).await;
+        }
+        if body.starts_with(b"hold") {
+            self.resume.notified().await;
         }
         assert!(!body.starts_with(b"panic"), "asked to panic");
         if body.starts_with(b"invalid") {
@@ -114,14 +129,15 @@ async fn requests_are_multiplexed_and_roles_are_checked_per_service() {
     // A slow request does not hold up a fast one on the same connection.
     let slow = tokio::spawn({
         let (home, to) = (home.clone(), server.target.clone());
-        async move { home.call(&to, services::CUSTODIAN, b"sleep".to_vec(), WAIT).await }
+        async move { home.call(&to, services::CUSTODIAN, b"hold".to_vec(), 4 * WAIT).await }
     });
-    tokio::time::sleep(Duration::from_millis(150)).await;
+    server.echo.wait_for_calls(1).await;
     let fast =
         home.call(&server.target, services::CUSTODIAN, b"fast".to_vec(), WAIT).await.unwrap();
     assert_eq!(fast, b"home ae node 1: fast");
     assert!(!slow.is_finished());
-    assert_eq!(slow.await.unwrap().unwrap(), b"home ae node 1: sleep");
+    server.echo.resume.notify_one();
+    assert_eq!(slow.await.unwrap().unwrap(), b"home ae node 1: hold");
 
     let large = vec![7u8; 3 << 20];
     let back = home.call(&server.target, services::CUSTODIAN, large, WAIT).await.unwrap();
@@ -142,7 +158,8 @@ async fn requests_are_multiplexed_and_roles_are_checked_per_service() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// On one thread, a request frees its place before its caller sees the reply.
+#[tokio::test]
 async fn outcomes_are_told_apart() {
     let w = World::new();
     let server = w.ch1().await;
@@ -154,8 +171,10 @@ async fn outcomes_are_told_apart() {
         }
     };
     assert!(call(b"x", 5_000).await.is_ok());
-    let timed_out = call(b"sleep", 100).await.unwrap_err();
+    let timed_out = call(b"hold", 500).await.unwrap_err();
     assert!(matches!(timed_out, CallError::Unknown(_)), "{timed_out}");
+    server.echo.wait_for_calls(2).await;
+    server.echo.resume.notify_one();
     let e = call(b"invalid", 5_000).await.unwrap_err();
     assert!(matches!(e, CallError::Refused(ServiceError::Invalid(_))), "{e}");
     let e = call(b"panic", 5_000).await.unwrap_err();
@@ -163,15 +182,15 @@ async fn outcomes_are_told_apart() {
         matches!(e, CallError::Refused(ServiceError::Failed(_))) && !e.nothing_was_done(),
         "{e}"
     );
-    // Two in flight is this service's limit; the one that timed out may still run.
-    tokio::time::sleep(Duration::from_millis(700)).await;
-    let (a, b, c) =
-        tokio::join!(call(b"sleep", 5_000), call(b"sleep", 5_000), call(b"sleep", 5_000));
-    let busy = [a, b, c]
-        .into_iter()
-        .filter(|r| matches!(r, Err(CallError::Refused(ServiceError::Busy(_)))))
-        .count();
-    assert_eq!(busy, 1);
+    // Two in flight is this service's limit.
+    let three = (0..3).map(|_| tokio::spawn(call(b"hold", 20_000)));
+    let (first, _, held) = futures::future::select_all(three).await;
+    assert!(matches!(first, Ok(Err(CallError::Refused(ServiceError::Busy(_))))), "{first:?}");
+    server.echo.wait_for_calls(6).await;
+    server.echo.resume.notify_waiters();
+    for request in held {
+        request.await.unwrap().unwrap();
+    }
 
     // A request in flight at shutdown has an unknown outcome. Later ones are reported as not sent.
     let calls = server.echo.calls.load(Ordering::SeqCst);

@@ -360,6 +360,11 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
     for node in &nodes {
         // Followers must reach the new node too, because it may become leader.
+        let began = Instant::now();
+        while let Err(e) = node.cluster.0.router.status(4, 0).await {
+            assert!(began.elapsed() < WAIT, "it is not reached: {e}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
         let seen = node.cluster.0.router.status(4, 0).await;
         assert_eq!(seen.expect("it is reached").voters.len(), 4);
     }
@@ -396,7 +401,8 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     assert_eq!(propose(&nodes, 0, b"after").await, 151);
 
     // A removed id cannot rejoin, with or without its old data.
-    tokio::time::sleep(Duration::from_millis(1_200)).await; // One round of maintenance.
+    let has_noted = |n: &ClusterNode| n.cluster.removed_nodes().contains(&removed);
+    until("the removal is recorded", || nodes.iter().any(has_noted)).await;
     w.seed.insert(removed, address);
     for data in ["data", "other"] {
         if data == "data" && w.store == StoreKind::Memory {

@@ -1,6 +1,6 @@
 //! End-to-end audits through the CLI: run, export, offline verification, reports, forged receipts.
 
-use crate::custody::officers::{Officers, done, refused};
+use crate::custody::officers::{Officers, done, refused, wait_for_permissions};
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
 use serde_json::Value;
@@ -29,7 +29,10 @@ pub(crate) fn auditor(world: &World) -> PathBuf {
     for custodian in world.d.layout.clusters[1..].iter().map(|cluster| cluster.name.as_str()) {
         let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
-        world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
+        let said = world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
+        if said.contains("is decided") {
+            wait_for_permissions(world, custodian);
+        }
     }
     key
 }

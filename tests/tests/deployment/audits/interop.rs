@@ -21,7 +21,8 @@ fn program(dir: &Path) -> Option<std::path::PathBuf> {
             .current_dir(root().join("tests/interop"))
             .env("GO111MODULE", "off")
             .env("GOPATH", GOPATH)
-            .env("GOCACHE", dir.join("cache"))
+            // With an empty cache, Go compiles its standard library.
+            .env("GOCACHE", Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-cache"))
             .output()
     });
     match built {
@@ -42,11 +43,11 @@ fn program(dir: &Path) -> Option<std::path::PathBuf> {
 
 #[test]
 fn an_independent_implementation_accepts_our_log() {
-    let world = World::start(&topology(1, [1; 3], ""));
     let dir = tempfile::tempdir().unwrap();
     let Some(program) = program(dir.path()) else {
         return;
     };
+    let world = World::start(&topology(1, [1; 3], ""));
     for n in 0..4 {
         world.send(&world.chat(&format!("chat {n}")), &["a".into()]);
     }

@@ -1,6 +1,6 @@
 //! Custodians' published logs, read by outsiders and by auditors through the `quorate` binary.
 
-use crate::custody::officers::{Officers, done, refused};
+use crate::custody::officers::{Officers, done, refused, wait_for_permissions};
 use crate::planes::{Credential, connector};
 use crate::world::{World, eventually, node, topology};
 use http_body_util::{BodyExt, Full};
@@ -53,13 +53,30 @@ pub(crate) fn admitted_auditor(world: &World, dir: &std::path::Path) -> std::pat
     let named = format!("auditor={}", made["public"].as_str().unwrap());
     let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
     let act = ["--reason", "audit", "admit-auditor", &named];
-    world.quorate_ok(&[&["officer", "propose", "ch"][..], &by, &act].concat());
+    let said = world.quorate_ok(&[&["officer", "propose", "ch"][..], &by, &act].concat());
+    if said.contains("is decided") {
+        wait_for_permissions(world, "ch");
+    }
     let key = AuditorKey::load(&key).unwrap();
     let ch = CustodianId::new("ch").unwrap();
     let token = key.token(world.d.layout.deployment, &ch).unwrap();
     let path = dir.join("auditor.token");
     std::fs::write(&path, token).unwrap();
     path
+}
+
+/// Waits until the log of ch has all shares and is cosigned. Until then, ch may serve an older one.
+fn wait_for_witnesses(world: &World) {
+    let client = world.client();
+    let cosigned = eventually(Duration::from_secs(60), || {
+        anyhow::ensure!(world.wait(client.status())?.outbox == 0, "shares are on their way");
+        for name in world.d.running.keys().filter(|name| name.0 == "ch") {
+            let lag = world.metric(name, "quorate_custodian_cosigning_lag_entries");
+            anyhow::ensure!(lag == 0.0, "{name:?} lacks {lag} cosignatures");
+        }
+        Ok(())
+    });
+    cosigned.unwrap();
 }
 
 fn text(path: &std::path::Path) -> &str {
@@ -185,6 +202,8 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     };
     let named = format!("Treuhand={public}");
     done(propose(&["admit-auditor", &named, "--for-days", "30"]));
+    wait_for_permissions(&world, "ch");
+    wait_for_witnesses(&world);
     let listed = world.quorate_ok(&["officer", "list", "ch"]);
     assert!(listed.contains("Treuhand until"), "{listed}");
     let entries = done(show("ch"));
@@ -209,6 +228,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     let first: Value = serde_json::from_str(&world.quorate_ok(&verify)).unwrap();
     assert_eq!(first["entries_read"], first["size"]);
     world.send(&world.chat("one more"), &["more".into()]);
+    wait_for_witnesses(&world);
     let second: Value = serde_json::from_str(&world.quorate_ok(&verify)).unwrap();
     assert!(second["size"].as_u64() > first["size"].as_u64(), "{second}");
     assert_eq!(second["since_size"], first["size"]);
@@ -237,6 +257,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
 fn a_cluster_of_three_publishes_one_log() {
     let world = World::start(&topology(1, [3, 1, 1], ""));
     world.send(&world.chat("three"), &["a".into(), "b".into()]);
+    wait_for_witnesses(&world);
     world.wait_equal_states("ch", std::time::Duration::from_secs(20));
     let notes: Vec<_> = (1..=3)
         .map(|n| {

@@ -67,9 +67,16 @@ fn a_follower_misses_and_repeats_nothing_until_it_is_put_out() {
     world.wait(world.d.log_in("boris")).unwrap();
     world.quorate_ok(&["chat", "add", &chat, "boris"]);
     let mut boris = Follower::start(&world, "boris", &chat);
+    // The watcher skips the messages that exist when it starts.
+    let connected = eventually(WAIT, || {
+        let is_stream =
+            |l: &str| l.contains(r#"route="/v1/events""#) && l.contains(r#"status="200""#);
+        let serves = |id| world.metrics(&node(HOME, id)).lines().any(is_stream);
+        anyhow::ensure!((1..=3).any(serves), "no node has opened a stream");
+        Ok(())
+    });
+    connected.unwrap();
     let started = Instant::now();
-    // There is no signal that the watcher has connected, so wait.
-    std::thread::sleep(Duration::from_secs(2));
     let mut sent = Vec::new();
     let mut send = |world: &World, text: String| {
         world.send(&chat, std::slice::from_ref(&text));
@@ -79,7 +86,7 @@ fn a_follower_misses_and_repeats_nothing_until_it_is_put_out() {
     boris.wait_for(&send(&world, "m0".into()));
     // Keep writing until two grants have expired.
     for n in 1..8 {
-        std::thread::sleep(Duration::from_secs(2));
+        std::thread::sleep(Duration::from_secs(2 * n).saturating_sub(started.elapsed()));
         boris.wait_for(&send(&world, format!("m{n}")));
     }
     assert!(started.elapsed() > Duration::from_secs(13));

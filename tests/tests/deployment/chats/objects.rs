@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const CHUNK: usize = 1 << 20;
-/// Timeout for chunk repair, which runs every five seconds.
-const REPAIR_MAX: Duration = Duration::from_secs(40);
+/// Timeout for chunk repair, which pauses 20 times as long as its last round took.
+const REPAIR_MAX: Duration = Duration::from_secs(180);
 
 /// Returns content for three full chunks and a partial one, all different.
 fn film() -> Vec<u8> {

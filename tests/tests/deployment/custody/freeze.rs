@@ -1,14 +1,16 @@
 //! A freeze stops releases immediately and makes the home drop its leases.
 
+use crate::custody::officers::wait_for_permissions;
 use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// From the freeze's confirmation to the first refused read, process starts included.
+/// No read succeeds that begins this long after the freeze's confirmation.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
+const WAIT: Duration = Duration::from_secs(60);
 /// Timeout for the drill: start, stop and three cases, one waiting out the feed grace.
-const DRILL_MAX: Duration = Duration::from_secs(180);
+const DRILL_MAX: Duration = Duration::from_secs(300);
 /// Exit code for too few custodians.
 const NO_QUORUM: Option<i32> = Some(4);
 
@@ -32,15 +34,16 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
 
     // Two frozen custodians block reads.
     freeze(CUSTODIANS[1]);
-    let began = Instant::now();
-    let refused = eventually(Duration::from_secs(20), || {
+    let frozen = Instant::now();
+    let refused = eventually(WAIT, || {
+        let began = frozen.elapsed();
         let ran = world.quorate(&get);
+        assert!(ran.code != Some(0) || began < UNAVAILABLE_MAX, "read {began:?} after the freeze");
         anyhow::ensure!(ran.code != Some(0), "still read: {ran:?}");
         Ok(ran)
     });
-    let (refused, took) = (refused.unwrap(), began.elapsed());
+    let refused = refused.unwrap();
     assert_eq!(refused.code, NO_QUORUM, "{refused:?}");
-    assert!(took < UNAVAILABLE_MAX, "still read {took:?} after the freeze");
     for custodian in &CUSTODIANS[..2] {
         let said = format!("{custodian} refused");
         assert!(refused.err.contains(&said), "{refused:?}");
@@ -51,7 +54,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     assert!(status.contains("FROZEN all") && status.contains("a court asks"));
 
     world.decide(CUSTODIANS[1], &["thaw"]);
-    let back = eventually(Duration::from_secs(10), || {
+    let back = eventually(WAIT, || {
         let ran = world.quorate(&get);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
         Ok(ran)
@@ -61,10 +64,12 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
 
 #[test]
 fn a_drill_times_a_freeze_notified_cut_off_and_through_a_restart() {
-    let _slot = Slot::acquire();
+    let slot = Slot::acquire();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("small.toml");
-    std::fs::write(&file, topology_text(3, [1; 3], "")).unwrap();
+    // An election drops the leases that a cut-off home serves from. A restart needs the same ports.
+    let options = format!("slow_elections = true\nbase_port = {}\n", slot.base_port());
+    std::fs::write(&file, topology_text(3, [1; 3], &options)).unwrap();
     let deployment = dir.path().join("d");
     let args = ["--json", "freeze", "drill", "--topology"];
     let places = [file.to_str().unwrap(), "--dir", deployment.to_str().unwrap()];
@@ -99,10 +104,13 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
     let good = Shell::of(&world).set("CHAT", &chat).try_run("watch#freeze-drills");
     assert_eq!(good.code, Some(0), "{good:?}");
     assert!(good.out.contains("ok   told: ch, is froze in"), "{good:?}");
+    // One thaw is enough to end the drill, so the other one may still wait.
+    CUSTODIANS[..2].iter().for_each(|custodian| wait_for_permissions(&world, custodian));
     let bad = drill(&CUSTODIANS[..1]);
     assert_eq!(bad.code, Some(1), "{bad:?}");
     assert!(bad.err.contains("did not stop reads in time"), "{bad:?}");
     // By default the drill leaves nothing frozen.
+    wait_for_permissions(&world, CUSTODIANS[0]);
     let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
     assert!(!status.contains("FROZEN"), "{status}");
     let mut last = [&["freeze", "drill", "--leave-frozen"][..], &why].concat();

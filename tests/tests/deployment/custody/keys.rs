@@ -196,12 +196,11 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     let back = eventually(WAIT, || {
         let said = readiness(&world, second);
         anyhow::ensure!(matches!(said, Some((200, _))), "{said:?}");
+        let log = std::fs::read_to_string(world.d.log_of(second))?;
+        anyhow::ensure!(log.contains("handed them over; this node is unlocked"));
         Ok(())
     });
     back.unwrap();
-    let log = world.d.node(second).config.with_file_name("process.log");
-    let log = std::fs::read_to_string(log).unwrap();
-    assert!(log.contains("handed them over; this node is unlocked"));
     world.d.kill(second);
     world.d.start_node(second).unwrap();
     wait_locked(&world, second);

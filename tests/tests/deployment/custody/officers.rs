@@ -61,6 +61,20 @@ impl<'a> Officers<'a> {
     }
 }
 
+/// Waits until no decision of `custodian`'s officers lacks cosignatures.
+///
+/// A command waits only three seconds for them, and then succeeds before its decision takes effect.
+pub fn wait_for_permissions(world: &World, custodian: &str) {
+    let carried_out = eventually(Duration::from_secs(60), || {
+        for name in world.d.running.keys().filter(|name| name.0 == custodian) {
+            let waiting = world.metric(name, "quorate_custodian_permissions_waiting");
+            anyhow::ensure!(waiting == 0.0, "{waiting} permissions wait at {name:?}");
+        }
+        Ok(())
+    });
+    carried_out.unwrap();
+}
+
 /// Asserts that a command succeeded and returns its output.
 pub fn done(ran: Ran) -> String {
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -132,7 +146,9 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     refused(o.as_officer("anna", &["approve", CH, &id]), "counts once");
     refused(o.as_officer("clerk", &["approve", CH, &id]), "no officer");
     let carried = done(o.as_officer("bo", &["approve", CH, &id]));
-    assert!(carried.contains("carried out: thaw"), "{carried}");
+    let is_late = carried.contains("is decided: thaw") && carried.contains("missing: ");
+    assert!(carried.contains("carried out: thaw") || is_late, "{carried}");
+    wait_for_permissions(&world, CH);
     let status = world.quorate_ok(&["custodian", "status", CH]);
     assert!(!status.contains("FROZEN"), "{status}");
 
@@ -270,7 +286,7 @@ fn two_custodians_declare_the_third_lost_and_thaw_the_same_day() {
     }
 
     declare("is");
-    let thawed = eventually(Duration::from_secs(30), || {
+    let thawed = eventually(Duration::from_secs(60), || {
         let status = status();
         anyhow::ensure!(
             !status.contains("FROZEN") && status.contains("not counted: sg"),

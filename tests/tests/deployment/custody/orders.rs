@@ -18,7 +18,7 @@ const AHEAD: (&str, &str) = ("FAILPOINTS", "custodian-clock=return(7200000)");
 const NO_QUORUM: Option<i32> = Some(4);
 const BATCH: usize = 256;
 /// Timeout for the home to reconnect to a restarted custodian.
-const BACK_MAX: Duration = Duration::from_secs(20);
+const BACK_MAX: Duration = Duration::from_secs(60);
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()

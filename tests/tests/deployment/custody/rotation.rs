@@ -2,7 +2,7 @@
 
 use crate::custody::keys::{approve_slot, remove_key_file, set_provider, with_passphrase};
 use crate::failures::failpoints::died_there;
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, run_node, topology};
+use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, offline, run_node, topology};
 use anyhow::Context;
 use quorate_cli::local::attacks::disk::{KeySplit, StolenDisk};
 use quorate_core::crypto::wrap::unwrap;
@@ -118,11 +118,20 @@ pub(crate) fn dir_of(world: &World, name: &NodeName) -> PathBuf {
     world.d.node(name).config.parent().unwrap().to_owned()
 }
 
+/// Requests a rotation. Pauses if the key is too new, because that lasts for 20 seconds.
+fn request_rotation(world: &World, custodian: &str) -> Ran {
+    let ask = ["custodian", "keys", "rotate", custodian, "--kind=wrapping", "--reason", "a drill"];
+    let ran = world.quorate(&ask);
+    if ran.out.contains("nothing to do") {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    ran
+}
+
 /// Rotates the key, retrying because a rotation cannot directly follow another.
 fn rotate(world: &World, custodian: &str) -> String {
-    let ask = ["custodian", "keys", "rotate", custodian, "--kind=wrapping", "--reason", "a drill"];
     let rotated = eventually(WAIT, || {
-        let ran = world.quorate(&ask);
+        let ran = request_rotation(world, custodian);
         let said = ran.out.contains("is in use");
         anyhow::ensure!(ran.code == Some(0) && said, "{ran:?}");
         Ok(ran.out)
@@ -298,6 +307,9 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     world.send(&gone, &["secret".into(), "and more".into()]);
     world.send(&stays, &["kept".into()]);
     let names: Vec<NodeName> = CUSTODIANS.iter().map(|c| node(c, 1)).collect();
+    for name in &names {
+        holds(&world, name, 2);
+    }
     let home = dir_of(&world, &node(HOME, 1));
     let then = world.scratch().join("then");
     std::fs::create_dir_all(&then).unwrap();
@@ -409,15 +421,7 @@ fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
                 world.quorate(&["cluster", "transfer-leader", "ch", "--group", "0", "--to", &id]);
                 continue;
             }
-            world.quorate(&[
-                "custodian",
-                "keys",
-                "rotate",
-                "ch",
-                "--kind=wrapping",
-                "--reason",
-                "a drill",
-            ]);
+            request_rotation(&world, "ch");
         }
         // The two surviving nodes serve the stored shares and can rotate.
         restart_home(&mut world);

@@ -46,7 +46,10 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
     for custodian in CUSTODIANS {
         let done = shred(&world, custodian, &["--yes"]);
         assert_eq!(done.code, Some(0), "{done:?}");
-        assert!(done.out.contains("shares: destroyed (log entry "), "{done:?}");
+        assert!(
+            done.out.contains("shares: destroyed") && done.out.contains(" (log entry "),
+            "{done:?}"
+        );
         let again = shred(&world, custodian, &["--yes"]);
         assert!(again.out.contains("shares: already destroyed"), "{again:?}");
     }

@@ -129,6 +129,8 @@ fn wrong_clocks_cause_no_refusals_and_no_wrong_dates() {
         ensure!((world.metric(&home, CLOCK_OFF) - 600.0).abs() < 3.0);
         let view = json(&world, &["cluster", "show", HOME])?;
         ensure!((0..2).all(|g| view["groups"][g]["leader"].as_u64() > Some(1)), "{view}");
+        // Only node 1 reports its clock, and commands stay with another node after a failover.
+        let _ = std::fs::remove_file(world.dir().join(format!("client/last-node-{HOME}")));
         let status = world.quorate(&["status"]).out;
         ensure!(status.contains("node 1 of this home: its clock is"), "{status}");
         Ok(())

@@ -2,13 +2,12 @@
 
 use crate::load::{Load, check, longest};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
+use quorate_net::config::Config;
 use std::time::Duration;
 
 /// Maximum request latency when one node of every cluster crashes. Allows for failure detection,
 /// two election rounds and the client's failover.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
-/// Maximum request latency when a node stops gracefully.
-const HANDOVER_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn kill_9_of_one_node_in_every_cluster_at_once_loses_nothing_acknowledged() {
@@ -55,7 +54,28 @@ fn kill_9_of_one_node_in_every_cluster_at_once_loses_nothing_acknowledged() {
 
 #[test]
 fn sigterm_hands_leaders_over_and_exits_0_without_an_election_pause() {
-    let mut world = World::start(&topology(3, [1; 3], ""));
+    let mut world = World::lay_out(&topology(3, [1; 3], ""));
+    // An election begins at least 11 s after the last heartbeat, so a slow request is not
+    // mistaken for one.
+    for id in 1..=3 {
+        let path = &world.d.node(&node(HOME, id)).config;
+        let mut config = Config::load(path).unwrap();
+        (config.raft.election_ms_min, config.raft.election_ms_max) = (5_000, 6_000);
+        std::fs::write(path, config.to_toml()).unwrap();
+    }
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    stop_each_home_node(world, Duration::from_secs(9));
+}
+
+#[test]
+#[ignore = "nightly: measures time, which needs a quiet machine"]
+fn no_request_takes_three_seconds_while_a_node_stops_gracefully() {
+    stop_each_home_node(World::start(&topology(3, [1; 3], "")), Duration::from_secs(3));
+}
+
+/// Restarts the home's nodes in turn, and checks the latency while each stops.
+fn stop_each_home_node(mut world: World, latency_max: Duration) {
     let chats: Vec<String> = (0..4).map(|i| world.chat(&format!("chat {i}"))).collect();
     for id in 1..=3 {
         let load = Load::start(&world, &chats);
@@ -66,7 +86,7 @@ fn sigterm_hands_leaders_over_and_exits_0_without_an_election_pause() {
         let ledgers = load.stop(&world);
         let (write, read) = longest(&ledgers);
         assert!(
-            write < HANDOVER_MAX && read < HANDOVER_MAX,
+            write < latency_max && read < latency_max,
             "stopping node {id}: longest write {write:?}, longest read {read:?}"
         );
         world.d.start_node(&node(HOME, id)).unwrap();

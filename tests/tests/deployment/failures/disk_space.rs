@@ -16,8 +16,12 @@ const WAIT: Duration = Duration::from_secs(60);
 
 /// Creates `file` so large that `left_mib` stay free.
 pub(super) fn fill(file: &Path, left_mib: u64) {
-    let bytes = Space::of(file.parent().unwrap()).unwrap().free_bytes - (left_mib << 20);
-    run("fallocate", &["-l", &bytes.to_string(), file.to_str().unwrap()]).unwrap();
+    // A running node can take some of the measured space before `fallocate` does.
+    let filled = eventually(WAIT, || {
+        let bytes = Space::of(file.parent().unwrap()).unwrap().free_bytes - (left_mib << 20);
+        run("fallocate", &["-l", &bytes.to_string(), file.to_str().unwrap()])
+    });
+    filled.unwrap();
 }
 
 /// Returns 800 kB of text that does not compress.

@@ -156,12 +156,14 @@ fn crash_at_each(points: &[(&str, &str, u32)]) {
         }
         let client = world.client();
         let until = Instant::now() + HIT_MAX;
+        let mut home_leader = 1;
         while !died_there(&mut world, &victim, point) {
             assert!(Instant::now() < until, "{point} was never hit on {victim:?}");
             transfer(&world, &victim);
             if releases {
                 // The new leader has no lease and, with sg down, must ask ch.
-                transfer(&world, &node(HOME, 1 + rand::random_range(0..3u64)));
+                home_leader = if home_leader == 3 { 1 } else { 3 };
+                transfer(&world, &node(HOME, home_leader));
                 let reader = world.client();
                 for chat in opened.iter().rev().take(4) {
                     let _ = world.wait(reader.page(chat, 1, 10));

@@ -11,7 +11,7 @@ use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use quorate_tests::deployment::tail;
 use rustls_pki_types::ServerName;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -321,13 +321,12 @@ fn two_nodes_with_one_id(world: &mut World) {
     let name = node(HOME, 3);
     let config = world.d.node(&name).config.clone();
     let mut twin = Config::load(&config).unwrap();
-    let free = || {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.local_addr().unwrap()
-    };
+    // The deployment does not use these ports of its slot, and no other test can take them.
+    let peer = world.d.node(&node(HOME, 1)).peer;
+    let free = |n: u16| SocketAddr::new(peer.ip(), peer.port() + 100 + n);
     twin.data_dir = PathBuf::from("twin");
-    (twin.listen.peer, twin.listen.operator) = (free(), free());
-    (twin.listen.health, twin.listen.client) = (free(), Some(free()));
+    (twin.listen.peer, twin.listen.operator) = (free(0), free(1));
+    (twin.listen.health, twin.listen.client) = (free(2), Some(free(3)));
     let path = config.with_file_name("twin.toml");
     std::fs::write(&path, twin.to_toml()).unwrap();
     let out = std::fs::File::create(config.with_file_name("twin.log")).unwrap();

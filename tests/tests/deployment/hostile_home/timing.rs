@@ -15,12 +15,13 @@ use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, KeyId, Secret, StatementHash, codec};
 use quorate_custodian_node::GROUP;
-use quorate_log::Entry;
+use quorate_log::{Entry, KeyOutcome};
 use quorate_net::peer::services;
 use quorate_net::pki::Entity;
 use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::*;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TEN_YEARS_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 /// Timeout that allows for elections and a clock comparison.
@@ -71,17 +72,44 @@ fn a_freeze_between_check_and_commit_wins() {
     let h = Hostile::new(&world);
     let (person, ch, chat, key_id) = dealt(&h);
     let good = h.grant(&person, h.claims(&person, chat));
-    let answer = std::thread::scope(|s| {
-        s.spawn(|| {
+    let lease = RecipientKey::generate(&mut rand::rng());
+    let request = ch.request(&h, &lease, &good, &[(chat, key_id)]);
+    let body = codec::encode(PROTOCOL_VERSION, &CustodianRequest::Release(request.clone()));
+    let began = Instant::now();
+    let (paused, frozen_after) = std::thread::scope(|s| {
+        let freeze = s.spawn(|| {
             std::thread::sleep(Duration::from_secs(1));
             world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
+            began.elapsed()
         });
-        ch.release(&h, &good, chat, key_id).map(|_| ())
+        // Send it only once, because a repetition could overtake a slow freeze.
+        (h.call("ch", services::CUSTODIAN, body), freeze.join().unwrap())
     });
-    assert_eq!(answer, Err(Refusal::Frozen));
+    let paused = paused.map(|reply| codec::decode("reply", PROTOCOL_VERSION, &reply).unwrap());
+    if let Ok(CustodianReply::Release(reply)) = paused {
+        assert_eq!(reply.shares, [ShareResult::Refused(Refusal::Frozen)]);
+    }
+    assert_eq!(ch.released(&h, &lease, &request).map(drop), Err(Refusal::Frozen));
     world.decide("ch", &["thaw"]);
-    let opened = ch.release(&h, &good, chat, key_id).unwrap();
-    assert_eq!(opened.expose(), share(&key_id).expose());
+    let opened = eventually(WAIT_MAX, || {
+        // A thaw takes effect once it is cosigned.
+        ch.release(&h, &good, chat, key_id).map_err(|why| anyhow::anyhow!("{why:?}"))
+    });
+    assert_eq!(opened.unwrap().expose(), share(&key_id).expose());
+    drop(h);
+
+    // The paused release misses its deadline, so only the log shows how it was decided.
+    if frozen_after < Duration::from_secs(4) {
+        world.d.stop(&at).unwrap();
+        let first = offline(&world.d.node(&at).config, GROUP, |kv| {
+            (0..)
+                .map_while(|index| quorate_log::entry_bytes(kv, index).unwrap())
+                .flat_map(|json| Entry::from_json(&json).unwrap().keys)
+                .map(|key| key.outcome)
+                .find(|outcome| matches!(outcome, KeyOutcome::Released | KeyOutcome::Frozen))
+        });
+        assert_eq!(first, Some(KeyOutcome::Frozen));
+    }
 }
 
 #[test]
@@ -106,7 +134,12 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
     let genesis = StatementHash(person.genesis.hash());
     let revoked = (now_ms(), change);
     let revoked = account_statement(&h, &person, (1, genesis), revoked, &[&person.device]);
-    h.account_statement("ch", &revoked).unwrap();
+    // Cosignatures can be late while the other custodians still call the paused node.
+    let confirmed = eventually(WAIT_MAX, || match h.account_statement("ch", &revoked) {
+        Err(why) if why.code == StatementCode::Unconfirmed => Err(why.into()),
+        answer => Ok(answer),
+    });
+    confirmed.unwrap().unwrap();
 
     // Queue a request at the paused node, which still considers itself leader when it resumes.
     h.speaks_to(1);
@@ -132,7 +165,7 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
         }
     }
     // The real leader refuses with a reason. Control: another user's device still works.
-    h.speaks_to(leader_of(&world));
+    h.speaks_to(leader);
     let answer = ch.release(&h, &good, chat, key_id).map(|_| ());
     assert_eq!(answer, Err(Refusal::Grant(GrantRefusal::DeviceRevoked)));
     let (person, ch, chat, key_id) = dealt(&h);

@@ -139,8 +139,9 @@ impl Shell {
     /// Repeats blocks until they succeed and print `expected`.
     #[track_caller]
     pub fn run_until(&self, name: &str, expected: &str) -> String {
+        let script = script(name);
         let output = eventually(Duration::from_secs(90), || {
-            let Ran { code, out, err } = self.try_run(name);
+            let Ran { code, out, err } = self.execute(&script);
             let done = code == Some(0) && (out.contains(expected) || err.contains(expected));
             anyhow::ensure!(done, "{name}: expected {expected:?}, got {code:?}:\n{out}\n{err}");
             Ok(out)

@@ -239,6 +239,8 @@ fn seven_companies_follow_the_guide_to_the_first_message_and_replace_a_lost_cust
 
     // A restarted home has no key, and without `nz` and `br` it needs the share of `jp`.
     [0, 4, 5].into_iter().for_each(|position| all[position].stop());
+    // `kill` returns while the process may still hold its ports and its data directory.
+    ok(&all[0].nodes[0], r#"while [ -n "$(ss -Hltn)" ]; do sleep 0.1; done"#);
     ok(&all[0].nodes[0], "quorate-node --config node/config.toml >node.log 2>&1 &");
     let read = ok(&all[0].operator, "until quorate message get 'First chat' 1; do sleep 1; done");
     assert!(read.contains("Hello, custodians"), "{read}");

@@ -378,11 +378,12 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     let inherits = || {
         sh(&shell, "quorate custodian status nz").matches("inherited in a move from ch, sg").count()
     };
-    assert_eq!(inherits(), 1);
+    // It asks in the background, and serves reads meanwhile.
+    until(|| inherits() == 1);
 
     // A freeze still counts when its custodian is switched off and the new one has restarted.
     shell.set("CHAT", &chats[1]);
-    freeze("sg");
+    until(|| !freeze("sg").contains("did not answer"));
     world.d.kill(&node("sg", 1));
     restart(&mut world, "nz", &[]);
     until(|| !freeze("ch").contains("did not answer"));

@@ -1,7 +1,7 @@
 //! Creating nodes through the CLI, at a custodian and at the home.
 
 use crate::lifecycle::guide::Shell;
-use crate::world::{HOME, World, all, eventually, node, topology};
+use crate::world::{HOME, World, all, eventually, message, node, topology};
 use quorate_net::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;
@@ -9,6 +9,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
+const WAIT: Duration = Duration::from_secs(90);
 /// Number of consecutive ports that a node needs.
 const PORTS: u16 = 5;
 
@@ -66,7 +67,7 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64) {
     }
     let id = id.to_string();
     let add = ["cluster", "add-node", cluster, "--node", &id, "--address", &address];
-    let added = eventually(Duration::from_secs(20), || {
+    let added = eventually(WAIT, || {
         let ran = world.quorate(&add);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
         Ok(())
@@ -74,7 +75,7 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64) {
     let log = tail(&world.d.log_of(&node(cluster, id.parse().unwrap())));
     added.unwrap_or_else(|e| panic!("{e:?}\n{log}"));
     world.wait_ready();
-    world.wait_equal_states(cluster, Duration::from_secs(30));
+    world.wait_equal_states(cluster, WAIT);
 }
 
 #[test]
@@ -87,7 +88,9 @@ fn nodes_made_by_new_node_join_and_carry_their_cluster() {
     // A majority of four voters is three, so progress now depends on the new nodes.
     world.d.kill(&node("ch", 1));
     world.d.kill(&node(HOME, 1));
-    world.send(&chat, &["two".into()]);
+    // The election needs all three votes, and can outlast the client's own attempts.
+    let (writer, two) = (world.client(), message("two"));
+    eventually(WAIT, || Ok(world.wait(writer.append(&chat, vec![two.clone()]))?)).unwrap();
     // Without sg, ch must release shares to a home node that has no lease.
     world.d.kill(&node("sg", 1));
     for id in 2..=4 {
@@ -96,6 +99,6 @@ fn nodes_made_by_new_node_join_and_carry_their_cluster() {
         world.wait_ready();
     }
     let client = world.client();
-    let read = eventually(Duration::from_secs(30), || world.wait(all(&client, &chat)));
+    let read = eventually(WAIT, || world.wait(all(&client, &chat)));
     assert_eq!(read.unwrap(), ["one", "two"]);
 }

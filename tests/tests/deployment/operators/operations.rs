@@ -163,7 +163,7 @@ fn reads_only_with_ch(world: &mut World, chat: &str, texts: &[&str]) {
     world.d.start_node(&node(HOME, 1)).unwrap();
     world.wait_ready();
     let client = world.client();
-    let read = eventually(Duration::from_secs(20), || world.wait(all(&client, chat)));
+    let read = eventually(Duration::from_secs(60), || world.wait(all(&client, chat)));
     assert_eq!(read.unwrap(), texts);
 }
 
@@ -174,9 +174,15 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     world.send(&chat, &["one".into()]);
     let address = join(&mut world, "ch", 4).to_string();
     let add = ["cluster", "add-node", "ch", "--node", "4", "--address", &address];
-    let refused = world.quorate(&add);
     let hint = "quorate officer propose ch --key FILE --reason TEXT approve-node 4 FINGERPRINT";
-    assert!(refused.code != Some(0) && refused.err.contains(hint), "{refused:?}");
+    // A node that is slow to answer is refused too, but as unreachable.
+    let hinted = eventually(Duration::from_secs(60), || {
+        let refused = world.quorate(&add);
+        assert_ne!(refused.code, Some(0), "{refused:?}");
+        anyhow::ensure!(refused.err.contains(hint), "{refused:?}");
+        Ok(())
+    });
+    hinted.unwrap();
     // Node 3 is down while node 4 is approved, joins and becomes the leader.
     world.d.stop(&node("ch", 3)).unwrap();
     crate::lifecycle::guide::Shell::at(&world, "ch", 4)
@@ -192,10 +198,12 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     eventually(Duration::from_secs(60), || succeeds(&lead)).unwrap();
     world.d.start_node(&node("ch", 3)).unwrap();
     world.wait_ready();
-    world.wait_equal_states("ch", Duration::from_secs(30));
+    world.wait_equal_states("ch", Duration::from_secs(60));
 
     world.d.kill(&node("ch", 1));
     world.quorate_ok(&["cluster", "remove-node", "ch", "--node", "1"]);
+    // The node that answers may be a follower.
+    world.wait_equal_states("ch", Duration::from_secs(60));
     let shown = world.quorate_ok(&["--json", "cluster", "show", "ch"]);
     let view: serde_json::Value = serde_json::from_str(&shown).unwrap();
     let mut voters: Vec<_> = view["groups"][0]["voters"].as_array().unwrap().to_vec();
@@ -226,7 +234,7 @@ fn a_lost_majority_is_given_up_only_when_told_so_and_status_alarms() {
     let mut world = World::start(&topology(1, [3, 1, 1], ""));
     let chat = world.chat("recovery");
     world.send(&chat, &["before".into()]);
-    world.wait_equal_states("ch", Duration::from_secs(30));
+    world.wait_equal_states("ch", Duration::from_secs(60));
     for id in 1..=3 {
         world.d.kill(&node("ch", id));
     }

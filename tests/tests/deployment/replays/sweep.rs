@@ -137,9 +137,10 @@ fn path_for(route: &str, target: &Target, payload: &str) -> String {
 pub async fn over_http(world: &World, party: &Party, target: &Target) -> (BTreeSet<String>, usize) {
     let (mut findings, mut requests) = (BTreeSet::new(), 0);
     let others = world.d.names().into_iter().filter(|name| Some(&*name.0) != party.cluster);
+    let routes = all_routes();
     for name in others {
         let place = world.d.node(&name);
-        for (plane, method, route) in all_routes() {
+        for (plane, method, route) in routes.clone() {
             let at = match plane.as_str() {
                 "client" => place.client,
                 "operator" => Some(place.operator),
