@@ -86,14 +86,17 @@ fn text(value: &Value) -> String {
 
 /// Waits until the home's outbox is empty. Sealed shares must not stay on its disks.
 fn wait_delivered(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut waiting = 0;
+    let mut waiting = None;
     let delivered = poll(DELIVERED_MAX, 500, || {
         // The home updates this metric only on a status request, so ask for the status.
         let status = cluster.quorate.json(&["status"]).unwrap_or_default();
         // A failed request does not show that the waiting shares were delivered.
-        waiting = status["outbox"].as_u64().unwrap_or(waiting);
-        waiting == 0
+        waiting = status["outbox"].as_u64().or(waiting);
+        waiting == Some(0)
     });
+    let Some(waiting) = waiting else {
+        anyhow::bail!("cannot check the home's outbox: `quorate status` fails after recovery");
+    };
     ensure!(delivered, "{waiting} sealed shares are still in the home's outbox after recovery");
     Ok(())
 }
