@@ -197,7 +197,7 @@ impl FreezeDrill {
             restart_home(embedded).await.map_err(failed)?;
         }
         let last_read = |node: &NodeReads| node.last_success.unwrap_or(confirmed).max(confirmed);
-        // An earlier error can come from an election, after which reads resume.
+        // An error before the deadline can come from an election, after which reads resume.
         let deadline = confirmed + Duration::from_millis(limit_ms);
         let refuses = |node: &NodeReads| {
             matches!(node.last_error, Some((at, ClientError::Problem(_))) if at > deadline)

@@ -41,7 +41,7 @@ fn hash_file(mut file: File) -> std::io::Result<[u8; 32]> {
 
 /// Like [`hash_file`], but shares the result with other processes through the file `cache`.
 ///
-/// Hashing a debug program takes over a second, and tests start it about a thousand times.
+/// A debug program is large, and tests would hash it again for every node that they start.
 /// Release builds have no cache, because whoever can write it would choose the logged hash.
 #[cfg(debug_assertions)]
 fn hash_with_cache(file: File, cache: &std::path::Path) -> std::io::Result<[u8; 32]> {

@@ -33,7 +33,7 @@ struct FeedPoller {
 
 pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
     let (check_nodes, fetch_programs) = (Signal::default(), Signal::default());
-    // Workers of their own, so that a slow reply to them does not delay the news of a freeze.
+    // Separate workers send these requests, so that a slow reply cannot delay news of a freeze.
     let worker = workers.add("check-custodian").woken_by([check_nodes.wakeup(0)]);
     worker.spawn_fn(&(cx.clone(), custodian.clone()), |(cx, custodian)| async move {
         cx.custodians.check_nodes(&custodian, NODE_WAIT_MS).await;
