@@ -10,7 +10,7 @@ pub fn root() -> PathBuf {
 }
 
 /// Files under `dir` with one of these extensions, as paths relative to the
-/// root, sorted. Build output and hidden directories are left out, `.ci` is not.
+/// root, sorted. Build output, npm packages and hidden directories are left out, `.ci` is not.
 ///
 /// # Panics
 /// When a directory cannot be read.
@@ -23,7 +23,7 @@ pub fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
             let path = dir.join(&name);
             let hidden = name.starts_with('.') && name != ".ci";
             if entry.path().is_dir() {
-                if !hidden && name != "target" {
+                if !hidden && !["target", "node_modules", "dist"].contains(&name.as_str()) {
                     walk(root, &path, extensions, out);
                 }
             } else if extensions.is_empty()
