@@ -1,0 +1,219 @@
+import type {
+  Abortable,
+  Chat,
+  ChatState,
+  InboxEntry,
+  InboxOptions,
+  KeyHolders,
+  Message,
+  Person,
+  SearchOptions,
+  SearchResult,
+} from "./chats.ts";
+
+/** Keeps the device key and a little state. Values are JSON, except for the keys. */
+export interface Store {
+  get(name: string): Promise<unknown>;
+  /** Returns once the value is durable. `undefined` deletes it. */
+  set(name: string, value: unknown): Promise<void>;
+  /** Creates an Ed25519 key, replacing the one of this name. */
+  createKey(name: string): Promise<DeviceKey>;
+  getKey(name: string): Promise<DeviceKey | undefined>;
+  /** Runs `work` while no other tab or process holds the lock of this name. */
+  lock<T>(name: string, work: () => Promise<T>): Promise<T>;
+  /** Deletes all values and keys. */
+  clear(): Promise<void>;
+}
+
+/** An Ed25519 key that signs, and cannot be exported. */
+export interface DeviceKey {
+  /** 64 hex characters. */
+  readonly publicKey: string;
+  sign(bytes: Uint8Array): Promise<Uint8Array>;
+}
+
+export interface ConnectOptions {
+  /** The deployment's trust file, as text or parsed. Never fetch it from a home or an authority. */
+  trust: string | object;
+  /** By default IndexedDB in a browser, and `fileStore()` in Node. */
+  store?: Store;
+  /** Replaces the global `fetch`. */
+  fetch?: typeof fetch;
+}
+
+/** A way to log in, offered by an authority's sign-in service. */
+export interface Provider {
+  id: string;
+  name: string;
+  /** The built-in login of `quorate dev`, which checks nothing. */
+  trial: boolean;
+}
+
+export interface LoginOptions extends Abortable {
+  /** The id of a {@link Provider}; the first one by default. */
+  provider?: string;
+  /** Shows the login page. By default a browser goes there, and Node prints the address. */
+  openLogin?: (url: string, code: string | undefined) => void | Promise<void>;
+}
+
+/** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
+export interface SignInOptions extends LoginOptions {
+  /** Shows a new recovery code, after a sign-up or a recovery. Resolve once the user has saved it. */
+  showRecoveryCode?: (code: string) => void | Promise<void>;
+  /** The login has an account already. After a wrong code it is called again, with the error. */
+  chooseAccess?: (
+    error: Error | undefined,
+  ) => Promise<{ method: "pair" } | { method: "recover"; code: string }>;
+  /** Shows the code for `approveDevice`. Put `link` into a QR code. */
+  showPairing?: (pairing: { code: string; link: string }) => void;
+}
+
+export interface Device {
+  id: string;
+  /** Whether it is this device. */
+  current: boolean;
+  state: "live" | "expired" | "revoked";
+  addedBy: "sign_up" | "approval" | "recovery";
+  addedMs: number;
+  expiresMs: number;
+}
+
+/** A new device that has logged in, and waits for approval. */
+export interface DeviceRequest {
+  /** Computed on this device. Approve only if the new device shows the same. */
+  code: string;
+  approve(): Promise<void>;
+  reject(): Promise<void>;
+}
+
+/** A change of the account that another device made, from the chain that custodians signed. */
+export interface Notice {
+  /** The number of its statement. */
+  number: number;
+  kind:
+    | "device_added"
+    | "device_revoked"
+    | "recovered"
+    | "recovery_begun"
+    | "recovery_code_replaced"
+    | "account_changed";
+  device: string | undefined;
+  atMs: number;
+}
+
+export interface Login {
+  id: string;
+  /** The provider's name. */
+  provider: string;
+  linkedMs: number;
+}
+
+export interface Contact {
+  account: string;
+  name: string;
+  phone?: string | undefined;
+}
+
+/** An event of {@link Session.changes}. */
+export type Change =
+  /** Every later change will be reported. It comes first, and again after `offline`. */
+  | { type: "online" }
+  | { type: "offline"; error: Error }
+  /** A chat is new in the inbox, or its state, title or members have changed. */
+  | { type: "chat"; chat: string; state: ChatState }
+  | { type: "left"; chat: string }
+  /** A new message or, with a revision above 0, an edit. Also those that this device sent. */
+  | { type: "message"; chat: string; message: Message }
+  /** Remove your copies of these messages. Each range has its first and its last id. */
+  | { type: "deleted"; chat: string; ranges: [number, number][] }
+  /** Drop your copies of this chat, or of all if `chat` is undefined, and read them again. */
+  | { type: "reset"; chat: string | undefined }
+  /** Drafts or contacts have changed. */
+  | { type: "settings" }
+  | { type: "notice"; notice: Notice };
+
+export interface ChangesOptions extends Abortable {
+  /**
+   * Chooses the chats whose messages are read; by default all but requests.
+   *
+   * Reading lets the home open that chat. The others still get `chat`, `deleted` and `reset`.
+   */
+  messages?: (chat: ChatState) => boolean;
+}
+
+/** An account on this device. */
+export interface Session {
+  readonly account: string;
+  readonly device: string;
+
+  /** Gets a page of chats with their titles, the latest first. */
+  inbox(options?: InboxOptions): Promise<InboxEntry[]>;
+  /** Gets the state of all chats, the latest first. It needs no key. */
+  chats(options?: Abortable): Promise<ChatState[]>;
+  /** Returns a handle without asking the home. */
+  chat(id: string): Chat;
+  /**
+   * Finds or creates the dialogue with an account or `@username`.
+   *
+   * @throws NameChangedError if the name belonged to another account before.
+   */
+  dialogue(who: string, options?: { acceptChange?: boolean }): Promise<Chat>;
+  /** Creates a group, or another `kind` of chat. `members` are accounts or `@username`s. */
+  createGroup(
+    title: string,
+    options?: { members?: readonly string[]; kind?: "group" | "channel" | "own" },
+  ): Promise<Chat>;
+  /** Joins with an invite link, or with a text that ends in one, such as a page's address. */
+  join(link: string): Promise<Chat>;
+  /** Finds messages with all the words. Do not call it while the user types: it opens the chats. */
+  search(words: string, options?: SearchOptions): Promise<SearchResult>;
+  /**
+   * Follows all chats and the account. All iterators share one connection, which resumes by itself.
+   *
+   * It ends with the signal or `close`, and throws `signed_out` if the device is revoked.
+   */
+  changes(options?: ChangesOptions): AsyncIterableIterator<Change>;
+  keyHolders(): Promise<KeyHolders>;
+
+  /** Gets all drafts by chat id. */
+  drafts(): Promise<Map<string, string>>;
+  contacts(): Promise<Contact[]>;
+  saveContact(contact: Contact): Promise<void>;
+  deleteContact(account: string): Promise<void>;
+  /** Finds an exact `@username`, and remembers its account. Throws like {@link dialogue}. */
+  find(username: string, options?: { acceptChange?: boolean }): Promise<Person>;
+  /** Gets an account's names. It is cached, and falls back to the id instead of failing. */
+  person(account: string): Promise<Person>;
+  /** Sets this account's names. `null` removes one. Read them with `person(account)`. */
+  setProfile(names: { username?: string | null; displayName?: string | null }): Promise<Person>;
+  /** Blocks or unblocks an account: it cannot write to this one, or add it to a chat. */
+  setBlocked(account: string, blocked: boolean): Promise<void>;
+
+  devices(): Promise<Device[]>;
+  /** Lists the new devices that wait for approval. */
+  deviceRequests(options?: Abortable): Promise<DeviceRequest[]>;
+  /** Approves the waiting device that shows this code or QR link. */
+  approveDevice(codeOrLink: string): Promise<void>;
+  revokeDevice(device: string): Promise<void>;
+  /** Gets the notices that were not dismissed on this device, the oldest first. */
+  notices(): Promise<Notice[]>;
+  /** Dismisses the notices up to this number. */
+  dismissNotices(number: number): Promise<void>;
+  /** Stops a slow recovery that somebody has begun. */
+  vetoRecovery(): Promise<void>;
+  /** Replaces the recovery code, after a fresh login. It needs the present code. */
+  replaceRecoveryCode(
+    code: string,
+    options?: LoginOptions & Pick<SignInOptions, "showRecoveryCode">,
+  ): Promise<void>;
+  logins(): Promise<Login[]>;
+  /** Links another login, after a fresh one of the account. A browser leaves the page for each. */
+  linkLogin(options?: LoginOptions & { newProvider?: string }): Promise<void>;
+  /** Removes a login, after a fresh one of the account. */
+  removeLogin(id: string, options?: LoginOptions): Promise<void>;
+
+  /** Revokes this device, and deletes its key and state. */
+  signOut(): Promise<void>;
+  /** Ends streams and timers. The device stays signed in. */
+  close(): void;
+}

@@ -1,0 +1,297 @@
+// Ids of accounts, chats and devices are 64 hex characters. Fields that end in `Ms` are Unix
+// milliseconds. Titles, names and texts come from other people: never treat them as markup.
+
+import type { QuorateError } from "./errors.ts";
+
+/** Lets the caller stop a call. A write that is stopped may still take effect. */
+export interface Abortable {
+  signal?: AbortSignal | undefined;
+}
+
+export type ChatKind = "own" | "dialogue" | "group" | "channel";
+export type Role = "creator" | "admin" | "member" | "subscriber";
+
+/** A message's JSON, with the fields of `docs/content.md`. Unknown fields are kept. */
+export type Content = Record<string, unknown>;
+
+/** An account, with the names that this device knows for it. */
+export interface Person {
+  account: string;
+  /** Without `@`. It is only the authority's word. */
+  username: string | undefined;
+  /** Chosen by that person, and not unique. */
+  displayName: string | undefined;
+  /** The user's own name for this contact. */
+  contactName: string | undefined;
+  /** The best name to show. Never empty: the last choice is the start of the id. */
+  label: string;
+  /** Set if `username` belonged to this other account before. Warn the user. */
+  formerAccount: string | undefined;
+}
+
+/** The state of a chat in the inbox. It has no content, and needs no key. */
+export interface ChatState {
+  id: string;
+  kind: ChatKind;
+  role: Role;
+  /** The other account of a dialogue, checked against the chat's genesis. */
+  partner: string | undefined;
+  partnerLeft: boolean;
+  /** Somebody added the account, and it has not accepted yet. */
+  request: boolean;
+  banned: boolean;
+  /** The reason, if the operator has taken the chat down. */
+  takedown: string | undefined;
+  unread: number;
+  /** The account has read up to this id. */
+  mark: number;
+  /** The partner of a dialogue has read up to this id. */
+  partnerMark: number;
+  /** The first and the last id that the account can read; 0 if there is none. */
+  first: number;
+  last: number;
+  lastMs: number;
+}
+
+/** A chat of the inbox with its title. */
+export interface InboxEntry extends ChatState {
+  /** The partner's label in a dialogue. The start of the id if `error` is set. */
+  title: string;
+  /** The last message, if `previews` was set. */
+  preview: Message | undefined;
+  /** Why title or preview could not be read, for example a missing quorum. */
+  error: QuorateError | undefined;
+}
+
+export interface InboxOptions extends Abortable {
+  /** 50 by default. Each title can need a key, so ask only for the rows on the screen. */
+  limit?: number;
+  /** Skip this many of the latest chats. */
+  offset?: number;
+  /** Only requests if true, only accepted chats if false, and both by default. */
+  requests?: boolean;
+  /** Also read each chat's last message. */
+  previews?: boolean;
+}
+
+/** The content of a new message. Further fields are stored unchanged. */
+export interface NewMessage extends Content {
+  text?: string;
+  /** The id of a message in the same chat. */
+  replyTo?: number | undefined;
+}
+
+/** A file to send. A browser's `File` fits; in Node use `openFile`. */
+export type FileSource = Blob & { readonly name?: string };
+
+export interface SendOptions extends Abortable {
+  /** Each file becomes one message. The first one has the text, and `send` returns it. */
+  files?: Iterable<FileSource> | undefined;
+  /** From `newKey()`. With the same key, a repeated call resumes its uploads and sends once. */
+  key?: string;
+  onProgress?: (sentBytes: number, totalBytes: number) => void;
+}
+
+/** A file of a message. Name, type and size are the sender's claims. */
+export interface Attachment {
+  /** 32 hex characters. */
+  readonly id: string;
+  readonly name: string;
+  readonly mediaType: string;
+  readonly size: number | undefined;
+  /** Whether the sender sent it as a photo. */
+  readonly photo: boolean;
+  /** Streams the bytes from `offset`, and continues at another node if one fails. */
+  stream(options?: Abortable & { offset?: number }): ReadableStream<Uint8Array>;
+  /**
+   * Reads at most `maxBytes` (64 MiB by default) into a `Blob`.
+   *
+   * Its type is `application/octet-stream` unless the bytes begin like a PNG, JPEG, GIF or WebP
+   * image, so that an object URL cannot run a script in the page's origin.
+   */
+  blob(options?: Abortable & { maxBytes?: number }): Promise<Blob>;
+}
+
+/** One revision of a message. */
+export interface Message {
+  readonly chat: string;
+  readonly id: number;
+  /** 0 until it is edited. */
+  readonly revision: number;
+  /** The account that wrote it. Show this as the sender. */
+  readonly account: string;
+  readonly mine: boolean;
+  readonly sentMs: number;
+  readonly editedMs: number | undefined;
+  /** Plain text; empty if there is none. */
+  readonly text: string;
+  readonly replyTo: number | undefined;
+  readonly files: readonly Attachment[];
+  /** What the sender claims about a forwarded or imported message. Show it after the sender. */
+  readonly forwardedFrom: string | undefined;
+  readonly importedFrom: string | undefined;
+  readonly content: Content;
+  /** Replaces the text, and deletes the former one. Fails with `conflict` if it has changed. */
+  edit(change: { text: string }, options?: Abortable): Promise<Message>;
+  /** Deletes the message, and the files that its sender uploaded for it. */
+  delete(options?: DeleteOptions): Promise<Deletion>;
+}
+
+/** Selects a page. Without `before`, `after` and `around`, it has the newest messages. */
+export interface HistoryOptions extends Abortable {
+  before?: number;
+  after?: number;
+  around?: number;
+  /** 1 to 256; 50 by default. */
+  limit?: number;
+}
+
+export interface HistoryPage {
+  /** In order of id. Deleted messages leave gaps. */
+  messages: Message[];
+  /** Pass as `before` to get older messages. Undefined at the beginning. */
+  older: number | undefined;
+  /** Pass as `after` to get newer messages. Undefined at the end. */
+  newer: number | undefined;
+}
+
+/** How far a deletion has come. `docs/deletion.md` defines the levels. */
+export type DeletionLevel = "pending" | "cancelled" | "hidden" | "unreadable" | "purged";
+
+export interface DeletionWaitOptions extends Abortable {
+  /** Return when the custodians' signatures prove this level, or when somebody may still read it. */
+  wait?: "hidden" | "unreadable" | "purged";
+  /** Fail with the code `deletion_timeout` after this time; 120,000 by default. */
+  timeoutMs?: number;
+  /** Called once the content is hidden, and whenever a signature arrives or the level changes. */
+  onProgress?: (deletion: Deletion) => void;
+}
+
+export interface DeleteOptions extends DeletionWaitOptions {
+  /** Remove it only from this account's view. */
+  forMe?: boolean;
+  /** Leave the message's files in the chat. */
+  keepFiles?: boolean;
+}
+
+/** A deletion. The levels `unreadable` and `purged` are verified on this device. */
+export interface Deletion {
+  readonly id: string;
+  readonly chat: string;
+  readonly level: DeletionLevel;
+  /** Every custodian that has a share, and what its verified signatures say. */
+  readonly custodians: readonly (Custodian & {
+    state: "waiting" | "destroyed" | "purged";
+    /** Time and hex signature of its latest attestation. */
+    signedMs: number | undefined;
+    signature: string | undefined;
+  })[];
+  /** What the next level waits for, in the home's words. */
+  readonly waitsFor: readonly string[];
+  readonly keptByOthers: boolean;
+  /** Until then a group's admins can read the text, so the level stays `hidden`. */
+  readonly adminsUntilMs: number | undefined;
+  readonly pendingUntilMs: number | undefined;
+  /** JSON text for `quorate deletion verify`. Undefined until it was fetched. */
+  readonly proof: string | undefined;
+  /** Gets the present state, and waits if `wait` is set. */
+  refresh(options?: DeletionWaitOptions): Promise<Deletion>;
+}
+
+/** A custodian, as the trust file describes it. */
+export interface Custodian {
+  name: string;
+  /** As its descriptor declares, usually an ISO 3166 code. */
+  jurisdiction: string;
+  legalEntity: string;
+}
+
+/** Who can open a chat. Everything but `available`, `state` and `cause` is from the trust file. */
+export interface KeyHolders {
+  /** Stores the encrypted messages, and has no key. */
+  home: Custodian;
+  /** In words, such as `any 2 of ch, is, sg`. */
+  policy: string;
+  /** The fewest custodians that can open a key. */
+  needed: number;
+  /** Whether enough custodians answer now, by the home's word. */
+  available: boolean;
+  /** `state` is `ok`, `frozen`, `unreachable` or another of `docs/operations/status.md`. */
+  custodians: (Custodian & { available: boolean; state: string; cause: string | undefined })[];
+}
+
+export interface Member {
+  account: string;
+  role: "creator" | "admin" | "member" | "closed";
+  bot: boolean;
+}
+
+export interface Invite {
+  key: string;
+  issuer: string;
+  expiresMs: number;
+  /** How many more accounts can join with it. */
+  uses: number;
+}
+
+export interface SearchOptions extends Abortable {
+  /** Ids of chats; all accepted chats by default. */
+  chats?: readonly string[];
+  /** Stop after this many hits; 50 by default. */
+  limit?: number;
+}
+
+export interface SearchHit {
+  message: Message;
+  /** A part of the text. Joined, the spans give the excerpt. */
+  excerpt: { text: string; match: boolean }[];
+}
+
+export interface SearchResult {
+  /** The newest first. */
+  hits: SearchHit[];
+  /** Whether no other message of these chats matches. */
+  complete: boolean;
+  /** Chats that were not searched completely, each with the code of the reason. */
+  skipped: { chat: string; code: string }[];
+}
+
+/** A chat. Changes of members return once enough custodians' signatures are verified. */
+export interface Chat {
+  readonly id: string;
+  /** Gets state and title. */
+  info(options?: Abortable & { previews?: boolean }): Promise<InboxEntry>;
+  history(options?: HistoryOptions): Promise<HistoryPage>;
+  /** Gets a message, or undefined if it was deleted. */
+  message(id: number, options?: Abortable): Promise<Message | undefined>;
+  send(message: NewMessage, options?: SendOptions): Promise<Message>;
+  /** Raises the read mark, by default to the last message. It also accepts a request. */
+  markRead(id?: number): Promise<void>;
+  /** Accepts a request without marking anything as read. */
+  accept(): Promise<void>;
+  /** Gets the draft; empty if there is none. */
+  draft(): Promise<string>;
+  /** Saves a draft; an empty text deletes it. Call it when the user leaves, not at each letter. */
+  saveDraft(text: string): Promise<void>;
+  rename(title: string): Promise<void>;
+  /** Gets up to 256 members. Pass `next` as `after` for more. */
+  members(options?: { after?: string }): Promise<{ members: Member[]; next: string | undefined }>;
+  /** Adds an account or `@username`. With `history` it can also read earlier messages. */
+  add(who: string, options?: { admin?: boolean; history?: boolean }): Promise<void>;
+  remove(account: string): Promise<void>;
+  setRole(account: string, role: "admin" | "member"): Promise<void>;
+  /** Leaves the chat, or declines a request. */
+  leave(): Promise<void>;
+  /** Creates a secret link for `join` or `quorate chat join`: one use and 7 days by default. */
+  invite(options?: {
+    uses?: number;
+    days?: number;
+    history?: boolean;
+  }): Promise<Invite & { link: string }>;
+  invites(): Promise<Invite[]>;
+  revokeInvite(key: string): Promise<void>;
+  /** Lists the large deletions that an admin can still cancel. */
+  pendingDeletions(): Promise<{ id: string; account: string; untilMs: number }[]>;
+  cancelDeletion(id: string): Promise<void>;
+  keyHolders(): Promise<KeyHolders>;
+}
