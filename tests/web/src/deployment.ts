@@ -1,0 +1,168 @@
+// A deployment of real `quorate-node` processes on loopback.
+
+import { execFile } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { parse, stringify } from "smol-toml";
+import { publicCertificate } from "./certificate.ts";
+import { Process, program, temporaryDirectory } from "./process.ts";
+
+export const HOME = "ae";
+/** Any two of them can open a chat. */
+export const CUSTODIANS = ["ch", "is", "sg"] as const;
+export const AUTHORITIES = ["id-ee", "id-jp"] as const;
+
+const ENTITIES = { ch: "Alpine Keys AG", is: "Lyklar ehf", sg: "Straits Custody Pte" };
+
+export interface DeploymentOptions {
+  /** 1 by default. With 3, the home survives the loss of one. */
+  homeNodes?: number;
+  /** Origins of pages that may call the home. */
+  origins?: string[];
+  /** Changes the settings of each node before it starts. */
+  configure?: (config: Record<string, any>, cluster: string) => void;
+}
+
+interface Layout {
+  deployment: string;
+  cluster: {
+    name: string;
+    nodes: { id: number; config: string; health: string; client?: string }[];
+  }[];
+}
+
+/** Reads a TOML file, lets `change` edit it, and writes it back. */
+export function editToml(path: string, change: (table: Record<string, any>) => void): void {
+  const table = parse(readFileSync(path, "utf8"));
+  change(table);
+  writeFileSync(path, stringify(table));
+}
+
+export class Deployment {
+  /** The directory that `quorate --deployment` takes. */
+  readonly dir: string;
+  /** The deployment's id, in hex. */
+  readonly id: string;
+  /** The home's nodes, under a name that their public certificate has. */
+  readonly homeUrls: string[];
+  /** Has the addresses of the home, and of each sign-in service that was started. */
+  readonly trustFile: string;
+  readonly #layout: Layout;
+  readonly #processes = new Map<string, Process>();
+  readonly #signInUrls = new Map<string, string>();
+
+  private constructor(dir: string) {
+    this.dir = dir;
+    this.#layout = parse(readFileSync(join(dir, "layout.toml"), "utf8")) as unknown as Layout;
+    this.id = this.#layout.deployment;
+    this.homeUrls = this.#nodes(HOME).map((n) => `https://localhost:${n.client?.split(":")[1]}`);
+    this.trustFile = join(dir, "web-trust.json");
+  }
+
+  /** Creates a deployment, starts its nodes, and waits until they are ready. */
+  static async start(options: DeploymentOptions = {}): Promise<Deployment> {
+    const scratch = temporaryDirectory();
+    const [dir, topology] = [join(scratch, "d"), join(scratch, "topology.toml")];
+    const cluster = (name: string, entity: string, nodes: number) => {
+      return { name, jurisdiction: name, entity, nodes };
+    };
+    writeFileSync(
+      topology,
+      stringify({
+        home: cluster(HOME, "Gulf Hosting LLC", options.homeNodes ?? 1),
+        custodian: CUSTODIANS.map((name) => cluster(name, ENTITIES[name], 1)),
+        policy: { default: { threshold: 2, members: CUSTODIANS, write_margin: 1 } },
+        options: { slow_elections: true },
+      }),
+    );
+    await quorate(["deploy", "init", dir, "--topology", topology]);
+    const deployment = new Deployment(dir);
+    const { chainFile, keyFile } = publicCertificate();
+    const all = deployment.#layout.cluster.flatMap((c) => c.nodes.map((n) => [c.name, n] as const));
+    for (const [name, node] of all) {
+      editToml(join(dir, node.config), (config) => {
+        if (name === HOME) {
+          config.web = { origins: options.origins ?? [], cert: chainFile, key: keyFile };
+        }
+        options.configure?.(config, name);
+      });
+    }
+    try {
+      await Promise.all(all.map(([name, node]) => deployment.startNode(name, node.id)));
+      await deployment.#exportTrust();
+    } catch (error) {
+      await deployment.stop();
+      throw error;
+    }
+    return deployment;
+  }
+
+  /** The text of the trust file. */
+  get trust(): string {
+    return readFileSync(this.trustFile, "utf8");
+  }
+
+  /** Runs `quorate` in this deployment, and returns its output. Throws unless the exit code is 0. */
+  quorate(...args: string[]): Promise<string> {
+    return quorate(["--deployment", this.dir, ...args]);
+  }
+
+  /** Runs `quorate --json`, and parses its output. */
+  async json<T = any>(...args: string[]): Promise<T> {
+    return JSON.parse(await this.quorate("--json", ...args));
+  }
+
+  /** Starts a node that is not running, and waits until it is ready. */
+  async startNode(cluster: string, id = 1): Promise<void> {
+    const node = this.#nodes(cluster)[id - 1]!;
+    const command = [program("quorate-node"), "--config", join(this.dir, node.config)];
+    const process = new Process(command, join(this.dir, `${cluster}-${id}.log`));
+    this.#processes.set(`${cluster}-${id}`, process);
+    await process.ready(`http://${node.health}/readyz?scope=node`);
+  }
+
+  /** Returns the process of a node. `kill()` ends it with SIGKILL. */
+  node(cluster: string, id = 1): Process {
+    return this.#processes.get(`${cluster}-${id}`)!;
+  }
+
+  /** Freezes a custodian, so that it releases no shares. The home may have keys in memory. */
+  async freeze(custodian: string): Promise<void> {
+    await this.quorate("custodian", "freeze", custodian, "--reason", "test");
+  }
+
+  async thaw(custodian: string): Promise<void> {
+    await this.quorate("officer", "propose", custodian, "--reason", "test", "thaw");
+  }
+
+  /** Writes a service's address into the trust file, and the first authority's for `quorate`. */
+  async announceSignIn(authority: string, url: string): Promise<void> {
+    this.#signInUrls.set(authority, url);
+    if (authority === AUTHORITIES[0]) {
+      editToml(join(this.dir, "layout.toml"), (layout) => (layout.sign_in = url));
+    }
+    await this.#exportTrust();
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([...this.#processes.values()].map((process) => process.kill()));
+  }
+
+  #nodes(cluster: string) {
+    return this.#layout.cluster.find((c) => c.name === cluster)!.nodes;
+  }
+
+  async #exportTrust(): Promise<void> {
+    const homes = this.homeUrls.flatMap((url) => ["--home-url", url]);
+    const services = [...this.#signInUrls].flatMap(([name, url]) => [
+      "--sign-in",
+      `${name}=${url}`,
+    ]);
+    writeFileSync(this.trustFile, await this.quorate("trust", "export", ...homes, ...services));
+  }
+}
+
+async function quorate(args: string[]): Promise<string> {
+  return (await promisify(execFile)(program("quorate"), args, { maxBuffer: 64 << 20 })).stdout;
+}
