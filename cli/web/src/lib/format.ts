@@ -1,0 +1,46 @@
+// Formats times, sizes and countries.
+
+const DAY_MS = 86_400_000;
+const format = (options: Intl.DateTimeFormatOptions) => {
+  // Creating a formatter takes milliseconds, so none is created before its first use.
+  let formatter: Intl.DateTimeFormat | undefined;
+  return (ms: number) =>
+    Math.abs(ms) < 8e15 ? (formatter ??= new Intl.DateTimeFormat([], options)).format(ms) : "";
+};
+
+export const time = format({ timeStyle: "short" });
+export const date = format({ dateStyle: "medium" });
+export const dateTime = format({ dateStyle: "medium", timeStyle: "short" });
+const weekday = format({ weekday: "short" });
+const longDate = format({ dateStyle: "full" });
+
+const midnight = (ms: number) => new Date(ms).setHours(0, 0, 0, 0);
+const daysAgo = (ms: number) => Math.round((midnight(Date.now()) - midnight(ms)) / DAY_MS);
+
+export const sameDay = (aMs: number, bMs: number): boolean => midnight(aMs) === midnight(bMs);
+
+/** Returns the heading of a day in a history. */
+export const day = (ms: number): string => ["Today", "Yesterday"][daysAgo(ms)] ?? longDate(ms);
+
+/** Returns the time for today, the weekday for this week, and otherwise the date. */
+export function recent(ms: number): string {
+  const days = daysAgo(ms);
+  return days < 1 ? time(ms) : days < 7 ? weekday(ms) : date(ms);
+}
+
+export function size(bytes: number): string {
+  const step = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
+  const value = bytes / 1000 ** step;
+  return `${value.toFixed(step && value < 10 ? 1 : 0)} ${["bytes", "kB", "MB", "GB", "TB"][step]}`;
+}
+
+export const count = (n: number, noun: string): string =>
+  `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
+
+export const list = (items: string[]): string => new Intl.ListFormat("en").format(items);
+
+/** Returns the English name of an ISO 3166 country code, or the text itself if it is none. */
+export function country(code: string): string {
+  if (!/^[a-z]{2}$/i.test(code)) return code;
+  return new Intl.DisplayNames("en", { type: "region" }).of(code.toUpperCase()) ?? code;
+}

@@ -1,0 +1,31 @@
+import { signal } from "@preact/signals";
+import type { Deletion, Message } from "@quorate/sdk";
+import { apply } from "./changes.ts";
+
+/** The deletions that were made since the page was loaded, the newest last. */
+export const deletions = signal<Deletion[]>([]);
+const MAX_DELETIONS = 50;
+
+export function updateDeletion(deletion: Deletion): void {
+  const all = deletions.value;
+  deletions.value = all.some(({ id }) => id === deletion.id)
+    ? all.map((other) => (other.id === deletion.id ? deletion : other))
+    : [...all, deletion].slice(-MAX_DELETIONS);
+}
+
+/** Returns once the message is hidden. The custodians' signatures arrive in `deletions` afterwards. */
+export function deleteMessage(message: Message, forMe: boolean): Promise<void> {
+  return new Promise((resolve, reject) => {
+    let hidden = false;
+    function onProgress(deletion: Deletion) {
+      if (!forMe) updateDeletion(deletion);
+      if (!hidden)
+        apply({ type: "deleted", chat: message.chat, ranges: [[message.id, message.id]] });
+      hidden = true;
+      resolve();
+    }
+    message
+      .delete({ forMe, wait: forMe ? "hidden" : "unreadable", onProgress })
+      .then(onProgress, reject);
+  });
+}

@@ -1,0 +1,46 @@
+// Each saved draft makes custodians replace a key. So a draft is saved when its user leaves, not while they type.
+
+import { signal } from "@preact/signals";
+import { me } from "./session.ts";
+
+const saved = signal<ReadonlyMap<string, string>>(new Map());
+/** Texts that were changed on this device, and not saved yet. They hide the saved ones. */
+const typed = signal<ReadonlyMap<string, string>>(new Map());
+let queue = Promise.resolve();
+
+export const draftOf = (chat: string): string =>
+  typed.value.get(chat) ?? saved.value.get(chat) ?? "";
+
+export function setDraft(chat: string, text: string): void {
+  typed.value = new Map(typed.value).set(chat, text);
+}
+
+/** Runs reads and writes in turn, so that an old answer never replaces a newer text. */
+function inTurn(work: () => Promise<void>): Promise<void> {
+  const done = queue.then(work);
+  queue = done.catch(() => {});
+  return done;
+}
+
+export const loadDrafts = (): Promise<void> =>
+  inTurn(async () => {
+    saved.value = await me().drafts();
+  });
+
+/** Saves the texts of all chats, or of one. A text that fails is tried again at the next call. */
+export function saveDrafts(only?: string): void {
+  for (const [chat, text] of typed.peek()) {
+    if (only && chat !== only) continue;
+    inTurn(async () => {
+      if (typed.peek().get(chat) !== text && text) return;
+      const kept = text.trim() && text;
+      if (kept !== (saved.peek().get(chat) ?? "")) await me().chat(chat).saveDraft(kept);
+      saved.value = new Map(saved.peek()).set(chat, kept);
+      if (typed.peek().get(chat) === text)
+        typed.value = new Map([...typed.peek()].filter(([id]) => id !== chat));
+    }).catch(console.warn);
+  }
+}
+
+export const hasUnsavedDraft = (): boolean =>
+  [...typed.peek()].some(([chat, text]) => text.trim() && text !== saved.peek().get(chat));

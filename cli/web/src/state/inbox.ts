@@ -1,0 +1,133 @@
+// The inbox has the state of all chats, which needs no key. Titles and previews need one, so they are read only for the
+// rows on the screen.
+
+import { computed, signal, type Signal } from "@preact/signals";
+import type { ChatState, Message } from "@quorate/sdk";
+import { useEffect } from "preact/hooks";
+import { retryDelayMs, sleep } from "../lib/errors.ts";
+import { clean } from "../lib/text.ts";
+import { nameOf } from "./people.ts";
+import { me } from "./session.ts";
+
+/** Undefined until the home has answered. */
+export const chats = signal<ReadonlyMap<string, ChatState> | undefined>(undefined);
+
+export const latestFirst = computed(() =>
+  [...(chats.value?.values() ?? [])].sort((a, b) => b.lastMs - a.lastMs),
+);
+
+export async function loadChats(): Promise<void> {
+  chats.value = new Map((await me().chats()).map((chat) => [chat.id, chat]));
+}
+
+export function setChat(id: string, state: ChatState | undefined): void {
+  if (!chats.value) return;
+  const next = new Map(chats.value);
+  if (state) next.set(id, state);
+  else next.delete(id);
+  chats.value = next;
+}
+
+export interface Summary {
+  title?: string;
+  preview?: Message | undefined;
+  error?: unknown;
+}
+
+/** A summary, and the work that keeps it fresh while a component shows it. */
+class Entry {
+  readonly summary: Signal<Summary> = signal({});
+  watchers = 0;
+  private stale = true;
+  private running = false;
+  /** Counts deletions, so that an answer from before one does not bring its text back. */
+  private drops = 0;
+  private readonly id: string;
+
+  constructor(id: string) {
+    this.id = id;
+  }
+
+  expire(): void {
+    this.stale = true;
+    void this.refresh();
+  }
+
+  dropPreview(): void {
+    this.drops++;
+    this.summary.value = { ...this.summary.value, preview: undefined };
+    this.expire();
+  }
+
+  async refresh(): Promise<void> {
+    if (this.running) return;
+    this.running = true;
+    while (this.stale && this.watchers) {
+      this.stale = false;
+      const { drops } = this;
+      // Anybody can make a request, and its preview would use the account's release budget.
+      const previews = chats.peek()?.get(this.id)?.request === false;
+      const read: Summary = await me()
+        .chat(this.id)
+        .info({ previews })
+        .catch((error: unknown) => ({ error }));
+      if (read.error) this.summary.value = { ...this.summary.peek(), error: read.error };
+      else if (drops === this.drops) this.summary.value = read;
+      const delayMs = retryDelayMs(read.error);
+      if (delayMs) this.stale = true;
+      await sleep(delayMs ? 2 * delayMs : 250);
+    }
+    this.running = false;
+  }
+}
+
+const MAX_ENTRIES = 500;
+const entries = new Map<string, Entry>();
+
+function entryOf(id: string): Entry {
+  if (!entries.has(id)) {
+    for (const [other, entry] of entries) {
+      if (entries.size < MAX_ENTRIES) break;
+      if (!entry.watchers) entries.delete(other);
+    }
+    entries.set(id, new Entry(id));
+  }
+  return entries.get(id)!;
+}
+
+export const expireSummary = (id: string): void => entries.get(id)?.expire();
+
+/** Forgets the preview of a chat, or of all. */
+export function dropPreviews(id: string | undefined): void {
+  for (const entry of id ? [entries.get(id)] : entries.values()) entry?.dropPreview();
+}
+
+let scrolledMs = -Infinity;
+
+/** Holds back the reading of new rows, because those that only pass by should cost no key. */
+export function noteScrolling(): void {
+  scrolledMs = performance.now();
+}
+
+/** Returns a chat's title and last message, and keeps them fresh. The title is empty until it is known. */
+export function useSummary(chat: ChatState): Summary & { title: string } {
+  const entry = entryOf(chat.id);
+  useEffect(() => {
+    entry.watchers++;
+    const timer = setTimeout(
+      () => void entry.refresh(),
+      performance.now() - scrolledMs < 200 ? 200 : 0,
+    );
+    return () => {
+      entry.watchers--;
+      clearTimeout(timer);
+    };
+  }, [entry]);
+  const summary = entry.summary.value;
+  const fallback =
+    summary.error || summary.title !== undefined ? `Chat ${chat.id.slice(0, 8)}` : "";
+  return {
+    ...summary,
+    title: chat.partner ? nameOf(chat.partner) : clean(summary.title ?? "") || fallback,
+  };
+}

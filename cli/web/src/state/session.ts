@@ -1,0 +1,42 @@
+import { signal } from "@preact/signals";
+import { Quorate, type Session } from "@quorate/sdk";
+
+export const session = signal<Session | undefined>(undefined);
+
+/** Returns the session. Only for code that runs after the sign-in. */
+export const me = (): Session => session.peek()!;
+
+let connected: Quorate | undefined;
+
+/** Returns the deployment. Only for code that runs after `connect`. */
+export const deployment = (): Quorate => connected!;
+
+async function fetchBeside(name: string): Promise<string> {
+  const response = await fetch(name, { cache: "no-cache", redirect: "error" });
+  if (!response.ok) throw new Error(`this site has no ${name}; tell the people who run it`);
+  return response.text();
+}
+
+/** Connects with the two files beside the app. Nothing in the page's address can choose others. */
+export async function connect(): Promise<Quorate> {
+  const [trust, config] = await Promise.all([
+    fetchBeside("trust.json"),
+    fetchBeside("config.json"),
+  ]);
+  const { home } = JSON.parse(config) as { home: string[] };
+  return (connected = await Quorate.connect(home, { trust }));
+}
+
+const SIGNED_OUT = "quorate-signed-out";
+
+/** Loads the page again, which drops all content from memory. The next page shows `reason`. */
+export function restart(reason: string): void {
+  sessionStorage.setItem(SIGNED_OUT, reason);
+  location.replace(location.pathname);
+}
+
+export function takeRestartReason(): string | null {
+  const reason = sessionStorage.getItem(SIGNED_OUT);
+  sessionStorage.removeItem(SIGNED_OUT);
+  return reason;
+}

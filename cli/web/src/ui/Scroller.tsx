@@ -1,0 +1,123 @@
+import { Component, createRef, type ComponentChildren } from "preact";
+
+/** Where the reader is. Distances are in heights of the screen. */
+export interface Position {
+  above: number;
+  below: number;
+  atEnd: boolean;
+  /** The `data-id` of the last row that has come into view. */
+  lastSeen: number | undefined;
+}
+
+/** A row to scroll to, or the end. Each new object is followed once. */
+export type Target = { id: number; align: "start" | "center" } | { id?: undefined };
+
+interface Props {
+  /** Whether the last row is the newest that exists. Only then the view follows new rows. */
+  live: boolean;
+  target: Target | undefined;
+  onMove: (position: Position) => void;
+  children: ComponentChildren;
+}
+
+const END_SLACK_PX = 32;
+
+/**
+ * Scrolls rows of any height, and keeps the visible ones in place while others are added, removed or resized.
+ *
+ * Rows have the attribute `data-id`. CSS scroll anchoring cannot do this: it is off at the very top, and Safari lacks it.
+ */
+export class Scroller extends Component<Props> {
+  private view = createRef<HTMLDivElement>();
+  private observer = new ResizeObserver(() => this.restore());
+  /** The visible rows, each with its distance from the top of the view. */
+  private anchors: [HTMLElement, number][] = [];
+  private anchoredAtPx = 0;
+  private following = false;
+  private reached: Target | undefined;
+
+  override componentDidMount() {
+    this.observer.observe(this.view.current!);
+    this.observer.observe(this.view.current!.firstElementChild!);
+    this.restore();
+  }
+
+  override componentWillUnmount() {
+    this.observer.disconnect();
+  }
+
+  override getSnapshotBeforeUpdate(before: Props) {
+    // The browser can have scrolled without having sent the event yet.
+    if (this.view.current!.scrollTop !== this.anchoredAtPx) this.remember(before.live);
+  }
+
+  override componentDidUpdate() {
+    this.restore();
+  }
+
+  private remember(live: boolean) {
+    const view = this.view.current!;
+    const top = (this.anchoredAtPx = view.scrollTop);
+    this.following = live && view.scrollHeight - top - view.clientHeight < END_SLACK_PX;
+    this.anchors = [...view.querySelectorAll<HTMLElement>("[data-id]")]
+      .filter(
+        (row) => row.offsetTop + row.offsetHeight > top && row.offsetTop < top + view.clientHeight,
+      )
+      .map((row) => [row, row.offsetTop - top]);
+  }
+
+  private restore() {
+    const view = this.view.current!;
+    const { target } = this.props;
+    let top = view.scrollTop;
+    if (target && target !== this.reached) {
+      this.reached = target;
+      const row =
+        target.id !== undefined && view.querySelector<HTMLElement>(`[data-id="${target.id}"]`);
+      const centred =
+        row && target.align === "center" ? (view.clientHeight - row.offsetHeight) / 2 : 0;
+      top = row ? row.offsetTop - Math.max(56, centred) : view.scrollHeight;
+    } else if (this.following) {
+      top = view.scrollHeight;
+    } else {
+      const anchor = this.anchors.find(([row]) => row.isConnected);
+      // Setting the position stops a running scroll, so it is set only if the rows have moved.
+      if (anchor && anchor[0].offsetTop - anchor[1] !== this.anchoredAtPx)
+        top = anchor[0].offsetTop - anchor[1];
+    }
+    if (top !== view.scrollTop) view.scrollTop = top;
+    this.report();
+  }
+
+  private report() {
+    const { scrollTop, scrollHeight, clientHeight } = this.view.current!;
+    if (!clientHeight) return;
+    this.remember(this.props.live);
+    const last = this.anchors.at(-1)?.[0].dataset.id;
+    this.props.onMove({
+      above: scrollTop / clientHeight,
+      below: (scrollHeight - scrollTop - clientHeight) / clientHeight,
+      atEnd: this.following,
+      lastSeen: last === undefined ? undefined : Number(last),
+    });
+  }
+
+  private onScroll = () => {
+    if (this.view.current!.scrollTop !== this.anchoredAtPx) this.report();
+  };
+
+  override render() {
+    return (
+      <div
+        ref={this.view}
+        class="scroller"
+        role="region"
+        aria-label="Messages"
+        tabIndex={0}
+        onScroll={this.onScroll}
+      >
+        <div class="scroller-content">{this.props.children}</div>
+      </div>
+    );
+  }
+}

@@ -1,0 +1,126 @@
+import type { Device } from "@quorate/sdk";
+import { dateTime } from "../../lib/format.ts";
+import { notices } from "../../state/changes.ts";
+import { me } from "../../state/session.ts";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { ActionButton, confirmAction } from "../../ui/forms.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { toast } from "../../ui/Toasts.tsx";
+
+const ADDED_BY: Record<Device["addedBy"], string> = {
+  sign_up: "Signed up",
+  approval: "Approved",
+  recovery: "Recovered the account",
+};
+
+export function Devices() {
+  const devices = useLoad(() => me().devices(), [notices.value], 5_000);
+  function revoke(id: string) {
+    const text =
+      "It loses access to your chats for ever, and its invite links end. It keeps what it has already shown.";
+    confirmAction(`Revoke device ${id.slice(0, 8)}?`, text, "Revoke", () =>
+      me().revokeDevice(id).then(devices.reload),
+    );
+  }
+  return (
+    <section>
+      <h3>Devices</h3>
+      <Problem error={devices.error} />
+      <ul class="rows" aria-label="Devices">
+        {devices.value
+          ?.filter(({ state }) => state !== "revoked")
+          .map(({ id, current, state, addedBy, addedMs }) => (
+            <li key={id}>
+              <Icon name="device" />
+              <div class="grow">
+                <b>Device {id.slice(0, 8)}</b> {current && <span class="tag">This device</span>}
+                {state === "expired" && <span class="tag">Expired</span>}
+                <small>
+                  {ADDED_BY[addedBy]} on {dateTime(addedMs)}
+                </small>
+              </div>
+              {!current && (
+                <button
+                  class="button quiet danger"
+                  aria-label={`Revoke device ${id.slice(0, 8)}`}
+                  onClick={() => revoke(id)}
+                >
+                  Revoke
+                </button>
+              )}
+            </li>
+          ))}
+      </ul>
+      <button
+        class="button"
+        onClick={() => openDialog((close) => <AddDeviceDialog close={close} />)}
+      >
+        <Icon name="plus" /> Add a device
+      </button>
+    </section>
+  );
+}
+
+function AddDeviceDialog({ close }: { close: () => void }) {
+  // Each look gives a dishonest relay one guess at the code, so only the user starts one.
+  const requests = useLoad((signal) => me().deviceRequests({ signal }), []);
+  return (
+    <Dialog title="Add a device" onClose={close}>
+      <p class="muted">
+        Open <b>{location.host}</b> on the new device, log in, and choose{" "}
+        <b>Approve on another device</b>. Approve it only if it is in front of you and shows the
+        same code: it can then read all your chats.
+      </p>
+      <Problem error={requests.error} />
+      <div class="stack" aria-live="polite">
+        {!requests.value && !requests.error && <p class="waiting">Looking for the new device…</p>}
+        {requests.value?.length === 0 && <p class="note">No device is waiting.</p>}
+        {requests.value?.map((request) => (
+          <div key={request.code} class="stack">
+            <p class="code large" data-testid="pairing-code">
+              {request.code}
+            </p>
+            <div class="buttons">
+              <ActionButton
+                class="primary"
+                action={() => request.approve().then(close).then(approved)}
+              >
+                Approve
+              </ActionButton>
+              <ActionButton action={() => request.reject().then(close)}>Reject</ActionButton>
+            </div>
+          </div>
+        ))}
+      </div>
+      {(requests.value?.length === 0 || !!requests.error) && (
+        <button class="button" onClick={requests.reload}>
+          Look again
+        </button>
+      )}
+    </Dialog>
+  );
+}
+
+const approved = () => toast("Approved the new device");
+
+/** Asks before it approves the device of a QR code, because anybody can send such a link. */
+export function ApproveLinkDialog({ link, close }: { link: string; close: () => void }) {
+  return (
+    <Dialog title="Approve a new device?" onClose={close}>
+      <p>The device can then read all your chats, and write in your name.</p>
+      <p class="note warning">
+        Approve it only if you have just scanned the QR code on your own device. If somebody sent
+        you this link or code, they have your login and are trying to get into your account.
+      </p>
+      <div class="buttons">
+        <ActionButton action={() => me().approveDevice(link).then(close).then(approved)}>
+          Approve
+        </ActionButton>
+        <button class="button" onClick={close}>
+          Cancel
+        </button>
+      </div>
+    </Dialog>
+  );
+}

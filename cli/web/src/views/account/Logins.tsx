@@ -1,0 +1,204 @@
+import type { LoginOptions, SignInOptions } from "@quorate/sdk";
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { date } from "../../lib/format.ts";
+import { linkify } from "../../lib/text.ts";
+import { deployment, me } from "../../state/session.ts";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { CopyButton, Field, Form } from "../../ui/forms.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { toast } from "../../ui/Toasts.tsx";
+import { RecoveryCode } from "./RecoveryCode.tsx";
+
+type Options = LoginOptions & Pick<SignInOptions, "showRecoveryCode">;
+
+interface Task {
+  title: string;
+  text: string;
+  fields?: ComponentChildren;
+  /** What to log in with, for each login that the task needs. */
+  logins?: string[];
+  run: (options: Options, field: (name: string) => string) => Promise<unknown>;
+  result: string;
+}
+
+/** Runs a change that needs a fresh login. The login happens in another tab, so that this page keeps its state. */
+function FreshLoginDialog({
+  task,
+  stop,
+  close,
+}: {
+  task: Task;
+  stop: AbortController;
+  close: () => void;
+}) {
+  const [step, setStep] = useState<ComponentChildren>(null);
+  const own = useLoad(async () => {
+    const [logins, providers] = await Promise.all([me().logins(), deployment().providers()]);
+    return providers.filter(({ id, name }) =>
+      logins.some(({ provider }) => provider === id || provider === name),
+    );
+  }, []);
+
+  async function run(field: (name: string) => string) {
+    const logins = ["a login that your account has", ...(task.logins ?? [])];
+    const options: Options = {
+      provider: field("provider") || undefined,
+      signal: stop.signal,
+      openLogin: (url, code) =>
+        setStep(<LoginLink key={url} url={url} code={code} which={logins.shift()} />),
+      showRecoveryCode: (code) =>
+        new Promise<void>((done) => setStep(<RecoveryCode code={code} replaces done={done} />)),
+    };
+    await task.run(options, field).finally(() => setStep(null));
+    close();
+    toast(task.result);
+  }
+
+  return (
+    <Dialog title={task.title} onClose={() => (stop.abort(), close())}>
+      <div class="stack" aria-live="polite">
+        {step}
+      </div>
+      <div class="stack" hidden={!!step}>
+        <p class="muted">{task.text}</p>
+        <Form submit="Continue" action={run}>
+          <ProviderField label="Confirm with" name="provider" providers={own.value} />
+          {task.fields}
+        </Form>
+      </div>
+    </Dialog>
+  );
+}
+
+function ProviderField(props: {
+  label: string;
+  name: string;
+  providers: { id: string; name: string }[] | undefined;
+}) {
+  return (
+    <label class="field">
+      {props.label}
+      <select name={props.name}>
+        {props.providers?.map(({ id, name }) => (
+          <option key={id} value={id}>
+            {name}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
+function NewProviderField() {
+  const providers = useLoad(() => deployment().providers(), []);
+  return <ProviderField label="New login at" name="new" providers={providers.value} />;
+}
+
+function LoginLink({
+  url,
+  code,
+  which,
+}: {
+  url: string;
+  code: string | undefined;
+  which: string | undefined;
+}) {
+  return (
+    <>
+      <p>
+        Open the login page, {code && "enter this code, "}and use {which}. Then come back here.
+      </p>
+      {code && (
+        <p class="code large" data-testid="login-code">
+          {code}
+        </p>
+      )}
+      <div class="buttons">
+        <a
+          class="button primary"
+          href={linkify(url)[0]?.href}
+          target="_blank"
+          rel="noopener noreferrer"
+        >
+          Open the login page
+        </a>
+        {code && <CopyButton text={code} />}
+      </div>
+    </>
+  );
+}
+
+function start(task: Task): void {
+  openDialog((close) => (
+    <FreshLoginDialog task={task} stop={new AbortController()} close={close} />
+  ));
+}
+
+export function Logins() {
+  const logins = useLoad(() => me().logins(), []);
+  const link = () =>
+    start({
+      title: "Link another login",
+      text: "You log in twice: first with a login that your account has, and then with the new one.",
+      fields: <NewProviderField />,
+      logins: ["the new login"],
+      run: (options, field) =>
+        me()
+          .linkLogin({ ...options, newProvider: field("new") })
+          .then(logins.reload),
+      result: "Linked the login",
+    });
+  const remove = (id: string) =>
+    start({
+      title: "Remove this login",
+      text: "It will no longer lead to your account. Your chats and devices stay.",
+      run: (options) => me().removeLogin(id, options).then(logins.reload),
+      result: "Removed the login",
+    });
+  const replaceCode = () =>
+    start({
+      title: "Replace the recovery code",
+      text: "Do this if somebody may have seen your code. You need the present code and a login.",
+      fields: <Field label="Present recovery code" name="code" verbatim required />,
+      run: (options, field) => me().replaceRecoveryCode(field("code"), options),
+      result: "Replaced the recovery code",
+    });
+  return (
+    <section>
+      <h3>Logins and recovery</h3>
+      <Problem error={logins.error} />
+      <ul class="rows" aria-label="Logins">
+        {logins.value?.map(({ id, provider, linkedMs }, _, all) => (
+          <li key={id}>
+            <Icon name="lock" />
+            <div class="grow">
+              <b>{provider}</b>
+              <small>
+                Login {id.slice(0, 8)}, linked on {date(linkedMs)}
+              </small>
+            </div>
+            {all.length > 1 && (
+              <button
+                class="button quiet danger"
+                aria-label={`Remove login ${id.slice(0, 8)}`}
+                onClick={() => remove(id)}
+              >
+                Remove
+              </button>
+            )}
+          </li>
+        ))}
+      </ul>
+      <div class="buttons">
+        <button class="button" onClick={link}>
+          Link another login
+        </button>
+        <button class="button" onClick={replaceCode}>
+          Replace recovery code
+        </button>
+      </div>
+    </section>
+  );
+}

@@ -1,0 +1,52 @@
+import type { Notice } from "@quorate/sdk";
+import { dateTime } from "../../lib/format.ts";
+import { loadNotices, notices, online } from "../../state/changes.ts";
+import { me } from "../../state/session.ts";
+import { ActionButton } from "../../ui/forms.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { openSettings } from "./Settings.tsx";
+
+const TEXTS: Record<Notice["kind"], string> = {
+  device_added: "A new device was added to your account",
+  device_revoked: "A device was revoked",
+  recovered: "Your account was recovered on a new device",
+  recovery_begun: "Somebody has begun to recover your account",
+  recovery_code_replaced: "Your recovery code was replaced",
+  account_changed: "Another device changed your account's security settings",
+};
+
+/** Shows the oldest change of the account that the user has not dismissed, and whether the home answers. */
+export function Notices() {
+  const [notice, ...later] = notices.value;
+  const dismiss = () => me().dismissNotices(notice!.number).then(loadNotices);
+  return (
+    <aside class="notices" aria-label="Notices">
+      {notice && (
+        <div key={notice.number} class="banner warning" role="alert">
+          <Icon name="warning" />
+          <p class="grow">
+            <b>{TEXTS[notice.kind]}</b> on {dateTime(notice.atMs)}
+            {notice.device && ` (device ${notice.device.slice(0, 8)})`}. If that was not you, act
+            now.
+            {later.length > 0 && ` ${later.length} more to review.`}
+          </p>
+          <div class="buttons">
+            {notice.kind === "recovery_begun" ? (
+              <ActionButton action={() => me().vetoRecovery().then(dismiss)}>
+                Stop the recovery
+              </ActionButton>
+            ) : (
+              <button class="button" onClick={openSettings}>
+                Review devices
+              </button>
+            )}
+            <ActionButton action={dismiss}>Dismiss</ActionButton>
+          </div>
+        </div>
+      )}
+      <div role="status">
+        {!online.value && <p class="banner waiting">No connection. Trying again…</p>}
+      </div>
+    </aside>
+  );
+}

@@ -1,0 +1,66 @@
+import { nameOf, personOf } from "../../state/people.ts";
+import { me, restart } from "../../state/session.ts";
+import { theme } from "../../state/theme.ts";
+import { Avatar } from "../../ui/Avatar.tsx";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { confirmAction } from "../../ui/forms.tsx";
+import { Devices } from "./Devices.tsx";
+import { Logins } from "./Logins.tsx";
+import { askForName } from "./Profile.tsx";
+
+export const openSettings = (): void => openDialog((close) => <Settings close={close} />);
+
+function signOut() {
+  const text =
+    "To sign in here again, you need your login, and either another device or your recovery code.";
+  confirmAction("Sign out of this device?", text, "Sign out for good", () =>
+    me()
+      .signOut()
+      .then(() => restart("")),
+  );
+}
+
+function Settings({ close }: { close: () => void }) {
+  const { account } = me();
+  const person = personOf(account);
+  return (
+    <Dialog title="Settings" onClose={close}>
+      <div class="row">
+        <Avatar id={account} name={nameOf(account)} size="large" />
+        <div class="grow">
+          <b>
+            <bdi>{nameOf(account)}</bdi>
+          </b>
+          <small>
+            {person?.username ? <bdi>@{person.username}</bdi> : "No username"} · account{" "}
+            {account.slice(0, 16)}
+          </small>
+        </div>
+        <button class="button" onClick={() => askForName(person)}>
+          Change name
+        </button>
+      </div>
+      <fieldset class="choices">
+        <legend>Appearance</legend>
+        {["System", "Light", "Dark"].map((label) => (
+          <label key={label}>
+            <input
+              type="radio"
+              name="theme"
+              checked={theme.value === label.toLowerCase()}
+              onChange={() => (theme.value = label.toLowerCase())}
+            />
+            {label}
+          </label>
+        ))}
+      </fieldset>
+      <Devices />
+      <Logins />
+      <section>
+        <button class="button danger" onClick={signOut}>
+          Sign out
+        </button>
+      </section>
+    </Dialog>
+  );
+}

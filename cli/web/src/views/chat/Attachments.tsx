@@ -1,0 +1,130 @@
+import type { Attachment, Message } from "@quorate/sdk";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { explain, isAbort } from "../../lib/errors.ts";
+import { counted, MAX_PHOTO_BYTES, pictureUrl, saveStream } from "../../lib/files.ts";
+import { size } from "../../lib/format.ts";
+import { fileName } from "../../lib/text.ts";
+import { Dialog } from "../../ui/Dialog.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { toast } from "../../ui/Toasts.tsx";
+
+const MAX_SHOWN = 4;
+
+export function Attachments({ message, sender }: { message: Message; sender: string }) {
+  const { width, height } = message.content;
+  // The box has its size before the picture arrives, so that nothing moves. The sender may have lied about it.
+  const claimed = typeof width === "number" && typeof height === "number" ? width / height : NaN;
+  const ratio = claimed > 0 ? Math.min(2.5, Math.max(0.7, claimed)) : 4 / 3;
+  return (
+    <>
+      {message.files
+        .slice(0, MAX_SHOWN)
+        .map((file) =>
+          file.photo && (file.size ?? 0) <= MAX_PHOTO_BYTES ? (
+            <Photo key={file.id} file={file} ratio={ratio} label={`Photo from ${sender}`} />
+          ) : (
+            <Download key={file.id} file={file} />
+          ),
+        )}
+    </>
+  );
+}
+
+/** Holds the picture's bytes only while it is near the screen. What is no raster image is offered as a download. */
+function Photo({ file, ratio, label }: { file: Attachment; ratio: number; label: string }) {
+  const box = useRef<HTMLButtonElement>(null);
+  const [near, setNear] = useState(false);
+  const [url, setUrl] = useState<string>();
+  const [failed, setFailed] = useState(false);
+  const [enlarged, setEnlarged] = useState(false);
+
+  useEffect(() => {
+    const observer = new IntersectionObserver(
+      (entries) => setNear(entries.at(-1)!.isIntersecting),
+      {
+        root: box.current!.closest(".scroller"),
+        rootMargin: "100% 0px",
+      },
+    );
+    observer.observe(box.current!);
+    return () => observer.disconnect();
+  }, []);
+
+  const wanted = near || enlarged;
+  useEffect(() => {
+    if (!wanted) return;
+    const stop = new AbortController();
+    const loading = file
+      .blob({ maxBytes: MAX_PHOTO_BYTES, signal: stop.signal })
+      .then(pictureUrl)
+      .catch(() => undefined);
+    void loading.then((made) => stop.signal.aborted || (made ? setUrl(made) : setFailed(true)));
+    return () => {
+      stop.abort();
+      setUrl(undefined);
+      void loading.then((made) => made && URL.revokeObjectURL(made));
+    };
+  }, [wanted]);
+
+  if (failed) return <Download file={file} />;
+  return (
+    <>
+      <button
+        ref={box}
+        class="photo"
+        style={{ aspectRatio: `${ratio}` }}
+        aria-label={`Enlarge: ${label}`}
+        onClick={() => setEnlarged(true)}
+      >
+        {url && <img src={url} alt={label} decoding="async" onError={() => setFailed(true)} />}
+      </button>
+      {enlarged && (
+        <Dialog title={label} class="viewer" onClose={() => setEnlarged(false)}>
+          {url && <img src={url} alt={fileName(file.name)} />}
+          <Download file={file} />
+        </Dialog>
+      )}
+    </>
+  );
+}
+
+function Download({ file }: { file: Attachment }) {
+  const name = fileName(file.name);
+  const [running, setRunning] = useState<{ stop: AbortController; bytes: number }>();
+
+  async function save() {
+    const stop = new AbortController();
+    setRunning({ stop, bytes: 0 });
+    try {
+      await saveStream(name, file.size ?? Infinity, async () =>
+        counted(file.stream({ signal: stop.signal }), (bytes) => {
+          if (bytes > (file.size ?? Infinity))
+            throw new Error("the file is larger than its sender said");
+          setRunning({ stop, bytes });
+        }),
+      );
+    } catch (error) {
+      if (!isAbort(error) && !stop.signal.aborted) toast(`The download failed. ${explain(error)}`);
+    }
+    setRunning(undefined);
+  }
+
+  return (
+    <button
+      class="file"
+      aria-label={`${running ? "Stop downloading" : "Download"} ${name}`}
+      onClick={() => (running ? running.stop.abort() : save())}
+    >
+      <span class="file-icon">
+        <Icon name={running ? "close" : "download"} />
+      </span>
+      <span class="grow">
+        <bdi>{name}</bdi>
+        <small>
+          {running && `${size(running.bytes)} of `}
+          {file.size === undefined ? "unknown size" : size(file.size)}
+        </small>
+      </span>
+    </button>
+  );
+}

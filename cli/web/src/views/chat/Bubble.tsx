@@ -1,0 +1,246 @@
+import type { Message } from "@quorate/sdk";
+import { useState } from "preact/hooks";
+import { explain } from "../../lib/errors.ts";
+import { dateTime, day, time } from "../../lib/format.ts";
+import { clean, fileName, gist, linkify } from "../../lib/text.ts";
+import { deleteMessage } from "../../state/deletions.ts";
+import type { History } from "../../state/history.ts";
+import { discard, retry, type Outgoing } from "../../state/outbox.ts";
+import { nameOf, personOf } from "../../state/people.ts";
+import { Avatar, colour } from "../../ui/Avatar.tsx";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { ActionButton, copy } from "../../ui/forms.tsx";
+import { useLoad } from "../../ui/hooks.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { openMenu } from "../../ui/Menu.tsx";
+import { Attachments } from "./Attachments.tsx";
+import type { Reference } from "./Composer.tsx";
+
+/** Longer texts are folded, so that one message cannot fill the screen or stall the page. */
+const FOLDED = /^(?:[^\n]{0,200}\n?){0,30}/u;
+
+interface Props {
+  message: Message;
+  history: History;
+  refer: (reference: Reference) => void;
+  newDay: boolean;
+  firstUnread: boolean;
+  /** Whether it is the first of a block from one sender. */
+  starts: boolean;
+  /** Whether the sender's name is shown. */
+  named: boolean;
+  read: boolean;
+  found: boolean;
+  mayDelete: boolean;
+}
+
+export function Bubble({
+  message,
+  history,
+  refer,
+  newDay,
+  firstUnread,
+  starts,
+  named,
+  read,
+  found,
+  mayDelete,
+}: Props) {
+  const { id, account, mine, text, sentMs } = message;
+  const sender = mine ? "You" : nameOf(account);
+  const claim = message.forwardedFrom ?? message.importedFrom;
+  const showActions = (event: Event) =>
+    openMenu(event.currentTarget as Element, "Message actions", [
+      { label: "Reply", icon: "reply", run: () => refer({ kind: "reply", message }) },
+      mine && { label: "Edit", icon: "edit", run: () => refer({ kind: "edit", message }) },
+      !!text && { label: "Copy text", icon: "copy", run: () => copy(text) },
+      { label: "Delete", icon: "trash", danger: true, run: () => askToDelete(message, mayDelete) },
+    ]);
+  return (
+    <>
+      {newDay && <p class="day">{day(sentMs)}</p>}
+      {firstUnread && <p class="divider new">New messages</p>}
+      <article
+        data-id={id}
+        class={`message ${mine ? "mine" : ""} ${starts ? "starts" : ""} ${named ? "named" : ""} ${found ? "found" : ""}`}
+      >
+        {named && starts && <Avatar id={account} name={sender} size="small" />}
+        <div class="bubble" id={`message-${id}`}>
+          <b class={named && starts ? `sender colour-${colour(account)}` : "hidden-visually"}>
+            <bdi>{sender}</bdi>
+            {named && starts && <Handle account={account} />}
+          </b>
+          {claim !== undefined && (
+            <small class="claim">
+              {message.forwardedFrom === undefined ? "Imported" : "Forwarded"} from{" "}
+              <bdi>{clean(claim)}</bdi>
+            </small>
+          )}
+          {message.replyTo !== undefined && <Quote id={message.replyTo} history={history} />}
+          <Attachments message={message} sender={sender} />
+          {text ? (
+            <Text text={text} />
+          ) : (
+            !message.files.length && <i>This app cannot show this kind of message.</i>
+          )}
+          <small class="meta" title={dateTime(sentMs)}>
+            {message.revision > 0 && "edited "}
+            {time(sentMs)}
+            {mine && (
+              <span role="img" aria-label={read ? "Read" : "Sent"}>
+                <Icon name={read ? "checks" : "check"} />
+              </span>
+            )}
+          </small>
+        </div>
+        <button
+          class="icon-button actions"
+          // The arrow keys lead here. A stop of Tab for each message would hide the composer behind hundreds of them.
+          tabIndex={-1}
+          aria-label="Message actions"
+          aria-describedby={`message-${id}`}
+          aria-haspopup="menu"
+          onClick={showActions}
+        >
+          <Icon name="more" />
+        </button>
+      </article>
+    </>
+  );
+}
+
+/** What tells two people with one display name apart. */
+export function Handle({ account }: { account: string }) {
+  const person = personOf(account);
+  return (
+    <span class="handle">
+      {" "}
+      <bdi>{person?.username ? `@${clean(person.username)}` : account.slice(0, 8)}</bdi>
+      {person?.formerAccount && (
+        <>
+          {" "}
+          <span class="status bad">
+            <Icon name="warning" /> was another account before
+          </span>
+        </>
+      )}
+    </span>
+  );
+}
+
+function Text({ text }: { text: string }) {
+  const [whole, setWhole] = useState(false);
+  const shown = whole ? text : FOLDED.exec(text)![0];
+  return (
+    <>
+      <span class="text" dir="auto">
+        {linkify(shown).map(({ text, href }) =>
+          href ? (
+            <a href={href} dir="ltr" target="_blank" rel="noopener noreferrer">
+              {text}
+            </a>
+          ) : (
+            text
+          ),
+        )}
+      </span>
+      {shown.length < text.length && (
+        <button class="link" onClick={() => setWhole(true)}>
+          Show all
+        </button>
+      )}
+    </>
+  );
+}
+
+function Quote({ id, history }: { id: number; history: History }) {
+  const near = history.page.peek()?.messages.find((message) => message.id === id);
+  const edits = history.edits.value;
+  const far = useLoad(
+    async (signal) => ({ edits, message: near ?? (await history.chat.message(id, { signal })) }),
+    [id, edits],
+  );
+  const fresh = far.value?.edits === edits ? far.value : undefined;
+  const quoted = near ?? fresh?.message;
+  return (
+    <button class="quote" disabled={!quoted} onClick={() => history.show({ id, align: "center" })}>
+      <b>
+        <bdi>{quoted ? (quoted.mine ? "You" : nameOf(quoted.account)) : "Reply"}</bdi>
+      </b>
+      <bdi>
+        {quoted
+          ? gist(quoted)
+          : fresh
+            ? "Deleted message"
+            : far.error
+              ? "Message not available"
+              : "…"}
+      </bdi>
+    </button>
+  );
+}
+
+function askToDelete(message: Message, forEveryone: boolean): void {
+  openDialog((close) => {
+    const remove = (forMe: boolean) => async () => {
+      await deleteMessage(message, forMe);
+      close();
+      // The button that had the focus has gone with its message.
+      setTimeout(() =>
+        document.querySelector<HTMLElement>(".scroller")?.focus({ preventScroll: true }),
+      );
+    };
+    return (
+      <Dialog title="Delete message" onClose={close}>
+        <p>
+          {forEveryone &&
+            "If you delete it for everyone, the custodians destroy its key and sign that they did. "}
+          This cannot be undone.
+        </p>
+        <div class="buttons">
+          {forEveryone && (
+            <ActionButton class="danger" action={remove(false)}>
+              Delete for everyone
+            </ActionButton>
+          )}
+          <ActionButton action={remove(true)}>Delete for me</ActionButton>
+        </div>
+      </Dialog>
+    );
+  });
+}
+
+export function OutgoingBubble({ item, history }: { item: Outgoing; history: History }) {
+  const { text, file, replyTo, error, failed } = item;
+  return (
+    <div class="message mine unsent">
+      <div class="bubble">
+        {replyTo !== undefined && <Quote id={replyTo} history={history} />}
+        {file && (
+          <span class="upload">
+            <bdi>{fileName(file.name)}</bdi>
+            <progress aria-label="Upload" value={item.progress ?? 0} />
+          </span>
+        )}
+        {text && <Text text={text} />}
+        <small class="meta">
+          {failed ? "Not sent" : error ? "Trying again" : "Sending"}
+          <Icon name={failed ? "warning" : "clock"} />
+        </small>
+      </div>
+      {(file || !!error) && (
+        <p class="unsent-actions">
+          {failed && <span role="alert">{explain(error)}</span>}
+          {failed && (
+            <button class="link" onClick={() => retry(item)}>
+              Retry
+            </button>
+          )}
+          <button class="link" onClick={() => discard(item)}>
+            {failed ? "Discard" : "Stop sending"}
+          </button>
+        </p>
+      )}
+    </div>
+  );
+}

@@ -1,0 +1,196 @@
+import type { ChatState, Message } from "@quorate/sdk";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { explain, isKind } from "../../lib/errors.ts";
+import { dateTime } from "../../lib/format.ts";
+import { clean, gist, isolate } from "../../lib/text.ts";
+import { apply, onChange } from "../../state/changes.ts";
+import { saveDrafts } from "../../state/drafts.ts";
+import { History } from "../../state/history.ts";
+import { loadChats, useSummary } from "../../state/inbox.ts";
+import { outbox } from "../../state/outbox.ts";
+import { nameOf, personOf } from "../../state/people.ts";
+import { openChat, route } from "../../state/route.ts";
+import { me } from "../../state/session.ts";
+import { Avatar } from "../../ui/Avatar.tsx";
+import { ActionButton } from "../../ui/forms.tsx";
+import { useLoad } from "../../ui/hooks.tsx";
+import { Icon, IconButton } from "../../ui/Icon.tsx";
+import { announce } from "../../ui/Toasts.tsx";
+import { DeletionBar } from "../keys/Deletions.tsx";
+import { KeyHoldersButton, Locked } from "../keys/KeyHolders.tsx";
+import { Composer, type Reference } from "./Composer.tsx";
+import { block, isAdmin, leave, openDetails } from "./Details.tsx";
+import { Messages } from "./Messages.tsx";
+
+const KINDS = { own: "Only you", dialogue: "", group: "Group", channel: "Channel" };
+
+export function ChatView({ chat }: { chat: ChatState }) {
+  const { id } = chat;
+  const { title } = useSummary(chat);
+  const history = useMemo(() => new History(me().chat(id)), []);
+  const firstUnread = useMemo(
+    () => (chat.unread ? Math.max(chat.mark + 1, chat.first) : undefined),
+    [],
+  );
+  const [reference, setReference] = useState<Reference>();
+  const [deletionEvents, setDeletionEvents] = useState(0);
+  const heading = useRef<HTMLHeadingElement>(null);
+
+  useLayoutEffect(() => {
+    // Focusing the composer would open a phone's keyboard.
+    if (document.activeElement?.tagName !== "TEXTAREA") heading.current!.focus();
+    const stop = onChange((change) => {
+      if (!("chat" in change) || (change.chat ?? id) !== id) return;
+      history.apply(change);
+      if (change.type === "message" && !change.message.mine && !change.message.revision)
+        speak(change.message);
+      if (change.type === "deleted" || change.type === "reset") {
+        const gone = ({ message }: Reference) =>
+          change.type === "reset" ||
+          change.ranges.some(([a, b]) => a <= message.id && message.id <= b);
+        setReference((before) => (before && gone(before) ? undefined : before));
+        setDeletionEvents((n) => n + 1);
+      }
+    });
+    return () => {
+      stop();
+      history.close();
+      saveDrafts(id);
+    };
+  }, []);
+
+  useLayoutEffect(() => {
+    const hit = route.value.message;
+    if (hit !== undefined) history.show({ id: hit, align: "center" });
+    else
+      history.show(firstUnread && !history.page.peek() ? { id: firstUnread, align: "start" } : {});
+  }, [route.value]);
+
+  const error = history.error.value;
+  const locked = isKind(error, "quorum") && error;
+  const blocked = outbox.value.find((item) => item.chat === id && isKind(item.error, "quorum"));
+  const partner = chat.partner ? personOf(chat.partner) : undefined;
+  return (
+    <div class="chat">
+      <div class="bar">
+        <IconButton
+          icon="back"
+          label="Back to chats"
+          class="phone-only"
+          onClick={() => openChat(undefined)}
+        />
+        <Avatar id={chat.partner ?? id} name={title} size="small" />
+        <div class="grow">
+          <h2 ref={heading} tabIndex={-1}>
+            <bdi>{title || "Chat"}</bdi>
+          </h2>
+          <small>
+            <bdi>{partner?.username ? `@${clean(partner.username)}` : KINDS[chat.kind]}</bdi>
+          </small>
+        </div>
+        <KeyHoldersButton chat={id} />
+        <IconButton icon="info" label="Chat details" onClick={() => openDetails(id)} />
+      </div>
+      {partner?.formerAccount && (
+        <p class="banner warning" role="alert">
+          <Icon name="warning" />
+          <span class="grow">
+            <b>
+              <bdi>@{clean(partner.username ?? "")}</bdi> belonged to another account before.
+            </b>{" "}
+            This may be somebody else. Ask them by another way before you share anything private.
+          </span>
+        </p>
+      )}
+      <PendingDeletions chat={chat} events={deletionEvents} />
+      {locked ? (
+        <Locked chat={id} error={locked} />
+      ) : (
+        <>
+          {!!error && (
+            <div class="banner warning" role="alert">
+              <p class="grow">{explain(error)}</p>
+              <button class="button" onClick={() => history.retry()}>
+                Try again
+              </button>
+            </div>
+          )}
+          <Messages chat={chat} history={history} firstUnread={firstUnread} refer={setReference} />
+        </>
+      )}
+      {blocked && !locked && (
+        <p class="banner warning" role="alert">
+          <Icon name="lock" />
+          <span class="grow">
+            <b>Too few custodians answer.</b> Without them nothing can be encrypted for this chat.
+            Keep this page open, and your message is sent when they are back.
+          </span>
+        </p>
+      )}
+      <DeletionBar chat={id} />
+      {chat.request && <Request chat={chat} />}
+      {whyReadOnly(chat) ? (
+        <p class="banner read-only">{whyReadOnly(chat)}</p>
+      ) : (
+        <Composer chat={id} history={history} reference={reference} refer={setReference} />
+      )}
+    </div>
+  );
+}
+
+const speak = (message: Message) =>
+  announce(`${isolate(nameOf(message.account))}: ${gist(message)}`);
+
+function whyReadOnly(chat: ChatState): string | undefined {
+  if (chat.takedown !== undefined)
+    return `The operator has taken this chat down: ${clean(chat.takedown)}`;
+  if (chat.banned) return "An admin has banned you from writing here.";
+  if (chat.partnerLeft)
+    return "The other person has left this chat. To write to them, start a new one.";
+  if (chat.kind === "channel" && !isAdmin(chat)) return "Only admins write in this channel.";
+}
+
+function Request({ chat }: { chat: ChatState }) {
+  const { id, partner } = chat;
+  return (
+    <div class="banner">
+      <p class="grow">
+        {partner ? "This person wants to chat with you." : "Somebody added you to this chat."}
+      </p>
+      <div class="buttons">
+        <ActionButton class="primary" action={() => me().chat(id).accept().then(loadChats)}>
+          Accept
+        </ActionButton>
+        <ActionButton action={() => leave(id)}>Decline</ActionButton>
+        {partner && (
+          <button class="button danger" onClick={() => block(id, partner)}>
+            Block
+          </button>
+        )}
+      </div>
+    </div>
+  );
+}
+
+/** Shows large deletions while they can be cancelled, because a thief may have made them. */
+function PendingDeletions({ chat, events }: { chat: ChatState; events: number }) {
+  const pending = useLoad(() => me().chat(chat.id).pendingDeletions(), [events]);
+  const first = pending.value?.[0];
+  if (!first) return null;
+  async function cancel() {
+    for (const { id } of pending.value!) await me().chat(chat.id).cancelDeletion(id);
+    apply({ type: "reset", chat: chat.id });
+  }
+  return (
+    <div class="banner warning" role="alert">
+      <Icon name="trash" />
+      <p class="grow">
+        <bdi>{nameOf(first.account)}</bdi> has deleted many messages. They are hidden, and will be
+        destroyed on {dateTime(first.untilMs)}.
+      </p>
+      {(chat.partner || isAdmin(chat)) && (
+        <ActionButton action={cancel}>Bring them back</ActionButton>
+      )}
+    </div>
+  );
+}

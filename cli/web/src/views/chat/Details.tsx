@@ -1,0 +1,259 @@
+import type { Chat, ChatState, Member } from "@quorate/sdk";
+import { useState } from "preact/hooks";
+import { explain } from "../../lib/errors.ts";
+import { count, date } from "../../lib/format.ts";
+import { isolate } from "../../lib/text.ts";
+import { chats, expireSummary, setChat, useSummary } from "../../state/inbox.ts";
+import { nameOf } from "../../state/people.ts";
+import { appLink, openChat } from "../../state/route.ts";
+import { me } from "../../state/session.ts";
+import { Avatar } from "../../ui/Avatar.tsx";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { ActionButton, confirmAction, CopyButton, Field, Form } from "../../ui/forms.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
+import { Icon } from "../../ui/Icon.tsx";
+import { openMenu } from "../../ui/Menu.tsx";
+import { Qr } from "../../ui/Qr.tsx";
+import { toast } from "../../ui/Toasts.tsx";
+import { withAccount } from "../inbox/NewChat.tsx";
+import { RecentDeletions } from "../keys/Deletions.tsx";
+import { Handle } from "./Bubble.tsx";
+
+export const isAdmin = ({ role }: ChatState): boolean => role === "creator" || role === "admin";
+
+export async function leave(chat: string): Promise<void> {
+  await me().chat(chat).leave();
+  openChat(undefined);
+  setChat(chat, undefined);
+}
+
+export function block(chat: string, account: string): void {
+  const text = "You leave this chat, and they cannot write to you or add you to another.";
+  confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block and leave", async () => {
+    await me().setBlocked(account, true);
+    await leave(chat);
+  });
+}
+
+export function openDetails(id: string): void {
+  const WhileMember = ({ close }: { close: () => void }) => {
+    const state = chats.value?.get(id);
+    return state ? <Details state={state} close={close} /> : null;
+  };
+  openDialog((close) => <WhileMember close={close} />);
+}
+
+function Details({ state, close }: { state: ChatState; close: () => void }) {
+  const { id, partner, kind } = state;
+  const chat = me().chat(id);
+  const { title } = useSummary(state);
+  const manages = isAdmin(state) && (kind === "group" || kind === "channel");
+  const askToLeave = () =>
+    confirmAction(
+      "Leave this chat?",
+      "You can no longer read it. Your messages stay.",
+      "Leave",
+      () => leave(id),
+    );
+  return (
+    <Dialog title="Chat details" onClose={close}>
+      <div class="row">
+        <Avatar id={partner ?? id} name={title} size="large" />
+        <div class="grow">
+          <b>
+            <bdi>{title}</bdi>
+          </b>
+          <small>{partner ? `Account ${partner.slice(0, 16)}` : `Chat ${id.slice(0, 16)}`}</small>
+        </div>
+        {manages && (
+          <button class="button" onClick={() => askForTitle(chat, title)}>
+            Rename
+          </button>
+        )}
+      </div>
+      <Members chat={chat} state={state} manages={manages} />
+      {manages && <Invites chat={chat} />}
+      <RecentDeletions chat={id} />
+      {kind !== "own" && (
+        <section>
+          <div class="buttons">
+            <button class="button danger" onClick={askToLeave}>
+              Leave chat
+            </button>
+            {partner && (
+              <button class="button danger" onClick={() => block(id, partner)}>
+                Block
+              </button>
+            )}
+          </div>
+        </section>
+      )}
+    </Dialog>
+  );
+}
+
+function askForTitle(chat: Chat, title: string): void {
+  openDialog((close) => (
+    <Dialog title="Rename" onClose={close}>
+      <Form
+        submit="Save"
+        action={(field) =>
+          chat.rename(field("title")).then(() => (expireSummary(chat.id), close()))
+        }
+      >
+        <Field
+          label="Group name"
+          name="title"
+          defaultValue={title}
+          maxLength={128}
+          required
+          autofocus
+        />
+      </Form>
+    </Dialog>
+  ));
+}
+
+const ROLES = { creator: "Creator", admin: "Admin", member: "", closed: "Account closed" };
+
+function Members({ chat, state, manages }: { chat: Chat; state: ChatState; manages: boolean }) {
+  const [after, setAfter] = useState<string>();
+  const page = useLoad(() => chat.members({ after }), [after, state]);
+
+  function showActions(anchor: Element, { account, role }: Member) {
+    const name = isolate(nameOf(account));
+    const other = role === "admin" ? "member" : "admin";
+    const change = () =>
+      chat.setRole(account, other).then(page.reload, (error) => toast(explain(error)));
+    const remove = () => chat.remove(account).then(page.reload);
+    openMenu(anchor, "Member actions", [
+      role !== "closed" && { label: `Make ${other}`, icon: "key", run: change },
+      {
+        label: "Remove",
+        icon: "trash",
+        danger: true,
+        run: () =>
+          confirmAction(`Remove ${name}?`, "They can no longer open this chat.", "Remove", remove),
+      },
+    ]);
+  }
+
+  return (
+    <section>
+      <h3>Members</h3>
+      <Problem error={page.error} />
+      <ul class="rows" aria-label="Members">
+        {page.value?.members.map((member) => (
+          <li key={member.account}>
+            <Avatar id={member.account} name={nameOf(member.account)} size="small" />
+            <div class="grow">
+              <b>
+                <bdi>{nameOf(member.account)}</bdi>
+              </b>
+              <small>
+                <Handle account={member.account} />
+              </small>
+            </div>
+            {member.bot && <span class="tag">Bot</span>}
+            {!state.partner && ROLES[member.role] && <span class="tag">{ROLES[member.role]}</span>}
+            {manages && member.role !== "creator" && member.account !== me().account && (
+              <button
+                class="icon-button"
+                aria-label={`Actions for ${nameOf(member.account)}`}
+                aria-haspopup="menu"
+                onClick={(event) => showActions(event.currentTarget, member)}
+              >
+                <Icon name="more" />
+              </button>
+            )}
+          </li>
+        ))}
+      </ul>
+      {(page.value?.next ?? after) && (
+        <button class="button" onClick={() => setAfter(page.value?.next)}>
+          {page.value?.next ? "Next members" : "Back to the first"}
+        </button>
+      )}
+      {manages && (
+        <Form
+          inline
+          submit="Add"
+          action={(field, form) =>
+            withAccount(field("who"), async (account) => {
+              await chat.add(account);
+              form.reset();
+              page.reload();
+            })
+          }
+        >
+          <Field label="Add by username" name="who" placeholder="@name" verbatim required />
+        </Form>
+      )}
+    </section>
+  );
+}
+
+const reveal = (element: Element | null) => element?.scrollIntoView({ block: "nearest" });
+
+function Invites({ chat }: { chat: Chat }) {
+  const invites = useLoad(() => chat.invites(), []);
+  const [made, setMade] = useState<{ key: string; url: string }>();
+  async function create(field: (name: string) => string) {
+    const { key, link } = await chat.invite({ uses: Number(field("uses")) });
+    setMade({ key, url: appLink("join", link) });
+    invites.reload();
+  }
+  async function revoke(key: string) {
+    await chat.revokeInvite(key);
+    if (key === made?.key) setMade(undefined);
+    invites.reload();
+  }
+  return (
+    <section>
+      <h3>Invite links</h3>
+      <Problem error={invites.error} />
+      <ul class="rows" aria-label="Invite links">
+        {invites.value?.map(({ key, issuer, uses, expiresMs }) => (
+          <li key={key}>
+            <Icon name="link" />
+            <div class="grow">
+              <b>
+                By <bdi>{nameOf(issuer)}</bdi>
+              </b>
+              <small>
+                {count(uses, "use")} left, until {date(expiresMs)}
+              </small>
+            </div>
+            <ActionButton
+              class="quiet danger"
+              label={`Revoke invite ${key.slice(0, 8)}`}
+              action={() => revoke(key)}
+            >
+              Revoke
+            </ActionButton>
+          </li>
+        ))}
+      </ul>
+      <Form inline submit="Create invite link" action={create}>
+        <label class="field">
+          For
+          <select name="uses">
+            <option value="1">One person</option>
+            <option value="10">Up to 10 people</option>
+            <option value="100">Up to 100 people</option>
+          </select>
+        </label>
+      </Form>
+      {made && (
+        <div key={made.key} class="stack" ref={reveal}>
+          <div class="form inline">
+            <Field label="Invite link" value={made.url} readOnly />
+            <CopyButton text={made.url} />
+          </div>
+          <small role="status">Whoever has this link can join. It is shown only now.</small>
+          <Qr text={made.url} label="QR code of the invite link" />
+        </div>
+      )}
+    </section>
+  );
+}

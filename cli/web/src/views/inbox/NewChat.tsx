@@ -1,0 +1,94 @@
+import { NameChangedError, type Chat } from "@quorate/sdk";
+import { loadChats } from "../../state/inbox.ts";
+import { reloadPerson } from "../../state/people.ts";
+import { openChat } from "../../state/route.ts";
+import { me } from "../../state/session.ts";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { ActionButton, confirmAction, Field, Form } from "../../ui/forms.tsx";
+
+/** Runs `use` with the account of a username or id. If the name has changed hands, it asks the user first. */
+export async function withAccount(
+  who: string,
+  use: (account: string) => Promise<unknown>,
+): Promise<void> {
+  if (/^[0-9a-f]{64}$/.test(who)) return void (await use(who));
+  const username = `@${who.replace(/^@/, "")}`;
+  try {
+    await use((await me().find(username)).account);
+  } catch (error) {
+    if (!(error instanceof NameChangedError)) throw error;
+    const text = (
+      <>
+        <bdi>{username}</bdi> was account <b>{error.formerAccount.slice(0, 16)}</b>, and is now{" "}
+        <b>{error.account.slice(0, 16)}</b>. This may be somebody else. Ask them by another way:
+        they see their account in Settings.
+      </>
+    );
+    confirmAction(
+      "This name belongs to another account now",
+      text,
+      "Use the new account",
+      async () => {
+        const { account } = await me().find(username, { acceptChange: true });
+        if (account !== error.account)
+          throw new Error("the account behind the name has changed again");
+        reloadPerson(account);
+        await use(account);
+      },
+    );
+  }
+}
+
+async function enter(opening: Promise<Chat>, close: () => void): Promise<void> {
+  const { id } = await opening;
+  await loadChats();
+  close();
+  openChat(id);
+}
+
+export function openNewChat(): void {
+  openDialog((close) => (
+    <Dialog title="New chat" onClose={close}>
+      <Form
+        inline
+        submit="Start chat"
+        action={(field) =>
+          withAccount(field("who"), (account) => enter(me().dialogue(account), close))
+        }
+      >
+        <Field label="Username" name="who" placeholder="@name" verbatim required autofocus />
+      </Form>
+      <p class="divider">or</p>
+      <Form
+        inline
+        submit="Create group"
+        action={(field) => enter(me().createGroup(field("title")), close)}
+      >
+        <Field label="Group name" name="title" maxLength={128} required />
+      </Form>
+      <p class="divider">or</p>
+      <Form inline submit="Join" action={(field) => enter(me().join(field("link")), close)}>
+        <Field label="Invite link" name="link" verbatim required />
+      </Form>
+    </Dialog>
+  ));
+}
+
+export function JoinDialog({ link, close }: { link: string; close: () => void }) {
+  return (
+    <Dialog title="Join a chat" onClose={close}>
+      <p>
+        You have opened an invite link. The chat's name is encrypted, so you see it after you join.
+        Its members will see your name.
+      </p>
+      <div class="buttons">
+        <ActionButton class="primary" action={() => enter(me().join(link), close)}>
+          Join
+        </ActionButton>
+        <button class="button" onClick={close}>
+          Cancel
+        </button>
+      </div>
+    </Dialog>
+  );
+}

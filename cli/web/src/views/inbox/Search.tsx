@@ -1,0 +1,131 @@
+import type { ChatState, SearchHit } from "@quorate/sdk";
+import { useEffect, useState } from "preact/hooks";
+import { count, recent } from "../../lib/format.ts";
+import { onChange } from "../../state/changes.ts";
+import { chats, useSummary } from "../../state/inbox.ts";
+import { nameOf } from "../../state/people.ts";
+import { chatHref, route } from "../../state/route.ts";
+import { me } from "../../state/session.ts";
+import { Avatar } from "../../ui/Avatar.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
+import { VirtualList } from "../../ui/VirtualList.tsx";
+
+export interface Query {
+  words: string;
+  /** Limits the search to one chat. */
+  chat?: string | undefined;
+  limit?: number;
+}
+
+const FIRST_HITS = 50;
+const MAX_HITS = 800;
+
+export function SearchResults({
+  query,
+  setQuery,
+}: {
+  query: Query;
+  setQuery: (query: Query) => void;
+}) {
+  const { words, chat, limit = FIRST_HITS } = query;
+  const search = useLoad(
+    async (signal) => ({
+      query,
+      ...(await me().search(words, { chats: chat ? [chat] : undefined, limit, signal })),
+    }),
+    [query],
+  );
+  const result = search.value?.query === query ? search.value : undefined;
+
+  // A hit is a copy of its message, so it has to go when the message is deleted or edited.
+  const [gone, setGone] = useState<{ chat: string | undefined; ranges: [number, number][] }[]>([]);
+  useEffect(() => {
+    setGone([]);
+    const drop = (chat: string | undefined, ranges: [number, number][]) =>
+      setGone((all) => [...all, { chat, ranges }]);
+    return onChange((change) => {
+      if (change.type === "deleted") drop(change.chat, change.ranges);
+      if (change.type === "reset") drop(change.chat, [[0, Infinity]]);
+      if (change.type === "message" && change.message.revision)
+        drop(change.chat, [[change.message.id, change.message.id]]);
+    });
+  }, [query]);
+  const hits = result?.hits.filter(
+    ({ message: { chat, id } }) =>
+      chats.value?.has(chat) &&
+      !gone.some(
+        (drop) => (drop.chat ?? chat) === chat && drop.ranges.some(([a, b]) => a <= id && id <= b),
+      ),
+  );
+
+  const open = route.value.chat;
+  return (
+    <>
+      <div class="search-status">
+        <p role="status" class="grow">
+          {hits ? `Found ${count(hits.length, "message")}.` : !search.error && "Searching…"}
+          {result && !result.complete && " There may be more."}
+          {!!result?.skipped.length &&
+            ` ${count(result.skipped.length, "chat")} could not be searched.`}
+        </p>
+        {result?.hits.length === limit && limit < MAX_HITS && (
+          <button class="button quiet" onClick={() => setQuery({ ...query, limit: limit * 4 })}>
+            Find more
+          </button>
+        )}
+        {(chat ?? open) && (
+          <button
+            class="button quiet"
+            onClick={() => setQuery({ words, chat: chat ? undefined : open })}
+          >
+            {chat ? "In all chats" : "In this chat"}
+          </button>
+        )}
+        <Problem error={search.error} />
+      </div>
+      {!!hits?.length && (
+        <VirtualList
+          label="Search results"
+          items={hits}
+          keyOf={({ message }) => `${message.chat}/${message.id}`}
+        >
+          {(hit) => <Hit hit={hit} chat={chats.value!.get(hit.message.chat)!} />}
+        </VirtualList>
+      )}
+    </>
+  );
+}
+
+function Hit({ hit: { message, excerpt }, chat }: { hit: SearchHit; chat: ChatState }) {
+  const { title } = useSummary(chat);
+  const current = route.value.chat === chat.id && route.value.message === message.id;
+  return (
+    <a
+      class="chat-row"
+      href={chatHref(chat.id, message.id)}
+      aria-current={current && "page"}
+      // The address stays the same, but the reader may have scrolled away.
+      onClick={() => current && (route.value = { ...route.value })}
+    >
+      <Avatar id={chat.partner ?? chat.id} name={title} />
+      <b class="title">
+        <bdi>{title}</bdi>
+      </b>
+      <small class="when">{recent(message.sentMs)}</small>
+      <span class="preview lines">
+        <bdi>{message.mine ? "You" : nameOf(message.account)}</bdi>:{" "}
+        <bdi>
+          {excerpt.map(({ text, match }, index) =>
+            match ? (
+              <mark>{text}</mark>
+            ) : index === 0 && text.length > 24 ? (
+              `…${[...text].slice(-20).join("")}`
+            ) : (
+              text
+            ),
+          )}
+        </bdi>
+      </span>
+    </a>
+  );
+}

@@ -1,0 +1,147 @@
+import type { Deletion } from "@quorate/sdk";
+import { useState } from "preact/hooks";
+import { saveBlob } from "../../lib/files.ts";
+import { dateTime, list, time } from "../../lib/format.ts";
+import { deletions, updateDeletion } from "../../state/deletions.ts";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
+import { Icon, IconButton } from "../../ui/Icon.tsx";
+import { CountryCode, CustodianRow, Status } from "./KeyHolders.tsx";
+
+const proven = ({ level }: Deletion) => level === "unreadable" || level === "purged";
+const signed = ({ custodians }: Deletion) =>
+  custodians.filter(({ state }) => state !== "waiting").length;
+
+/** Returns a heading, and what it means. */
+function describe(deletion: Deletion): [string, string] {
+  const { level, adminsUntilMs, pendingUntilMs, keptByOthers, waitsFor } = deletion;
+  if (proven(deletion)) {
+    return [
+      "Unreadable, and proven",
+      "So many custodians have destroyed their part of the old key that the others cannot open it. Old disks and backups of the server are useless for this message. This device has checked each signature.",
+    ];
+  }
+  if (level === "cancelled") return ["Cancelled", "An admin has cancelled this deletion."];
+  if (level === "pending") {
+    return [
+      "Hidden, and pending",
+      `An admin can cancel this deletion until ${dateTime(pendingUntilMs ?? NaN)}. Then its key is destroyed.`,
+    ];
+  }
+  if (adminsUntilMs && adminsUntilMs > Date.now()) {
+    return [
+      "Hidden from members",
+      `The group's admins can read the text until ${dateTime(adminsUntilMs)}. Then its last key is destroyed.`,
+    ];
+  }
+  if (keptByOthers)
+    return ["Hidden from you", "Other members can still read it, so its key stays."];
+  const reason = waitsFor.length ? ` The server reports: ${list([...waitsFor])}.` : "";
+  return [
+    "Hidden from everyone",
+    `Nobody is shown the message any more. Next, the custodians destroy its key, which usually takes under a minute.${reason}`,
+  ];
+}
+
+const openProof = (id: string) => openDialog((close) => <ProofDialog id={id} close={close} />);
+
+/** Follows the chat's latest deletion above the composer, without being in the way. */
+export function DeletionBar({ chat }: { chat: string }) {
+  const deletion = deletions.value.findLast((one) => one.chat === chat);
+  const [dismissed, dismiss] = useState(deletion?.id);
+  if (!deletion || deletion.id === dismissed) return null;
+  return (
+    <div class="banner deletion">
+      <p class="grow" role="status">
+        <b>Message deleted</b>
+        <small>
+          {signed(deletion)} of {deletion.custodians.length} custodians have destroyed their part of
+          its key
+        </small>
+      </p>
+      <span class="signers">
+        {deletion.custodians.map((one) => (
+          <span key={one.name} class={one.state === "waiting" ? "" : "signed"}>
+            <CountryCode of={one} />
+          </span>
+        ))}
+      </span>
+      <button class="button quiet" onClick={() => openProof(deletion.id)}>
+        Show proof
+      </button>
+      <IconButton icon="close" label="Hide this deletion" onClick={() => dismiss(deletion.id)} />
+    </div>
+  );
+}
+
+export function RecentDeletions({ chat }: { chat: string }) {
+  const recent = deletions.value.filter((one) => one.chat === chat).reverse();
+  if (!recent.length) return null;
+  return (
+    <section>
+      <h3>Your recent deletions</h3>
+      <ul class="rows">
+        {recent.map((deletion) => (
+          <li key={deletion.id}>
+            <div class="grow">
+              <b>{describe(deletion)[0]}</b>
+              <small>Deletion {deletion.id.slice(0, 8)}</small>
+            </div>
+            <button class="button quiet" onClick={() => openProof(deletion.id)}>
+              Show proof
+            </button>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function ProofDialog({ id, close }: { id: string; close: () => void }) {
+  const deletion = deletions.value.find((one) => one.id === id)!;
+  const complete = proven(deletion) && signed(deletion) === deletion.custodians.length;
+  const { error } = useLoad(
+    (signal) => deletion.refresh({ signal }).then(updateDeletion),
+    [id],
+    complete ? 60_000 : 2_000,
+  );
+  const [heading, meaning] = describe(deletion);
+  const { proof } = deletion;
+  return (
+    <Dialog title="Deletion proof" onClose={close}>
+      <div class="row" role="status">
+        <span class={proven(deletion) ? "seal good" : "seal"}>
+          <Icon name={proven(deletion) ? "check" : "clock"} />
+        </span>
+        <h3>{heading}</h3>
+      </div>
+      <p>{meaning}</p>
+      <ul class="rows" aria-label="Signatures" aria-live="polite">
+        {deletion.custodians.map((custodian) => (
+          <CustodianRow key={custodian.name} custodian={custodian}>
+            {custodian.state === "waiting" ? (
+              <span class="status waiting">Waiting</span>
+            ) : (
+              <div class="signature">
+                <Status good>Signed at {time(custodian.signedMs ?? NaN)}</Status>
+                <small>
+                  <code title={custodian.signature}>{custodian.signature?.slice(0, 16)}…</code>
+                </small>
+              </div>
+            )}
+          </CustodianRow>
+        ))}
+      </ul>
+      <Problem error={error} />
+      <small>
+        The signatures show that a key was destroyed. That no other key opens the message is the
+        server's word, and no proof covers copies that people made before.
+      </small>
+      {proof && (
+        <button class="button" onClick={() => saveBlob(`deletion-${id.slice(0, 8)}.json`, proof)}>
+          <Icon name="download" /> Download proof
+        </button>
+      )}
+    </Dialog>
+  );
+}
