@@ -11,7 +11,6 @@ const SIGNATURES: [RegExp, string][] = [
   [/^\xff\xd8\xff/, "image/jpeg"],
   [/^GIF8[79]a/, "image/gif"],
   [/^RIFF.{4}WEBP/s, "image/webp"],
-  [/^.{4}ftypavi[fs]/s, "image/avif"],
 ];
 
 /** Larger pictures are offered as files. */

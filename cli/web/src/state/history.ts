@@ -8,6 +8,7 @@ const PAGE = 60;
 export const MAX_MESSAGES = 240;
 /** The next page is read when fewer screens than this are left. */
 const AHEAD_SCREENS = 2;
+const MAX_DELETED_RANGES = 4_096;
 
 /** A run of consecutive messages of one chat, which moves as the reader scrolls. */
 export class History {
@@ -26,6 +27,10 @@ export class History {
   /** Changes that arrived during a read. Its page may be older than they are. */
   private meanwhile: Change[] = [];
   private position: Position | undefined;
+  /** No message up to this id is missing from the end of the run. */
+  private completeTo = 0;
+  /** The latest deletions. The answer to a write and its event can arrive on either side of one. */
+  private deleted: [number, number][] = [];
 
   constructor(chat: History["chat"]) {
     this.chat = chat;
@@ -80,16 +85,22 @@ export class History {
 
   /** Reads the messages up to `last`, if the run should have them and does not. */
   catchUp(last: number): void {
+    if (this.reading || this.error.peek()) return;
     const page = this.page.peek();
-    const after = page?.messages.at(-1)?.id ?? 0;
-    if (!page || page.newer !== undefined || after >= last) return;
-    this.page.value = { ...page, newer: after };
+    if (!page || page.newer !== undefined || this.completeTo >= last) return;
+    void this.read({ after: this.completeTo }, ({ messages, newer }) => {
+      const earlier = this.page.peek()!.messages.filter(({ id }) => id <= (newer ?? Infinity));
+      this.page.value = { ...this.page.peek()!, messages: earlier };
+      this.merge(messages, { newer }, this.position?.atEnd === false ? "oldest" : "newest");
+      this.completeTo = Math.max(this.completeTo, newer ?? last);
+    });
   }
 
   apply(change: Change): void {
     if (change.type === "reset") {
       const id = this.position?.atEnd ? undefined : this.position?.lastSeen;
       this.page.value = undefined;
+      this.deleted = [];
       this.edits.value++;
       this.show(id === undefined ? {} : { id, align: "center" });
       return;
@@ -98,13 +109,13 @@ export class History {
     const page = this.page.peek();
     if (!page) return;
     if (change.type === "deleted") {
-      const kept = ({ id }: Message) =>
-        !change.ranges.some(([first, last]) => first <= id && id <= last);
-      this.page.value = { ...page, messages: page.messages.filter(kept) };
+      this.deleted = [...this.deleted, ...change.ranges].slice(-MAX_DELETED_RANGES);
+      this.merge([], {}, "newest");
       this.edits.value++;
     } else if (change.type === "message") {
       const { message } = change;
       if (message.revision > 0) this.edits.value++;
+      if (message.id === this.completeTo + 1) this.completeTo++;
       const inRun = message.id >= (page.older ?? 1) && message.id <= (page.newer ?? Infinity);
       if (inRun) this.merge([message], {}, this.position?.atEnd === false ? "oldest" : "newest");
     }
@@ -117,7 +128,9 @@ export class History {
     for (const message of added) {
       if (message.revision > (byId.get(message.id)?.revision ?? -1)) byId.set(message.id, message);
     }
-    page.messages = [...byId.values()].sort((a, b) => a.id - b.id);
+    page.messages = [...byId.values()]
+      .filter(({ id }) => !this.deleted.some(([first, last]) => first <= id && id <= last))
+      .sort((a, b) => a.id - b.id);
     if (page.messages.length > MAX_MESSAGES && keep === "oldest") {
       page.messages = page.messages.slice(0, MAX_MESSAGES);
       page.newer = page.messages.at(-1)!.id;
@@ -138,6 +151,8 @@ export class History {
       this.reading = undefined;
       batch(() => {
         this.error.value = undefined;
+        if (options.before === undefined)
+          this.completeTo = page.messages.at(-1)?.id ?? options.after ?? 0;
         use(page);
         for (const change of this.meanwhile) this.apply(change);
       });

@@ -53,15 +53,15 @@ function Messenger() {
   const chat = id && chats.value?.get(id);
   const link = openedLink.value;
   return (
-    <div class={id ? "messenger chat-open" : "messenger"}>
+    <main class={id ? "messenger chat-open" : "messenger"}>
       <Notices />
       <Sidebar />
-      <main>
+      <div class="pane">
         {chat ? <ChatView key={id} chat={chat} /> : chats.value && <NoChat missing={!!id} />}
-      </main>
+      </div>
       {link?.kind === "join" && <JoinDialog link={link.secret} close={forgetLink} />}
       {link?.kind === "pair" && <ApproveLinkDialog link={link.secret} close={forgetLink} />}
-    </div>
+    </main>
   );
 }
 

@@ -20,7 +20,7 @@ export function Notices() {
   const [notice, ...later] = notices.value;
   const dismiss = () => me().dismissNotices(notice!.number).then(loadNotices);
   return (
-    <aside class="notices" aria-label="Notices">
+    <div class="notices">
       {notice && (
         <div key={notice.number} class="banner warning" role="alert">
           <Icon name="warning" />
@@ -47,6 +47,6 @@ export function Notices() {
       <div role="status">
         {!online.value && <p class="banner waiting">No connection. Trying again…</p>}
       </div>
-    </aside>
+    </div>
   );
 }

@@ -110,14 +110,13 @@ function Download({ file }: { file: Attachment }) {
   }
 
   return (
-    <button
-      class="file"
-      aria-label={`${running ? "Stop downloading" : "Download"} ${name}`}
-      onClick={() => (running ? running.stop.abort() : save())}
-    >
-      <span class="file-icon">
+    <div class="file">
+      <button
+        aria-label={`${running ? "Stop downloading" : "Download"} ${name}`}
+        onClick={() => (running ? running.stop.abort() : save())}
+      >
         <Icon name={running ? "close" : "download"} />
-      </span>
+      </button>
       <span class="grow">
         <bdi>{name}</bdi>
         <small>
@@ -125,6 +124,6 @@ function Download({ file }: { file: Attachment }) {
           {file.size === undefined ? "unknown size" : size(file.size)}
         </small>
       </span>
-    </button>
+    </div>
   );
 }

@@ -81,9 +81,9 @@ export function ChatView({ chat }: { chat: ChatState }) {
         />
         <Avatar id={chat.partner ?? id} name={title} size="small" />
         <div class="grow">
-          <h2 ref={heading} tabIndex={-1}>
+          <h1 ref={heading} tabIndex={-1}>
             <bdi>{title || "Chat"}</bdi>
-          </h2>
+          </h1>
           <small>
             <bdi>{partner?.username ? `@${clean(partner.username)}` : KINDS[chat.kind]}</bdi>
           </small>

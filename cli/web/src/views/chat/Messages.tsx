@@ -28,9 +28,9 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
 
   // A message that was written while the chat was being opened has no event.
   useEffect(() => {
-    const timer = setTimeout(() => history.catchUp(chat.last), 500);
-    return () => clearTimeout(timer);
-  }, [chat.last, live]);
+    const timer = setInterval(() => history.catchUp(chat.last), 700);
+    return () => clearInterval(timer);
+  }, [chat.last]);
 
   if (!page)
     return (

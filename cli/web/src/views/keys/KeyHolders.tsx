@@ -150,7 +150,7 @@ export function Locked({ chat, error }: { chat: string; error: QuorateError }) {
           <Icon name="lock" />
         </span>
         <div role="alert">
-          <h3>This chat cannot be opened right now</h3>
+          <h2>This chat cannot be opened right now</h2>
         </div>
         {holders && <Answers holders={holders} error={error} />}
         <p class="muted">

@@ -1,0 +1,90 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as settle } from "node:timers/promises";
+import type { HistoryOptions, Message } from "@quorate/sdk";
+import { History, MAX_MESSAGES } from "../src/state/history.ts";
+
+const message = (id: number, revision = 0) => ({ id, revision }) as Message;
+const TOP = { above: 0, below: 9, atEnd: false, lastSeen: undefined };
+const BOTTOM = { ...TOP, above: 9, below: 0 };
+
+/** Opens a chat whose messages have the ids 1 to `chat.last`. */
+async function open(chat: { last: number }) {
+  const history = new History({
+    id: "chat",
+    message: async (id) => message(id),
+    async history({ before, after, around, limit = 0 }: HistoryOptions) {
+      const start =
+        after !== undefined
+          ? after + 1
+          : around
+            ? around - limit / 2
+            : (before ?? chat.last + 1) - limit;
+      const [first, last] = [Math.max(1, start), Math.min(chat.last, start + limit - 1)];
+      return {
+        messages: Array.from({ length: last - first + 1 }, (_, index) => message(first + index)),
+        older: first > 1 ? first : undefined,
+        newer: last < chat.last ? last : undefined,
+      };
+    },
+  });
+  history.show({});
+  await settle();
+  return { history, ids: () => history.page.value!.messages.map(({ id }) => id) };
+}
+
+test("100,000 messages pass in both directions without a gap, and few are kept", async () => {
+  const { history, ids } = await open({ last: 100_000 });
+  for (const [position, edge] of [
+    [TOP, "older"],
+    [BOTTOM, "newer"],
+  ] as const) {
+    const seen = new Set(ids());
+    while (history.page.value![edge] !== undefined) {
+      history.move(position);
+      await settle();
+      const run = ids();
+      assert.ok(run.length <= MAX_MESSAGES);
+      assert.equal(run.at(-1)! - run[0]! + 1, run.length);
+      for (const id of run) seen.add(id);
+    }
+    assert.equal(seen.size, 100_000);
+  }
+});
+
+test("a page that was on its way undoes no deletion and no edit", async () => {
+  const { history, ids } = await open({ last: 100 });
+  history.move(TOP);
+  history.apply({ type: "deleted", chat: "chat", ranges: [[2, 3]] });
+  history.apply({ type: "message", chat: "chat", message: message(4, 1) });
+  await settle();
+  assert.deepEqual(ids().slice(0, 3), [1, 4, 5]);
+  assert.equal(history.page.value!.messages[1]!.revision, 1);
+});
+
+test("a late event does not bring a deleted message back", async () => {
+  const { history, ids } = await open({ last: 3 });
+  history.apply({ type: "deleted", chat: "chat", ranges: [[3, 3]] });
+  history.apply({ type: "message", chat: "chat", message: message(3) });
+  assert.deepEqual(ids(), [1, 2]);
+});
+
+test("a new message is added only to a run that reaches the end", async () => {
+  const { history, ids } = await open({ last: 1_000 });
+  history.apply({ type: "message", chat: "chat", message: message(1_001) });
+  assert.equal(ids().at(-1), 1_001);
+  history.show({ id: 500, align: "center" });
+  await settle();
+  history.apply({ type: "message", chat: "chat", message: message(1_002) });
+  assert.equal(ids().at(-1), 529);
+});
+
+test("messages without an event are read, also behind a later one", async () => {
+  const chat = { last: 2 };
+  const { history, ids } = await open(chat);
+  chat.last = 5;
+  history.apply({ type: "message", chat: "chat", message: message(5) });
+  history.catchUp(5);
+  await settle();
+  assert.deepEqual(ids(), [1, 2, 3, 4, 5]);
+});
