@@ -22,6 +22,7 @@ use quorate_net::pki::expiry::CredentialExpiry;
 use quorate_net::pki::people::REQUESTED_KEY_FILE;
 use quorate_net::pki::person::Person;
 use quorate_net::pki::{Descriptor, TrustStore};
+use quorate_net::trust_file::TrustFile;
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -45,7 +46,8 @@ pub struct ClientFile {
     pub deployment: String,
     /// `https://HOST:PORT` of each home node's client plane.
     pub endpoints: Vec<String>,
-    /// PEM file with the CA of the client plane.
+    /// PEM file with the home's own CA. Without it, the system's CAs are trusted.
+    #[serde(default)]
     pub ca: PathBuf,
     /// The home's name; grants are valid there only.
     #[serde(default)]
@@ -319,6 +321,15 @@ impl Deployment {
         }
     }
 
+    /// The trust file of apps, from the same places as [`Self::trust`].
+    pub fn trust_file(&self) -> Result<TrustFile, Failure> {
+        if let Some(dir) = self.trust_dir(None) {
+            return trust::trust_file_of_dir(&dir);
+        }
+        let missing = || Failure::usage("client.toml names no charter", trust::TRUST_NEXT);
+        Ok(TrustFile::of_layout(&self.layout()?.ok_or_else(missing)?)?)
+    }
+
     /// Signs for the keystore's device at this deployment's home. Fails while a login is not finished.
     pub fn signer(&self, keystore: &Keystore) -> Result<Arc<Signer>, Failure> {
         let home = HomeId::new(&self.file.home).map_err(|e| self.invalid("client.toml", e))?;
@@ -351,8 +362,11 @@ impl Deployment {
 
     /// Connects to the home. Without a `signer` the client can only check availability.
     pub fn client(&self, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
-        let ca = self.read("the CA file", &self.file.ca)?;
-        let client = Client::new(&self.file.endpoints, &ca, signer, ClientOptions::default());
+        let (ClientFile { endpoints, ca, .. }, options) = (&self.file, ClientOptions::default());
+        let client = match ca.as_os_str().is_empty() {
+            true => Client::public(endpoints, signer, options),
+            false => Client::new(endpoints, &self.read("the CA file", ca)?, signer, options),
+        };
         Ok(self.remembering(client.map_err(|e| self.invalid("client.toml", e))?, "last-node"))
     }
 

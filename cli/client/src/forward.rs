@@ -11,6 +11,7 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::content::{self, COMMAND, ContentView, FILES, REPORT, Report};
 use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
@@ -216,7 +217,10 @@ async fn dialogue_with_timer(
     let left = dialogues.len() - live.len();
     // A repetition must choose the same one, whatever was written since.
     for chat in live {
-        let found = client.with_key_ceiling(chat, 1)?.chat(&chat.to_string(), false).await?;
+        let found = client
+            .with_key_ceiling(chat, EpochRange::NONE, 1)?
+            .chat(&chat.to_string(), false)
+            .await?;
         if found.ttl_s.is_some() && found.pending_until_ms.is_none() {
             return Ok(chat);
         }

@@ -1,7 +1,7 @@
 //! Benchmarks of writing and reading messages through the client plane.
 
 use super::{Handled, Load, spread};
-use quorate_client::api::{Content, GetMessage, MESSAGES_PER_CALL_MAX, NewMessage};
+use quorate_client::api::{Content, EpochRange, GetMessage, MESSAGES_PER_CALL_MAX, NewMessage};
 use quorate_client::operation::Access;
 use quorate_client::{Client, Failure, NewChat, idempotency_key};
 use std::sync::Arc;
@@ -67,7 +67,8 @@ impl MessageBench {
         let granted = self.chats.iter().skip(at - at % batch).take(batch).map(|id| id.parse());
         let granted = granted.collect::<Result<Vec<_>, _>>().map_err(Failure::bad_answer)?;
         let Some(&chat) = granted.get(at % batch) else { return Ok(None) };
-        self.client.call_under(&GetMessage { chat, id: 0 }, Some(Access::read(granted))).await?;
+        let (epochs, access) = (vec![EpochRange::only(0); granted.len()], Access::read(granted));
+        self.client.call_for(&GetMessage { chat, id: 0 }, Some(access), Some(epochs)).await?;
         Ok(Some(1))
     }
 }

@@ -32,7 +32,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 
 use accounts::{account, device, login, recover, secrets};
-use admin::{cluster, identity, moves, person, policy, status, support};
+use admin::{cluster, identity, moves, person, policy, status, support, trust};
 use audit::{log, receipt};
 use chats::{chat, deletion, message};
 use chats::{contact, draft, inbox, watch_all};
@@ -231,6 +231,9 @@ pub enum OperatingCommand {
     /// Explain and check policies
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Export the file that tells an app whom to trust
+    #[command(subcommand)]
+    Trust(trust::TrustCommand),
     /// Start, follow, pause and resume a move of shares to other custodians
     #[command(subcommand)]
     Move(moves::MoveCommand),
@@ -252,6 +255,7 @@ impl OperatingCommand {
             Self::Person(command) => person::run(command, context).await,
             Self::Cluster(command) => cluster::run(command, context).await,
             Self::Policy(command) => policy::run(&command, context),
+            Self::Trust(command) => trust::run(command, context),
             Self::Move(command) => moves::run(command, context).await,
             Self::SupportBundle(args) => support::run(args, context).await,
         }

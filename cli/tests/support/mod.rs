@@ -246,6 +246,7 @@ fn problem(
         outcome: Outcome::NotDone,
         request: String::new(),
         quorum: None,
+        epochs: None,
     })
 }
 
@@ -254,6 +255,7 @@ fn no_quorum() -> Box<Problem> {
     p.quorum = Some(QuorumProblem {
         answered: vec!["ch".into()],
         refused: vec![("is".into(), "frozen".into())],
+        frozen: vec!["is".into()],
         lied: vec!["br".into()],
         unreachable: vec!["sg".into()],
         would_suffice: vec![vec!["is".into(), "sg".into()]],
@@ -397,6 +399,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         kind: "group".into(),
         public: false,
         epochs: 1,
+        profile_epoch: Some(0),
         under_replicated: false,
         profile: profile.then(|| room.messages[0].content.clone()),
     }

@@ -92,12 +92,13 @@ impl Selection {
     }
 }
 
-/// The first and the last message that a reader gets, and the time of the last.
+/// The first and the last message that a reader gets, and the time and epoch of the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     first: MessageId,
     last: MessageId,
     last_ms: WallMs,
+    last_epoch: EpochNo,
 }
 
 /// What the inbox rows of all accounts in a chat have in common.
@@ -111,6 +112,7 @@ pub struct ChatPart {
     genesis: Option<String>,
     position: Cursor,
     profile_revision: Revision,
+    profile_epoch: EpochNo,
     span: Span,
     /// When a member last left or was removed.
     departed_ms: WallMs,
@@ -138,11 +140,11 @@ impl ChatPart {
     pub fn read(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Self>> {
         let Some(row) = read::chat(kv, chat)?.filter(|row| row.next > 0) else { return Ok(None) };
         let position = position(kv, &row)?;
-        let (profile_revision, span) = if position.edits == 0 && row.deleted == 0 {
-            (0, whole_span(kv, &row)?)
-        } else {
-            let profile = records::record_header(kv, chat, 0)?;
-            (profile.map_or(0, |header| header.revision), span(kv, &row, None, 1)?)
+        let profile = records::record_header(kv, chat, 0)?;
+        let (profile_revision, profile_epoch) = profile.map_or((0, 0), |h| (h.revision, h.epoch));
+        let span = match position.edits == 0 && row.deleted == 0 {
+            true => whole_span(kv, &row)?,
+            false => span(kv, &row, None, 1)?,
         };
         let genesis = match row.summary.kind {
             ChatKind::Settings | ChatKind::Dialogue { .. } => {
@@ -166,6 +168,7 @@ impl ChatPart {
             genesis,
             position,
             profile_revision,
+            profile_epoch,
             span,
             departed_ms,
         }))
@@ -257,6 +260,8 @@ impl ChatPart {
             first: span.first,
             last: span.last,
             last_ms: span.last_ms,
+            last_epoch: span.last_epoch,
+            profile_epoch: self.profile_epoch,
         })
     }
 }
@@ -265,7 +270,8 @@ impl ChatPart {
 fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
     let last = row.next - 1;
     let header = if last > 0 { records::record_header(kv, &row.summary.chat, last)? } else { None };
-    Ok(Span { first: last.min(1), last, last_ms: header.map_or(row.created_ms, |h| h.sent_ms) })
+    let (last_ms, last_epoch) = header.map_or((row.created_ms, 0), |h| (h.sent_ms, h.epoch));
+    Ok(Span { first: last.min(1), last, last_ms, last_epoch })
 }
 
 /// Finds the ends of the messages from `from` on that `account`, or any account, gets.
@@ -278,7 +284,7 @@ fn span(
     from: MessageId,
 ) -> KvResult<Span> {
     let (chat, mut first) = (&row.summary.chat, from);
-    let none = Span { first: 0, last: 0, last_ms: row.created_ms };
+    let none = Span { first: 0, last: 0, last_ms: row.created_ms, last_epoch: 0 };
     for _ in 0..WALKED_RANGES_MAX {
         let Some((id, _)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
             return Ok(none);
@@ -293,7 +299,9 @@ fn span(
     }
     let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
     Ok(match found.first() {
-        Some((last, header)) => Span { first, last: *last, last_ms: header.sent_ms },
+        Some((last, header)) => {
+            Span { first, last: *last, last_ms: header.sent_ms, last_epoch: header.epoch }
+        }
         None if end > first => Span { first, last: end - 1, ..none },
         None => none,
     })

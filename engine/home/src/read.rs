@@ -308,6 +308,20 @@ pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<
     table::EPOCH.get(kv, (chat, epoch))
 }
 
+/// Returns the last `limit` of these epochs of a chat, newest first.
+pub fn last_epochs(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    numbers: Range<EpochNo>,
+    limit: usize,
+) -> KvResult<Vec<(EpochNo, EpochRow)>> {
+    if numbers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let scan = table::EPOCH.between((chat, numbers.start), (chat, numbers.end)).reverse();
+    Ok(scan.rows(kv, limit)?.into_iter().map(|((_, number), row)| (number, row)).collect())
+}
+
 pub fn key_split(kv: &dyn KvRead, key_id: &KeyId) -> KvResult<Option<KeySplitRow>> {
     table::KEY_SPLIT.get(kv, key_id)
 }

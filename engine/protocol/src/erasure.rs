@@ -3,6 +3,7 @@
 //! A home repeats a request until every key is attested as purged. A repetition that changes
 //! nothing is answered from the custodian's state, without a log entry.
 
+use crate::api::schema;
 use crate::signature::{StatementError, check_signature, signed};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -13,6 +14,7 @@ use quorate_core::types::{
 };
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// How long a custodian keeps a share when it holds no share of the successor key.
 pub const ERASE_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -108,39 +110,51 @@ impl KeptReason {
 /// The keys that a custodian still holds beside a destroyed one.
 ///
 /// Without them, a home could prove a deletion with a key that does not open the message.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemainingKeys {
     /// The oldest keys of the same epoch, ascending.
+    #[schema(value_type = Vec<schema::Hex16>)]
     pub of_epoch: Vec<KeyId>,
     /// Whether `of_epoch` may lack newer keys.
     pub has_more: bool,
     /// The chat's two lowest epochs with a content key. `None` if it had too many keys to search.
+    #[schema(value_type = Option<Vec<u32>>)]
     pub first_epochs: Option<Vec<EpochNo>>,
 }
 
 /// A custodian's signed statement that it has no share of a key, and will never accept one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Attestation {
+    #[schema(value_type = String)]
     pub custodian: CustodianId,
+    #[schema(value_type = schema::Hex32)]
     pub chat: ChatId,
+    /// The number of the epoch. For an admin key, `{"admin": number}`.
+    #[schema(schema_with = crate::api::any_json)]
     pub epoch: KeyEpoch,
+    #[schema(value_type = schema::Hex16)]
     pub key_id: KeyId,
     /// The key's newest policy. `None` if no share arrived; chat and epoch are then the home's claim.
+    #[schema(value_type = Option<schema::Hex32>)]
     pub policy: Option<PolicyId>,
     /// The other policies under which it still held a share, if the key was moving.
+    #[schema(value_type = Vec<schema::Hex32>)]
     pub earlier: Vec<PolicyId>,
     /// The targets of unfinished moves. Their custodians may hold shares that the home hides.
+    #[schema(value_type = Vec<schema::Hex32>)]
     pub dealt_into: Vec<PolicyId>,
     /// The index of the log entry that records the destruction.
     pub entry: u64,
+    #[schema(value_type = u64)]
     pub time_ms: WallMs,
     /// Whether all its nodes have destroyed every key version that could open a copy of the share.
     pub purged: bool,
     /// What it held when it signed. After an erasure, it accepts no older key of the epoch.
     pub remaining: RemainingKeys,
     /// Ed25519 by the custodian's log key.
+    #[schema(value_type = schema::HexSignature)]
     pub signature: HexBytes<64>,
 }
 

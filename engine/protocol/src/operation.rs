@@ -4,6 +4,7 @@
 //! Declare one with `operation!` in `api`, and list it in [`planes`](crate::api::planes). The
 //! compiler then asks for its handler. CONTRIBUTING.md has examples.
 
+use crate::api::schema::{HEX_16_BYTES, HEX_32_BYTES};
 use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::officers::ProposalId;
@@ -116,6 +117,8 @@ pub struct PathParameter {
     pub name: &'static str,
     pub text: &'static str,
     pub is_number: bool,
+    /// A regular expression that its text matches.
+    pub pattern: Option<&'static str>,
 }
 
 /// The parsed parts of an HTTP request.
@@ -145,13 +148,23 @@ impl<O: Operation> Parts<O> {
 pub trait PathValue: FromStr<Err: Display> {
     /// Whether the OpenAPI document calls it an integer.
     const IS_NUMBER: bool = false;
+    /// Its pattern in the OpenAPI document.
+    const PATTERN: Option<&'static str> = None;
     /// The problem code for a text that does not parse.
     const INVALID_CODE: ErrorCode = ErrorCode::PathInvalid;
 }
-impl PathValue for ChatId {}
-impl PathValue for AccountId {}
-impl PathValue for BlobId {}
-impl PathValue for StatementHash {}
+impl PathValue for ChatId {
+    const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
+}
+impl PathValue for AccountId {
+    const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
+}
+impl PathValue for BlobId {
+    const PATTERN: Option<&'static str> = Some(HEX_16_BYTES);
+}
+impl PathValue for StatementHash {
+    const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
+}
 impl PathValue for CustodianId {}
 impl PathValue for String {}
 impl PathValue for u32 {
@@ -344,6 +357,7 @@ macro_rules! operation {
                     name: stringify!($param),
                     text: concat!($($param_text),*),
                     is_number: <$param_type as $crate::operation::PathValue>::IS_NUMBER,
+                    pattern: <$param_type as $crate::operation::PathValue>::PATTERN,
                 }),*],
                 reply: $reply_text,
                 authorization: value_or!(

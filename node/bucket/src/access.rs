@@ -15,9 +15,6 @@ const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 pub const ADDRESSING: &str = "AWS_S3_ADDRESSING_STYLE";
 const NAMES: [&str; 7] = [KEY_ID, SECRET, TOKEN, REGION, ENDPOINT, CA_BUNDLE, ADDRESSING];
 
-/// Where Debian and Red Hat keep the system's CA certificates.
-const SYSTEM_CAS: [&str; 2] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// How to reach an S3 server. It can be neither printed nor serialised.
@@ -63,10 +60,9 @@ impl Access {
     }
 
     pub(crate) fn ca_file(&self) -> PathBuf {
-        let system = || SYSTEM_CAS.into_iter().find(|path| Path::new(path).exists());
         let own = self.values.get(CA_BUNDLE).map(String::as_str).filter(|path| !path.is_empty());
         let dir = self.file.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
-        dir.join(own.or_else(system).unwrap_or(SYSTEM_CAS[0]))
+        own.map_or_else(quorate_net::pki::tls::system_ca_file, |own| dir.join(own))
     }
 
     pub(crate) fn invalid(&self, why: impl std::fmt::Display) -> BucketError {

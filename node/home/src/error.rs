@@ -7,6 +7,7 @@ use quorate_home::quorum::NoQuorum;
 use quorate_http::home_api::HomeError;
 use quorate_net::peer::CallError;
 use quorate_protocol::api::QuorumProblem;
+use quorate_protocol::peer::Refusal;
 use quorate_protocol::peer::StatementRefused;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -74,9 +75,11 @@ pub fn quorum_error(detail: String, problem: QuorumProblem) -> OperationError {
 
 pub fn quorum_problem(e: &NoQuorum) -> QuorumProblem {
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
+    let frozen = e.refused.iter().filter(|(_, why)| *why == Refusal::Frozen);
     QuorumProblem {
         answered: names(&e.answered),
         refused: e.refused.iter().map(|(c, why)| (c.to_string(), why.to_string())).collect(),
+        frozen: frozen.map(|(custodian, _)| custodian.to_string()).collect(),
         lied: names(&e.lied),
         unreachable: names(&e.unreachable),
         would_suffice: e.would_suffice.iter().map(names).collect(),

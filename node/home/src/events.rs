@@ -435,7 +435,7 @@ impl Stream {
         if cx.clock.mono().saturating_sub(self.checked) >= RECHECK_MS {
             self.checked = cx.clock.mono();
             let device = access::admit(&events.access, &caller, GrantAction::Read, None).await;
-            if let Err(OperationError::Home(HomeError::Denied { why, detail })) = device {
+            if let Err(OperationError::Home(HomeError::Denied { why, detail, .. })) = device {
                 return Some(end_denied(why, detail));
             }
         }
@@ -469,7 +469,7 @@ impl Stream {
             match access::admit(&self.events.access, &caller, GrantAction::Read, Some(*chat)).await
             {
                 Ok(_) => self.enqueue(*chat, news, frozen),
-                Err(OperationError::Home(HomeError::Denied { why, detail })) => {
+                Err(OperationError::Home(HomeError::Denied { why, detail, .. })) => {
                     return Err(end_denied(why, detail));
                 }
                 // Hold the events back until the custodians answer.

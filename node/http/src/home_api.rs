@@ -8,6 +8,7 @@ use quorate_authz::grant::{GrantRefusal, GrantSecret};
 use quorate_authz::membership::ChatRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{BlobId, ChatId, MessageId, Outcome, RequestId, Revision};
+use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::GetObject;
 use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
@@ -54,9 +55,9 @@ impl<T> At<T> {
 pub enum HomeError {
     #[error("{what} not found")]
     NotFound { what: String },
-    /// The grant does not allow the operation.
+    /// The grant does not allow the operation. `epochs` are those that it must name.
     #[error("{detail}")]
-    Denied { why: GrantRefusal, detail: String },
+    Denied { why: GrantRefusal, detail: String, epochs: Option<EpochRange> },
     /// The caller has a grant, but not the secret that the grant names.
     #[error("the grant's secret is missing or wrong")]
     GrantSecret,

@@ -17,6 +17,7 @@ pub mod audit;
 pub mod client;
 mod connection;
 mod console;
+pub mod cors;
 pub mod health;
 pub mod home_api;
 pub mod input;

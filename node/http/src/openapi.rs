@@ -36,10 +36,6 @@ pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, er
     let reads = O::METHOD == Method::GET;
     let mut schemas = Vec::new();
     let mut json = |name: Cow<'static, str>, schema: RefOr<Schema>| {
-        // Like utoipa's macros, treat a type named `Object` as any JSON object.
-        if name == "Object" {
-            return ContentBuilder::new().schema(Some(ObjectBuilder::new())).build();
-        }
         // These names do not identify a type.
         if name == "Vec" || name == "Value" {
             return ContentBuilder::new().schema(Some(schema)).build();
@@ -79,7 +75,8 @@ pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, er
         .tag(about.tag)
         .summary(Some(about.text.iter().map(|line| line.trim()).collect::<Vec<_>>().join("\n")));
     for parameter in about.parameters {
-        let schema = if parameter.is_number { u64::schema() } else { String::schema() };
+        let text = ObjectBuilder::new().schema_type(Type::String).pattern(parameter.pattern);
+        let schema = if parameter.is_number { u64::schema() } else { text.into() };
         operation = operation.parameter(
             ParameterBuilder::new()
                 .name(parameter.name)
@@ -104,8 +101,8 @@ pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, er
         operation = operation.parameter(header("if-match", Required::True, text));
     }
     if O::NEEDS_GRANT {
-        operation =
-            operation.parameter(header("authorization", Required::True, about.authorization));
+        let required = if O::TAKES_COOKIE { Required::False } else { Required::True };
+        operation = operation.parameter(header("authorization", required, about.authorization));
     }
     if has_body {
         let content = json(O::Body::name(), O::Body::schema());

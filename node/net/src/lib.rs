@@ -16,6 +16,7 @@ pub mod pki;
 pub mod platform;
 mod process;
 pub mod topology;
+pub mod trust_file;
 
 pub use locked::disable_core_dumps;
 pub use process::{logging, program, tasks, workers};

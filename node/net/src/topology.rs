@@ -114,6 +114,9 @@ pub struct Options {
     pub lease_ms_max: Option<u64>,
     /// Gives every cluster longer election timeouts, for overloaded machines.
     pub slow_elections: Option<bool>,
+    /// The origins whose pages may call the home.
+    #[serde(default)]
+    pub origins: Vec<String>,
 }
 
 #[derive(Clone, Debug)]

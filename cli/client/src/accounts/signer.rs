@@ -1,7 +1,7 @@
 //! A device's key, and everything that it signs: grants, statements, deletions.
 //!
-//! Grants are signed when a call needs one, and reused until they have nearly expired. There is one for each
-//! set of chats and action: a home that is compromised meanwhile gets no more than the calls needed.
+//! Grants are signed when a call needs one, and reused until they have nearly expired. Each names one action, and
+//! only the chats and epochs that calls needed: a home that is compromised meanwhile gets no more than that.
 
 use super::card::Tip;
 use crate::exit::Failure;
@@ -25,7 +25,7 @@ use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, Secret,
 };
 use quorate_net::pki::files;
-use quorate_protocol::api::{DeletionTarget, PendingDeletion};
+use quorate_protocol::api::{DeletionTarget, EpochRange, PendingDeletion};
 use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -44,6 +44,8 @@ pub const GRANT_LIFE_S: u64 = GRANT_LIFE_S_MAX - BACKDATE_S;
 const RENEW_S: u64 = 120;
 /// Capacity of the caches of grants and of geneses.
 const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
+/// Grants for different epochs of the same chats that are kept at once.
+const RANGES_MAX: usize = 16;
 /// Keeps a file of geneses well below the limit for small files.
 const GENESES_PER_FILE_MAX: usize = 256;
 /// How long a home remembers idempotency keys, in seconds: seven days.
@@ -58,6 +60,14 @@ pub fn now_ms() -> u64 {
 struct KeptGrant {
     token: AccessToken,
     expires_s: u64,
+    /// One range for each chat.
+    epochs: Vec<EpochRange>,
+}
+
+impl KeptGrant {
+    fn each_range(&self, others: &[EpochRange], test: fn(EpochRange, EpochRange) -> bool) -> bool {
+        self.epochs.iter().zip(others).all(|(own, other)| test(*own, *other))
+    }
 }
 
 /// A device of an account, at one home.
@@ -68,7 +78,8 @@ pub struct Signer {
     deployment: DeploymentId,
     home: HomeId,
     life_s: AtomicU64,
-    grants: Mutex<LruCache<Access, KeptGrant>>,
+    /// The grant that a call last asked for comes last.
+    grants: Mutex<LruCache<Access, Vec<KeptGrant>>>,
     /// Signed geneses of chats, by idempotency key.
     geneses: Mutex<LruCache<String, Envelope>>,
     geneses_dir: OnceLock<PathBuf>,
@@ -140,33 +151,83 @@ impl Signer {
         &self.deployment
     }
 
-    /// Returns a grant for `access` with its secret, for requests to the home.
+    /// Returns a grant for all epochs of the chats in `access`. Prefer [`Signer::token_for`].
+    pub fn token(&self, access: &Access) -> Result<AccessToken, GrantRefusal> {
+        self.token_for(access, Some(&vec![EpochRange::ALL; access.chats.len()]))
+    }
+
+    /// Returns a grant for `access` with its secret. `epochs` has one range for each chat.
+    ///
+    /// Without `epochs`, this is the grant that was last asked for, or one that names no epoch. The home
+    /// refuses it if the call needs others, and says which.
     ///
     /// It stays valid for two more minutes, or a quarter of its life. Fails if `access` names too many chats.
-    pub fn token(&self, access: &Access) -> Result<AccessToken, GrantRefusal> {
-        let now_s = now_ms() / 1000;
+    pub fn token_for(
+        &self,
+        access: &Access,
+        epochs: Option<&[EpochRange]>,
+    ) -> Result<AccessToken, GrantRefusal> {
         let renew_s = RENEW_S.min(self.life_s.load(Ordering::Relaxed).div_ceil(4));
+        let usable_until_s = now_ms() / 1000 + renew_s;
         let mut grants = self.grants.lock();
-        if let Some(grant) = grants.get(access).filter(|g| now_s + renew_s < g.expires_s) {
-            return Ok(grant.token.clone());
+        let kept = grants.get_or_insert_mut_ref(access, Vec::new);
+        kept.retain(|grant| usable_until_s < grant.expires_s);
+        if let (None, Some(last)) = (epochs, kept.last()) {
+            return Ok(last.token.clone());
         }
-        let claims = self.claims(access);
-        let expires_s = claims.expires_s;
-        let token = self.sign_token(claims)?;
-        grants.put(access.clone(), KeptGrant { token: token.clone(), expires_s });
+        let none = vec![EpochRange::NONE; access.chats.len()];
+        let needed = epochs.unwrap_or(&none);
+        let grant = match kept.iter().rposition(|g| g.each_range(needed, EpochRange::contains)) {
+            Some(found) => kept.remove(found),
+            None => self.sign_beside(kept, access, needed)?,
+        };
+        let token = grant.token.clone();
+        if kept.len() == RANGES_MAX {
+            kept.remove(0);
+        }
+        // A grant without epochs is the worst guess for the next call.
+        kept.insert(if grant.epochs == none { 0 } else { kept.len() }, grant);
         Ok(token)
     }
 
-    /// Makes the claims of a new grant for `access`. [`Signer::sign_token`] adds the secret's hash.
+    /// Signs a grant for `needed` that replaces the adjacent ones in `kept`.
+    ///
+    /// It expires with the first of them, so it gives the home nothing but `needed`.
+    fn sign_beside(
+        &self,
+        kept: &mut Vec<KeptGrant>,
+        access: &Access,
+        needed: &[EpochRange],
+    ) -> Result<KeptGrant, GrantRefusal> {
+        let (mut epochs, mut first_end_s) = (needed.to_vec(), u64::MAX);
+        for old in kept.extract_if(.., |grant| grant.each_range(needed, EpochRange::touches)) {
+            epochs.iter_mut().zip(old.epochs).for_each(|(new, old)| *new = new.join(old));
+            first_end_s = first_end_s.min(old.expires_s);
+        }
+        let claims = self.claims_for(access, &epochs);
+        let expires_s = claims.expires_s.min(first_end_s);
+        Ok(KeptGrant { token: self.sign_token(Claims { expires_s, ..claims })?, expires_s, epochs })
+    }
+
+    /// Makes the claims of a new grant for all epochs. [`Signer::sign_token`] adds the secret's hash.
     pub fn claims(&self, access: &Access) -> Claims {
+        self.claims_for(access, &vec![EpochRange::ALL; access.chats.len()])
+    }
+
+    /// Like [`Signer::claims`], with one range of `epochs` for each chat.
+    pub fn claims_for(&self, access: &Access, epochs: &[EpochRange]) -> Claims {
         let not_before_s = (now_ms() / 1000).saturating_sub(BACKDATE_S);
-        let range = |chat: &ChatId| ChatRange { chat: *chat, from: 0, to: None };
+        let range = |(chat, &EpochRange { from, to }): (&ChatId, &EpochRange)| ChatRange {
+            chat: *chat,
+            from,
+            to: (to < EpochNo::MAX).then_some(to),
+        };
         Claims {
             account: self.account,
             deployment: self.deployment,
             home: self.home.clone(),
             actions: vec![access.action],
-            chats: access.chats.iter().map(range).collect(),
+            chats: access.chats.iter().zip(epochs).map(range).collect(),
             ceiling: CEILING,
             not_before_s,
             expires_s: not_before_s + BACKDATE_S + self.life_s.load(Ordering::Relaxed),
@@ -185,8 +246,8 @@ impl Signer {
     /// Stops using `token`, because it was refused.
     pub fn forget(&self, token: &str) {
         let mut grants = self.grants.lock();
-        for (_, cached) in grants.iter_mut().filter(|(_, g)| &**g.token.expose() == token) {
-            cached.expires_s = 0;
+        for (_, kept) in grants.iter_mut() {
+            kept.retain(|grant| &**grant.token.expose() != token);
         }
     }
 
@@ -419,12 +480,38 @@ mod tests {
         assert!(claims.expires_s <= now_s + 4 && claims.expires_s + 2 > now_s);
         assert_eq!(claims.expires_s - claims.not_before_s, BACKDATE_S + 4);
         let mut kept = p.grants.lock();
-        kept.get_mut(&read).unwrap().expires_s = now_s + 1;
+        kept.get_mut(&read).unwrap()[0].expires_s = now_s + 1;
         drop(kept);
         assert_ne!(p.token(&read).unwrap(), first);
         let longest = signer().with_grant_life(u64::MAX).token(&read).unwrap();
         let claims = Grant::parse(longest.grant()).unwrap().claims().clone();
         assert_eq!(claims.expires_s - claims.not_before_s, GRANT_LIFE_S_MAX);
+    }
+
+    #[test]
+    fn a_grant_names_only_needed_epochs_and_is_reused() {
+        let (p, read) = (signer(), Access::read(vec![ChatId([3; 32])]));
+        let sign = |epochs: Option<(u32, u32)>| {
+            let needed = epochs.map(|(from, to)| [EpochRange { from, to }]);
+            let token = p.token_for(&read, needed.as_ref().map(|one| &one[..])).unwrap();
+            Grant::parse(token.grant()).unwrap().claims().clone()
+        };
+        let named = |claims: &Claims| (claims.chats[0].from, claims.chats[0].to);
+        assert_eq!(named(&sign(None)), (u32::MAX, None));
+        let (new, old) = (sign(Some((90, 91))), sign(Some((4, 4))));
+        assert_eq!((named(&new), named(&old)), ((90, Some(91)), (4, Some(4))));
+        assert_eq!(
+            [sign(None).id, sign(Some((91, 91))).id, sign(None).id],
+            [old.id, new.id, new.id]
+        );
+        // Joining adjacent ranges must not extend the time for which the home can use them.
+        p.grants.lock().get_mut(&read).unwrap().last_mut().unwrap().expires_s = new.expires_s - 60;
+        let joined = sign(Some((88, 89)));
+        assert_eq!((named(&joined), joined.expires_s), ((88, Some(91)), new.expires_s - 60));
+        for epoch in (100..200).step_by(2) {
+            sign(Some((epoch, epoch)));
+        }
+        assert_eq!(p.grants.lock().get(&read).unwrap().len(), RANGES_MAX);
     }
 
     #[test]

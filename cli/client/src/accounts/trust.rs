@@ -14,6 +14,7 @@ use quorate_net::layout::Layout;
 use quorate_net::pki::attest::{Attestation, attested_by};
 use quorate_net::pki::charter::Charter;
 use quorate_net::pki::{Descriptor, TrustStore};
+use quorate_net::trust_file::TrustFile;
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::SignedTip;
@@ -84,6 +85,14 @@ pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
     let what = format!("{} has descriptors of {} homes, not one", dir.display(), homes.len());
     let [home] = <[_; 1]>::try_from(homes).map_err(|_| unusable(what))?;
     TrustStore::of(home, others).map_err(unusable)
+}
+
+/// Makes the trust file of apps from a directory with descriptors (`*.json`) and the charter.
+pub fn trust_file_of_dir(dir: &Path) -> Result<TrustFile, Failure> {
+    let (trust, charter) = (trust_of_dir(dir)?, charter_of_dir(dir)?);
+    let known = Vec::from_iter(trust.all().into_iter().map(Arc::unwrap_or_clone));
+    known.iter().try_for_each(|member| charter.check_agrees_with(member)).map_err(unusable)?;
+    Ok(TrustFile::of(&charter, &known))
 }
 
 pub(crate) fn charter_of_dir(dir: &Path) -> Result<Charter, Failure> {

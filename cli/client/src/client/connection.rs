@@ -3,6 +3,7 @@
 use super::transport::{SendError, Stream};
 use super::{BACKOFF_MS_MAX, Client, ClientError, Request, retry_after, success};
 use hyper::Method;
+use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::events::RenewStream;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
@@ -135,8 +136,9 @@ impl Connection {
     }
 
     async fn attempt(&self, uri: &str) -> Result<Open, ClientError> {
-        let request = Request::new(Method::GET, uri, Some(self.access.clone()));
-        let grant = self.client.authorization(&request)?.ok_or(ClientError::NoKeystore)?;
+        let request =
+            Request::new(Method::GET, uri, Some(self.access.clone())).with_epochs(EpochRange::NONE);
+        let grant = self.client.authorization(&request, None)?.ok_or(ClientError::NoKeystore)?;
         let (transport, id) = (&self.client.transport, hex::encode(rand::random::<[u8; 16]>()));
         let node = self.node % transport.nodes();
         let request = transport.request(node, &request, &id, Some(&grant));
@@ -179,13 +181,14 @@ impl Connection {
     async fn renew(&mut self) {
         let Some(open) = &mut self.open else { return };
         let Some(stream) = open.name.clone() else { return };
-        let request = Request::new(Method::GET, "", Some(self.access.clone()));
-        let Ok(Some(fresh)) = self.client.authorization(&request) else { return };
+        let request =
+            Request::new(Method::GET, "", Some(self.access.clone())).with_epochs(EpochRange::NONE);
+        let Ok(Some(fresh)) = self.client.authorization(&request, None) else { return };
         if open.grant == fresh {
             return;
         }
         let renew = RenewStream { stream };
-        let renewed = self.client.call_under(&renew, Some(self.access.clone()));
+        let renewed = self.client.call_for(&renew, request.access, request.epochs);
         match tokio::time::timeout(RENEWAL_MAX, renewed).await {
             Ok(Ok(_)) => open.grant = fresh,
             // The next check tries again. Without success the stream ends, and another continues.

@@ -283,6 +283,7 @@ fn refusal(code: ErrorCode, detail: String, next_step: String) -> ClientError {
         outcome: Outcome::NotDone,
         request: String::new(),
         quorum: None,
+        epochs: None,
     }))
 }
 
@@ -313,6 +314,8 @@ mod tests {
             first: 0,
             last: 0,
             last_ms: first_byte.into(),
+            last_epoch: 0,
+            profile_epoch: 0,
         }
     }
 

@@ -34,9 +34,9 @@ use crate::accounts::signer::Signer;
 use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
-use quorate_authz::grant::Claims;
+use quorate_authz::grant::{Claims, GrantAction};
 use quorate_core::types::{ChatId, Outcome, RequestId};
-use quorate_protocol::api::Problem;
+use quorate_protocol::api::{EpochRange, Problem};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
@@ -50,6 +50,8 @@ use transport::{REPLY_BYTES_MAX, Reply, SendError};
 const BACKOFF_MS_MAX: u64 = 2_000;
 /// First wait before another attempt; it doubles with each round through the nodes.
 const BACKOFF_MS: u64 = 50;
+/// How often the home may ask for further epochs in one request.
+const WIDENINGS_MAX: u32 = 8;
 /// Most chats in a page of a list with profiles: one grant names them all.
 pub const CHATS_PER_PAGE: usize = 48;
 
@@ -98,6 +100,8 @@ struct Request {
     uri: String,
     /// What a grant must allow; `None`: the operation takes no grant.
     access: Option<Access>,
+    /// The epochs that it needs of each chat in `access`, if they are known.
+    epochs: Option<Vec<EpochRange>>,
     body: Option<Bytes>,
     media_type: &'static str,
     /// The revision that is replaced.
@@ -109,7 +113,25 @@ struct Request {
 impl Request {
     fn new(method: Method, uri: impl Into<String>, access: Option<Access>) -> Self {
         let (uri, media_type) = (uri.into(), "application/json");
-        Self { method, uri, access, body: None, media_type, if_match: None, range: None }
+        Self {
+            method,
+            uri,
+            access,
+            epochs: None,
+            body: None,
+            media_type,
+            if_match: None,
+            range: None,
+        }
+    }
+
+    /// Says that it needs the same epochs of all its chats.
+    fn with_epochs(self, epochs: EpochRange) -> Self {
+        Self { epochs: Some(self.for_each_chat(epochs)), ..self }
+    }
+
+    fn for_each_chat(&self, epochs: EpochRange) -> Vec<EpochRange> {
+        vec![epochs; self.access.as_ref().map_or(0, |access| access.chats.len())]
     }
 
     fn with_json(mut self, body: &impl Serialize) -> Result<Self, ClientError> {
@@ -129,8 +151,23 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, SetupError> {
         let credentials = signer.map_or(Credentials::None, Credentials::Signer);
-        let tls = transport::tls_config(ca_pem, None)?;
+        let mut tls = transport::tls_config(ca_pem, None)?;
+        // The home may have a public certificate for the same name.
+        Arc::make_mut(&mut tls).alpn_protocols.push(quorate_net::pki::tls::OWN_CA_ALPN.to_vec());
         Ok(Self { credentials, ..Self::with_tls(endpoints, tls, options)? })
+    }
+
+    /// Like [`Self::new`], for a home with a certificate of a CA that this system trusts.
+    pub fn public(
+        endpoints: &[String],
+        signer: Option<Arc<Signer>>,
+        options: ClientOptions,
+    ) -> Result<Self, SetupError> {
+        let credentials = signer.map_or(Credentials::None, Credentials::Signer);
+        Ok(Self {
+            credentials,
+            ..Self::with_tls(endpoints, transport::public_tls_config()?, options)?
+        })
     }
 
     /// Makes a client with its own TLS configuration, for planes that need a client certificate.
@@ -196,12 +233,17 @@ impl Client {
         Self { credentials: Credentials::Token(token.into()), ..self.clone() }
     }
 
-    /// The same client with one new grant, which opens at most `ceiling` keys of `chat`.
+    /// The same client with one new grant, which opens at most `ceiling` keys of these `epochs` of `chat`.
     ///
     /// It signs no other grant. Use it for a chat that the home has named, and not the user.
-    pub fn with_key_ceiling(&self, chat: ChatId, ceiling: u32) -> Result<Self, ClientError> {
+    pub fn with_key_ceiling(
+        &self,
+        chat: ChatId,
+        epochs: EpochRange,
+        ceiling: u32,
+    ) -> Result<Self, ClientError> {
         let signer = self.signer().ok_or(ClientError::NoKeystore)?;
-        let claims = Claims { ceiling, ..signer.claims(&Access::read(vec![chat])) };
+        let claims = Claims { ceiling, ..signer.claims_for(&Access::read(vec![chat]), &[epochs]) };
         let token = signer.sign_token(claims).map_err(|e| ClientError::Grant(e.to_string()))?;
         Ok(self.with_token(token.expose()))
     }
@@ -217,7 +259,19 @@ impl Client {
         operation: &O,
         access: Option<Access>,
     ) -> Result<O::Reply, ClientError> {
-        let mut request = Request::new(O::METHOD, operation.uri(), access);
+        self.call_for(operation, access, None).await
+    }
+
+    /// Like [`Self::call_under`], with the `epochs` that the call needs of each chat in `access`.
+    ///
+    /// That saves the round trip in which the home names them.
+    pub async fn call_for<O: Operation>(
+        &self,
+        operation: &O,
+        access: Option<Access>,
+        epochs: Option<Vec<EpochRange>>,
+    ) -> Result<O::Reply, ClientError> {
+        let mut request = Request { epochs, ..Request::new(O::METHOD, operation.uri(), access) };
         if let Some(body) = operation.body() {
             request = request.with_json(body)?;
         }
@@ -248,13 +302,23 @@ impl Client {
     }
 
     /// Returns the bearer token for a request. Signs a new grant if the last one has nearly expired.
-    fn authorization(&self, request: &Request) -> Result<Option<Arc<str>>, ClientError> {
+    ///
+    /// `asked` are the epochs that the home has asked for in this request.
+    fn authorization(
+        &self,
+        request: &Request,
+        asked: Option<EpochRange>,
+    ) -> Result<Option<Arc<str>>, ClientError> {
         let grant = match (&self.credentials, &request.access) {
             (Credentials::Token(token), _) => Ok(token.clone()),
             (_, None) => return Ok(None),
             (Credentials::None, _) => return Err(ClientError::NoKeystore),
             (Credentials::Signer(s), Some(access)) => {
-                s.token(access).map(|token| token.expose().clone()).map_err(|e| e.to_string())
+                // A search skips the epochs that its grant lacks, instead of asking for them.
+                let all = (access.action == GrantAction::Search).then_some(EpochRange::ALL);
+                let asked = all.or(asked).map(|epochs| request.for_each_chat(epochs));
+                let token = s.token_for(access, asked.as_deref().or(request.epochs.as_deref()));
+                token.map(|token| token.expose().clone()).map_err(|e| e.to_string())
             }
             (Credentials::Service(service), Some(access)) => {
                 service.token(&access.chats).map(Arc::from).map_err(|e| e.to_string())
@@ -267,8 +331,9 @@ impl Client {
         let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
         let (mut budget_wait_ms, mut last_problem) = (0, None);
+        let (mut asked, mut widenings) = (None, 0);
         loop {
-            let grant = self.authorization(request)?;
+            let grant = self.authorization(request, asked)?;
             let node = self.choice.preferred();
             let http = self.transport.request(node, request, &request_id, grant.as_deref());
             let last = attempt + 1 >= self.options.attempts_max;
@@ -299,6 +364,14 @@ impl Client {
                 }
                 Err(e) => e,
             };
+            if let (Credentials::Signer(_), ClientError::Problem(problem)) =
+                (&self.credentials, &error)
+                && let Some(needed) = problem.epochs.filter(|_| widenings < WIDENINGS_MAX)
+            {
+                asked = Some(needed.join(asked.unwrap_or(needed)));
+                widenings += 1;
+                continue;
+            }
             if let (Credentials::Signer(signer), Some(grant)) = (&self.credentials, &grant)
                 && !renewed
                 && needs_fresh_grant(&error)

@@ -6,15 +6,16 @@ use hyper::Method;
 use quorate_authz::membership::ChatKind;
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
-    BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
+    BeginUpload, CompleteUpload, GetObject, ListObjects, Object, ObjectList, StartUpload, Upload,
 };
 use quorate_protocol::api::{
     AddChat, Append, AppendMessages, Appended, Availability, Chat, ChatList, ChatQuery, ChatsQuery,
-    Content, CreateChat, GetChat, GetDeployment, GetMessage, GetStatus, ListChats, ListMembers,
-    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
+    Content, CreateChat, EpochRange, GetChat, GetDeployment, GetMessage, GetStatus, ListChats,
+    ListMembers, ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status,
+    Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use quorate_protocol::operation::{Access, PAGE_ITEMS_MAX, PageLimit};
+use quorate_protocol::operation::{Access, Operation, PAGE_ITEMS_MAX, PageLimit};
 use std::ops::RangeInclusive;
 
 /// A chat that is to be created.
@@ -56,7 +57,8 @@ impl Client {
                 genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
             let (idempotency_key, profile) = (key.clone(), new.profile.clone());
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
-            match self.call(&AddChat { body }).await {
+            let (add, first) = (AddChat { body }, vec![EpochRange::only(0)]);
+            match self.call_for(&add, add.access(), Some(first)).await {
                 Ok(chat) if chat.id != expected.to_string() => {
                     return Err(ClientError::malformed("/v1/chats", "it names another chat"));
                 }
@@ -87,7 +89,9 @@ impl Client {
         }
         // The home opens only profiles of chats that the grant names, so their ids come first.
         let chats = bare.chats.iter().map(|c| id(&c.id)).collect::<Result<_, _>>()?;
-        self.call_under(&list(true), Some(Access::read(chats))).await
+        let epochs =
+            bare.chats.iter().map(|c| c.profile_epoch.map_or(EpochRange::NONE, EpochRange::only));
+        self.call_for(&list(true), Some(Access::read(chats)), Some(epochs.collect())).await
     }
 
     /// Gets a chat's metadata, and its profile if asked for.
@@ -237,6 +241,17 @@ impl Client {
     /// Gets an object's metadata.
     pub async fn object(&self, chat: &str, object: &str) -> Result<Object, ClientError> {
         self.call(&GetObject { chat: id(chat)?, object: id(object)? }).await
+    }
+
+    /// Lists a chat's objects, one page, with the names that the account may read.
+    pub async fn list_objects(&self, list: &ListObjects) -> Result<ObjectList, ClientError> {
+        let page = self.call(list).await?;
+        if page.objects.iter().all(|object| object.opened) {
+            return Ok(page);
+        }
+        // The home leaves out the names in epochs that the grant lacks.
+        let epochs = EpochRange::spanning(page.objects.iter().map(|object| object.epoch));
+        self.call_for(list, list.access(), epochs.map(|epochs| vec![epochs])).await
     }
 
     /// Downloads an object's bytes from offset `from` up to, but not including, `to`.

@@ -156,11 +156,31 @@ pub fn tls_config(
     ca_pem: &[u8],
     identity: Option<Identity<'_>>,
 ) -> Result<Arc<rustls::ClientConfig>, SetupError> {
+    tls_config_with(roots_of(ca_pem)?, identity)
+}
+
+/// TLS 1.3 with the system's CAs, for a server with a public certificate.
+pub fn public_tls_config() -> Result<Arc<rustls::ClientConfig>, SetupError> {
+    let roots = tls::system_roots();
+    if roots.is_empty() {
+        let file = tls::system_ca_file();
+        return Err(bad_ca(&format!(
+            "{}; install the system's CAs, or set SSL_CERT_FILE",
+            file.display()
+        )));
+    }
+    tls_config_with(roots, None)
+}
+
+fn tls_config_with(
+    roots: rustls::RootCertStore,
+    identity: Option<Identity<'_>>,
+) -> Result<Arc<rustls::ClientConfig>, SetupError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| bad_ca(&e))?
-        .with_root_certificates(roots_of(ca_pem)?);
+        .with_root_certificates(roots);
     let mut config = match identity {
         None => config.with_no_client_auth(),
         Some(identity) => {
@@ -420,10 +440,11 @@ fn certificate_refusal(error: &hyper::Error) -> Option<&'static str> {
 fn parse_endpoint(text: &str) -> Result<Node, SetupError> {
     let wrong = || SetupError::Endpoint(text.chars().take(200).collect());
     let uri: Uri = text.parse().map_err(|_| wrong())?;
-    let (Some("https"), Some(host), Some(port)) = (uri.scheme_str(), uri.host(), uri.port_u16())
-    else {
+    let (Some("https"), Some(host)) = (uri.scheme_str(), uri.host()) else {
         return Err(wrong());
     };
+    let is_bare = uri.authority().is_some_and(|authority| authority.as_str() == host);
+    let port = uri.port_u16().or(is_bare.then_some(443)).ok_or_else(wrong)?;
     if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
         return Err(wrong());
     }
@@ -443,10 +464,12 @@ mod tests {
 
     #[test]
     fn endpoints_are_https_with_host_and_port() {
-        for good in ["https://127.0.0.1:7000", "https://localhost:7000/", "https://[::1]:7000"] {
+        for good in
+            ["https://a", "https://127.0.0.1:7000", "https://localhost:7000/", "https://[::1]:7000"]
+        {
             assert!(parse_endpoint(good).is_ok(), "{good}");
         }
-        for bad in ["", "http://a:1", "https://a", "a:1", "https://a:1/x", "https://a:99999"] {
+        for bad in ["", "http://a:1", "a:1", "https://a:1/x", "https://a:99999"] {
             assert!(matches!(parse_endpoint(bad), Err(SetupError::Endpoint(_))), "{bad}");
         }
     }

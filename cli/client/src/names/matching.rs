@@ -305,6 +305,8 @@ mod tests {
                 first: 0,
                 last: 0,
                 last_ms: 0,
+                last_epoch: 0,
+                profile_epoch: 0,
             };
             self.rows.insert(chat, row);
             self.cache

@@ -19,6 +19,7 @@ use futures::future::join_all;
 use matching::{KnownNames, LISTED_MAX, as_prefix, is_short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::api::{GetMessage, ListMembers, MembersQuery, Message};
 use quorate_protocol::operation::PageLimit;
@@ -150,7 +151,10 @@ impl NameBook {
         }
         for batch in missing.chunks(REQUESTS_AT_ONCE) {
             let client = &self.client;
-            let fetch = |chat: ChatId| async move { (chat, read_profile(client, chat).await) };
+            let fetch = |chat: ChatId| {
+                let epoch = rows[&chat].profile_epoch;
+                async move { (chat, read_profile(client, chat, epoch).await) }
+            };
             let mut failed = 0;
             for (chat, profile) in join_all(Vec::from_iter(batch.iter().copied().map(fetch))).await
             {
@@ -278,7 +282,7 @@ impl NameBook {
         let members = match self
             .client
             .with_small_replies()
-            .with_key_ceiling(chat, 1)?
+            .with_key_ceiling(chat, EpochRange::NONE, 1)?
             .call(&ListMembers { chat, query })
             .await
         {
@@ -291,12 +295,16 @@ impl NameBook {
 }
 
 /// The home can claim that any title has changed, so it must get no grant for a whole history.
-async fn read_profile(client: &Client, chat: ChatId) -> Result<Message, ClientError> {
-    client
-        .with_small_replies()
-        .with_key_ceiling(chat, TITLE_KEYS_MAX)?
-        .call(&GetMessage { chat, id: 0 })
-        .await
+async fn read_profile(client: &Client, chat: ChatId, epoch: u32) -> Result<Message, ClientError> {
+    let read = |epoch| async move {
+        let narrow = client.with_key_ceiling(chat, EpochRange::only(epoch), TITLE_KEYS_MAX)?;
+        narrow.with_small_replies().call(&GetMessage { chat, id: 0 }).await
+    };
+    match read(epoch).await {
+        // The profile has moved since the inbox was read.
+        Err(ClientError::Problem(p)) if let Some(needed) = p.epochs => read(needed.to).await,
+        result => result,
+    }
 }
 
 /// Whether the home says that this is gone, taken down, or not for this account.

@@ -255,7 +255,7 @@ async fn write_objects(
     let mut after = None;
     loop {
         let query = ObjectsQuery { after, ..ObjectsQuery::default() };
-        let page = client.call(&ListObjects { chat, query }).await?;
+        let page = client.list_objects(&ListObjects { chat, query }).await?;
         for object in &page.objects {
             let id = object.id.parse().map_err(Failure::bad_answer)?;
             let path =

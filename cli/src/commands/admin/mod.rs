@@ -9,6 +9,7 @@ pub mod policy;
 pub mod revoke_node;
 pub mod status;
 pub mod support;
+pub mod trust;
 pub mod workers;
 
 fn span(ms: u64) -> String {

@@ -16,6 +16,7 @@ use quorate_client::idempotency_key;
 use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
 
 #[derive(Debug, clap::Subcommand)]
@@ -115,7 +116,8 @@ async fn find_dialogue(with: AccountId, context: &Context) -> Result<Option<Chat
     let client = context.client()?;
     let mut book = NameBook::open(&client).await?;
     for id in book.untitled_dialogues(with).await? {
-        let chat = client.with_key_ceiling(id, 1)?.chat(&id.to_string(), false).await?;
+        let chat =
+            client.with_key_ceiling(id, EpochRange::NONE, 1)?.chat(&id.to_string(), false).await?;
         if chat.pending_until_ms.is_none() {
             return Ok(Some(Chat { id: id.to_string(), ..chat }));
         }

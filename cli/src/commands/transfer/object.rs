@@ -243,7 +243,7 @@ async fn list(
         let want = (limit - all.objects.len()).min(OBJECTS_PER_PAGE_MAX);
         let after = all.next.map(|id| id.parse()).transpose().map_err(Failure::bad_answer)?;
         let query = ObjectsQuery { after, limit: PageLimit(want) };
-        let page = client.call(&ListObjects { chat, query }).await?;
+        let page = client.list_objects(&ListObjects { chat, query }).await?;
         all.objects.extend(page.objects);
         all.next = page.next;
         if all.next.is_none() {

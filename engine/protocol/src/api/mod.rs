@@ -16,6 +16,7 @@ pub mod planes;
 mod problem;
 pub mod register;
 pub mod registry;
+pub mod schema;
 pub mod services;
 
 pub use client::*;
@@ -31,6 +32,6 @@ pub const POSITION_HEADER: &str = "quorate-position";
 pub const LEADER_HEADER: &str = "quorate-leader";
 
 /// Returns the schema for another crate's type that has several JSON forms.
-fn any_json() -> utoipa::openapi::ObjectBuilder {
+pub(crate) fn any_json() -> utoipa::openapi::ObjectBuilder {
     utoipa::openapi::ObjectBuilder::new().schema_type(utoipa::openapi::schema::SchemaType::AnyValue)
 }

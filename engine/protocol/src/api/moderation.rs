@@ -2,6 +2,7 @@
 
 use super::MembersQuery;
 use super::operator::OperatorReply;
+use crate::api::schema;
 use crate::operation::{InvalidRequest, Nothing, RequestBody};
 use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
@@ -15,10 +16,10 @@ const REASON_BYTES_MAX: usize = 500;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Blocks {
     /// The blocked accounts, in order of id.
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<schema::Hex32>)]
     pub accounts: Vec<AccountId>,
     /// Accounts that are blocked in only some chats, because a request failed. Repeat it.
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<schema::Hex32>)]
     pub incomplete: Vec<AccountId>,
 }
 
@@ -56,10 +57,10 @@ operation! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Bans {
     /// The banned accounts, in order of id.
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<schema::Hex32>)]
     pub accounts: Vec<AccountId>,
     /// Pass as `after` for the next page; absent at the end.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub next: Option<AccountId>,
 }
 
@@ -129,7 +130,7 @@ pub fn check_reason(reason: &str) -> Result<(), InvalidRequest> {
 /// A chat that is taken down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ListedTakedown {
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub chat: ChatId,
     pub reason: String,
     /// The operator who gave the reason.
@@ -144,7 +145,7 @@ pub struct Takedowns {
     /// Up to 256, in order of chat.
     pub takedowns: Vec<ListedTakedown>,
     /// Pass as `after` for the next page; absent at the end.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub next: Option<ChatId>,
 }
 
@@ -153,7 +154,7 @@ pub struct Takedowns {
 #[into_params(parameter_in = Query)]
 pub struct TakedownsQuery {
     /// Start after this chat id. Use `next` from the previous page.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub after: Option<ChatId>,
 }
 

@@ -1,5 +1,6 @@
 //! Errors of every plane.
 
+use crate::api::schema;
 use crate::code::ErrorCode;
 use quorate_core::types::Outcome;
 use serde::{Deserialize, Serialize};
@@ -25,12 +26,15 @@ pub struct Problem {
     /// If present, repeating the request after this many milliseconds may succeed.
     pub retry_ms: Option<u64>,
     /// Whether the request may have had an effect.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::RequestOutcome)]
     pub outcome: Outcome,
     /// Echo of the request id.
     pub request: String,
     /// Present if too few custodians released their shares.
     pub quorum: Option<QuorumProblem>,
+    /// With `grant_epoch`: repeat the request under a grant that names these epochs.
+    #[serde(default)]
+    pub epochs: Option<super::EpochRange>,
 }
 
 /// Why too few custodians released their shares.
@@ -40,6 +44,9 @@ pub struct QuorumProblem {
     pub answered: Vec<String>,
     /// Custodians that refused, with the reason.
     pub refused: Vec<(String, String)>,
+    /// Those of the refusing custodians whose officers have frozen the key.
+    #[serde(default)]
+    pub frozen: Vec<String>,
     /// Custodians whose share did not match its commitment.
     pub lied: Vec<String>,
     /// Custodians that could not be reached in time.

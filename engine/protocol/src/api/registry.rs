@@ -1,5 +1,6 @@
 //! The registry plane's operations: signed statements, and accounts as identity authorities see them.
 
+use crate::api::schema;
 use crate::peer::SignedTip;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
@@ -26,8 +27,10 @@ pub struct Statement {
 #[serde(deny_unknown_fields)]
 pub struct StatementSignature {
     /// Ed25519 public key, 64 hex characters.
+    #[schema(value_type = schema::Hex32)]
     pub key: String,
     /// Ed25519 signature, 128 hex characters.
+    #[schema(value_type = schema::HexSignature)]
     pub signature: String,
 }
 

@@ -452,6 +452,7 @@ fn refusal(policy: &Policy, replies: &LookupReplies, nth: usize) -> Option<HomeE
     Some(HomeError::Denied {
         why: *why,
         detail: format!("{why} (reported by {})", join_names(who)),
+        epochs: None,
     })
 }
 
@@ -537,7 +538,7 @@ mod tests {
         let all = policy.custodians();
         let revoked = || says(DeviceStanding::Revoked, Some(MemberStanding::NotMember));
         let everyone: BTreeMap<_, _> = all.iter().map(|c| (c.clone(), revoked())).collect();
-        let Some(HomeError::Denied { why, detail }) = refusal(&policy, &everyone, 0) else {
+        let Some(HomeError::Denied { why, detail, .. }) = refusal(&policy, &everyone, 0) else {
             panic!("everyone refuses");
         };
         assert_eq!(why, GrantRefusal::DeviceRevoked);

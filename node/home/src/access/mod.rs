@@ -23,6 +23,7 @@ use quorate_home::apply::rights;
 use quorate_home::{moderation, read};
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_net::grants::GrantCache;
+use quorate_protocol::api::EpochRange;
 use std::sync::Arc;
 
 /// Keeps at least 10,000 grants for single chats verified.
@@ -55,7 +56,14 @@ pub struct AuthorizedCaller {
 }
 
 pub fn denied(why: GrantRefusal) -> OperationError {
-    OperationError::Home(HomeError::Denied { why, detail: why.to_string() })
+    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), epochs: None })
+}
+
+/// Like [`denied`], but tells the caller which epochs to name if its grant names too few.
+pub fn denied_for(why: GrantRefusal, needed: EpochRange) -> OperationError {
+    let helps = matches!(why, GrantRefusal::EpochBeforeRange | GrantRefusal::EpochAfterRange);
+    let epochs = helps.then_some(needed);
+    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), epochs })
 }
 
 impl AuthorizedCaller {
@@ -90,11 +98,18 @@ impl AuthorizedCaller {
 
     /// Checks that the grant and the membership cover this epoch of the chat.
     pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
+        self.may_all(chat, [epoch])
+    }
+
+    /// Like [`Self::may`] for several epochs. A refusal names the range of all of them.
+    pub fn may_all(&self, chat: &ChatId, epochs: impl IntoIterator<Item = EpochNo>) -> Result<()> {
+        let Some(needed) = EpochRange::spanning(epochs) else { return Ok(()) };
         let member = match &self.member {
             Some((of, standing)) if of == chat => *standing,
             _ => MemberStanding::UnknownChat,
         };
-        decide_key(&self.grant, member, chat, KeyEpoch::Content(epoch)).map_err(denied)
+        let decide = |epoch| decide_key(&self.grant, member, chat, KeyEpoch::Content(epoch));
+        decide(needed.from).and(decide(needed.to)).map_err(|why| denied_for(why, needed))
     }
 }
 

@@ -2,9 +2,12 @@
 
 use crate::access::AuthorizedCaller;
 use crate::context::locks::LockMap;
+use crate::error::OperationError;
 use parking_lot::Mutex;
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs};
+use quorate_http::home_api::HomeError;
 use quorate_net::workers::Signal;
+use quorate_protocol::api::EpochRange;
 use std::collections::{BTreeMap, HashMap};
 
 /// Without a remembered grant, the statement's mandate releases the key.
@@ -54,6 +57,24 @@ impl Deleters {
         let (mut wanted, all) = (self.wanted.lock(), (chat, 0)..=(chat, EpochNo::MAX));
         let allowed = wanted.extract_if(all, |(_, epoch), _| who.may(&chat, *epoch).is_ok());
         allowed.map(|((_, epoch), key_id)| (epoch, key_id)).collect()
+    }
+
+    /// Adds the chat's wanted epochs to those that a refused reader is told to name.
+    pub fn ask_for_wanted(
+        &self,
+        chat: ChatId,
+        who: &AuthorizedCaller,
+        mut error: OperationError,
+    ) -> OperationError {
+        if let OperationError::Home(HomeError::Denied { epochs: Some(needed), .. }) = &mut error
+            && who.require_member().is_ok()
+        {
+            let wanted = self.wanted.lock();
+            let epochs = wanted.range((chat, 0)..=(chat, EpochNo::MAX)).map(|((_, e), _)| *e);
+            let readable = epochs.filter(|epoch| !who.joined_after(*epoch));
+            *needed = readable.map(EpochRange::only).fold(*needed, EpochRange::join);
+        }
+        error
     }
 
     pub fn remove_expired(&self, now_ms: WallMs) {

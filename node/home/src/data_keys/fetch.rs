@@ -187,7 +187,7 @@ fn classify_failure(policy: &Policy, e: NoQuorum) -> HomeError {
         && !policy.satisfied_by(&allowing)
     {
         let detail = format!("{why} (reported by {})", join_names(who.iter().copied()));
-        return HomeError::Denied { why: *why, detail };
+        return HomeError::Denied { why: *why, detail, epochs: None };
     }
     usable.retain(|c| !e.lied.contains(c) && !e.unreachable.contains(c));
     exhausted.sort_unstable();

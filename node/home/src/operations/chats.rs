@@ -19,11 +19,12 @@ use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::deletion::withheld::deleted_count;
 use quorate_home::read::shown_header;
-use quorate_home::rows::ChatRow;
+use quorate_home::rows::{ChatRow, EpochRow, LeafState};
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::sync::GENESIS_BYTES_MAX;
 use quorate_protocol::api::{
-    AddChat, Chat, ChatTip, ChatsQuery, GetChat, GetChatTip, ResealProfile,
+    AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, EpochRange, GetChat, GetChatTip,
+    ListEpochs, ResealProfile,
 };
 use quorate_protocol::operation::Nothing;
 use quorate_protocol::peer::ChainId;
@@ -113,6 +114,31 @@ fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
     Ok(profile.map(|row| row.epoch))
 }
 
+impl LeaderOperation for ListEpochs {
+    type Reply = ChatEpochs;
+    const WRITES: bool = false;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, limit) = (self.chat, self.query.limit.0);
+        let who = leader.reader(chat).await?;
+        let numbers = 0..self.query.before.unwrap_or(EpochNo::MAX);
+        let mut rows =
+            leader.shard.view(|kv| read::last_epochs(kv, &chat, numbers.clone(), limit))?;
+        rows.retain(|(epoch, _)| !who.joined_after(*epoch));
+        let next = rows.last().map(|(epoch, _)| *epoch).filter(|_| rows.len() == limit);
+        let describe = |(epoch, row): (EpochNo, EpochRow)| {
+            let opened_ms = row.opened_ms.filter(|_| !row.ended)?;
+            let stored = row.leaves.iter().filter(|leaf| leaf.state == LeafState::Acked);
+            let holders = stored.map(|leaf| leaf.custodian.to_string()).collect();
+            Some(ChatEpoch { epoch, first: row.first, opened_ms, policy: row.policy, holders })
+        };
+        let epochs = rows.into_iter().filter_map(describe).collect();
+        Ok((leader.index, ChatEpochs { epochs, next }))
+    }
+}
+
 impl LeaderOperation for GetChatTip {
     type Reply = ChatTip;
     const WRITES: bool = false;
@@ -187,7 +213,8 @@ fn check_genesis(
         return Err(invalid("the genesis and the grant are signed by different devices"));
     }
     let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
-    decide_key(&who.grant, creator, id, KeyEpoch::Content(0)).map_err(access::denied)?;
+    decide_key(&who.grant, creator, id, KeyEpoch::Content(0))
+        .map_err(|why| access::denied_for(why, EpochRange::only(0)))?;
     Ok(genesis.kind)
 }
 
@@ -247,6 +274,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         pending_until_ms,
         ttl_s: row.summary.ttl_s(),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
+        profile_epoch: profile_epoch(shard, id)?,
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
         profile: None,
     })

@@ -54,11 +54,10 @@ impl LeaderOperation for DrillChat {
         who.require_member()?;
         let (only, nonce) = (named(&request)?, nonce(&request)?);
         let mut found = Vec::new();
-        for (epoch, key_id) in epochs(shard, &chat)? {
-            if who.joined_after(epoch) {
-                continue;
-            }
-            who.may(&chat, epoch)?;
+        let mut readable = Vec::from_iter(epochs(shard, &chat)?);
+        readable.retain(|(epoch, _)| !who.joined_after(*epoch));
+        who.may_all(&chat, readable.iter().map(|(epoch, _)| *epoch))?;
+        for (_, key_id) in readable {
             let mut split = KeySplit::load(&leader.cx, KeyRef { chat, key_id })?;
             split.only.clone_from(&only);
             found.push(split);

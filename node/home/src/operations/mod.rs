@@ -74,7 +74,7 @@ operations! {
     AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
     PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
     ListPendingDeletions, CancelDeletion,
-    SearchMessages,
+    SearchMessages, ListEpochs,
     GetChatTimer, MarkSeen, ListRemovedTexts,
     BanAccount, UnbanAccount, ListBans,
     StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,

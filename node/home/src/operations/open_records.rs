@@ -89,6 +89,8 @@ pub async fn last_page(
         headers.truncate(count);
         end = headers[count - 1].0;
     }
+    let epochs = headers.iter().map(|(_, header)| header.epoch);
+    who.may_all(&chat, epochs.filter(|epoch| !who.joined_after(*epoch)))?;
     let mut all = Page { messages: Vec::new(), skipped: 0, next: (end > ids.start).then_some(end) };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
@@ -227,12 +229,12 @@ fn add_leased(
     records: &[(MessageId, RecordRow)],
     keys: &mut LeasedKeys,
 ) -> Result<MissingKeys> {
+    who.may_all(chat, records.iter().map(|(_, row)| row.epoch))?;
     let mut missing = MissingKeys::new();
     for (_, row) in records {
         if keys.contains_key(&row.key_id) || missing.contains_key(&row.key_id) {
             continue;
         }
-        who.may(chat, row.epoch)?;
         let key = KeyRef { chat: *chat, key_id: row.key_id };
         match cx.leases.get(&key) {
             Some(lease) => drop(keys.insert(row.key_id, lease)),

@@ -258,7 +258,7 @@ impl Walk {
             HomeError::Spent { detail, retry_ms, account: false } => {
                 self.page.stopped = stop(ErrorCode::CustodianBudget, detail, Some(retry_ms));
             }
-            HomeError::Denied { why: GrantRefusal::CeilingSpent, detail } => {
+            HomeError::Denied { why: GrantRefusal::CeilingSpent, detail, .. } => {
                 self.page.stopped = stop(ErrorCode::GrantCeilingSpent, detail, None);
             }
             HomeError::Denied { .. } => return Err(error.into()),

@@ -46,6 +46,7 @@ fn ending(error: OperationError) -> Ending {
         OperationError::Home(HomeError::Denied {
             why: why @ (DeviceExpired | DeviceRevoked | DeviceUnknown),
             detail,
+            ..
         }) => (why.code().into(), detail),
         other => (ErrorCode::Unavailable, other.to_string()),
     }

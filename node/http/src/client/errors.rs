@@ -31,10 +31,13 @@ impl From<HomeError> for Failure {
         let detail = error.to_string();
         match error {
             HomeError::NotFound { .. } => problem::NOT_FOUND.because(detail),
-            HomeError::Denied { why, .. } => {
+            HomeError::Denied { why, epochs, .. } => {
                 let (kind, code) = classify_grant(why);
                 let next_step = match why {
                     _ if code == ErrorCode::GrantMalformed => GRANT_FORMAT,
+                    _ if epochs.is_some() => {
+                        "sign a grant that names `epochs`, and repeat the request"
+                    }
                     GrantRefusal::NotMember => "check the chat's id, or ask an admin to add you",
                     GrantRefusal::EpochBeforeMembership => {
                         "`quorate chat members CHAT` shows what you may read; \
@@ -42,7 +45,9 @@ impl From<HomeError> for Failure {
                     }
                     _ => why.text(),
                 };
-                kind.because(detail).code(code).next_step(next_step)
+                let mut failure = kind.because(detail).code(code).next_step(next_step);
+                failure.problem.epochs = epochs;
+                failure
             }
             HomeError::GrantSecret => problem::GRANT_SECRET.because(detail),
             HomeError::TakenDown { .. } | HomeError::Forbidden { why: ChatRefusal::TakenDown } => {

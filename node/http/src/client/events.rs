@@ -30,7 +30,7 @@ const HEARTBEAT_MS_MIN: u64 = 250;
 #[utoipa::path(get, path = "/v1/events", tag = "events",
     params(("last-event-id" = Option<String>, Header, description = "Id of the last event that was received, from any node"),
         ("quorate-heartbeat-ms" = Option<u64>, Header, description = "Milliseconds between comments on an idle stream, 250 to 15000"),
-        ("authorization" = String, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret. A session cookie can replace it")),
+        ("authorization" = Option<String>, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret. A session cookie can replace it")),
     responses((status = 200, body = Event, content_type = "text/event-stream", description = "Events until the stream ends"), ReadProblems))]
 pub(super) async fn events<H: HomeApi>(
     State(home): State<Arc<H>>,

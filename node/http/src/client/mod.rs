@@ -74,14 +74,26 @@ impl<H: HomeApi> ClientPlane<H> {
         &self.document
     }
 
+    /// Returns the text that `GET /v1/openapi.json` serves.
+    pub fn published_document(&self) -> String {
+        format!("{:#}\n", openapi::publish(&self.document))
+    }
+
     pub fn router(self, home: Arc<H>, limits: Limits) -> Router {
         // All replies share one copy, because anybody may ask for it.
-        let document = serde_json::to_vec(&self.document).expect("the document is plain JSON");
+        let document = self.published_document();
         let reply = ([(header::CONTENT_TYPE, "application/json")], bytes::Bytes::from(document));
         let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
         wrap("client", limits, routes.with_state(home))
+            .layer(axum::middleware::map_response(no_store))
     }
+}
+
+/// Keeps content out of a browser's cache, where it would outlive its deletion.
+async fn no_store(mut reply: Response) -> Response {
+    reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    reply
 }
 
 async fn handle<H: Perform<O> + HomeApi, O: Operation>(

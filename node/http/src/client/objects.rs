@@ -34,8 +34,8 @@ pub(super) fn routes<H: HomeApi>() -> Router<Arc<H>> {
 /// Store the raw bytes of one chunk. Sending a chunk again replaces it.
 #[utoipa::path(put, path = "/v1/chats/{chat}/uploads/{object}/chunks/{chunk}", tag = "objects",
     request_body(content = String, content_type = "application/octet-stream", description = "Exactly the bytes of this chunk"),
-    params(("chat" = String, Path, description = "Chat id, 64 hex characters"),
-        ("object" = String, Path, description = "The upload, 32 hex characters"),
+    params(("chat" = String, Path, pattern = "^[0-9a-f]{64}$", description = "Chat id, 64 hex characters"),
+        ("object" = String, Path, pattern = "^[0-9a-f]{32}$", description = "The upload, 32 hex characters"),
         ("chunk" = u32, Path, description = "Index of the chunk, from 0"),
         ("authorization" = String, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret")),
     responses((status = 204, description = "A majority of the home's nodes stored it durably"), ChunkProblems))]
@@ -54,12 +54,12 @@ pub(super) async fn put_chunk<H: HomeApi>(
 
 /// Download an object or one range of it. If the grant expires, the download stops; request the rest.
 #[utoipa::path(get, path = "/v1/chats/{chat}/objects/{object}/content", tag = "objects",
-    params(("chat" = String, Path, description = "Chat id, 64 hex characters"),
-        ("object" = String, Path, description = "The object, 32 hex characters"),
+    params(("chat" = String, Path, pattern = "^[0-9a-f]{64}$", description = "Chat id, 64 hex characters"),
+        ("object" = String, Path, pattern = "^[0-9a-f]{32}$", description = "The object, 32 hex characters"),
         ("range" = Option<String>, Header, description = "One range of bytes, such as `bytes=0-1023` or `bytes=-500`"),
         ("if-range" = Option<String>, Header, description = "If the ETag differs from this one, the whole object is returned"),
         ("if-none-match" = Option<String>, Header, description = "ETags already known"),
-        ("authorization" = String, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret")),
+        ("authorization" = Option<String>, Header, description = "`Bearer GRANT~SECRET`: a grant signed by the caller's device, and its secret")),
     responses((status = 200, content_type = "application/octet-stream", body = String, description = "All bytes",
             headers(("etag" = String, description = "The object's id, quoted: objects do not change"))),
         (status = 206, content_type = "application/octet-stream", body = String, description = "The range",

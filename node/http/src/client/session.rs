@@ -42,7 +42,7 @@ pub(super) async fn open_session<H: HomeApi>(
         let cookie = HeaderValue::from_str(&cookie).expect("a token is a valid header value");
         reply.headers_mut().append(header::SET_COOKIE, cookie);
     }
-    Ok(uncached(reply))
+    Ok(unshared(reply))
 }
 
 /// The credentials that a route accepts.
@@ -98,9 +98,9 @@ impl Credential {
         Ok(Self { caller, by_cookie })
     }
 
-    /// Keeps the reply to a browser out of caches and other sites.
+    /// Keeps the reply to a browser out of other sites.
     pub(super) fn protect(&self, reply: Response) -> Response {
-        if self.by_cookie { uncached(reply) } else { reply }
+        if self.by_cookie { unshared(reply) } else { reply }
     }
 }
 
@@ -124,11 +124,10 @@ fn bearer(value: &HeaderValue) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && fits).then_some(grant)
 }
 
-/// Forbids caching the reply, and embedding it in other sites.
-fn uncached(mut reply: Response) -> Response {
+/// Forbids embedding the reply in other sites.
+fn unshared(mut reply: Response) -> Response {
     let headers = reply.headers_mut();
     let fixed = |text| HeaderValue::from_static(text);
-    headers.insert(header::CACHE_CONTROL, fixed("no-store"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, fixed("nosniff"));
     headers.insert("cross-origin-resource-policy", fixed("same-origin"));
     reply

@@ -44,6 +44,7 @@ impl ProblemKind {
             outcome: Outcome::NotDone,
             request: String::new(),
             quorum: None,
+            epochs: None,
         };
         Failure { problem, headers: HeaderMap::new() }
     }

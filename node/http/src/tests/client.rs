@@ -302,6 +302,7 @@ async fn every_error_of_a_home_has_its_problem() {
     let gone = QuorumProblem {
         answered: vec!["ch".into()],
         refused: vec![("is".into(), "frozen by its officers".into())],
+        frozen: vec!["is".into()],
         lied: vec!["br".into()],
         unreachable: vec!["sg".into()],
         would_suffice: vec![vec!["sg".into(), "de".into()]],
@@ -402,7 +403,7 @@ async fn every_refusal_of_a_grant_has_its_code() {
             _form => (401, "grant_malformed"),
         };
         let detail = why.to_string();
-        let fails = HomeError::Denied { why: *why, detail };
+        let fails = HomeError::Denied { why: *why, detail, epochs: None };
         *bench.home.fails.lock().unwrap() = Some(fails);
         let reply = bench.call("GET", "/v1/chats", "").await;
         let problem = reply.problem(status, code);

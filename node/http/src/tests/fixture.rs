@@ -93,6 +93,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         kind: "group".into(),
         public: false,
         epochs: 1,
+        profile_epoch: Some(0),
         under_replicated: false,
         profile: profile.then(|| messages[0].content.clone()),
     }

@@ -42,7 +42,8 @@ async fn a_cookie_reads_messages_and_does_nothing_else() {
         let caller = bench.home.callers.lock().unwrap().pop().unwrap();
         assert_eq!(caller.grant, "phone", "the grant behind it decides");
         let by_grant = bench.call("GET", &path, "").await;
-        assert_eq!(by_grant.header("cache-control"), "");
+        assert_eq!(by_grant.header("cache-control"), "no-store");
+        assert_eq!(by_grant.header("cross-origin-resource-policy"), "");
         // Only the page's own origin is accepted.
         for (site, status) in [
             ("same-origin", 200),

@@ -1,9 +1,11 @@
 //! Validates a parsed configuration.
 
 use super::{CLUSTER_NODES_MAX, CONFIG_FORMAT, ClusterRole, Config, KeyProvider, SHARDS_MAX};
+use quorate_core::refusal::require;
 use quorate_core::types::CustodianId;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// An invalid setting, with advice on how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +77,7 @@ pub(super) fn problems(c: &Config) -> Vec<Problem> {
     check_nodes(c, &mut out);
     check_role(c, &mut out);
     check_keys(c, &mut out);
+    check_web(c, &mut out);
     check_raft(c, &mut out);
     check_ranges(c, &mut out);
     out.0
@@ -129,6 +132,7 @@ fn check_role(c: &Config, out: &mut Problems) {
             out.forbid("tls.client_cert", c.tls.client_cert.is_some(), Home);
             out.forbid("tls.client_key", c.tls.client_key.is_some(), Home);
             out.forbid("home", c.home.is_some(), Home);
+            out.forbid("web", c.web.is_some(), Home);
             out.require(
                 "keys.log_key, keys.witness_key",
                 c.keys.log_key.is_some() && c.keys.witness_key.is_some(),
@@ -136,6 +140,51 @@ fn check_role(c: &Config, out: &mut Problems) {
             );
         }
     }
+}
+
+fn check_web(c: &Config, out: &mut Problems) {
+    let Some(web) = &c.web else { return };
+    out.require(
+        "web.cert, web.key",
+        web.cert.is_some() == web.key.is_some(),
+        "set both or neither",
+    );
+    for origin in &web.origins {
+        if let Err(advice) = check_origin(origin) {
+            out.add("web.origins", format!("{origin:?} is not allowed"), advice);
+        }
+    }
+}
+
+/// Checks that `text` is an origin as browsers send it (RFC 6454). The error says what to change.
+///
+/// Anybody on the network can change a page that comes over HTTP, so that needs a loopback host.
+pub fn check_origin(text: &str) -> Result<(), &'static str> {
+    const FORM: &str = "write https://HOST or https://HOST:PORT in lowercase, without a path, a wildcard or a default port";
+    let (scheme, rest) = text.split_once("://").ok_or(FORM)?;
+    let (host, port) = match rest.rsplit_once(':') {
+        Some((host, port)) if !rest.ends_with(']') => (host, Some(port)),
+        _ => (rest, None),
+    };
+    let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let address = match in_brackets {
+        Some(v6) => Some(IpAddr::V6(v6.parse().map_err(|_| FORM)?)),
+        None => host.parse().ok().map(IpAddr::V4),
+    };
+    let is_plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b);
+    let is_host = address.is_some() || (!host.is_empty() && host.bytes().all(is_plain));
+    let default_port = match scheme {
+        "https" => 443,
+        "http" => 80,
+        _ => return Err(FORM),
+    };
+    let is_port = |text: &str| {
+        text.parse::<u16>().is_ok_and(|port| port != default_port && port.to_string() == text)
+    };
+    require(is_host && port.is_none_or(is_port), FORM)?;
+    let is_local = address.is_some_and(|address| address.is_loopback())
+        || host.rsplit('.').next() == Some("localhost");
+    require(scheme == "https" || is_local, "use https; only a loopback host may use http")
 }
 
 fn check_keys(c: &Config, out: &mut Problems) {

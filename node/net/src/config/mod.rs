@@ -5,7 +5,7 @@
 
 mod check;
 
-pub use check::Problem;
+pub use check::{Problem, check_origin};
 
 use quorate_core::types::{DeploymentId, NodeId};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
@@ -132,6 +132,8 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<HomeOptions>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub web: Option<Web>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub possession: Option<Possession>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Webhook>,
@@ -158,6 +160,21 @@ impl Default for Retention {
     fn default() -> Self {
         Self { entries_days: 365 }
     }
+}
+
+/// Lets browsers reach a home's client plane.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Web {
+    /// The origins whose pages may call this node, such as `https://app.example`.
+    #[serde(default)]
+    pub origins: Vec<String>,
+    /// A certificate of a public CA with its chain, for clients that ask for one of its names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert: Option<PathBuf>,
+    /// The private key of `cert`, mode 0600 or 0640.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PathBuf>,
 }
 
 /// Notifies a custodian's officers when a disclosure order waits for them.
@@ -488,6 +505,9 @@ impl Config {
         }
         if let Some(home) = &mut self.home {
             abs(&mut home.bucket_credentials);
+        }
+        if let Some(web) = &mut self.web {
+            web.cert.iter_mut().chain(&mut web.key).for_each(abs);
         }
         if let Some(w) = &mut self.webhook {
             abs(&mut w.ca);

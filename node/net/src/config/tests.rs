@@ -114,3 +114,18 @@ proptest::proptest! {
         let _ = parse(&format!("{}{text}", example_home()));
     }
 }
+
+#[test]
+fn an_origin_is_exactly_what_a_browser_sends() {
+    let good = "https://app.example https://app.example:8443 http://localhost:5173 \
+        http://app.localhost http://127.0.0.1:8080 http://[::1] https://[2001:db8::1]:444";
+    for origin in good.split_whitespace() {
+        assert_eq!(check_origin(origin), Ok(()), "{origin}");
+    }
+    let bad = "* null app.example https:// https://*.example https://app.example/ https://App.example \
+        https://app.example:443 https://app.example:0443 https://me@app.example ftp://localhost \
+        http://app.example http://localhost.example http://10.0.0.1";
+    for origin in bad.split_whitespace() {
+        assert!(check_origin(origin).is_err(), "{origin}");
+    }
+}

@@ -44,6 +44,7 @@ impl Entity {
             trust: Trust { own: "descriptor.json".into(), dir: "trust".into() },
             nodes: vec![ClusterNode { id: NODE, peer: local(0).to_string() }],
             home: Some(HomeOptions { shards: like.groups(), drill: true, ..Default::default() }),
+            web: None,
             limits: Limits { cert_warn_days: 1, ..Limits::default() },
             ..like.clone()
         };

@@ -3,6 +3,7 @@
 use super::descriptor::Descriptor;
 use super::files;
 use super::person::Person;
+use super::rotate::CertSource;
 use super::trust::TrustStore;
 use super::trust::bundle::ACCEPTED_FILE;
 use quorate_core::types::WallMs;
@@ -26,6 +27,8 @@ pub enum CredentialKind {
     Authority,
     Auditor,
     Service,
+    /// A certificate of a public CA, which no node can renew.
+    Web,
 }
 
 impl CredentialKind {
@@ -33,7 +36,9 @@ impl CredentialKind {
     fn notice_days(self) -> u64 {
         match self {
             Self::Ca => 180,
-            Self::Person | Self::Authority | Self::Auditor | Self::Service => NOTICE_DAYS,
+            Self::Person | Self::Authority | Self::Auditor | Self::Service | Self::Web => {
+                NOTICE_DAYS
+            }
         }
     }
 }
@@ -112,6 +117,17 @@ pub fn of_company(company: &Descriptor) -> Vec<CredentialExpiry> {
         remedy: format!("{name} must run `quorate --deployment DIR identity rotate`"),
     });
     ca.into_iter().chain(key).collect()
+}
+
+/// Describes the certificate in use, if a public CA has issued it.
+pub fn of_public_certificate(source: &CertSource) -> Option<CredentialExpiry> {
+    let end = source.ends().duration_since(std::time::UNIX_EPOCH).ok()?;
+    source.is_public().then(|| CredentialExpiry {
+        kind: CredentialKind::Web,
+        subject: format!("the {} certificate of this node", source.label()),
+        expires_ms: end.as_secs().saturating_mul(1000),
+        remedy: "renew it at its CA and replace its files (docs/operations/web.md)".into(),
+    })
 }
 
 /// Lists the credentials in a node's trust directory.

@@ -120,8 +120,16 @@ pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 
 /// Reads a small secret file; refuses one that others may read.
 pub fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    read_unless_mode(path, 0o077)
+}
+
+/// Reads a small secret file; refuses one whose mode has any of the bits `forbidden`.
+pub(super) fn read_unless_mode(
+    path: &Path,
+    forbidden: u32,
+) -> Result<Zeroizing<Vec<u8>>, FileError> {
     let mode = fs::metadata(path).map_err(io_at(path))?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if mode & forbidden != 0 {
         return Err(FileError::Mode { path: path.to_owned(), mode });
     }
     read(path).map(Zeroizing::new)

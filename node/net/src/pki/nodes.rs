@@ -355,6 +355,7 @@ impl Entity {
             store: Store::default(),
             raft: Default::default(),
             home: is_home.then(Default::default),
+            web: None,
             possession: None,
             webhook: None,
             retention: None,

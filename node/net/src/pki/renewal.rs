@@ -112,7 +112,9 @@ impl NodeIssuer {
     }
 
     fn is_due(&self, leaf: &Leaf, now: SystemTime) -> bool {
-        let Ok(found) = CertFile::read(&leaf.cert) else { return !leaf.cert.exists() };
+        let Ok(found) = CertFile::read(&leaf.cert) else {
+            return leaf.cert.symlink_metadata().is_err();
+        };
         let is_own = found.pem.ends_with(&self.cert.pem) && found.who.role == leaf.role;
         // A crash between the two writes of a renewal leaves a key that does not match.
         let lacks_key = ca::read_key(&leaf.key)
@@ -135,9 +137,17 @@ pub fn issue_leaves(dir: &Path) -> Result<(), PkiError> {
     let client_plane = (role == CertRole::Home).then_some((CertRole::ClientPlane, "client-plane"));
     for (role, stem) in [(role, "node")].into_iter().chain(client_plane) {
         let [cert, key] = ["crt", "key"].map(|ending| dir.join(stem).with_extension(ending));
-        issuer.issue(&Leaf { role, cert, key }, SystemTime::now())?;
+        if role != CertRole::ClientPlane || !is_public(&cert) {
+            issuer.issue(&Leaf { role, cert, key }, SystemTime::now())?;
+        }
     }
     Ok(())
+}
+
+/// Whether the file has a certificate that is not one of Quorate's own.
+fn is_public(path: &Path) -> bool {
+    let der = files::read(path).ok().and_then(|pem| CertificateDer::from_pem_slice(&pem).ok());
+    der.is_some_and(|der| CertIdentity::of_certificate(&der).is_err())
 }
 
 /// Returns the directory with the issuing certificate. A restore drill has none.

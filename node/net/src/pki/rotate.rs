@@ -2,6 +2,8 @@
 //!
 //! New handshakes use the new pair, and open connections continue. A pair that is malformed,
 //! mismatched, expired or for another identity is ignored with a warning.
+//!
+//! A server's certificate may also come from a public CA. It then names no Quorate identity.
 
 use super::ca::{PkiError, not_after_der};
 use super::files::{self, FileError};
@@ -45,8 +47,18 @@ type FileStamp = Option<(SystemTime, u64, u64)>;
 
 struct LoadedPair {
     key: Arc<CertifiedKey>,
-    identity: CertIdentity,
+    /// `None` for a certificate of a public CA.
+    identity: Option<CertIdentity>,
     ends: SystemTime,
+}
+
+impl LoadedPair {
+    fn require_unexpired(&self, path: &Path) -> Result<(), RotateError> {
+        match SystemTime::now().duration_since(self.ends) {
+            Ok(ago) => Err(RotateError::Expired { path: path.to_owned(), ago_s: ago.as_secs() }),
+            Err(_) => Ok(()),
+        }
+    }
 }
 
 /// The current certificate and key of one listener or node.
@@ -54,6 +66,7 @@ pub struct CertSource {
     label: &'static str,
     cert: PathBuf,
     key: PathBuf,
+    may_be_public: bool,
     current: RwLock<LoadedPair>,
     seen: Mutex<(FileStamp, FileStamp)>,
 }
@@ -70,36 +83,65 @@ fn stamp(path: &Path) -> FileStamp {
     Some((meta.modified().ok()?, meta.len(), meta.ino()))
 }
 
-fn read_pair(cert: &Path, key: &Path) -> Result<LoadedPair, RotateError> {
+fn read_pair(cert: &Path, key: &Path, may_be_public: bool) -> Result<LoadedPair, RotateError> {
     let pair = |reason: String| RotateError::Pair { path: cert.to_owned(), reason };
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&files::read(cert)?)
         .collect::<Result<_, _>>()
         .map_err(|e| pair(format!("not PEM: {e}")))?;
     let first = chain.first().ok_or_else(|| pair("no certificate in it".into()))?.clone();
-    let key_der = PrivateKeyDer::from_pem_slice(&files::read_secret(key)?)
+    for der in &chain {
+        not_after_der(der)?;
+    }
+    let identity = match CertIdentity::of_certificate(&first) {
+        Ok(identity) => Some(identity),
+        Err(_) if may_be_public => None,
+        Err(source) => return Err(RotateError::Identity { path: cert.to_owned(), source }),
+    };
+    // An ACME client runs as another user, and shares its key through a group.
+    let forbidden = if identity.is_some() { 0o077 } else { 0o027 };
+    let key_der = PrivateKeyDer::from_pem_slice(&files::read_unless_mode(key, forbidden)?)
         .map_err(|e| pair(format!("the key is not PEM: {e}")))?;
     let signing = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key_der)
         .map_err(|e| pair(e.to_string()))?;
     let certified = CertifiedKey::new(chain, signing);
     certified.keys_match().map_err(|e| pair(format!("key and certificate differ: {e}")))?;
-    let identity = CertIdentity::of_certificate(&first)
-        .map_err(|source| RotateError::Identity { path: cert.to_owned(), source })?;
     let ends = not_after_der(&first)?;
-    if let Ok(ago) = SystemTime::now().duration_since(ends) {
-        return Err(RotateError::Expired { path: cert.to_owned(), ago_s: ago.as_secs() });
-    }
     Ok(LoadedPair { key: Arc::new(certified), identity, ends })
 }
 
 impl CertSource {
     /// Loads the pair. `label` names it in metrics and warnings (`peer`, `client-plane`).
     pub fn load(label: &'static str, cert: &Path, key: &Path) -> Result<Arc<Self>, RotateError> {
+        Self::open(label, cert, key, false)
+    }
+
+    /// Like [`Self::load`] for a server, whose certificate may come from a public CA.
+    ///
+    /// Such a certificate may have expired: a failed ACME client must not keep a node from starting.
+    pub fn load_public(
+        label: &'static str,
+        cert: &Path,
+        key: &Path,
+    ) -> Result<Arc<Self>, RotateError> {
+        Self::open(label, cert, key, true)
+    }
+
+    fn open(
+        label: &'static str,
+        cert: &Path,
+        key: &Path,
+        may_be_public: bool,
+    ) -> Result<Arc<Self>, RotateError> {
         let seen = (stamp(cert), stamp(key));
-        let current = read_pair(cert, key)?;
+        let current = read_pair(cert, key, may_be_public)?;
+        if current.identity.is_some() {
+            current.require_unexpired(cert)?;
+        }
         let source = Self {
             label,
             cert: cert.to_owned(),
             key: key.to_owned(),
+            may_be_public,
             current: RwLock::new(current),
             seen: Mutex::new(seen),
         };
@@ -107,8 +149,19 @@ impl CertSource {
         Ok(Arc::new(source))
     }
 
+    /// Returns whom the certificate names. Panics if [`Self::is_public`].
     pub fn identity(&self) -> CertIdentity {
-        self.current.read().identity.clone()
+        self.current.read().identity.clone().expect("`load` requires an identity")
+    }
+
+    /// Whether the current certificate is not one of Quorate's own.
+    pub fn is_public(&self) -> bool {
+        self.current.read().identity.is_none()
+    }
+
+    /// Returns the name of the pair in metrics and warnings.
+    pub fn label(&self) -> &'static str {
+        self.label
     }
 
     /// Returns when the current certificate expires.
@@ -129,13 +182,16 @@ impl CertSource {
         if std::mem::replace(&mut *self.seen.lock(), now) == now {
             return Ok(false);
         }
-        let new = read_pair(&self.cert, &self.key)?;
+        let new = read_pair(&self.cert, &self.key, self.may_be_public)?;
+        new.require_unexpired(&self.cert)?;
         let mut current = self.current.write();
-        if new.identity != current.identity {
+        if let (Some(known), Some(got)) = (&current.identity, &new.identity)
+            && known != got
+        {
             return Err(RotateError::Another {
                 path: self.cert.clone(),
-                known: Box::new(current.identity.clone()),
-                got: Box::new(new.identity),
+                known: Box::new(known.clone()),
+                got: Box::new(got.clone()),
             });
         }
         *current = new;
@@ -167,7 +223,7 @@ struct Reloader {
     source: Arc<CertSource>,
     warn_days: u64,
     warned: Option<tokio::time::Instant>,
-    /// Why the files are not in use. `reload` says that only once.
+    /// Why the files are not in use.
     error: Option<RotateError>,
 }
 
@@ -177,7 +233,7 @@ impl Worker for Reloader {
         // A few stat calls and small reads are not worth a blocking thread.
         match source.reload() {
             Ok(true) => {
-                tracing::info!(certificate, identity = %source.identity(), "certificate rotated");
+                tracing::info!(certificate, "certificate rotated");
                 self.error = None;
             }
             Ok(false) => {}
@@ -185,6 +241,8 @@ impl Worker for Reloader {
         }
         if let Some(e) = &self.error {
             step.failed(format!("keeping the old certificate: {e}"));
+            // `chmod` and `chown` repair a pair without changing its stamp.
+            source.mark_changed();
         }
         let days_left = source.publish_expiry().as_secs() / 86_400;
         if days_left < self.warn_days && self.warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {

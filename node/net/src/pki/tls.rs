@@ -10,15 +10,24 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::server::{
+    ClientHello, NoClientAuth, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
+};
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName};
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// ALPN of the peer plane. Increment the number when the framing changes.
 pub const PEER_ALPN: &[u8] = b"quorate-peer/1";
+/// A client that trusts only the home's own CA offers this as ALPN. No server selects it.
+pub const OWN_CA_ALPN: &[u8] = b"quorate-own-ca";
+/// Where Debian, Red Hat, and macOS or Alpine keep the system's CA certificates.
+const SYSTEM_CAS: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP_ALPN: &[&[u8]] = &[b"h2", HTTP1];
 
@@ -48,7 +57,7 @@ fn public_provider() -> Arc<CryptoProvider> {
 fn server(
     provider: Arc<CryptoProvider>,
     verifier: Arc<dyn ClientCertVerifier>,
-    source: &Arc<CertSource>,
+    source: &Arc<impl ResolvesServerCert + 'static>,
     alpn: &[&[u8]],
 ) -> Arc<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -143,6 +152,46 @@ pub fn registry_client(
 
 pub fn client_plane_server(source: &Arc<CertSource>) -> Arc<ServerConfig> {
     server(public_provider(), Arc::new(NoClientAuth), source, HTTP_ALPN)
+}
+
+/// Serves `web` to clients that ask for one of its names (SNI), and `own` to all others.
+pub fn client_plane_server_with(own: &Arc<CertSource>, web: &Arc<CertSource>) -> Arc<ServerConfig> {
+    let choice = Arc::new(CertChoice { own: own.clone(), web: web.clone() });
+    server(public_provider(), Arc::new(NoClientAuth), &choice, HTTP_ALPN)
+}
+
+#[derive(Debug)]
+struct CertChoice {
+    own: Arc<CertSource>,
+    web: Arc<CertSource>,
+}
+
+impl ResolvesServerCert for CertChoice {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let web = self.web.certified();
+        let wants_own = hello.alpn().is_some_and(|mut all| all.any(|name| name == OWN_CA_ALPN));
+        let asked = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
+        let is_named = asked.is_some_and(|name| {
+            ParsedCertificate::try_from(&web.cert[0])
+                .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
+        });
+        Some(if is_named && !wants_own { web } else { self.own.certified() })
+    }
+}
+
+/// Returns the file with the system's CA certificates. `SSL_CERT_FILE` replaces it, as in OpenSSL.
+pub fn system_ca_file() -> PathBuf {
+    let found = SYSTEM_CAS.into_iter().find(|path| Path::new(path).exists());
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    named.map_or_else(|| found.unwrap_or(SYSTEM_CAS[0]).into(), PathBuf::from)
+}
+
+/// Reads the CAs in [`system_ca_file`]. The result is empty if there are none.
+pub fn system_roots() -> RootCertStore {
+    let pem = std::fs::read(system_ca_file()).unwrap_or_default();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).map_while(Result::ok));
+    roots
 }
 
 pub fn audit_server(source: &Arc<CertSource>) -> Arc<ServerConfig> {

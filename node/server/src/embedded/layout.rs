@@ -18,6 +18,7 @@ use quorate_net::pki::charter::{Charter, CharterError, Terms};
 use quorate_net::pki::enrolment;
 use quorate_net::pki::entity::{self, Entity, EntityError, NodeSpec};
 use quorate_net::pki::files::{self, FileError};
+use quorate_net::trust_file::{TRUST_FILE, TrustFile};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
@@ -90,6 +91,10 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     let dir = std::fs::canonicalize(dir)
         .map_err(|source| FileError::Io { path: dir.to_owned(), source })?;
     let options = &topology.options;
+    for origin in &options.origins {
+        let invalid = |advice| LayoutError::Option(format!("origin {origin:?}: {advice}"));
+        quorate_net::config::check_origin(origin).map_err(invalid)?;
+    }
     let host = options.host.as_deref().unwrap_or("127.0.0.1");
     let mut ports = Ports::new(address(host)?, options.base_port);
     let deployment = entity::new_deployment()?;
@@ -118,8 +123,14 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         entity.accept_charter(&charter, &officers.sign(&charter, &entity.descriptor)?)?;
         entity.enrol_local_nodes()?;
     }
+    for node in clusters[0].nodes.iter().filter(|_| !options.origins.is_empty()) {
+        let web = format!("\n[web]\norigins = {:?}\n", options.origins);
+        let text = [files::read(&node.config)?, web.into_bytes()].concat();
+        files::replace(&node.config, &text, files::Access::Public)?;
+    }
     let layout = Layout { deployment, dir, clusters, authorities };
     layout.create_file()?;
+    TrustFile::of_layout(&layout)?.save(&layout.dir.join(TRUST_FILE))?;
     Ok(layout)
 }
 

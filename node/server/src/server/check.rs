@@ -5,6 +5,7 @@
 use super::{check_certificate, check_descriptor, data_owner, policies};
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::pki::renewal::{self, ISSUER_CERT, ISSUER_KEY, NodeIssuer};
+use quorate_net::pki::rotate::RotateError;
 use quorate_net::pki::trust::bundle::Bundle;
 use quorate_net::pki::trust::json_files;
 use quorate_net::pki::{CertSource, Descriptor, TrustStore, files};
@@ -59,10 +60,16 @@ pub fn check_files(config: &Config) -> Vec<String> {
     {
         report.check_file(&tls.cert, certs.verify_issuer(own));
     }
-    if let (Some(cert), Some(key)) = (&tls.client_cert, &tls.client_key)
-        && let (Some(certs), Some(own)) = (report.certificate(cert, key), own)
-    {
-        report.check_file(cert, certs.verify_issuer(own));
+    for (_, cert, key) in super::client_pairs(config) {
+        let has_key = report.check_file(key, std::fs::File::open(key));
+        let readable = report.check(files::read(cert)).and(has_key);
+        let loaded = readable.and_then(|_| match CertSource::load_public("check", cert, key) {
+            Err(RotateError::File(error)) => report.check(Err(error)),
+            loaded => report.check_file(cert, loaded),
+        });
+        if let (Some(certs), Some(own)) = (loaded.filter(|certs| !certs.is_public()), own) {
+            report.check_file(cert, certs.verify_issuer(own));
+        }
     }
     if config.role == ClusterRole::Custodian {
         let problems = quorate_custodian_node::check_files(config, own);

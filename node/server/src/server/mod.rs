@@ -140,8 +140,6 @@ pub struct Node {
     state: Arc<NodeState>,
     peers: PeerClient,
     planes: Vec<Listener>,
-    /// The certificate of a home's client plane.
-    client_certs: Option<Arc<CertSource>>,
     /// Stops first, so that a shutdown is not logged as an outage.
     problem_log: Workers,
     peer_stop: CancellationToken,
@@ -174,6 +172,9 @@ impl Node {
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key)?;
         check_descriptor(&config, trust.own())?;
         check_certificate(&config, &certs)?;
+        let client_certs = client_pairs(&config)
+            .map(|(label, cert, key)| CertSource::load_public(label, cert, key))
+            .collect::<Result<Vec<_>, _>>()?;
         let storage = open_storage(&config)?;
         let options = ServerOptions { connections_max: connections.peer };
         let server = PeerServer::new(trust.clone(), certs.clone(), options);
@@ -245,26 +246,18 @@ impl Node {
             config,
             cluster,
             certs,
+            client_certs,
             trust: trust.clone(),
             trust_sync,
             role,
             workers,
         });
-        let (planes, client_certs) = start_planes(&state, &trust, connections).await?;
+        let planes = start_planes(&state, &trust, connections).await?;
         let problem_log = state.workers.scope("");
         problem_log::start(&state, &problem_log);
         let Config { role, cluster, node, .. } = &state.config;
         tracing::info!(%role, cluster, node, "started");
-        Ok(Self {
-            state,
-            peers: client,
-            planes,
-            client_certs,
-            problem_log,
-            peer_stop: stop,
-            peer_task,
-            storage,
-        })
+        Ok(Self { state, peers: client, planes, problem_log, peer_stop: stop, peer_task, storage })
     }
 
     pub fn home(&self) -> Option<&Arc<Home>> {
@@ -286,7 +279,7 @@ impl Node {
     /// Has the workers read certificates and trusted descriptors again, within 1.5 s.
     pub fn reload(&self) {
         self.state.certs.mark_changed();
-        self.client_certs.iter().for_each(|certs| certs.mark_changed());
+        self.state.client_certs.iter().for_each(|certs| certs.mark_changed());
         self.peers.trust().mark_changed();
     }
 
@@ -454,11 +447,21 @@ fn start_home(
     Ok(home)
 }
 
+/// Returns label, certificate and key of each pair of the client plane, the home's own first.
+fn client_pairs(
+    config: &Config,
+) -> impl Iterator<Item = (&'static str, &std::path::Path, &std::path::Path)> {
+    let own = ("client plane", &config.tls.client_cert, &config.tls.client_key);
+    let web = config.web.as_ref().map(|web| ("web", &web.cert, &web.key));
+    let all = [own].into_iter().chain(web);
+    all.filter_map(|(label, cert, key)| Some((label, cert.as_deref()?, key.as_deref()?)))
+}
+
 async fn start_planes(
     node: &Arc<NodeState>,
     trust: &Arc<TrustStore>,
     connections: ConnectionLimits,
-) -> Result<(Vec<Listener>, Option<Arc<CertSource>>), StartError> {
+) -> Result<Vec<Listener>, StartError> {
     let NodeState { config, certs, .. } = &**node;
     let listen = &config.listen;
     let role = if config.is_drill() { CertRole::Drill } else { CertRole::Operator };
@@ -482,20 +485,25 @@ async fn start_planes(
         let router = audit::router(Arc::new(custodian.clone()));
         planes.push((Plane::Audit, address, Some(tls::audit_server(certs)), router));
     }
-    let mut client_certs = None;
     if let (Some(home), Some(address)) = (node.home(), listen.client) {
-        let (Some(cert), Some(key)) = (&config.tls.client_cert, &config.tls.client_key) else {
-            return Err(StartError::Mismatch(
-                "tls.client_cert and tls.client_key are missing".into(),
-            ));
+        let tls = match &node.client_certs[..] {
+            [own] => tls::client_plane_server(own),
+            [own, web] => tls::client_plane_server_with(own, web),
+            _ => {
+                let what = "tls.client_cert and tls.client_key are missing";
+                return Err(StartError::Mismatch(what.into()));
+            }
         };
-        let source = CertSource::load("client plane", cert, key)?;
-        source.watch(&node.workers, config.limits.cert_warn_days);
+        for source in &node.client_certs {
+            source.watch(&node.workers, config.limits.cert_warn_days);
+        }
         let limits =
             Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
-        let router = quorate_home_node::client_plane().router(home.clone(), limits);
-        planes.push((Plane::Client, address, Some(tls::client_plane_server(&source)), router));
-        client_certs = Some(source);
+        let mut router = quorate_home_node::client_plane().router(home.clone(), limits);
+        if let Some(web) = config.web.as_ref().filter(|web| !web.origins.is_empty()) {
+            router = router.layer(quorate_http::cors::layer(&web.origins));
+        }
+        planes.push((Plane::Client, address, Some(tls), router));
     }
     let mut listeners = Vec::new();
     for (plane, address, tls, router) in planes {
@@ -512,5 +520,5 @@ async fn start_planes(
         let started = serve::spawn(plane.name(), address, tls, router, limits).await;
         listeners.push(started.map_err(|source| StartError::Listen { address, plane, source })?);
     }
-    Ok((listeners, client_certs))
+    Ok(listeners)
 }

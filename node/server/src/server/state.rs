@@ -17,6 +17,8 @@ pub(super) struct NodeState {
     pub config: Config,
     pub cluster: Cluster,
     pub certs: Arc<CertSource>,
+    /// The certificates of a home's client plane: its own, and that of `[web]` if there is one.
+    pub client_certs: Vec<Arc<CertSource>>,
     pub trust: Arc<TrustStore>,
     pub trust_sync: Arc<super::trust::TrustSync>,
     pub role: Role,

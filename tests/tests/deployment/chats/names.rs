@@ -224,7 +224,10 @@ fn a_grant_with_a_key_ceiling_opens_no_history_and_is_not_renewed() {
         // An epoch ends after a week.
         skip(HOUR * 24 * 8);
     }
-    let narrow = w.client().with_key_ceiling(chat.parse().unwrap(), 1).unwrap();
+    let narrow = w
+        .client()
+        .with_key_ceiling(chat.parse().unwrap(), quorate_protocol::api::EpochRange::ALL, 1)
+        .unwrap();
     let read = [1, 2].map(|id| w.wait(narrow.message(&chat, id)).is_ok());
     assert_eq!(read, [true, false]);
     assert_eq!(w.texts(&chat).len(), 2);

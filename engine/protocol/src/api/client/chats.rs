@@ -2,6 +2,7 @@
 
 use super::content::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
 use crate::api::registry;
+use crate::api::schema;
 use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
@@ -14,9 +15,10 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields)]
 pub struct CreateChat {
     /// 1 to 64 printable characters, new for each chat. Repeating it returns the same chat.
+    #[schema(value_type = schema::IdempotencyKey)]
     pub idempotency_key: String,
     /// The title and any other fields. Stored encrypted, as message 0.
-    #[schema(value_type = Object)]
+    #[schema(value_type = schema::JsonObject)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub profile: Content,
     /// The chat's genesis, signed by the creating device. The chat's id is the hash of its payload.
@@ -27,9 +29,10 @@ pub struct CreateChat {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Chat {
     /// Hex id.
+    #[schema(value_type = schema::Hex32)]
     pub id: String,
     /// `own`, `dialogue`, `group`, `channel` or `settings`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::ChatKind)]
     pub kind: ChatKindName,
     /// Whether anyone may join.
     pub public: bool,
@@ -48,10 +51,13 @@ pub struct Chat {
     pub ttl_s: Option<u32>,
     /// Key epochs opened so far.
     pub epochs: u32,
+    /// The epoch that a grant must name to read the profile. Absent if there is none.
+    #[serde(default)]
+    pub profile_epoch: Option<u32>,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.
     pub under_replicated: bool,
     /// The profile, when asked for with `?profile=true`.
-    #[schema(value_type = Option<Object>)]
+    #[schema(value_type = Option<schema::JsonObject>)]
     #[serde(default, deserialize_with = "super::content::deserialize_optional_content")]
     pub profile: Option<Content>,
 }
@@ -72,7 +78,7 @@ pub struct ChatTip {
     /// Number of the chat's last statement at this home.
     pub number: u64,
     /// Its hash, hex: the next statement's `previous`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub hash: StatementHash,
     /// The first epoch that anyone who joins may read; absent unless the chat is public.
     pub public_from: Option<u32>,
@@ -108,10 +114,10 @@ operation! {
 #[into_params(parameter_in = Query)]
 pub struct ChatsQuery {
     /// Start after this chat id. Use `next` from the previous page.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub after: Option<ChatId>,
     /// Chats in the page, 1 to 256; 50 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
     /// Also decrypt the profiles. Each needs a lease or a quorum of custodians.
@@ -154,7 +160,7 @@ operation! {
 #[into_params(parameter_in = Query)]
 pub struct TipQuery {
     /// Public key of an invitation, 64 hex characters. Not needed for a public chat.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub invite: Option<PublicKey>,
 }
 

@@ -12,6 +12,7 @@ pub use proof::{DeletionProof, DeletionProofError, IgnoredAttestation, ReportSig
 
 use super::statements::{ONE_STATEMENT_BODY_BYTES_MAX, PostStatement};
 use crate::api::registry;
+use crate::api::schema;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
 use quorate_core::types::{AccountId, BlobId, ChatId, StatementHash};
@@ -23,18 +24,19 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields)]
 pub struct DeletionTarget {
     /// `own`, `anyone`, `me`, `former`, `clear` or `chat`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::DeletionKind)]
     pub what: DeletionScope,
     /// At most 512 message ids, ascending.
     #[serde(default)]
+    #[schema(max_items = 512)]
     pub messages: Vec<u64>,
     /// Only for `me`, instead of `messages`: the first and the last message.
     #[serde(default)]
-    #[schema(value_type = Option<Vec<u64>>)]
+    #[schema(value_type = Option<Vec<u64>>, min_items = 2, max_items = 2)]
     pub range: Option<(u64, u64)>,
     /// At most 32 object ids, ascending.
     #[serde(default)]
-    #[schema(value_type = Vec<String>)]
+    #[schema(value_type = Vec<schema::Hex16>, max_items = 32)]
     pub objects: Vec<BlobId>,
     /// Only for `anyone`, `clear` and `chat`: destroy nothing for 24 hours. It must agree with the plan.
     #[serde(default)]
@@ -125,10 +127,10 @@ pub struct PostDeletion {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Deletion {
     /// The hash of the statement, 64 hex characters.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub id: StatementHash,
     /// The account that signed it.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub account: AccountId,
     pub target: DeletionTarget,
     /// When the content was hidden, Unix milliseconds.
@@ -233,10 +235,10 @@ operation! {
 #[into_params(parameter_in = Query)]
 pub struct DeletionsQuery {
     /// Start after this deletion. Use `next` from the previous page.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub after: Option<StatementHash>,
     /// Most deletions in the page, 1 to 256; 50 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
 }
@@ -247,7 +249,7 @@ pub struct DeletionList {
     /// In order of id.
     pub deletions: Vec<Deletion>,
     /// Pass as `after` for the next page; absent at the end.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub next: Option<StatementHash>,
 }
 

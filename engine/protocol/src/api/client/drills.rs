@@ -1,6 +1,7 @@
 //! Drills read a chat through chosen custodians, to test that they still have their shares.
 
 use super::messages::Message;
+use crate::api::schema;
 use crate::operation::RequestBody;
 use quorate_core::types::{ChatId, CustodianId, KeyId, PolicyId};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ pub const DRILL_BODY_BYTES_MAX: usize = 8 << 10;
 pub struct PostDrill {
     /// Ask only these custodians. If empty, ask any quorum.
     #[serde(default)]
+    #[schema(max_items = 64)]
     pub custodians: Vec<String>,
     /// Have custodians log the reason `drill` instead of `read`.
     #[serde(default)]
@@ -25,6 +27,7 @@ pub struct PostDrill {
     /// 64 hex characters. Adds a proof for each received share, which an auditor can compare with
     /// the result of a possession check.
     #[serde(default)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub nonce: Option<String>,
 }
 
@@ -41,11 +44,11 @@ pub struct Drilled {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrilledKey {
     /// Key id, 32 hex characters.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex16)]
     pub key: KeyId,
     pub epoch: u32,
     /// Id of the key's policy, 64 hex characters.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub policy: PolicyId,
     /// Whether the received shares reconstructed the key.
     pub opened: bool,

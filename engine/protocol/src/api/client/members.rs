@@ -1,5 +1,6 @@
 //! The members and invites of a chat.
 
+use crate::api::schema;
 use crate::operation::PageLimit;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ pub struct Members {
     /// Number of the chat's last statement at this home.
     pub number: u64,
     /// Its hash, hex: the next statement's `previous`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub hash: StatementHash,
     /// In order of account.
     pub members: Vec<Member>,
@@ -23,8 +24,10 @@ pub struct Members {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Member {
     /// Account, 64 hex characters.
+    #[schema(value_type = schema::Hex32)]
     pub account: String,
     /// `creator`, `admin` or `member`; `closed` for a closed account, which has no rights.
+    #[schema(value_type = schema::MemberRole)]
     pub role: String,
     /// First key epoch the account may read.
     pub from_epoch: u32,
@@ -37,10 +40,10 @@ pub struct Member {
 #[into_params(parameter_in = Query)]
 pub struct MembersQuery {
     /// Start after this account id. Use `next` from the previous page.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub after: Option<AccountId>,
     /// Members in the page, 1 to 256; 256 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<256>,
 }

@@ -6,6 +6,7 @@ use super::content::{
 };
 use super::statements::ONE_STATEMENT_BODY_BYTES_MAX;
 use crate::api::registry;
+use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_core::types::{AccountId, ChatId, MessageId};
@@ -18,6 +19,7 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields)]
 pub struct Append {
     /// 1 to 256 messages, appended in this order, all or none.
+    #[schema(min_items = 1, max_items = 256)]
     pub messages: Vec<NewMessage>,
 }
 
@@ -26,8 +28,9 @@ pub struct Append {
 #[serde(deny_unknown_fields)]
 pub struct NewMessage {
     /// 1 to 64 printable characters, unique per device and chat for seven days.
+    #[schema(value_type = schema::IdempotencyKey)]
     pub idempotency_key: String,
-    #[schema(value_type = Object)]
+    #[schema(value_type = schema::JsonObject)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
 }
@@ -58,9 +61,10 @@ pub struct Written {
 #[serde(deny_unknown_fields)]
 pub struct Edit {
     /// 1 to 64 printable characters.
+    #[schema(value_type = schema::IdempotencyKey)]
     pub idempotency_key: String,
     /// The whole new content.
-    #[schema(value_type = Object)]
+    #[schema(value_type = schema::JsonObject)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
     /// The deletion statement `former` for the content that is replaced.
@@ -82,7 +86,7 @@ pub struct Message {
     /// Unix milliseconds of the last edit.
     pub edited_ms: Option<u64>,
     /// The account that wrote this revision. Show it as the sender: any member can put a name into `content`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub account: AccountId,
     /// The device or service that wrote this revision.
     pub device: String,
@@ -91,7 +95,7 @@ pub struct Message {
     /// In a page of a channel, how many read marks have passed it. Absent if none has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub views: Option<u64>,
-    #[schema(value_type = Object)]
+    #[schema(value_type = schema::JsonObject)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
 }
@@ -157,7 +161,7 @@ pub struct PageQuery {
     #[param(value_type = Option<u64>)]
     pub before: Option<MessageId>,
     /// Messages in the page, 1 to 256; 50 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
 }

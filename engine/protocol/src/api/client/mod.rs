@@ -4,6 +4,7 @@ mod chats;
 mod content;
 mod deletions;
 pub mod drills;
+mod epochs;
 pub mod events;
 mod members;
 mod messages;
@@ -15,6 +16,6 @@ pub mod sync;
 pub mod timers;
 
 pub use {
-    chats::*, content::*, deletions::*, members::*, messages::*, search::*, statements::*,
-    status::*,
+    chats::*, content::*, deletions::*, epochs::*, members::*, messages::*, search::*,
+    statements::*, status::*,
 };

@@ -1,6 +1,7 @@
 //! The JSON of large objects: photos, videos, documents.
 
 use super::timers::{SEEN_TTL_S_MAX, check_ttl};
+use crate::api::schema;
 use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
 use quorate_core::types::{BlobId, ChatId};
 use serde::{Deserialize, Serialize};
@@ -21,20 +22,25 @@ const BEGIN_BODY_BYTES_MAX: usize = 16 << 10;
 pub struct BeginUpload {
     /// 1 to 64 printable characters, unique per device and chat. Repeating it returns the same
     /// upload, for as long as the upload or its object exists.
+    #[schema(value_type = schema::IdempotencyKey)]
     pub idempotency_key: String,
     /// Bytes of the whole object.
     pub length: u64,
     /// Bytes of a chunk, 65,536 to 4,194,304; a mebibyte when omitted, more for objects over 64 GiB.
     #[serde(default)]
+    #[schema(minimum = 65536, maximum = 4194304)]
     pub chunk_bytes: Option<u32>,
     /// File name, at most 255 characters. Stored encrypted.
     #[serde(default)]
+    #[schema(min_length = 1, max_length = 255)]
     pub name: Option<String>,
     /// Media type, such as `image/jpeg`. Stored encrypted.
     #[serde(default)]
+    #[schema(max_length = 127)]
     pub media_type: Option<String>,
     /// In a dialogue: delete the object 1 to 3,600 seconds after its recipient has seen it.
     #[serde(default)]
+    #[schema(minimum = 1, maximum = 3600)]
     pub seen_ttl_s: Option<u32>,
 }
 
@@ -67,6 +73,7 @@ impl Upload {
 
 /// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = StoredObject)]
 pub struct Object {
     /// Its id, 32 hex characters.
     pub id: String,
@@ -92,11 +99,14 @@ pub struct Object {
     pub seen_ttl_s: Option<u32>,
 }
 
+/// utoipa takes a field of a type named `Object` for any JSON object.
+type StoredObject = Object;
+
 /// `GET /v1/chats/{chat}/objects?after=ID&limit=N`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ObjectList {
     /// In order of id.
-    pub objects: Vec<Object>,
+    pub objects: Vec<StoredObject>,
     /// Pass as `after` for the next page; absent at the end.
     pub next: Option<String>,
 }
@@ -189,10 +199,10 @@ operation! {
 #[into_params(parameter_in = Query)]
 pub struct ObjectsQuery {
     /// Start after this object id. Use `next` from the previous page.
-    #[param(value_type = Option<String>)]
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{32}$")]
     pub after: Option<BlobId>,
     /// Objects in the page, 1 to 256; 50 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
 }

@@ -1,5 +1,6 @@
 //! Search in one chat.
 
+use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, RequestBody};
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
@@ -19,9 +20,10 @@ pub const SEARCH_KEYS_MAX: usize = 256;
 #[serde(deny_unknown_fields)]
 pub struct SearchRequest {
     /// 1 to 8 words in at most 256 bytes. All must occur in the text or the file name.
+    #[schema(min_length = 1, max_length = 256)]
     pub words: String,
     /// Find only messages of this account, except those that the caller imported itself.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub sender: Option<AccountId>,
     /// Find only imported messages whose sender's name has these words. With `sender`, either suffices.
     pub sender_name: Option<String>,
@@ -32,11 +34,13 @@ pub struct SearchRequest {
     /// Return `next` instead of searching epochs that closed before this time. It is no filter.
     pub horizon_ms: Option<u64>,
     /// Most hits, 1 to 100; 20 when omitted.
+    #[schema(minimum = 1, maximum = 100)]
     pub limit: Option<usize>,
     /// Most keys to fetch from custodians, 0 to 256; 256 when omitted.
+    #[schema(maximum = 256)]
     pub keys_max: Option<usize>,
     /// The `next` of the previous reply.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, pattern = "^[0-9]+:[0-9]+$")]
     pub after: Option<SearchCursor>,
 }
 
@@ -111,7 +115,7 @@ pub struct SearchHit {
     /// The revision that matches.
     pub revision: u32,
     /// The account that wrote this revision.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub account: AccountId,
     /// The epoch whose key encrypts this revision.
     pub epoch: u32,

@@ -1,6 +1,7 @@
 //! The state of a deployment, as one home node sees it.
 
 use crate::api::operator;
+use crate::api::schema;
 use crate::program::ProgramStatus;
 use quorate_core::types::PolicyId;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,7 @@ pub struct Status {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     /// `home` or `custodian`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::ClusterRole)]
     pub role: ClusterRoleName,
     pub name: String,
     /// Jurisdiction, as its descriptor declares.
@@ -48,7 +49,7 @@ pub struct ClusterStatus {
     pub available: bool,
     /// `ok`, or a code for what is wrong, such as `unreachable` or `locked`.
     #[serde(default)]
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::ClusterState)]
     pub state: Condition,
     /// Explains any other state than `ok`, and says who can end it.
     pub cause: Option<String>,
@@ -97,7 +98,7 @@ pub struct NodeStatus {
 /// The current policy and its remaining fault tolerance.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PolicyStatus {
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub id: PolicyId,
     /// In words: `any 3 of br, ch, eu(any 1 of de, nl), is, sg`.
     pub text: String,

@@ -3,6 +3,7 @@
 //! A client describes the rows that it has with a [`SyncCursor`], and the home sends what differs.
 
 use super::chats::ChatKindName;
+use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::Nothing;
 use base64::Engine;
@@ -30,18 +31,18 @@ pub type Tag = [u8; 16];
 /// One chat in the inbox of one account. It has no content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InboxRow {
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub chat: ChatId,
     /// As in the chat's metadata.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::ChatKind)]
     pub kind: ChatKindName,
     /// The other account of a dialogue.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub partner: Option<AccountId>,
     /// Whether the partner has left the dialogue. Nobody can return to one.
     pub partner_left: bool,
     /// `creator`, `admin`, `member` or `subscriber`.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::RoleInInbox)]
     pub role: InboxRole,
     /// Whether an admin has banned the account.
     pub banned: bool,
@@ -60,6 +61,12 @@ pub struct InboxRow {
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
     pub last_ms: u64,
+    /// The epoch that a grant must name to read that message; 0 if there is none.
+    #[serde(default)]
+    pub last_epoch: u32,
+    /// The epoch that a grant must name to read the profile.
+    #[serde(default)]
+    pub profile_epoch: u32,
     /// For `settings` and `dialogue`: the payload of the chat's genesis. Check it against the id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
@@ -182,7 +189,7 @@ pub enum SyncEvent {
     Chat { row: InboxRow },
     /// A chat is no longer in the inbox.
     Left {
-        #[schema(value_type = String)]
+        #[schema(value_type = schema::Hex32)]
         chat: ChatId,
     },
     /// The last event of a stream.
@@ -266,6 +273,8 @@ mod tests {
             first: last.min(5),
             last,
             last_ms: 0,
+            last_epoch: 0,
+            profile_epoch: 0,
         }
     }
 

@@ -87,7 +87,7 @@ pub struct RemovedQuery {
     /// Use `next` from the previous page.
     pub after: Option<String>,
     /// Texts in the page, 1 to 256; 50 when omitted.
-    #[param(value_type = Option<usize>)]
+    #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
 }

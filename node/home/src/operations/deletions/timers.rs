@@ -130,18 +130,20 @@ fn load(
     limit: usize,
 ) -> Result<(Vec<ListedText>, Option<TextId>)> {
     let (mut texts, mut keys, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let mut has_more = true;
     while texts.len() < limit && keys.len() < PAGE_KEYS_MAX && bytes < PAGE_BYTES_MAX {
         let Some(text) = leader.shard.view(|kv| next_text(kv, &chat, after))? else {
-            return Ok((texts, None));
+            has_more = false;
+            break;
         };
         (after, bytes) = ((text.id, text.record.revision), bytes + text.record.sealed.len());
         if !who.joined_after(text.record.epoch) && leader.cx.clock.wall() < text.removed.until_ms {
-            who.may(&chat, text.record.epoch)?;
             keys.insert((text.record.epoch, text.removed.admin_key));
             texts.push(text);
         }
     }
-    Ok((texts, Some(after)))
+    who.may_all(&chat, keys.iter().map(|(epoch, _)| *epoch))?;
+    Ok((texts, has_more.then_some(after)))
 }
 
 /// Admin keys are never leased, so custodians check and log every look at the list.

@@ -99,7 +99,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
             only_if(matches!(kind, "group" | "channel"), "statement_fixed_members")
         }
         "ban" | "unban" | "bans" => only_if(is_admin, "not_admin"),
-        "chat_events" | "ttl" => OK,
+        "chat_events" | "ttl" | "epochs" => OK,
         "search" => OK,
         "removed" => only_if(is_admin, "not_admin"),
         "seen" => "statement_no_timer",
@@ -348,6 +348,10 @@ impl Scene {
             }
             "objects" => {
                 outcome(client.call(&ListObjects { chat, query: Default::default() }).await)
+            }
+            "epochs" => {
+                let list = quorate_protocol::api::ListEpochs { chat, query: Default::default() };
+                outcome(client.call(&list).await)
             }
             "object" => outcome(client.object(id, &self.object).await),
             "content" => outcome(client.object_bytes(id, &self.object, (0, 1)).await),

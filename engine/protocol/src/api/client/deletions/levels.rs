@@ -2,6 +2,7 @@
 //!
 //! The home uses this for its replies, and a client for the attestations that it has verified.
 
+use crate::api::schema;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyEpoch, KeyId};
 use serde::{Deserialize, Serialize};
@@ -103,7 +104,7 @@ pub struct OldKey {
     /// The number of its epoch. For an admin key, `{"admin": number}`.
     #[schema(schema_with = crate::api::any_json)]
     pub epoch: KeyEpoch,
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex16)]
     pub key_id: KeyId,
     /// The policy that it was split under: its canonical form, in hex.
     #[schema(value_type = String)]

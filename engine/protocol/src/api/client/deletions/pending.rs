@@ -2,6 +2,7 @@
 
 use super::{DeletionTarget, DeletionsQuery, PostStatement};
 use crate::api::registry;
+use crate::api::schema;
 use quorate_core::types::{AccountId, ChatId, DeviceId, StatementHash};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,13 +11,13 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PendingDeletion {
     /// The hash of the statement, 64 hex characters.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub id: StatementHash,
     /// The account that signed it.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub account: AccountId,
     /// The device that signed it.
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub device: DeviceId,
     pub target: DeletionTarget,
     /// The statement's date, Unix milliseconds. A cancellation must have a later one.
@@ -29,7 +30,7 @@ pub struct PendingDeletion {
 /// Who cancelled a deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CancelledBy {
-    #[schema(value_type = String)]
+    #[schema(value_type = schema::Hex32)]
     pub account: AccountId,
     /// When the home recorded it, Unix milliseconds.
     pub at_ms: u64,
@@ -43,7 +44,7 @@ pub struct PendingDeletionList {
     /// In order of id.
     pub deletions: Vec<PendingDeletion>,
     /// Pass as `after` for the next page; absent at the end.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<schema::Hex32>)]
     pub next: Option<StatementHash>,
 }
 

@@ -26,7 +26,6 @@ pub struct DeletionProof {
     /// The home's report. Verification computes the level again.
     pub deletion: Deletion,
     /// Each custodian's newest attestation for each key (`docs/format.md`).
-    #[schema(value_type = Vec<Object>)]
     pub attestations: Vec<Attestation>,
     /// Shows that the home accepted the statement from a member, and chose these keys.
     pub home_signature: ReportSignature,

@@ -1,0 +1,191 @@
+//! `trust.json`: what a client without a charter parser must know about a deployment.
+//!
+//! The file is not signed. It is as trustworthy as the app that it is shipped with, so neither a
+//! home nor an authority may serve it. `docs/api/trust.md` describes each field.
+
+use crate::config::ClusterRole;
+use crate::layout::Layout;
+use crate::pki::charter::Charter;
+use crate::pki::descriptor::{Descriptor, PublicKey, PublicPorts};
+use crate::pki::files::{self, Access, FileError};
+use quorate_authz::officers::DocumentHash;
+use quorate_core::policy::{NamedPolicy, declared_blocs};
+use quorate_core::types::{CustodianId, DeploymentId, PolicyId, Structure};
+use serde::Serialize;
+use std::path::Path;
+
+/// The file's name in the directory of a local deployment.
+pub const TRUST_FILE: &str = "trust.json";
+const FORMAT: u32 = 1;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustFile {
+    format: u32,
+    pub deployment: DeploymentId,
+    pub charter: CharterRevision,
+    /// A charter has exactly one.
+    pub homes: Vec<TrustedHome>,
+    pub custodians: Vec<TrustedCustodian>,
+    /// The charter's policy, followed by its former ones.
+    pub policies: Vec<TrustedPolicy>,
+    pub authorities: Vec<TrustedAuthority>,
+}
+
+/// The charter that the file was made from.
+#[derive(Clone, Debug, Serialize)]
+pub struct CharterRevision {
+    pub revision: u64,
+    pub hash: DocumentHash,
+}
+
+/// The fields that every kind of member has.
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustedCompany {
+    pub name: String,
+    pub entity: String,
+    pub jurisdiction: String,
+    pub ca_pem: String,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustedHome {
+    #[serde(flatten)]
+    pub company: TrustedCompany,
+    pub service_name: Option<String>,
+    /// The client plane of each node.
+    pub urls: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustedCustodian {
+    #[serde(flatten)]
+    pub company: TrustedCompany,
+    /// Its failure domain, if it shares one with other custodians.
+    pub bloc: Option<String>,
+    /// Signs acknowledgements and attestations.
+    pub log_key: Option<PublicKey>,
+    /// Names the custodian in the canonical form of a policy, hex.
+    pub identity_hash: String,
+    /// Whether the charter has declared it lost, and replaced it.
+    pub lost: bool,
+    pub audit_urls: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustedPolicy {
+    pub id: PolicyId,
+    /// The form in which deletions name it, hex.
+    pub canonical: String,
+    pub text: String,
+    pub rule: Rule,
+}
+
+/// An access structure, as a policy file writes it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub enum Rule {
+    Custodian(CustodianId),
+    Gate { threshold: u8, members: Vec<Rule> },
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct TrustedAuthority {
+    #[serde(flatten)]
+    pub company: TrustedCompany,
+    pub identity_key: PublicKey,
+    /// Its sign-in services. No descriptor has them, so whoever exports the file adds them.
+    pub sign_in_urls: Vec<String>,
+}
+
+impl From<&Structure> for Rule {
+    fn from(structure: &Structure) -> Self {
+        match structure {
+            Structure::Leaf(id) => Self::Custodian(id.clone()),
+            Structure::Gate { threshold, children } => Self::Gate {
+                threshold: *threshold,
+                members: children.iter().map(Self::from).collect(),
+            },
+        }
+    }
+}
+
+impl From<&Descriptor> for TrustedCompany {
+    fn from(member: &Descriptor) -> Self {
+        Self {
+            name: member.id.clone(),
+            entity: member.legal_entity.clone(),
+            jurisdiction: member.jurisdiction.clone(),
+            ca_pem: member.ca_pem.clone(),
+        }
+    }
+}
+
+impl TrustFile {
+    /// Describes the members and policies of `charter`.
+    ///
+    /// Only addresses are taken from `newer`, because a company changes them without a revision.
+    pub fn of(charter: &Charter, newer: &[Descriptor]) -> Self {
+        let urls = |member: &Descriptor, plane: fn(&PublicPorts) -> Option<u16>| {
+            let same = newer.iter().filter(|other| other.has_terms_of(member));
+            let newest = same.chain([member]).max_by_key(|d| d.revision).unwrap_or(member);
+            newest.addresses(plane).iter().map(|address| format!("https://{address}")).collect()
+        };
+        let mut blocs = declared_blocs(&charter.policy_file).unwrap_or_default();
+        blocs.extend(charter.policy().inner_blocs.clone());
+        let replaced = &charter.lost - &charter.policy().policy.custodians();
+        let custodian = |member: &Descriptor| {
+            let id = member.custodian()?;
+            Some(TrustedCustodian {
+                company: member.into(),
+                bloc: blocs.iter().find(|(_, all)| all.contains(&id)).map(|(name, _)| name.clone()),
+                log_key: member.log_key,
+                identity_hash: hex::encode(member.identity_hash()),
+                lost: replaced.contains(&id),
+                audit_urls: urls(member, |ports| ports.audit),
+            })
+        };
+        let policy = |named: &NamedPolicy| TrustedPolicy {
+            id: named.policy.id(),
+            canonical: hex::encode(named.policy.canonical()),
+            text: named.in_words(),
+            rule: named.policy.structure().into(),
+        };
+        let authority = |member: &Descriptor| TrustedAuthority {
+            company: member.into(),
+            identity_key: member.identity_key,
+            sign_in_urls: Vec::new(),
+        };
+        let home = charter.home();
+        Self {
+            format: FORMAT,
+            deployment: home.deployment,
+            charter: CharterRevision { revision: charter.revision, hash: charter.hash() },
+            homes: vec![TrustedHome {
+                company: home.into(),
+                service_name: home.service_name.clone(),
+                urls: urls(home, |ports| ports.client),
+            }],
+            custodians: charter.members.values().filter_map(custodian).collect(),
+            policies: [charter.policy()].into_iter().chain(charter.former()).map(policy).collect(),
+            authorities: charter.of_role(ClusterRole::Authority).map(authority).collect(),
+        }
+    }
+
+    /// Describes a local deployment, by the charter that its home has accepted.
+    pub fn of_layout(layout: &Layout) -> Result<Self, FileError> {
+        let charter = Charter::in_dir(&layout.home().dir.join("trust"))?;
+        let mut file = Self::of(&charter, &[]);
+        let endpoints = layout.client_endpoints();
+        file.homes[0].urls = endpoints.iter().map(|address| format!("https://{address}")).collect();
+        Ok(file)
+    }
+
+    /// Returns the file's text. The same charter and addresses always give the same bytes.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("strings and numbers only") + "\n"
+    }
+
+    pub fn save(&self, path: &Path) -> Result<(), FileError> {
+        files::replace(path, self.to_json().as_bytes(), Access::Public)
+    }
+}
