@@ -44,6 +44,7 @@ fn expected() -> String {
         device: public(1),
         expires_ms: T + 1000,
         secret: Some(public(9)),
+        code: None,
         created_ms: T,
         nonce: Nonce([0x22; 16]),
     };
@@ -56,11 +57,27 @@ fn expected() -> String {
         AccountChange::AddDevice { public: public(2), expires_ms },
         AccountChange::Renew { device: device_id(&public(2)), expires_ms },
         AccountChange::Revoke { device: device_id(&public(2)) },
-        AccountChange::RecoverBegin { public: public(3) },
+        AccountChange::RecoverBegin {
+            public: public(3),
+            providers: [(authorities[0].clone(), "https://id.example".into())].into(),
+        },
         AccountChange::Veto,
         AccountChange::RecoverFinish { public: public(3), expires_ms },
         AccountChange::SetSecret { public: None },
         AccountChange::SetAuthorities { authorities: authorities.clone().into() },
+        AccountChange::RecoverWithCode {
+            public: public(3),
+            expires_ms,
+            code: public(7),
+            next_code: public(8),
+            revoke: [device_id(&public(1))].into(),
+        },
+        AccountChange::AnnounceCode {
+            device: device_id(&public(1)),
+            code: None,
+            next_code: public(7),
+        },
+        AccountChange::SetCode { code: Some(public(7)), next_code: public(8) },
     ];
     for change in changes {
         let name = change.name();

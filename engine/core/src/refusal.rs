@@ -61,8 +61,8 @@ refusals! {
     OtherDeployment, "other_deployment", "the grant is for another deployment";
     OtherHome, "other_home", "the grant is for another home";
     DeviceUnknown, "device_unknown", "the device is not a known device of the account";
-    DeviceExpired, "device_expired", "the device has expired; renew it";
-    DeviceRevoked, "device_revoked", "the device was revoked or its account is closed; use another device";
+    DeviceExpired, "device_expired", "the device has expired";
+    DeviceRevoked, "device_revoked", "the device was revoked or its account is closed";
     Signature, "signature", "the grant's signature is not valid for its device";
     NotYetValid, "not_yet_valid", "the grant's nbf is ahead of the custodian's clock; check the device's clock";
     Expired, "expired", "the grant has expired; sign a new one";

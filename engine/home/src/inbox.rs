@@ -26,6 +26,11 @@ pub fn changed_block(number: u8, ids: [[u8; 32]; 2]) -> Option<[AccountId; 2]> {
     (number == table::BLOCK.id.number).then(|| ids.map(AccountId))
 }
 
+/// Returns the account, if a written or deleted key is that of its newest statement.
+pub fn changed_account(number: u8, [account, _]: [[u8; 32]; 2]) -> Option<AccountId> {
+    (number == table::ACCOUNT_STATEMENT.id.number).then_some(AccountId(account))
+}
+
 /// Which parts of a chat's rows a written or deleted key may have changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {

@@ -40,6 +40,7 @@ fn accounts() -> Vec<Vec<u8>> {
         device: KEY,
         expires_ms: T,
         secret: Some(KEY),
+        code: None,
         created_ms: T,
         nonce: Nonce([3; 16]),
     };
@@ -50,7 +51,7 @@ fn accounts() -> Vec<Vec<u8>> {
         AccountChange::AddDevice { public, expires_ms },
         AccountChange::Renew { device, expires_ms },
         AccountChange::Revoke { device },
-        AccountChange::RecoverBegin { public },
+        AccountChange::RecoverBegin { public, providers: [].into() },
         AccountChange::Veto,
         AccountChange::Close,
         AccountChange::SetInactivity { months: 6 },

@@ -63,6 +63,7 @@ fn member(operator: &Operator) -> Member {
         device: public(&device),
         expires_ms: START_MS + 1_000_000_000,
         secret: None,
+        code: None,
         created_ms: START_MS,
         nonce: Nonce([1; 16]),
     });

@@ -59,6 +59,7 @@ pub fn sign_genesis(
         device: PublicKey(key.public()),
         expires_ms: created_ms + DEVICE_LIFE_MS_MAX,
         secret: None,
+        code: None,
         created_ms,
         nonce: Nonce(rand::random()),
     });

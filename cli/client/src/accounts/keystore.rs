@@ -338,6 +338,7 @@ impl Keystore {
         for change in self.changes() {
             match change {
                 AccountChange::AddDevice { public, expires_ms }
+                | AccountChange::RecoverWithCode { public, expires_ms, .. }
                 | AccountChange::RecoverFinish { public, expires_ms } => {
                     all.insert(device_id(&public), (expires_ms, false));
                 }

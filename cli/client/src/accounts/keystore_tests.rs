@@ -19,6 +19,7 @@ fn keystore(dir: &Path) -> Keystore {
         device: PublicKey(key().public()),
         expires_ms: 1000,
         secret: None,
+        code: None,
         created_ms: 1,
         nonce: Nonce([5; 16]),
     });

@@ -46,6 +46,8 @@ pub enum InboxChange {
     Chat(InboxRow),
     /// This row is no longer in the inbox. Drop the copies of its content.
     Left(InboxRow),
+    /// The account has a statement with this number. Read the chain, and tell the user.
+    Account { number: u64 },
     /// The rows cover every write that was acknowledged before the stream was opened or reopened.
     Synced,
 }
@@ -114,6 +116,7 @@ impl Inbox {
             SyncEvent::Left { chat } => {
                 Vec::from_iter(self.rows.remove(&chat).map(InboxChange::Left))
             }
+            SyncEvent::Account { number } => vec![InboxChange::Account { number }],
             SyncEvent::End { .. } => Vec::new(),
         }
     }

@@ -135,7 +135,10 @@ fn interrupted(
         keystore
             .open(&secrets::keystore_passphrase(context.global.keystore_passphrase_fd, false)?)?;
     }
-    let change = AccountChange::RecoverBegin { public: PublicKey(keystore.key()?.public()) };
+    let change = AccountChange::RecoverBegin {
+        public: PublicKey(keystore.key()?.public()),
+        providers: [].into(),
+    };
     keystore.follow(card);
     Ok(PendingStatement::new(dir, &card.account, &change).exists().then_some(keystore))
 }
@@ -166,7 +169,10 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
         Some(keystore) => keystore,
         None => args.new.keystore(&args.name, deployment.as_ref(), context, make)?,
     };
-    let change = AccountChange::RecoverBegin { public: PublicKey(keystore.key()?.public()) };
+    let change = AccountChange::RecoverBegin {
+        public: PublicKey(keystore.key()?.public()),
+        providers: [].into(),
+    };
     let keys = secret.as_slice();
     if let (None, Some(deployment)) = (&args.card, deployment) {
         let text = "Began the recovery. Seven days from now, unless the custodians' officers set another waiting period\n\

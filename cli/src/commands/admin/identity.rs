@@ -173,12 +173,17 @@ fn risk_of(change: &AccountChange) -> Option<&'static str> {
     Some(match change {
         // Only the device that two authorities confirmed can finish a recovery.
         AccountChange::Renew { .. } | AccountChange::RecoverFinish { .. } => return None,
-        AccountChange::AddDevice { .. } | AccountChange::RecoverBegin { .. } => {
+        AccountChange::AddDevice { .. }
+        | AccountChange::RecoverBegin { .. }
+        | AccountChange::RecoverWithCode { .. } => {
             "gives a new device access to an existing account"
         }
         AccountChange::Revoke { .. } | AccountChange::Veto => "can lock the owner out",
         AccountChange::SetSecret { .. } | AccountChange::SetAuthorities { .. } => {
             "can prevent every recovery of the account"
+        }
+        AccountChange::AnnounceCode { .. } | AccountChange::SetCode { .. } => {
+            "replaces the code that recovers the account"
         }
         AccountChange::Close | AccountChange::SetInactivity { .. } => {
             "can destroy the account's data"

@@ -99,7 +99,7 @@ async fn print_changes(context: &Context) -> CommandResult {
             }
             Some(InboxChange::Chat(row)) => watcher.changed(&row, stream.inbox()).await?,
             Some(InboxChange::Left(row)) => watcher.left(&row, stream.inbox()).await?,
-            Some(InboxChange::Synced) | None => {}
+            Some(InboxChange::Synced | InboxChange::Account { .. }) | None => {}
         }
         if Instant::now() >= retry_at {
             for chat in std::mem::take(&mut watcher.behind) {

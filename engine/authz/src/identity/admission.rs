@@ -25,6 +25,8 @@ use quorate_core::types::{DeviceId, PublicKey, StatementHash};
 
 /// Statements beyond [`ACCOUNT_STATEMENTS_MAX`] that only recoveries and regular renewals can use.
 const RESERVED_STATEMENTS: usize = 4_096;
+/// Further ones for recoveries with the code, which no thief and no authority can use up.
+const RESERVED_FOR_CODE: usize = 1_024;
 /// Limit for repeated restrictions from peers, each of which accepts some from clients.
 const PEER_REPETITIONS_MAX: usize = 16 * FORKED_STATEMENTS_MAX;
 
@@ -245,6 +247,12 @@ impl Submission<'_> {
         let within = |ms| self.history.changes_after(self.statement.at_ms.saturating_sub(ms));
         let essential = match self.statement.change {
             AccountChange::Close => return Ok(()),
+            AccountChange::RecoverWithCode { .. } => {
+                let limit = ACCOUNT_STATEMENTS_MAX + RESERVED_STATEMENTS + RESERVED_FOR_CODE;
+                // Restrictions have no limit, so they must not count.
+                let changes = self.history.changes_after(0).filter(|change| !change.restricts());
+                return require(changes.count() < limit, IdentityRefusal::Full);
+            }
             AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. } => true,
             AccountChange::Renew { device, .. } => {
                 within(DEVICE_LIFE_MS_MAX / 2).all(|change| change.device() != Some(device))
@@ -273,12 +281,17 @@ impl Submission<'_> {
         AccountStep { state: self.history, signers: self.signers, at_ms, ctx: self.ctx }
     }
 
-    /// Refuses a veto or the start of a recovery that a statement on another branch overrides.
+    /// Refuses a veto, the start of a recovery or a new code that a statement on another branch overrides.
     fn require_effect(&self, next: &AccountHistory) -> Decision {
-        let recovering = next.recovery.map(|recovery| recovery.public);
+        let recovering = next.recovery.as_ref().map(|recovery| recovery.public);
         let has_effect = match self.statement.change {
             AccountChange::Veto => recovering.is_none(),
-            AccountChange::RecoverBegin { public } => recovering == Some(public),
+            AccountChange::RecoverBegin { public, .. } => recovering == Some(public),
+            AccountChange::AnnounceCode { device, next_code, .. } => {
+                next.announced_code.is_some_and(|a| (a.device, a.public) == (device, next_code))
+            }
+            AccountChange::RecoverWithCode { next_code, .. }
+            | AccountChange::SetCode { next_code, .. } => next.code == Some(next_code),
             _ => true,
         };
         require(has_effect, IdentityRefusal::Outdated)
@@ -289,11 +302,12 @@ impl Submission<'_> {
     /// If another branch revokes those devices, the statement is covered or disputed.
     fn append(&self, branch: Option<&AccountHistory>, step: &AccountStep<'_>) -> AccountHistory {
         let AccountStatement { number, previous, at_ms, ref change, .. } = *self.statement;
-        let authority_suffices = change.restricts() && !step.by_authorities().is_empty();
+        let needs_no_device = matches!(change, AccountChange::RecoverWithCode { .. })
+            || (change.restricts() && !step.by_authorities().is_empty());
         // Anybody can add a signature, so that of a revoked device must not taint the statement.
         let was_revoked = |id: &DeviceId| branch.is_some_and(|b| b.revoked.contains_key(id));
         let is_needed =
-            |id: &DeviceId| !authority_suffices && !was_revoked(id) && Some(*id) != change.device();
+            |id: &DeviceId| !needs_no_device && !was_revoked(id) && Some(*id) != change.device();
         self.history.with(Link {
             tip: Tip { number, hash: self.hash, at_ms },
             previous: Some(previous),

@@ -12,15 +12,17 @@
 //! 4. A revocation or closing is disputed, but stays in force, if another branch revoked its signer.
 //!    An undisputed revocation of the same devices ends the dispute about a revocation.
 //! 5. Officers settle the remaining disputes by discarding statements.
+//! 6. Statements about the recovery code count on every branch, and are never disputed.
 
 use super::state::{
     AccountState, DeviceRecord, ForkStatus, ForkedStatement, INACTIVITY_MONTHS, Recovery,
     RevokedDevice, absence_ms,
 };
 use super::statement::{AccountChange, AccountGenesis, device_id};
+use super::{RECOVERY_WAIT_MS_MIN, code};
 use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
 use quorate_core::refusal::require;
-use quorate_core::types::{AccountId, DeviceId, StatementHash, WallMs};
+use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,20 +54,26 @@ impl Link {
     }
 
     fn added(&self) -> Option<(DeviceId, DeviceRecord)> {
-        let (AccountChange::AddDevice { public, expires_ms }
-        | AccountChange::RecoverFinish { public, expires_ms }) = self.change
-        else {
-            return None;
-        };
+        let (public, expires_ms) = self.change.added()?;
         Some((device_id(&public), DeviceRecord { public, expires_ms, added_ms: self.tip.at_ms }))
     }
 
-    fn revoked(&self) -> Option<DeviceId> {
-        match self.change {
-            AccountChange::Revoke { device } if self.counts() => Some(device),
-            _ => None,
-        }
+    fn is_revocation(&self) -> bool {
+        self.counts() && matches!(self.change, AccountChange::Revoke { .. })
     }
+
+    /// Returns the end of the waiting period that this statement starts.
+    pub(super) fn ready_ms(&self) -> WallMs {
+        self.accepted_ms.saturating_add(self.recovery_wait_ms.max(RECOVERY_WAIT_MS_MIN))
+    }
+}
+
+/// What the genesis sets, besides its device.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct InitialSettings {
+    authorities: BTreeSet<AuthorityId>,
+    secret: Option<PublicKey>,
+    code: Option<PublicKey>,
 }
 
 /// Why officers cannot settle a fork in the proposed way.
@@ -82,7 +90,7 @@ pub enum SettlementError {
 /// An account at one custodian. It dereferences to the resulting state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountHistory {
-    genesis: AccountGenesis,
+    genesis: InitialSettings,
     /// In order of arrival.
     links: Vec<Link>,
     /// When the custodians agreed to close the account. No statement or ruling undoes that.
@@ -105,6 +113,8 @@ impl AccountHistory {
         now_ms: WallMs,
     ) -> Self {
         let AccountGenesis { device: public, expires_ms, created_ms, .. } = genesis;
+        let AccountGenesis { authorities, secret, code, .. } = genesis;
+        let genesis = InitialSettings { authorities, secret, code };
         let links = vec![Link {
             tip: Tip { number: 0, hash, at_ms: created_ms },
             previous: None,
@@ -136,7 +146,7 @@ impl AccountHistory {
     /// Returns when the account closes by this custodian's clock, or 0 if it is closed.
     pub fn closes_ms(&self) -> WallMs {
         // An authority can revoke a device without the owner.
-        let by_owner = self.links.iter().filter(|link| link.revoked().is_none());
+        let by_owner = self.links.iter().filter(|link| !link.is_revocation());
         let seen_ms = by_owner.map(|link| link.accepted_ms).max().unwrap_or(0);
         self.closed_ms.map_or(seen_ms.saturating_add(absence_ms(self.inactivity_months)), |_| 0)
     }
@@ -157,7 +167,7 @@ impl AccountHistory {
     /// Whether `next` has the same devices and recovery, and ends no dispute.
     pub(super) fn is_unaffected_in(&self, next: &Self) -> bool {
         let disputed: BTreeSet<_> = next.disputed().map(|s| s.hash).collect();
-        (&self.devices, self.recovery) == (&next.devices, next.recovery)
+        (&self.devices, &self.recovery) == (&next.devices, &next.recovery)
             && self.revoked.keys().eq(next.revoked.keys())
             && self.disputed().all(|s| disputed.contains(&s.hash))
     }
@@ -194,9 +204,14 @@ impl AccountHistory {
 
     pub(super) fn without_revocations(&self) -> Self {
         let mut links = self.links.clone();
-        let revokes = |link: &Link| link.revoked().is_some() || link.change == AccountChange::Close;
-        for link in links.iter_mut().filter(|link| revokes(link)) {
-            link.ruling = Some(Ruling::Discarded);
+        for link in &mut links {
+            match &mut link.change {
+                AccountChange::Revoke { .. } | AccountChange::Close => {
+                    link.ruling = Some(Ruling::Discarded);
+                }
+                AccountChange::RecoverWithCode { revoke, .. } => revoke.clear(),
+                _ => {}
+            }
         }
         Self { final_ms: None, ..self.clone() }.with_links(links)
     }
@@ -239,6 +254,7 @@ impl<'a> Tree<'a> {
         // Under one number, a veto cancels a recovery that begins, and one that finishes.
         let rank = |change: &AccountChange| match change {
             AccountChange::RecoverFinish { .. } => 2,
+            AccountChange::RecoverWithCode { .. } => 1,
             other => u8::from(other.restricts()),
         };
         links.sort_by_key(|link| (link.tip.number, rank(&link.change), link.tip.hash));
@@ -263,8 +279,10 @@ impl<'a> Tree<'a> {
             self.counting().filter_map(|(n, link)| Some((n, link.added()?.0, link))).collect();
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for (n, revocation) in self.counting() {
-            let Some(target) = revocation.revoked() else { continue };
-            let mut covered = BTreeSet::from([target]);
+            let mut covered = revocation.change.revoked();
+            if covered.is_empty() {
+                continue;
+            }
             let earlier: BTreeSet<usize> = self.path(n).collect();
             for (m, device, addition) in &additions {
                 let concurrent = match earlier.contains(&0) {
@@ -285,15 +303,19 @@ impl<'a> Tree<'a> {
 
     /// Returns the tip, and the members of `ordered` that do not share a branch with all others.
     ///
-    /// The tip is on the branch with most of them, so that its successor starts no dispute.
+    /// The tip is on the branch with most of them, so that its successor starts no dispute. Among
+    /// equal branches, statements about the code decide, because devices read only the tip's branch.
     fn compare_branches(&self, ordered: &BTreeSet<usize>) -> (usize, BTreeSet<usize>) {
         let count = self.links.len();
         let weight = |n| usize::from(ordered.contains(&n));
         // For each statement that descends from the genesis: the weight of its path.
         let mut above = vec![None; count];
+        let mut about_code = vec![0; count];
         above[0] = Some(weight(0));
         for (n, parent) in self.parents.iter().enumerate().skip(1) {
             above[n] = parent.and_then(|parent| above[parent]).map(|sum| sum + weight(n));
+            about_code[n] = parent.map_or(0, |parent| about_code[parent])
+                + usize::from(self.links[n].change.is_about_code());
         }
         let mut below = vec![0; count];
         for (n, parent) in self.parents.iter().enumerate().rev() {
@@ -301,7 +323,7 @@ impl<'a> Tree<'a> {
                 below[parent] += below[n] + weight(n);
             }
         }
-        let tip = (0..count).max_by_key(|n| (above[*n], *n)).unwrap_or(0);
+        let tip = (0..count).max_by_key(|n| (above[*n], about_code[*n], *n)).unwrap_or(0);
         let conflicts = |n: &usize| above[*n].unwrap_or(0) + below[*n] != ordered.len();
         (tip, ordered.iter().copied().filter(conflicts).collect())
     }
@@ -325,7 +347,7 @@ impl<'a> Tree<'a> {
         !link.signers.is_empty() && link.signers.iter().all(revoked)
     }
 
-    fn state(&self, account: AccountId, genesis: &AccountGenesis) -> AccountState {
+    fn state(&self, account: AccountId, genesis: &InitialSettings) -> AccountState {
         let revocations = self.revocations();
         let adds_revoked = |l: &Link| l.added().is_some_and(|(d, _)| revocations.contains_key(&d));
         let ordered = self.counting().filter(|(_, l)| !l.change.merges() && !adds_revoked(l));
@@ -337,6 +359,8 @@ impl<'a> Tree<'a> {
             devices: BTreeMap::new(),
             revoked: BTreeMap::new(),
             secret: genesis.secret,
+            code: genesis.code,
+            announced_code: None,
             recovery: None,
             closed_ms: None,
             inactivity_months: INACTIVITY_MONTHS[2],
@@ -348,16 +372,24 @@ impl<'a> Tree<'a> {
         for (n, link) in self.counting() {
             let mut contested = false;
             match &link.change {
-                AccountChange::AddDevice { .. } => {}
+                AccountChange::AddDevice { .. }
+                | AccountChange::AnnounceCode { .. }
+                | AccountChange::SetCode { .. } => {}
                 AccountChange::Renew { device, expires_ms } => {
                     renewals.push((link.tip.at_ms, n, device, *expires_ms));
                 }
                 AccountChange::Revoke { .. } => contested = doubtful.contains(&n),
-                AccountChange::RecoverBegin { public } => {
-                    let (begun_ms, wait_ms) = (link.accepted_ms, link.recovery_wait_ms);
-                    state.recovery = Some(Recovery { public: *public, begun_ms, wait_ms });
+                AccountChange::RecoverBegin { public, providers } => {
+                    state.recovery = Some(Recovery {
+                        public: *public,
+                        begun_ms: link.accepted_ms,
+                        ready_ms: link.ready_ms(),
+                        providers: providers.clone(),
+                    });
                 }
-                AccountChange::Veto => state.recovery = None,
+                AccountChange::Veto | AccountChange::RecoverWithCode { .. } => {
+                    state.recovery = None
+                }
                 AccountChange::RecoverFinish { public, .. } => {
                     let vetoed = state.recovery.take().is_none_or(|r| r.public != *public);
                     contested = vetoed && !adds_revoked(link);
@@ -404,6 +436,7 @@ impl<'a> Tree<'a> {
                 state.revoked.entry(device).or_insert(RevokedDevice { record, revoked_ms });
             }
         }
+        code::apply(&mut state, &self.links);
         if let Some(at_ms) = state.closed_ms {
             state.close(at_ms);
         }

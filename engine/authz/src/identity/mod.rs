@@ -8,13 +8,15 @@
 //!
 //! An authority alone cannot add a device: an existing device must sign too. Recovery without a
 //! device needs two authorities of different entities, a waiting period in which any device can
-//! veto, and the account secret if one is set. Revocation is deliberately easy: one live device or
-//! one of the account's authorities suffices.
+//! veto, and the account secret if one is set. The recovery code and one authority add a device at
+//! once. Revocation is deliberately easy: one live device or one of the account's authorities
+//! suffices.
 //!
 //! Each custodian applies these rules independently, to its own state.
 
 mod admission;
 mod authority;
+mod code;
 mod history;
 mod state;
 mod statement;
@@ -27,8 +29,8 @@ pub use authority::{
 };
 pub use history::{AccountHistory, SettlementError};
 pub use state::{
-    AccountState, DEVICE_LIFE_MS_MAX, DeviceRecord, ForkStatus, ForkedStatement, INACTIVITY_MONTHS,
-    Recovery, RevokedDevice, absence_ms,
+    AccountState, AnnouncedCode, DEVICE_LIFE_MS_MAX, DeviceRecord, ForkStatus, ForkedStatement,
+    INACTIVITY_MONTHS, Recovery, RevokedDevice, absence_ms,
 };
 pub use statement::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
@@ -56,6 +58,10 @@ pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
 pub const FORKED_STATEMENTS_MAX: usize = 64;
 /// Maximum number of authorities per account.
 pub const AUTHORITIES_MAX: usize = 8;
+/// Maximum number of devices that one recovery with the code revokes.
+pub const REVOCATIONS_MAX: usize = 64;
+/// Maximum length of the issuer URL that names a provider.
+pub const PROVIDER_BYTES_MAX: usize = 255;
 /// Default waiting period of a recovery.
 pub const RECOVERY_WAIT_MS: u64 = 7 * DAY_MS;
 pub const RECOVERY_WAIT_MS_MIN: u64 = 3 * DAY_MS;
@@ -115,18 +121,28 @@ pub enum IdentityRefusal {
     #[error("the account has {DEVICES_MAX} devices; revoke one")]
     TooMany,
     #[error(
-        "recovery needs two authorities of different entities, neither of an entity that runs a home"
+        "recovery needs two authorities of different entities and providers, neither of an entity that runs a home"
     )]
     NotIndependent,
     #[error(
         "no home is registered here, so the authorities' independence of it cannot be checked; register the home first"
     )]
     HomeUnknown,
+    #[error(
+        "a provider must have 1 to {PROVIDER_BYTES_MAX} bytes, and belong to an authority of the account"
+    )]
+    Providers,
+    #[error("this is not the account's recovery code; it may have been used or replaced")]
+    WrongCode,
+    #[error("the next recovery code must be a new one")]
+    SameCode,
+    #[error("a recovery can revoke up to {REVOCATIONS_MAX} devices, and not its own")]
+    Revocations,
     #[error("no recovery is pending for this device")]
     NoRecovery,
     #[error("the waiting period is not over; try again in {} h", .retry_ms.div_ceil(3_600_000))]
     TooEarly { retry_ms: u64 },
-    #[error("the recovery expired 30 days after its waiting period; start a new one")]
+    #[error("the waiting period ended more than 30 days ago; start again")]
     TooLate,
     #[strum(serialize = "fork")]
     #[error("the account has changed meanwhile; read its tip and sign the change again")]
@@ -209,6 +225,7 @@ pub fn genesis(
     require_signed(!by.is_empty(), "one of the account's authorities")?;
     require_signed(signers.contains(&g.device.0), "the device")?;
     require_signed(g.secret.is_none_or(|s| signers.contains(&s.0)), "the account secret")?;
+    require_signed(g.code.is_none_or(|code| signers.contains(&code.0)), "the recovery code")?;
     check_lifetime(g.expires_ms, g.created_ms)?;
     let account = account_id(envelope);
     Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()), ctx.now_ms)))
@@ -324,10 +341,21 @@ impl AccountStep<'_> {
                     self.require_live_device(None)?;
                 }
             }
-            AccountChange::RecoverBegin { public } => self.recover_begin(public)?,
+            AccountChange::RecoverBegin { public, providers } => {
+                self.recover_begin(public, providers)?
+            }
+            AccountChange::RecoverWithCode { public, expires_ms, code, next_code, revoke } => {
+                self.recover_with_code((public, *expires_ms), (code, next_code), revoke)?;
+            }
+            AccountChange::AnnounceCode { device, code, next_code } => {
+                self.announce_code(device, code.as_ref(), next_code)?;
+            }
+            AccountChange::SetCode { code, next_code } => {
+                self.set_code(code.as_ref(), next_code)?
+            }
             AccountChange::Veto => {
                 self.require_live_device(None)?;
-                self.state.recovery.ok_or(IdentityRefusal::NoRecovery)?;
+                require(self.state.recovery.is_some(), IdentityRefusal::NoRecovery)?;
             }
             AccountChange::RecoverFinish { public, expires_ms } => {
                 self.recover_finish(public, *expires_ms)?;
@@ -354,6 +382,12 @@ impl AccountStep<'_> {
                 let new: BTreeSet<_> = ids.difference(&self.state.authorities).cloned().collect();
                 let signed = signing_authorities(&new, self.signers, self.at_ms, self.ctx).len();
                 require_signed(signed == new.len(), "every authority that is new")?;
+                // The code is useless without an authority that signs for the owner.
+                if let Some(code) = &self.state.code
+                    && !ids.is_superset(&self.state.authorities)
+                {
+                    self.require_key(code, "the recovery code, to remove an authority")?;
+                }
             }
         }
         Ok(())
@@ -364,21 +398,32 @@ impl AccountStep<'_> {
         self.state.devices.get(device).copied().ok_or(IdentityRefusal::NoDevice(*device))
     }
 
-    fn recover_begin(&self, public: &PublicKey) -> Result<(), IdentityRefusal> {
+    fn recover_begin(
+        &self,
+        public: &PublicKey,
+        providers: &BTreeMap<AuthorityId, String>,
+    ) -> Result<(), IdentityRefusal> {
         self.check_new_device(public)?;
+        let fits = |(id, issuer): (&AuthorityId, &String)| {
+            self.state.authorities.contains(id) && (1..=PROVIDER_BYTES_MAX).contains(&issuer.len())
+        };
+        require(providers.iter().all(fits), IdentityRefusal::Providers)?;
         require(!self.ctx.home_entities.is_empty(), IdentityRefusal::HomeUnknown)?;
         let by = self.by_authorities();
         require_signed(by.len() >= 2, "two of the account's authorities")?;
         // One signature must not count twice, even if two authorities share a key.
-        let independent: Vec<(&str, &[u8; 32])> = by
+        let independent: Vec<(&AuthorityRecord, &[u8; 32])> = by
             .iter()
             .filter(|a| !self.ctx.home_entities.contains(&a.entity))
             .flat_map(|a| {
                 let keys = self.signers.iter();
-                keys.filter(|key| a.signs_with(key, self.at_ms)).map(|key| (a.entity.as_str(), key))
+                keys.filter(|key| a.signs_with(key, self.at_ms)).map(|key| (*a, key))
             })
             .collect();
-        let apart = |a: &(&str, _), b: &(&str, _)| a.0 != b.0 && a.1 != b.1;
+        let apart = |a: &(&AuthorityRecord, _), b: &(&AuthorityRecord, _)| {
+            let [first, second] = [a, b].map(|signer| providers.get(&signer.0.id));
+            a.0.entity != b.0.entity && a.1 != b.1 && (first.is_none() || first != second)
+        };
         if !independent.iter().any(|a| independent.iter().any(|b| apart(a, b))) {
             return Err(IdentityRefusal::NotIndependent);
         }
@@ -391,17 +436,19 @@ impl AccountStep<'_> {
         public: &PublicKey,
         expires_ms: WallMs,
     ) -> Result<(), IdentityRefusal> {
-        let recovery = self.state.recovery.filter(|r| r.public == *public);
+        let recovery = self.state.recovery.as_ref().filter(|r| r.public == *public);
         let recovery = recovery.ok_or(IdentityRefusal::NoRecovery)?;
         self.check_new_device(public)?;
         self.require_authority()?;
         self.require_key(public, "the new device")?;
-        let wait = recovery.wait_ms.max(RECOVERY_WAIT_MS_MIN);
-        let ready = recovery.begun_ms.saturating_add(wait);
-        let now_ms = self.ctx.now_ms;
-        let retry_ms = ready.saturating_sub(now_ms);
-        require(now_ms >= ready, IdentityRefusal::TooEarly { retry_ms })?;
-        require(now_ms <= ready.saturating_add(RECOVERY_OPEN_MS), IdentityRefusal::TooLate)?;
+        self.check_wait(recovery.ready_ms)?;
         check_lifetime(expires_ms, self.at_ms)
+    }
+
+    fn check_wait(&self, ready_ms: WallMs) -> Result<(), IdentityRefusal> {
+        let now_ms = self.ctx.now_ms;
+        let retry_ms = ready_ms.saturating_sub(now_ms);
+        require(now_ms >= ready_ms, IdentityRefusal::TooEarly { retry_ms })?;
+        require(now_ms <= ready_ms.saturating_add(RECOVERY_OPEN_MS), IdentityRefusal::TooLate)
     }
 }

@@ -41,14 +41,27 @@ pub struct RevokedDevice {
 }
 
 /// A pending recovery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     /// The device to add.
     pub public: PublicKey,
     /// The time of the log entry that began the recovery at this custodian.
     pub begun_ms: WallMs,
     /// Fixed at the start, so that changing the setting cannot shorten a pending recovery.
-    pub wait_ms: u64,
+    pub ready_ms: WallMs,
+    /// The issuers of the logins on which authorities relied.
+    pub providers: BTreeMap<AuthorityId, String>,
+}
+
+/// A recovery code that can replace the present one after a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnnouncedCode {
+    /// The only device that can set it.
+    pub device: DeviceId,
+    pub public: PublicKey,
+    /// The time of the log entry that announced it at this custodian.
+    pub begun_ms: WallMs,
+    pub ready_ms: WallMs,
 }
 
 /// The periods of absence that an account can choose. The longest is the default.
@@ -74,6 +87,9 @@ pub struct AccountState {
     pub revoked: BTreeMap<DeviceId, RevokedDevice>,
     /// The public key of the account secret, where one is set.
     pub secret: Option<PublicKey>,
+    /// The public key of the recovery code, where one is set.
+    pub code: Option<PublicKey>,
+    pub announced_code: Option<AnnouncedCode>,
     pub recovery: Option<Recovery>,
     /// When the account was closed. That revoked all its devices.
     pub closed_ms: Option<WallMs>,
@@ -93,7 +109,7 @@ impl AccountState {
 
     pub(super) fn close(&mut self, at_ms: WallMs) {
         let revoked_ms = *self.closed_ms.get_or_insert(at_ms);
-        self.recovery = None;
+        (self.recovery, self.announced_code) = (None, None);
         for (device, record) in std::mem::take(&mut self.devices) {
             self.revoked.insert(device, RevokedDevice { record, revoked_ms });
         }

@@ -6,7 +6,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, Nonce, PublicKey, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub fn device_id(public: &PublicKey) -> DeviceId {
     DeviceId(blake3::derive_key(labels::DEVICE_ID, &public.0))
@@ -27,7 +27,7 @@ pub enum AccountPayload {
 
 /// Statement 0 of an account's chain.
 ///
-/// Signed by its device, one of its authorities, and the account secret if it names one.
+/// Signed by its device, one of its authorities, and the secret and code that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountGenesis {
@@ -39,6 +39,9 @@ pub struct AccountGenesis {
     pub expires_ms: WallMs,
     /// Ed25519 key that the client derives from the account secret by Argon2id.
     pub secret: Option<PublicKey>,
+    /// Ed25519 key that the client derives from the recovery code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<PublicKey>,
     pub created_ms: WallMs,
     /// Makes the account id unique.
     pub nonce: Nonce,
@@ -67,15 +70,21 @@ pub enum AccountChange {
     /// Permanent. Signed by any live device or any authority.
     Revoke { device: DeviceId },
     /// Signed by the new device, the account secret if set, and two authorities of different
-    /// entities, neither of which runs a home.
-    RecoverBegin { public: PublicKey },
+    /// entities and providers, neither of which runs a home.
+    RecoverBegin {
+        public: PublicKey,
+        /// For each authority that relies on a login: the issuer of that login.
+        #[serde(default)]
+        providers: BTreeMap<AuthorityId, String>,
+    },
     /// Cancels a pending recovery. Signed by any live device.
     Veto,
     /// Signed by the new device and an authority, after the waiting period.
     RecoverFinish { public: PublicKey, expires_ms: WallMs },
     /// Signed by a live device, an authority, and the old and new secrets if they exist.
     SetSecret { public: Option<PublicKey> },
-    /// Replaces the set. Signed by a live device, one old authority and every new one.
+    /// Replaces the set. Signed by a live device, one old authority and every new one, and by the
+    /// recovery code if it removes an authority.
     SetAuthorities { authorities: BTreeSet<AuthorityId> },
     /// Permanent. Signed by a live device, an authority, and the account secret if set.
     Close,
@@ -83,6 +92,22 @@ pub enum AccountChange {
     SetInactivity { months: u8 },
     /// Sets whether keys are refused for searches. Signed by a live device and an authority.
     SetRestricted { restricted: bool },
+    /// Adds a device at once, and replaces the code. Signed by that device, an authority and both codes.
+    RecoverWithCode {
+        public: PublicKey,
+        expires_ms: WallMs,
+        code: PublicKey,
+        next_code: PublicKey,
+        /// Devices that are revoked in the same step, so that they cannot revoke the new one.
+        revoke: BTreeSet<DeviceId>,
+    },
+    /// Starts the wait for a `SetCode` without the present code.
+    ///
+    /// Signed by `device`, an authority, the next code, and the account secret if set.
+    AnnounceCode { device: DeviceId, code: Option<PublicKey>, next_code: PublicKey },
+    /// Signed by a live device, an authority and both codes; or, after the wait of an announcement,
+    /// by its device and an authority.
+    SetCode { code: Option<PublicKey>, next_code: PublicKey },
 }
 
 impl AccountChange {
@@ -95,20 +120,57 @@ impl AccountChange {
     pub fn device(&self) -> Option<DeviceId> {
         match self {
             AccountChange::AddDevice { public, .. }
-            | AccountChange::RecoverBegin { public }
+            | AccountChange::RecoverBegin { public, .. }
+            | AccountChange::RecoverWithCode { public, .. }
             | AccountChange::RecoverFinish { public, .. } => Some(device_id(public)),
-            AccountChange::Renew { device, .. } | AccountChange::Revoke { device } => Some(*device),
+            AccountChange::Renew { device, .. }
+            | AccountChange::Revoke { device }
+            | AccountChange::AnnounceCode { device, .. } => Some(*device),
             _ => None,
         }
     }
 
+    /// Returns the key and the expiry of the device that gets access.
+    pub fn added(&self) -> Option<(PublicKey, WallMs)> {
+        match self {
+            AccountChange::AddDevice { public, expires_ms }
+            | AccountChange::RecoverFinish { public, expires_ms }
+            | AccountChange::RecoverWithCode { public, expires_ms, .. } => {
+                Some((*public, *expires_ms))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the devices that the change names for revocation.
+    pub fn revoked(&self) -> BTreeSet<DeviceId> {
+        match self {
+            AccountChange::Revoke { device } => BTreeSet::from([*device]),
+            AccountChange::RecoverWithCode { revoke, .. } => revoke.clone(),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Returns the recovery code that the change replaces, and the next one.
+    pub fn replaced_code(&self) -> Option<(Option<PublicKey>, PublicKey)> {
+        match *self {
+            AccountChange::RecoverWithCode { code, next_code, .. } => Some((Some(code), next_code)),
+            AccountChange::SetCode { code, next_code } => Some((code, next_code)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_about_code(&self) -> bool {
+        self.replaced_code().is_some() || matches!(self, AccountChange::AnnounceCode { .. })
+    }
+
     /// Whether the change counts on every branch of a fork, because its position does not matter.
     pub fn merges(&self) -> bool {
-        self.removes_rights() || matches!(self, AccountChange::Renew { .. })
+        self.removes_rights() || self.is_about_code() || matches!(self, AccountChange::Renew { .. })
     }
 
     pub fn removes_rights(&self) -> bool {
-        self.restricts() || *self == AccountChange::Close
+        self.restricts() || *self == AccountChange::Close || !self.revoked().is_empty()
     }
 
     /// Whether the change defends the account: it needs one signature and may bypass the home.

@@ -1,5 +1,6 @@
 //! Tests authorisation of account changes: one case per rule, then random statements.
 
+mod code;
 mod forks;
 mod orders;
 
@@ -70,6 +71,7 @@ fn found(secret: Option<u8>, device: u8, by: &[u8]) -> Envelope {
         device: public(device),
         expires_ms: T0 + DEVICE_LIFE_MS_MAX,
         secret: secret.map(public),
+        code: None,
         created_ms: T0,
         nonce: Nonce([5; 16]),
     };
@@ -146,7 +148,7 @@ impl World {
         self.act(AccountChange::AddDevice { public, expires_ms }, by)
     }
     fn begin(&mut self, n: u8, by: &[u8]) -> &'static str {
-        self.act(AccountChange::RecoverBegin { public: public(n) }, by)
+        self.act(AccountChange::RecoverBegin { public: public(n), providers: [].into() }, by)
     }
     fn finish(&mut self, n: u8, by: &[u8]) -> &'static str {
         let expires_ms = self.now + DAY_MS;
@@ -324,7 +326,7 @@ fn no_setting_makes_the_wait_shorter_than_its_floor() {
         under(w, wait, change, &[100, 2]).is_ok()
     };
     let begin = |w: &World, wait| {
-        let change = AccountChange::RecoverBegin { public: public(2) };
+        let change = AccountChange::RecoverBegin { public: public(2), providers: [].into() };
         under(w, wait, change, &[100, 101, 2]).unwrap()
     };
     let before = w.state.clone();
@@ -545,7 +547,7 @@ fn change() -> impl Strategy<Value = AccountChange> {
         4 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::AddDevice { public: public(n), expires_ms }),
         2 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::Renew { device: id(n), expires_ms }),
         2 => n().prop_map(|n| AccountChange::Revoke { device: id(n) }),
-        2 => n().prop_map(|n| AccountChange::RecoverBegin { public: public(n) }),
+        2 => n().prop_map(|n| AccountChange::RecoverBegin { public: public(n), providers: [].into() }),
         1 => Just(AccountChange::Veto),
         2 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::RecoverFinish { public: public(n), expires_ms }),
         1 => prop::option::of(8u8..10).prop_map(|n| AccountChange::SetSecret { public: n.map(public) }),
@@ -578,11 +580,11 @@ proptest! {
                     prop_assert!(signed_live);
                     continue;
                 }
-                let begun = before.recovery.expect("only what began ends");
+                let begun = before.recovery.as_ref().expect("only what began ends");
                 prop_assert_eq!(device_id(&begun.public), *device);
                 prop_assert!(w.now >= begun.begun_ms + RECOVERY_WAIT_MS);
             }
-            if let (None, Some(_)) = (before.recovery, w.state.recovery) {
+            if let (None, Some(_)) = (&before.recovery, &w.state.recovery) {
                 let independent = by.contains(&101) && (by.contains(&100) || by.contains(&102));
                 prop_assert!(independent, "{:?}", by);
             }

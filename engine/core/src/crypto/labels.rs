@@ -203,6 +203,20 @@ labels! {
     SIGN_TAKEOVER = "quorate/takeover/1";
     /// A cluster's id, from its token.
     CLUSTER_ID = "quorate/cluster-id/1";
+    /// Checksum of a recovery code.
+    RECOVERY_CODE_CHECK = "quorate/recovery-code/check/1";
+    /// Seed of a recovery code's signing key.
+    RECOVERY_CODE_KEY = "quorate/recovery-code/key/1";
+    /// A device's call of a sign-in service.
+    SIGN_SIGN_IN = "quorate/sign-in/1";
+    /// Keys of the state that a sign-in service gives to clients and browsers.
+    SIGN_IN_SEAL = "quorate/sign-in-seal/1";
+    /// A login's id: the hash of its issuer and subject.
+    LOGIN_ID = "quorate/login-id/1";
+    /// A new device's commitment to its key and nonce.
+    PAIRING_COMMITMENT = "quorate/pairing/commitment/1";
+    /// The short code that two devices show when they pair.
+    PAIRING_CODE = "quorate/pairing/code/1";
 }
 
 #[cfg(test)]
@@ -233,7 +247,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "ac204cfcc7508ba59bc2f923bcfc33d0c0387edee669746ac5ceb19ed0f6b865",
+            "f4cf2cdb6935f49da4e889bf277a0cba00ee0b1a4dec58e8fca795c5b1ec9150",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

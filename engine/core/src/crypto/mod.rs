@@ -24,6 +24,7 @@ pub mod keyslot;
 pub mod labels;
 pub mod message;
 pub mod node_key;
+pub mod recovery_code;
 pub mod seal;
 pub mod sign;
 pub mod signature_proof;

@@ -52,6 +52,7 @@ pub(super) fn founded(n: u8) -> Envelope {
         device: public(n),
         expires_ms: T0 + 30 * DAY,
         secret: None,
+        code: None,
         created_ms: T0,
         nonce: Nonce([n; 16]),
     };
@@ -410,7 +411,7 @@ fn authorities_are_registered_once_and_never_share_a_key() {
 #[test]
 fn recovery_waits_by_this_custodians_log() {
     let mut w = World::new();
-    let begin = AccountChange::RecoverBegin { public: public(3) };
+    let begin = AccountChange::RecoverBegin { public: public(3), providers: [].into() };
     let begin = w.account_next(begin, &[100, 102, 3]);
     // Independence from the home cannot be checked while its entity is unknown.
     let mut unknown = Bench::appointed();
@@ -459,7 +460,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
         assert!(effect == Effect::Done, "{effect:?}");
     };
     set(&mut w, 1, 14 * DAY);
-    let begin = AccountChange::RecoverBegin { public: public(3) };
+    let begin = AccountChange::RecoverBegin { public: public(3), providers: [].into() };
     let begin = w.account_next(begin, &[100, 102, 3]);
     w.b.effect(of_account(begin, Source::Client));
     set(&mut w, 2, RECOVERY_WAIT_MS_MIN);

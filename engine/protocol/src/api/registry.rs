@@ -107,6 +107,8 @@ pub struct Account {
     pub number: u64,
     /// Hash of the last statement, hex. The next statement has it as `previous`.
     pub hash: String,
+    /// Its date, Unix milliseconds. The next statement must not be dated earlier.
+    pub at_ms: u64,
     /// Statements that are disputed, discarded or on another branch. Empty without a fork.
     pub fork: Vec<AccountFork>,
     /// The authorities the account relies on.
@@ -115,6 +117,10 @@ pub struct Account {
     pub devices: Vec<AccountDevice>,
     /// Whether an account secret is set.
     pub secret: bool,
+    /// The key of the recovery code, hex, if there is one.
+    pub code: Option<String>,
+    /// A code that can replace it after a wait.
+    pub announced_code: Option<AccountAnnouncedCode>,
     /// A pending recovery.
     pub recovery: Option<AccountRecovery>,
     /// When it was closed, Unix milliseconds.
@@ -140,6 +146,7 @@ impl From<&AccountState> for Account {
             id: state.account.to_string(),
             number: state.tip.number,
             hash: state.tip.hash.to_string(),
+            at_ms: state.tip.at_ms,
             fork: state.fork.iter().map(AccountFork::from).collect(),
             authorities: state.authorities.iter().map(ToString::to_string).collect(),
             devices: live.chain(revoked).collect(),
@@ -147,9 +154,19 @@ impl From<&AccountState> for Account {
             closed_ms: state.closed_ms,
             inactivity_months: state.inactivity_months,
             restricted: state.restricted,
-            recovery: state
-                .recovery
-                .map(|r| AccountRecovery { public: r.public.to_string(), begun_ms: r.begun_ms }),
+            code: state.code.map(|code| code.to_string()),
+            announced_code: state.announced_code.map(|a| AccountAnnouncedCode {
+                device: a.device.to_string(),
+                public: a.public.to_string(),
+                begun_ms: a.begun_ms,
+                ready_ms: a.ready_ms,
+            }),
+            recovery: state.recovery.as_ref().map(|r| AccountRecovery {
+                public: r.public.to_string(),
+                begun_ms: r.begun_ms,
+                ready_ms: r.ready_ms,
+                providers: r.providers.iter().map(|(id, p)| (id.to_string(), p.clone())).collect(),
+            }),
         }
     }
 }
@@ -230,6 +247,23 @@ pub struct AccountRecovery {
     pub public: String,
     /// When it began here, Unix milliseconds.
     pub begun_ms: u64,
+    /// When its wait ends here, Unix milliseconds.
+    pub ready_ms: u64,
+    /// For each authority that relied on a login: the issuer of that login.
+    pub providers: std::collections::BTreeMap<String, String>,
+}
+
+/// A recovery code in its waiting period.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AccountAnnouncedCode {
+    /// The device that announced it, hex. Revoking that device ends the announcement.
+    pub device: String,
+    /// The key of the code, hex.
+    pub public: String,
+    /// When it was announced here, Unix milliseconds.
+    pub begun_ms: u64,
+    /// When its wait ends here, Unix milliseconds.
+    pub ready_ms: u64,
 }
 
 /// The content of a `descriptor.json`. The receiver verifies its signature.

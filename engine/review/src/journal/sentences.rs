@@ -217,6 +217,16 @@ impl Narrator {
             (false, LoggedName::Revoke) => format!("revoked {device}"),
             (false, LoggedName::RecoverBegin) => format!("is being recovered for {device}"),
             (false, LoggedName::RecoverFinish) => format!("was recovered for {device}"),
+            (false, LoggedName::RecoverWithCode) => match entry.devices.len().saturating_sub(1) {
+                0 => format!("was recovered with its code for {device}"),
+                n => format!(
+                    "was recovered with its code for {device}, and revoked {n} of its devices"
+                ),
+            },
+            (false, LoggedName::AnnounceCode) => {
+                format!("announced a new recovery code from {device}")
+            }
+            (false, LoggedName::SetCode) => "replaced its recovery code".into(),
             (false, LoggedName::Close) => "was closed by its owner".into(),
             (false, LoggedName::Veto) => "stopped its recovery".into(),
             (false, change) => {

@@ -102,13 +102,18 @@ impl Accounts {
             LoggedName::Genesis
             | LoggedName::AddDevice
             | LoggedName::Renew
-            | LoggedName::RecoverFinish => true,
+            | LoggedName::RecoverFinish
+            | LoggedName::RecoverWithCode => true,
             LoggedName::Revoke => false,
             _ => return is_new,
         };
         match fields.device(0) {
             None => self.gaps = true,
             Some(device) => *self.devices.entry((account, device)).or_insert(live) &= live,
+        }
+        // After its own device, a recovery with the code names those that it revokes.
+        for revoked in (1..fields.device_count()).filter_map(|n| fields.device(n)) {
+            self.devices.insert((account, revoked), false);
         }
         is_new
     }

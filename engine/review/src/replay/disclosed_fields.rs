@@ -28,6 +28,7 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
                 | LoggedName::AddDevice
                 | LoggedName::Renew
                 | LoggedName::RecoverFinish
+                | LoggedName::RecoverWithCode
                 | LoggedName::Revoke,
             ),
         ) => (1, 1, 0),
@@ -110,6 +111,10 @@ impl DisclosedFields {
     pub(crate) fn accounts(&self) -> impl Iterator<Item = Option<AccountId>> + '_ {
         self.accounts.iter().map(|a| a.map(AccountId))
     }
+    pub(crate) fn device_count(&self) -> usize {
+        self.devices.len()
+    }
+
     pub(crate) fn device(&self, n: usize) -> Option<DeviceId> {
         self.devices.get(n).copied().flatten().map(DeviceId)
     }

@@ -65,6 +65,7 @@ pub(super) fn founded_at(at_ms: u64, device: u8, life_ms: u64) -> Envelope {
         device: public(device),
         expires_ms: at_ms + life_ms,
         secret: None,
+        code: None,
         created_ms: at_ms,
         nonce: Nonce([device; 16]),
     };

@@ -19,7 +19,7 @@ use crate::shard::blocking;
 use parking_lot::Mutex;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_home::inbox::{Change, ChatPart, changed_block};
+use quorate_home::inbox::{Change, ChatPart, changed_account, changed_block};
 use quorate_net::workers::{ChangedRow, Next, Signal, WorkResult, Workers};
 use quorate_protocol::code::ErrorCode;
 use std::collections::btree_map::Entry;
@@ -73,6 +73,8 @@ struct Mailbox {
     turn: ChatId,
     /// Whether the inbox may consist of other chats now.
     needs_listing: bool,
+    /// Whether the account may have a new statement.
+    has_statement: bool,
     /// The first bytes of the accounts that have blocked or unblocked this one.
     blockers: BTreeSet<u8>,
     /// The number of its chats, or 0 once it was displaced.
@@ -257,6 +259,9 @@ impl Inboxes {
             let mut table = self.table.lock();
             table.notify(by, |mailbox| mailbox.needs_listing = true);
             table.notify(blocked, |mailbox| _ = mailbox.blockers.insert(by.0[0]));
+        }
+        for account in rows.iter().filter_map(|(table, ids)| changed_account(*table, *ids)) {
+            self.table.lock().notify(account, |mailbox| mailbox.has_statement = true);
         }
     }
 

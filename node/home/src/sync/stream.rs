@@ -10,6 +10,7 @@ use quorate_authz::grant::{Grant, GrantAction, GrantRefusal};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_home::inbox::{AccountPart, Change, ChatPart, Selection};
+use quorate_home::read;
 use quorate_http::home_api::{Caller, HomeError};
 use quorate_protocol::api::sync::{
     InboxRow, SLICES, SyncCursor, SyncEvent, Tag, slice_hash, slice_of,
@@ -69,6 +70,8 @@ struct Stream {
     /// The worker's step at `synced`. What it read until then may be older than the slices.
     synced_step: u64,
     needs_listing: bool,
+    /// Whether the account may have a statement that the client was not told of.
+    has_statement: bool,
     next_listing: u64,
     next_check: u64,
     queue: VecDeque<SyncEvent>,
@@ -98,6 +101,7 @@ pub async fn open(
         catching_up: Some((cursor, 0)),
         synced_step: 0,
         needs_listing: false,
+        has_statement: true,
         next_listing: 0,
         next_check: inboxes.cx.clock.mono() + RECHECK_MS,
         queue: VecDeque::from([SyncEvent::Opened { ends_ms, restored_ms }]),
@@ -143,6 +147,8 @@ impl Stream {
             self.update(chat, update).await
         } else if let Some((cursor, slice)) = self.catching_up.take() {
             Box::pin(self.send_slices(cursor, slice)).await
+        } else if self.has_statement {
+            Box::pin(self.send_statement_number()).await
         } else if self.needs_listing && now >= self.next_listing {
             let added = Box::pin(self.list()).await;
             added.map(|chats| self.ask_worker(chats))
@@ -177,9 +183,10 @@ impl Stream {
             return Err(ending);
         }
         self.needs_listing |= std::mem::take(&mut mailbox.needs_listing);
+        self.has_statement |= std::mem::take(&mut mailbox.has_statement);
         let is_listing_due =
             self.needs_listing && self.inboxes.cx.clock.mono() >= self.next_listing;
-        if self.catching_up.is_some() || is_listing_due {
+        if self.catching_up.is_some() || self.has_statement || is_listing_due {
             return Ok(None);
         }
         if !mailbox.blockers.is_empty() {
@@ -198,6 +205,17 @@ impl Stream {
         let update = mailbox.updates.remove_entry(&chat);
         mailbox.turn = mailbox.updates.range(chat..).next().map(|(id, _)| *id).unwrap_or_default();
         Ok(update)
+    }
+
+    /// Queues the number of the account's newest statement, if it has one besides its genesis.
+    async fn send_statement_number(&mut self) -> Result<()> {
+        self.has_statement = false;
+        let newest = self.read(|cx, account| {
+            cx.shard(&ChatId(account.0)).view(|kv| read::account_statement(kv, account))
+        });
+        let newest = newest.await?;
+        self.queue.extend(newest.map(|(number, _)| SyncEvent::Account { number }));
+        Ok(())
     }
 
     /// Has the worker read these chats for this account.

@@ -80,6 +80,7 @@ impl Person {
             device: PublicKey(self.public()),
             expires_ms: began_ms() + DAY_MS,
             secret: None,
+            code: None,
             created_ms: began_ms(),
             nonce: Nonce([self.0; 16]),
         });

@@ -43,6 +43,10 @@ impl From<HomeError> for Failure {
                         "`quorate chat members CHAT` shows what you may read; \
                          a bot reads nothing, and writes with `quorate bot answer`"
                     }
+                    GrantRefusal::DeviceExpired => "renew it with `quorate device renew`",
+                    GrantRefusal::DeviceRevoked => {
+                        "use another device, or log in again with a new keystore"
+                    }
                     _ => why.text(),
                 };
                 let mut failure = kind.because(detail).code(code).next_step(next_step);

@@ -61,10 +61,13 @@ impl RegistryApi for FakeRegistry {
             id: account.to_string(),
             number: 0,
             hash: "h".into(),
+            at_ms: 0,
             fork: Vec::new(),
             authorities: vec![by.authority.to_string()],
             devices: Vec::new(),
             secret: false,
+            code: None,
+            announced_code: None,
             recovery: None,
         };
         self.run(format!("{} shows", by.authority), shown)

@@ -203,6 +203,7 @@ impl<'a> Hostile<'a> {
             device: public(&device),
             expires_ms: now_ms() + 24 * 60 * 60 * 1000,
             secret: None,
+            code: None,
             created_ms: now_ms(),
             nonce: Nonce(draw()),
         };

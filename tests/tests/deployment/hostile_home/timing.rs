@@ -261,7 +261,7 @@ fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
         // Control: the device that will be lost.
         let good = h.grant(&person, h.claims(&person, chat));
         ch.release(&h, &good, chat, key_id).unwrap();
-        let change = AccountChange::RecoverBegin { public: public(&new) };
+        let change = AccountChange::RecoverBegin { public: public(&new), providers: [].into() };
         let by = [&new, &h.authority, &second];
         let genesis = StatementHash(person.genesis.hash());
         let begun = account_statement(&h, &person, (1, genesis), (now_ms(), change), &by);

@@ -95,7 +95,10 @@ fn a_thief_gains_nothing_by_adding_signatures_to_the_owners_statements() {
 fn a_branch_from_an_old_statement_undoes_nothing() {
     let mut w = two_devices(Source::Peer);
     let old = w.revokes(2, 2);
-    let begin = w.envelope(AccountChange::RecoverBegin { public: public(7) }, &[100, 101, 7]);
+    let begin = w.envelope(
+        AccountChange::RecoverBegin { public: public(7), providers: [].into() },
+        &[100, 101, 7],
+    );
     assert_eq!(w.act(AccountChange::SetSecret { public: Some(public(9)) }, &[1, 100, 9]), "ok");
     w.accept(&[w.adds(1, 3), old]);
     assert!(w.live(3) && w.state.secret.is_some());

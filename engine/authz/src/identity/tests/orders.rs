@@ -4,6 +4,7 @@
 //! any statement that it accepted, and two custodians are a blocking set. The properties are those
 //! of `docs/threat-model.md`.
 
+use super::code::{CODE, FORGED, NEXT, set};
 use super::*;
 use AccountChange::{RecoverBegin, Veto};
 
@@ -37,6 +38,8 @@ enum Violation {
     AddedDeviceEscaped,
     /// A device has access, although its recovery was vetoed.
     VetoIgnored,
+    /// A recovery with the code gave no access, left a named device live, or set no code.
+    RecoveryDefeated,
     /// The same statements led to different states.
     OrderMatters,
     /// After the exchange, a device that an authority revoked still has access somewhere.
@@ -76,7 +79,7 @@ struct Coverage {
 
 impl Scenario {
     fn new() -> Self {
-        let mut world = World::new();
+        let mut world = World::with_code();
         let add = AccountChange::AddDevice { public: public(PHONE), expires_ms: T0 + 20 * DAY_MS };
         assert_eq!(world.act(add, &[BANK, LAPTOP, PHONE]), "ok");
         Self { world, candidates: Vec::new() }
@@ -147,12 +150,22 @@ impl Scenario {
                 let Some(after) = next.map(|n| &all[n].history) else { continue };
                 let stays = before.revoked.keys().all(|d| after.revoked.contains_key(d));
                 require(stays, Violation::RevocationUndone)?;
-                let acted = (&before.devices, before.recovery) != (&after.devices, after.recovery);
+                let acted = (&before.devices, &before.recovery, before.code)
+                    != (&after.devices, &after.recovery, after.code);
                 let allowed = !by_revoked || source == Source::Vouched;
                 require(allowed || !acted, Violation::RevokedDeviceActed)?;
             }
         }
         let accepted = || self.candidates.iter().zip(&local.has).filter(|c| *c.1).map(|c| c.0);
+        for candidate in accepted() {
+            if let AccountChange::RecoverWithCode { public, next_code, .. } =
+                &candidate.statement.change
+            {
+                // The scenarios revoke all earlier devices, and so those that they add.
+                let is_alone = before.devices.keys().eq([&device_id(public)]);
+                require(is_alone && before.code == Some(*next_code), Violation::RecoveryDefeated)?;
+            }
+        }
         for (first, second) in accepted().flat_map(|a| accepted().map(move |b| (a, b))) {
             let added = second.statement.change.device();
             let has_access = added.is_some_and(|device| before.devices.contains_key(&device));
@@ -263,7 +276,10 @@ fn competing_devices_end_in_agreement_or_a_dispute_in_any_order() {
         .branch(add(TABLET), &[BANK, LAPTOP, TABLET])
         .branch(add(DESKTOP), &[BANK, PHONE, DESKTOP])
         .then(revoke(DESKTOP), &[BANK])
-        .branch(RecoverBegin { public: public(RECOVERED) }, &[BANK, POST, RECOVERED])
+        .branch(
+            RecoverBegin { public: public(RECOVERED), providers: [].into() },
+            &[BANK, POST, RECOVERED],
+        )
         .then(Veto, &[LAPTOP])
         .assert_safe();
 }
@@ -279,6 +295,29 @@ fn a_veto_stops_a_recovery_in_any_order() {
         .branch(Veto, &[LAPTOP])
         .branch(revoke(PHONE), &[BANK])
         .assert_safe();
+}
+
+/// A thief has the phone and an authority, and has waited for a code of its own.
+fn recovery_against_a_thief(revoke_all: &[u8]) -> Scenario {
+    let mut scenario = Scenario::new();
+    let (code, next_code) = (Some(public(CODE)), public(FORGED));
+    let announce = AccountChange::AnnounceCode { device: id(PHONE), code, next_code };
+    assert_eq!(scenario.world.act(announce, &[BANK, PHONE, FORGED]), "ok");
+    scenario.world.now += RECOVERY_WAIT_MS;
+    let recovery = scenario.world.recovery(RECOVERED, [CODE, NEXT], revoke_all);
+    scenario
+        .branch(recovery, &[BANK, RECOVERED, CODE, NEXT])
+        .branch(add(TABLET), &[BANK, PHONE, TABLET])
+        .then(set(Some(CODE), FORGED), &[BANK, PHONE])
+        .branch(AccountChange::SetRestricted { restricted: true }, &[BANK, PHONE])
+        .branch(revoke(LAPTOP), &[PHONE])
+}
+
+#[test]
+fn a_recovery_with_the_code_defeats_a_thief_in_any_order() {
+    recovery_against_a_thief(&[LAPTOP, PHONE]).assert_safe();
+    let careless = recovery_against_a_thief(&[LAPTOP]).explore(REAL_RULES);
+    assert_eq!(careless.unwrap_err().0, Violation::RecoveryDefeated);
 }
 
 /// The threat model lists this limit: only the tips show that the custodians disagree.

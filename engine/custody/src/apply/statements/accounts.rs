@@ -26,6 +26,7 @@ impl Run<'_> {
         let Some(deployment) = self.custody.deployment else {
             return Ok(draft.refuse(NO_DEPLOYMENT));
         };
+        let mut revoked = BTreeSet::new();
         let (account, number, change, device, restricts) = match c
             .envelope
             .read("account statement")
@@ -34,6 +35,7 @@ impl Run<'_> {
                 (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
             }
             Ok(AccountPayload::Statement(s)) => {
+                revoked = s.change.revoked();
                 (s.account, s.number, s.change.name(), s.change.device(), s.change.removes_rights())
             }
             Err(e) => return Ok(draft.refuse(e.to_string())),
@@ -56,6 +58,10 @@ impl Run<'_> {
             }
             Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
+        // Audits need the devices that a recovery revokes. Only now is their number checked.
+        for other in revoked.into_iter().filter(|other| Some(*other) != device) {
+            draft.open(DisclosedKind::Device, other.0);
+        }
         let chain = ChainId::Account(account);
         let position = self.store_account(&history)?;
         self.append_link(draft, (&chain, position), &c.envelope, restricts)?;

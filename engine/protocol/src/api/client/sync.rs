@@ -192,6 +192,11 @@ pub enum SyncEvent {
         #[schema(value_type = schema::Hex32)]
         chat: ChatId,
     },
+    /// The account has changed. Read its chain, which may take a moment to have the statement.
+    Account {
+        /// The number of the newest statement that this home has ordered.
+        number: u64,
+    },
     /// The last event of a stream.
     End {
         /// A stable code for the reason.
@@ -211,6 +216,7 @@ impl SyncEvent {
             Self::Synced { .. } => "synced",
             Self::Chat { .. } => "chat",
             Self::Left { .. } => "left",
+            Self::Account { .. } => "account",
             Self::End { .. } => "end",
         }
     }
