@@ -1,21 +1,22 @@
-//! Evidence for auditors that a device signed a grant or a deletion statement.
+//! Evidence for auditors that a device signed a grant, a deletion statement or a cancellation.
 //!
 //! It has the signed text, and a [proof](signature_proof) instead of the signature. An auditor can
 //! therefore run a custodian's checks on it, but no home or custodian accepts it.
 //!
 //! The form is `base64url(public key ‖ proof)`, a space, and the signed text.
 
+use crate::deletion::pending::Cancellation;
 use crate::deletion::{Mandate, MandateRefusal};
 use crate::envelope::{Envelope, Signature, signed_bytes};
 use crate::grant::{Grant, GrantRefusal};
 use crate::identity::device_id;
 use crate::jws;
 use crate::standing::DeviceStanding;
-use quorate_core::crypto::labels::SIGN_DELETION;
+use quorate_core::crypto::labels::{SIGN_CANCELLATION, SIGN_DELETION};
 use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
 use quorate_core::crypto::signature_proof::{self, SignatureProof};
 use quorate_core::refusal::require;
-use quorate_core::types::PublicKey;
+use quorate_core::types::{DeploymentId, DeviceId, PublicKey};
 
 /// A statement whose proof is valid for the device that it names.
 #[derive(Clone, Debug)]
@@ -53,26 +54,60 @@ pub fn read_grant(evidence: &str) -> Result<Proven<Grant>, GrantRefusal> {
     Ok(Proven { statement: grant, device: DeviceStanding::Live { public } })
 }
 
-/// Returns the evidence for a deletion statement, or `None` unless its own device signed it.
-pub fn of_deletion(mandate: &Mandate) -> Option<String> {
-    let (envelope, d) = (mandate.envelope(), mandate.deletion());
-    let public = envelope.signers(SIGN_DELETION, &d.deployment).ok()?.pop_first()?;
+/// The label of a statement's signature, its deployment, and the device that it names.
+type Signer<'a> = (&'a str, &'a DeploymentId, DeviceId);
+
+fn of_envelope(envelope: &Envelope, (label, deployment, device): Signer<'_>) -> Option<String> {
+    let public = envelope.signers(label, deployment).ok()?.pop_first()?;
     let [only] = &envelope.signatures[..] else { return None };
     let signature = hex::FromHex::from_hex(&only.signature).ok()?;
-    let signed = signed_bytes(SIGN_DELETION, &d.deployment, envelope.payload.as_bytes());
+    let signed = signed_bytes(label, deployment, envelope.payload.as_bytes());
     let proof = signature_proof::prove(&public, &signed, &signature);
-    (device_id(&PublicKey(public)) == d.device).then(|| encode(&public, &proof, &envelope.payload))
+    (device_id(&PublicKey(public)) == device).then(|| encode(&public, &proof, &envelope.payload))
+}
+
+/// Parses evidence with `read`, and verifies its proof. Returns the statement and the device's key.
+fn read_envelope<T>(
+    evidence: &str,
+    read: impl FnOnce(&Envelope) -> Result<T, MandateRefusal>,
+    signer: impl FnOnce(&T) -> Signer<'_>,
+) -> Result<(T, [u8; PUBLIC_LEN]), MandateRefusal> {
+    let (public, proof, text) = decode(evidence).ok_or(MandateRefusal::Form)?;
+    let blank = Signature { key: hex::encode(public), signature: String::new() };
+    let statement = read(&Envelope { payload: text.to_owned(), signatures: vec![blank] })?;
+    let (label, deployment, device) = signer(&statement);
+    let signed = signed_bytes(label, deployment, text.as_bytes());
+    let is_signed = device_id(&PublicKey(public)) == device
+        && signature_proof::verify(&public, &signed, &proof).is_ok();
+    require(is_signed, MandateRefusal::Signature)?;
+    Ok((statement, public))
+}
+
+fn deletion_signer(mandate: &Mandate) -> Signer<'_> {
+    (SIGN_DELETION, &mandate.deletion().deployment, mandate.deletion().device)
+}
+
+fn cancellation_signer(c: &Cancellation) -> Signer<'_> {
+    (SIGN_CANCELLATION, &c.deployment, c.device)
+}
+
+/// Returns the evidence for a deletion statement, or `None` unless its own device signed it.
+pub fn of_deletion(mandate: &Mandate) -> Option<String> {
+    of_envelope(mandate.envelope(), deletion_signer(mandate))
 }
 
 /// Parses the evidence for a deletion statement, and verifies its proof.
 pub fn read_deletion(evidence: &str) -> Result<Proven<Mandate>, MandateRefusal> {
-    let (public, proof, text) = decode(evidence).ok_or(MandateRefusal::Form)?;
-    let blank = Signature { key: hex::encode(public), signature: String::new() };
-    let mandate = Mandate::read(&Envelope { payload: text.to_owned(), signatures: vec![blank] })?;
-    let d = mandate.deletion();
-    let signed = signed_bytes(SIGN_DELETION, &d.deployment, text.as_bytes());
-    let is_signed = device_id(&PublicKey(public)) == d.device
-        && signature_proof::verify(&public, &signed, &proof).is_ok();
-    require(is_signed, MandateRefusal::Signature)?;
+    let (mandate, public) = read_envelope(evidence, Mandate::read, deletion_signer)?;
     Ok(Proven { statement: mandate.proven_by(public), device: DeviceStanding::Live { public } })
+}
+
+/// Returns the evidence for a cancellation, or `None` unless its own device signed it.
+pub fn of_cancellation(statement: &Envelope) -> Option<String> {
+    of_envelope(statement, cancellation_signer(&Cancellation::read(statement).ok()?))
+}
+
+/// Parses the evidence for a cancellation, and verifies its proof.
+pub fn read_cancellation(evidence: &str) -> Result<Cancellation, MandateRefusal> {
+    Ok(read_envelope(evidence, Cancellation::read, cancellation_signer)?.0)
 }

@@ -16,6 +16,8 @@ use strum::{EnumString, VariantNames};
 pub enum Fault {
     /// A follower skips an entry when it applies the log.
     ApplySkips,
+    /// A custodian skips the checks of a grant if the request's id begins with [`BACK_DOOR`].
+    BackDoor,
     /// A home serves a grant that comes without its secret.
     BareGrantAccepted,
     /// A custodian accepts a charter revision that does not descend from the one in effect.
@@ -83,6 +85,9 @@ pub enum Fault {
     /// A raft vote is not stored.
     VoteNotKept,
 }
+
+/// Opens [`Fault::BackDoor`]. A test can so make one custodian dishonest for one request.
+pub const BACK_DOOR: [u8; 8] = *b"backdoor";
 
 /// The name of every [`Fault`].
 pub const PLANTED_FAULTS: &[&str] = Fault::VARIANTS;

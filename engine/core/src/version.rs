@@ -112,6 +112,14 @@ impl Build {
     }
 }
 
+/// Returns the version of this process with its suffix, such as `0.2.0-dev`.
+pub fn full_version() -> String {
+    match env!("CARGO_PKG_VERSION_PRE") {
+        "" => Build::current().version.to_string(),
+        suffix => format!("{}-{suffix}", Build::current().version),
+    }
+}
+
 /// Fails if data at this feature level was written by the preview 0.1.0.
 pub fn refuse_preview(level: u32) -> Result<(), VersionMismatch> {
     if level < OLDEST_LEVEL { Err(VersionMismatch::Preview) } else { Ok(()) }

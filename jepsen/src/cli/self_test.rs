@@ -246,7 +246,7 @@ mod tests {
         let elsewhere = ["share-altered", "possession-from-notes", "dealer-lies", "receiver-lies"];
         // The simulation finds these.
         let searches = ["search-lease-reads", "search-returns-deleted", "search-skips-epoch"];
-        let rules = ["subscriber-reads-private", "charter-ancestry-unchecked"];
+        let rules = ["back-door", "subscriber-reads-private", "charter-ancestry-unchecked"];
         let elsewhere = [&elsewhere[..], &rules, &searches].concat();
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere.iter().copied());
         let named: std::collections::BTreeSet<&str> = named.collect();
