@@ -47,7 +47,10 @@ pub enum InboxChange {
     /// This row is no longer in the inbox. Drop the copies of its content.
     Left(InboxRow),
     /// The account has a statement with this number. Read the chain, and tell the user.
-    Account { number: u64 },
+    Account {
+        /// The chain may take a moment to reach it.
+        number: u64,
+    },
     /// The rows cover every write that was acknowledged before the stream was opened or reopened.
     Synced,
 }
