@@ -2,6 +2,7 @@
 # Shared by .ci/run and tests/nightly.sh: timed phases, and the tools that tests need.
 
 export PATH="$PATH:/usr/sbin:/sbin"
+[ ! -d /opt/node/bin ] || PATH=/opt/node/bin:$PATH
 timings=
 
 # phase NAME COMMAND...: runs the command and records its time. A failure ends the script.
@@ -57,8 +58,21 @@ install_tools() {
     if ! PATH=$PATH:/opt/mdbook/bin type mdbook lychee &>/dev/null && command -v micromamba >/dev/null; then
         micromamba create -q -y -p /opt/mdbook -c conda-forge mdbook=0.5.2 lychee=0.23.0
     fi
+    install_node
     cargo fetch --locked
-    echo "$(rustc --version), $(nproc) cores, Linux $(uname -r), CI=${CI:-}"
+    echo "$(rustc --version), Node.js $(node --version), $(nproc) cores, Linux $(uname -r), CI=${CI:-}"
+}
+
+# Installs Node.js unless version 20.19 or later is there. Debian 12 has only version 18.
+install_node() {
+    if ! command -v npm >/dev/null || ! printf 'v20.19\n%s\n' "$(node --version)" | sort --version-sort --check=quiet; then
+        if ! command -v micromamba >/dev/null; then
+            echo "Node.js is missing or too old. Install version 20.19 or later with npm, or put 'micromamba' into PATH." >&2
+            return 1
+        fi
+        micromamba create -q -y -p /opt/node -c conda-forge nodejs=20.20.2
+        PATH=/opt/node/bin:$PATH
+    fi
 }
 
 # Neither Debian 12 nor conda-forge has cargo-deb.

@@ -19,6 +19,7 @@
 #   hosts         faults through ssh, against a running deployment in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
+#   web           the speed of the chat app in Chromium; fails if it misses a target
 #   package       the release programs and their packages
 #   reproducible  a second release build, elsewhere and by another user, must give the same bytes
 set -euo pipefail
@@ -92,6 +93,12 @@ part_speed() (
     tests/bench/sync.sh "$data/sync" 1 | mark_regressions
     rm -r "$data"
 )
+part_web() {
+    cargo build --locked --release -p quorate -p quorate-node
+    npm ci
+    npm run build
+    QUORATE_BIN=target/release npm run speed --workspace tests/web
+}
 part_package() {
     install_packaging_tools
     .ci/package
@@ -113,7 +120,7 @@ part_reproducible() (
     diff target/package/MANIFEST "$other/second/target/package/MANIFEST"
 )
 
-[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo fuzz power-cuts planted sweep smoke chaos hosts upgrade speed package reproducible
+[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo fuzz power-cuts planted sweep smoke chaos hosts upgrade speed web package reproducible
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
