@@ -1,0 +1,381 @@
+// Two people use the chat app in Chromium, against real processes. Each step needs those before it.
+
+import { CUSTODIANS, HOME, eventually } from "@quorate/harness";
+import {
+  type Browser,
+  PHONE,
+  type Site,
+  launch,
+  screenFaults,
+  screenshot,
+  startSite,
+} from "@quorate/harness/browser";
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
+import { after, before, describe, it } from "node:test";
+import { drawPhoto, storedKeys } from "./in-page.ts";
+import { signUpProgram } from "./program.ts";
+import { User } from "./user.ts";
+
+const ANNA = "Anna Keller";
+const BO = "Bo Lindqvist";
+
+let site: Site, browser: Browser;
+let anna: User, bo: User, phone: User;
+let bosCode: string;
+const users: User[] = [];
+const faults: string[] = [];
+let failedStep: string | undefined;
+
+async function open(options = {}): Promise<User> {
+  const user = await User.open(browser, site, options);
+  users.push(user);
+  return user;
+}
+
+async function checkScreen(user: User, name: string): Promise<void> {
+  faults.push(...(await screenFaults(user.page, name)));
+}
+
+/** Like `it`, but skipped after a failure, and it prints what the pages show if it fails. */
+function step(name: string, run: () => Promise<void>): void {
+  it(name, async (t) => {
+    if (failedStep) return t.skip(`"${failedStep}" failed`);
+    try {
+      await run();
+      const incidents = users.flatMap((user) => user.incidents);
+      assert.deepEqual(incidents, []);
+    } catch (error) {
+      failedStep = name;
+      for (const [number, { page, incidents }] of users.entries()) {
+        if (page.isClosed()) continue;
+        await screenshot(page, `failed-${number}`);
+        console.error(page.url(), incidents, await page.locator("body").ariaSnapshot());
+      }
+      throw error;
+    }
+  });
+}
+
+describe("the chat app", () => {
+  before(async () => {
+    [site, browser] = [await startSite({ homeNodes: 3 }), await launch()];
+  });
+
+  after(() => Promise.all([browser?.close(), site?.stop()]));
+
+  step("two people sign up", async () => {
+    anna = await open();
+    await anna.sees("button", "Continue with Example");
+    await checkScreen(anna, "start");
+    await anna.logIn("anna");
+    await anna.sees("heading", "Save your recovery code");
+    await checkScreen(anna, "recovery-code");
+    await anna.saveRecoveryCode();
+    await anna.sees("dialog", "Choose your name");
+    await checkScreen(anna, "name");
+    await anna.chooseName("anna", ANNA);
+    await checkScreen(anna, "empty-inbox");
+    assert.doesNotMatch(anna.page.url(), /ticket/);
+
+    bo = await open();
+    const sent: string[] = [];
+    bo.page.on("request", (request) => sent.push(request.url() + request.postData()));
+    bosCode = await bo.signUp("bo", BO);
+    const plain = (text: string) => text.replace(/[-\s]/g, "").toUpperCase();
+    assert(sent.some((request) => request.includes("genesis")));
+    assert(!plain(sent.join()).includes(plain(bosCode)), "the recovery code left the device");
+  });
+
+  step("the device key cannot be exported", async () => {
+    const keys = await anna.page.evaluate(storedKeys);
+    assert(keys.length > 0);
+    for (const key of keys) assert.deepEqual(key, { signs: true, exports: false });
+  });
+
+  step("they talk, reply and edit", async () => {
+    await anna.press("New chat");
+    await checkScreen(anna, "new-chat");
+    await anna.fill("Username", "bo");
+    await anna.press("Start chat");
+    await anna.send("Are we still hiking on Saturday?");
+    await bo.openChat(ANNA);
+    await bo.sees("button", "Accept");
+    await checkScreen(bo, "request");
+    await bo.press("Accept");
+    await bo.act("still hiking", "Reply");
+    await bo.send("Yes! The train leaves at 7:14");
+    await anna.message("7:14").getByText("still hiking").waitFor();
+    await bo.act("7:14", "Edit");
+    await bo.fill("Message", "Yes! The train leaves at 7:41");
+    await bo.page.keyboard.press("Enter");
+    await anna.message("7:41").waitFor();
+    assert.equal(await anna.message("7:14").count(), 0);
+  });
+
+  step("a photo and a file arrive unchanged", async () => {
+    const photo = Buffer.from(await anna.page.evaluate(drawPhoto), "base64");
+    await anna.sendFile("ridge.png", "image/png", photo, "The view from last time");
+    assert.equal(await bo.photoWidth(ANNA), 640);
+    const route = randomBytes(1_500_000);
+    await bo.sendFile("route.gpx", "application/gpx+xml", route);
+    assert(route.equals(readFileSync(await anna.download("Download route.gpx"))));
+    await checkScreen(anna, "chat");
+  });
+
+  step("a chat shows who holds its keys", async () => {
+    await anna.press("Who holds the keys");
+    const custodians = anna.get("list", "Custodians").getByRole("listitem");
+    await custodians.filter({ hasText: "Alpine Keys AG" }).getByText("Switzerland").waitFor();
+    await custodians.filter({ hasText: "Lyklar ehf" }).getByText("Iceland").waitFor();
+    assert.equal(await custodians.count(), CUSTODIANS.length);
+    await checkScreen(anna, "key-holders");
+    await anna.close();
+  });
+
+  step("a second device gets in after the first one approves it", async () => {
+    phone = await open(PHONE);
+    await phone.logIn("anna");
+    await phone.sees("heading", "Welcome back");
+    await checkScreen(phone, "phone-welcome-back");
+    await phone.press("Approve on another device");
+    await phone.sees("img", "QR code for approval");
+    await anna.press("Settings");
+    await anna.press("Add a device");
+    const shown = (user: User) =>
+      user.page.getByTestId("pairing-code").filter({ hasText: /\d{4}/ }).textContent();
+    assert.equal(await shown(anna), await shown(phone));
+    await checkScreen(anna, "add-device");
+    await checkScreen(phone, "phone-pairing");
+    assert.equal(await phone.get("heading", "Chats").count(), 0);
+    await anna.press("Approve");
+    await phone.row(BO).waitFor();
+    await checkScreen(phone, "phone-inbox");
+    await phone.openChat(BO);
+    await phone.message("7:41").waitFor();
+    assert.equal(await phone.photoWidth(ANNA), 640);
+    await checkScreen(phone, "phone-chat");
+    await anna.page.reload();
+  });
+
+  step("a group is joined with an invite link", async () => {
+    await anna.press("New chat");
+    await anna.fill("Group name", "Saturday hike");
+    await anna.press("Create group");
+    await anna.sees("heading", "Saturday hike");
+    await anna.press("Chat details");
+    await anna.press("Create invite link");
+    const link = await anna.get("textbox", "Invite link").inputValue();
+    await checkScreen(anna, "chat-details");
+    await anna.close();
+    await bo.page.goto(link);
+    await bo.sees("dialog", "Join a chat");
+    await checkScreen(bo, "join");
+    await bo.press("Join");
+    await bo.sees("heading", "Saturday hike");
+    await bo.send("I will bring the thermos");
+    await anna.message("thermos").waitFor();
+  });
+
+  step("drafts and read marks follow to the other device", async () => {
+    await anna.fill("Message", "And I the map");
+    await anna.openChat(BO);
+    await phone.openChat("Saturday hike");
+    const draft = phone.get("textbox", "Message");
+    await eventually(async () => (await draft.inputValue()) === "And I the map");
+    await phone.press("Back to chats");
+
+    await bo.send("Do not forget sun cream");
+    const unread = (user: User) => user.row("Saturday hike").filter({ hasText: /1\s*unread/ });
+    await unread(phone).waitFor();
+    await anna.openChat("Saturday hike");
+    await unread(phone).waitFor({ state: "detached" });
+  });
+
+  step("a search jumps to the hit", async () => {
+    await anna.get("searchbox", "Search messages").fill("train leaves");
+    await anna.page.keyboard.press("Enter");
+    const hits = anna.get("list", "Search results").getByRole("link");
+    await hits.filter({ hasText: "7:41" }).click();
+    await anna.page.locator(".found", { hasText: "7:41" }).waitFor();
+    await checkScreen(anna, "search");
+    await anna.get("searchbox", "Search messages").fill("");
+  });
+
+  step("they go on talking when a home node dies, and when the leader does", async () => {
+    const { deployment } = site;
+    await bo.openChat(ANNA);
+    const request = bo.page.waitForRequest((request) => request.url().includes("/messages"));
+    await bo.send("Which platform?");
+    const used = deployment.homeUrls.indexOf(new URL((await request).url()).origin) + 1;
+    const leader = async () => (await deployment.json("cluster", "show", HOME)).groups[0].leader;
+    for (const node of new Set([used, await eventually(leader)])) {
+      await deployment.node(HOME, node).kill();
+      await bo.send(`Platform ${node}, I think`);
+      await anna.message(`Platform ${node}, I think`).waitFor();
+      await anna.send(`Platform ${node} it is`);
+      await bo.message(`Platform ${node} it is`).waitFor();
+      await deployment.startNode(HOME, node);
+    }
+    await anna.page.reload();
+    await anna.message(`Platform ${used} it is`).waitFor();
+    assert.equal(await anna.message(`Platform ${used}, I think`).count(), 1);
+  });
+
+  step("a deletion ends with a proof that the command line accepts", async () => {
+    await anna.send("The door code is 4711");
+    await bo.message("4711").waitFor();
+    await anna.act("4711", "Delete");
+    await checkScreen(anna, "delete");
+    await anna.press("Delete for everyone");
+    await bo.message("4711").waitFor({ state: "detached" });
+    await anna.press("Show proof");
+    await anna.page.getByRole("dialog").getByText("Unreadable, and proven").waitFor();
+    assert.equal(await anna.get("list", "Signatures").getByRole("listitem").count(), 3);
+    await checkScreen(anna, "proof");
+    const proof = await anna.download("Download proof");
+    await anna.close();
+    assert.match(await site.deployment.quorate("deletion", "verify", proof), /unreadable|purged/);
+
+    const forge = (_: string, start: string, digit: string) => start + (digit === "0" ? "1" : "0");
+    writeFileSync(proof, readFileSync(proof, "utf8").replace(/("signature":\s*")(.)/g, forge));
+    await assert.rejects(site.deployment.quorate("deletion", "verify", proof));
+  });
+
+  step("a chat says why it cannot be opened while custodians are frozen", async () => {
+    const closed = anna.get("heading", "This chat cannot be opened right now");
+    await site.deployment.freeze("ch");
+    await anna.page.reload();
+    await anna.message("7:41").waitFor();
+    await site.deployment.freeze("is");
+    // The home drops the keys in its memory once it hears of the freeze.
+    await eventually(async () => {
+      await anna.page.reload();
+      await closed.or(anna.messages).first().waitFor();
+      return closed.isVisible();
+    });
+    assert.equal(await anna.messages.count(), 0);
+    await anna.page
+      .getByRole("main")
+      .getByText(/Iceland/)
+      .first()
+      .waitFor();
+    await checkScreen(anna, "frozen");
+    await site.deployment.thaw("ch");
+    await site.deployment.thaw("is");
+    await anna.message("7:41").waitFor();
+  });
+
+  step("a lost device is replaced with a login and the recovery code", async () => {
+    const lost = bo;
+    bo = await open();
+    await bo.logIn("bo");
+    await bo.press("Use recovery code");
+    await bo.fill("Recovery code", "000G-40R4-0M30-E209-185G-R38E-1W86-YKM8");
+    await bo.press("Recover account");
+    await bo.page.getByRole("alert").filter({ hasText: /code/ }).waitFor();
+    await checkScreen(bo, "recover");
+    await bo.fill("Recovery code", bosCode);
+    await bo.press("Recover account");
+    assert.notEqual(await bo.saveRecoveryCode(), bosCode);
+    await bo.openChat(ANNA);
+    await bo.message("7:41").waitFor();
+    await lost.page
+      .getByRole("alert")
+      .filter({ hasText: /recover/i })
+      .waitFor();
+    await checkScreen(lost, "notice");
+
+    await bo.press("Settings");
+    await bo.sees("button", /^Revoke device/);
+    await checkScreen(bo, "settings");
+    await bo.press(/^Revoke device/);
+    await bo.press("Revoke");
+    await lost.sees("button", "Continue with Example");
+    assert.equal(await lost.messages.count(), 0);
+    await lost.page.close();
+    await phone.page.close();
+    await bo.page.reload();
+    await bo.send("New laptop, same me");
+    await anna.message("New laptop, same me").waitFor();
+  });
+
+  step("hostile names, titles, messages and files run no script", async () => {
+    const markup = `"><img src=x onerror=alert(1)><x-hostile>`;
+    const script = `<script>alert(2);fetch("https://evil.example/")</script>`;
+    const svg = `<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9">${script}</svg>`;
+    const { session } = await signUpProgram(site, "mallory");
+    try {
+      await session.setProfile({ displayName: markup });
+      const chat = await session.createGroup(`${markup} title`, { members: ["@anna"] });
+      await chat.send({
+        text: `${markup}${script} javascript:alert(3) https://evil.example/a.png`,
+      });
+      const link = { type: "text_link", text: "a link", href: "javascript:alert(4)" };
+      await chat.send({ text: [link] as never, text_entities: [link], forwarded_from: markup });
+      await chat.send({
+        text: "a remote photo",
+        photo: "https://evil.example/b.png",
+        width: markup,
+      });
+      for (const [name, type, bytes] of [
+        ["drawing.svg", "image/svg+xml", svg],
+        ["not-a-photo.png", "image/png", svg],
+        ["polyglot.gif", "text/html", `GIF89a${script}`],
+        [`${markup}.html`, "text/html", `<!doctype html>${script}`],
+      ] as const) {
+        await chat.send({}, { files: [new File([bytes], name, { type })] });
+      }
+      await chat.send({ text: "the last one", replyTo: 1 });
+    } finally {
+      session.close();
+    }
+
+    await anna.page.addInitScript(`globalThis.objectTypes = [];
+      const create = URL.createObjectURL;
+      URL.createObjectURL = (blob) => (objectTypes.push(blob.type), create(blob));`);
+    await anna.page.reload();
+    await anna.openChat(`${markup} title`);
+    await anna.press("Accept");
+    await anna.message("the last one").waitFor();
+    await anna.message(script).first().waitFor();
+    for (const name of [/^Download drawing/, /^Download .*\.html/]) {
+      assert.match(readFileSync(await anna.download(name), "utf8"), /<script>/);
+    }
+    await checkScreen(anna, "hostile");
+    await anna.press("Chat details");
+    await anna.page.getByRole("dialog").getByText(markup).nth(0).waitFor();
+    await anna.close();
+    await anna.get("searchbox", "Search messages").fill("onerror");
+    await anna.page.keyboard.press("Enter");
+    await anna.get("list", "Search results").getByText("alert(2)").waitFor();
+
+    const active = "x-hostile, [onerror], a[href^='javascript:' i], iframe, object, embed";
+    assert.equal(await anna.page.locator(active).count(), 0);
+    // A page of any other type could run a script in the app's origin, if it were opened.
+    const types = await anna.page.evaluate<string[]>("objectTypes");
+    assert(types.length > 0);
+    for (const type of types) {
+      assert.match(type, /^(application\/octet-stream|image\/(png|jpeg|gif|webp))$/);
+    }
+  });
+
+  step("the policy stops injected markup and requests, and the test notices them", async () => {
+    await anna.page.evaluate(() => {
+      const image = document.body.appendChild(new Image());
+      image.src = "https://evil.example/";
+      fetch("https://evil.example/").catch(() => {});
+      setTimeout(() => (document.body.innerHTML += "<img src=x onerror=alert(1)>"));
+    });
+    const noticed = (start: RegExp) => anna.incidents.some((what) => start.test(what));
+    const expected = [/^CSP: img-src/, /^CSP: connect-src/, /^CSP: (require-trusted|script-src)/];
+    await eventually(() => expected.every(noticed));
+    assert(!noticed(/^dialog/));
+    assert.notDeepEqual(await screenFaults(anna.page, "control"), []);
+    await anna.page.close();
+    anna.incidents.length = 0;
+  });
+
+  it("every screen is accessible, in light and dark", () => assert.deepEqual(faults, []));
+});

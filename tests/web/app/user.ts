@@ -1,0 +1,146 @@
+// What a person does in the chat app, by the names that a screen reader would announce.
+
+import { eventually } from "@quorate/harness";
+import {
+  type Browser,
+  type Locator,
+  type Page,
+  type Site,
+  openProfile,
+} from "@quorate/harness/browser";
+
+type Role = Parameters<Page["getByRole"]>[0];
+
+/** One browser profile, which becomes one device. */
+export class User {
+  readonly page: Page;
+  readonly incidents: string[];
+  readonly #site: Site;
+
+  private constructor(site: Site, page: Page, incidents: string[]) {
+    [this.#site, this.page, this.incidents] = [site, page, incidents];
+  }
+
+  static async open(browser: Browser, site: Site, options = {}): Promise<User> {
+    const { page, incidents } = await openProfile(browser, site, options);
+    await page.goto(site.url);
+    return new User(site, page, incidents);
+  }
+
+  get(role: Role, name: string | RegExp, within: Page | Locator = this.page): Locator {
+    return within.getByRole(role, { name, exact: true });
+  }
+
+  press(name: string | RegExp, within?: Locator): Promise<void> {
+    return this.get("button", name, within).click();
+  }
+
+  fill(name: string, text: string): Promise<void> {
+    return this.get("textbox", name).fill(text);
+  }
+
+  sees(role: Role, name: string | RegExp): Promise<void> {
+    return this.get(role, name).waitFor();
+  }
+
+  /** Presses the provider's button, and logs in on its page. */
+  async logIn(name: string): Promise<void> {
+    await this.press(`Continue with ${this.#site.provider.title}`);
+    await this.fill("Name", name);
+    await this.press("Log in");
+  }
+
+  /** Reads the recovery code that the app shows, and types it back. */
+  async saveRecoveryCode(): Promise<string> {
+    await this.sees("heading", /^Save your (new )?recovery code$/);
+    const code = (await this.page.getByTestId("recovery-code").textContent())!;
+    await this.press("I have saved it");
+    await this.fill("Recovery code", code);
+    await this.press("Confirm");
+    return code;
+  }
+
+  async chooseName(username: string, displayName: string): Promise<void> {
+    await this.fill("Display name", displayName);
+    await this.fill("Username", username);
+    await this.press("Save");
+    await this.get("dialog", "Choose your name").waitFor({ state: "hidden" });
+  }
+
+  /** Returns the recovery code. */
+  async signUp(username: string, displayName: string): Promise<string> {
+    await this.logIn(username);
+    const code = await this.saveRecoveryCode();
+    await this.chooseName(username, displayName);
+    return code;
+  }
+
+  async recover(name: string, code: string): Promise<string> {
+    await this.logIn(name);
+    await this.press("Use recovery code");
+    await this.fill("Recovery code", code);
+    await this.press("Recover account");
+    return this.saveRecoveryCode();
+  }
+
+  /** The chat's row in the inbox. */
+  row(title: string): Locator {
+    return this.get("list", "Chats")
+      .getByRole("link")
+      .filter({ has: this.page.getByText(title, { exact: true }) });
+  }
+
+  async openChat(title: string): Promise<void> {
+    const back = this.get("button", "Back to chats");
+    if (await back.isVisible()) await back.click();
+    await this.row(title).click();
+  }
+
+  get messages(): Locator {
+    return this.get("region", "Messages").getByRole("article");
+  }
+
+  /** The messages that contain this text. */
+  message(text: string): Locator {
+    return this.messages.filter({ hasText: text });
+  }
+
+  async send(text: string): Promise<void> {
+    await this.fill("Message", text);
+    await this.press("Send");
+  }
+
+  async sendFile(name: string, mimeType: string, buffer: Buffer, text = ""): Promise<void> {
+    await this.page.locator("input[type=file]").setInputFiles({ name, mimeType, buffer });
+    await this.send(text);
+  }
+
+  /** Chooses an item in the menu of a message. */
+  async act(text: string, item: string): Promise<void> {
+    const message = this.message(text).first();
+    await message.hover();
+    await this.press("Message actions", message);
+    await this.get("menuitem", item).click();
+  }
+
+  /** Presses a button that saves a file, and returns the file's path. */
+  async download(button: string | RegExp, within?: Locator): Promise<string> {
+    const [file] = await Promise.all([
+      this.page.waitForEvent("download"),
+      this.press(button, within),
+    ]);
+    return file.path();
+  }
+
+  /** Waits until a photo is decoded, and returns its width in pixels. */
+  photoWidth(sender: string): Promise<number> {
+    const photo = this.get("img", `Photo from ${sender}`);
+    return eventually(() =>
+      photo.evaluate((image: HTMLImageElement) => image.naturalWidth || null),
+    );
+  }
+
+  close(): Promise<void> {
+    return this.press("Close", this.page.getByRole("dialog").last());
+  }
+}
