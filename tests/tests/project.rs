@@ -134,6 +134,19 @@ fn every_dependency_has_its_reasons() {
 }
 
 #[test]
+fn every_npm_package_has_its_reasons() {
+    let lock: Value = serde_json::from_str(&page("package-lock.json")).unwrap();
+    let all = lock["packages"].as_object().unwrap().iter();
+    let ours = all.filter(|(folder, _)| !folder.contains("node_modules"));
+    let lists = ours.flat_map(|(_, ours)| [&ours["dependencies"], &ours["devDependencies"]]);
+    let names: Vec<_> = lists.filter_map(Value::as_object).flat_map(|list| list.keys()).collect();
+    assert!(names.len() > 5, "{names:?}");
+    let text = page("docs/dependencies.md");
+    let others = names.into_iter().filter(|name| !name.starts_with("@quorate/"));
+    none(others.filter(|name| !text.contains(&format!("`{name}`"))));
+}
+
+#[test]
 fn the_help_texts_name_exactly_the_metrics_of_nodes() {
     let mut used = BTreeSet::new();
     for path in files("node", &["rs"]).iter().filter(|p| !p.to_string_lossy().contains("tests")) {

@@ -11,9 +11,21 @@ import { PAGE_POLICY } from "./policy.mjs";
 const MAX_COMPRESSED_BYTES = 200_000;
 const root = fileURLToPath(new URL("..", import.meta.url));
 
+/** Collects the licences of the bundled packages, which require that copies carry them. */
+async function licences(inputs) {
+  const folders = inputs.flatMap(
+    (path) => path.match(/^.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0] ?? [],
+  );
+  const texts = [...new Set(folders)].sort().map(async (folder) => {
+    const text = await readFile(join(root, folder, "LICENSE"), "utf8");
+    return `##### ${folder.split("node_modules/").at(-1)}\n\n${text}\n`;
+  });
+  return Buffer.from((await Promise.all(texts)).join(""));
+}
+
 /** Returns the contents of the app's files by name. */
 export async function build() {
-  const { outputFiles } = await esbuild.build({
+  const { outputFiles, metafile } = await esbuild.build({
     absWorkingDir: root,
     entryPoints: [
       { in: "src/main.tsx", out: "app" },
@@ -21,6 +33,7 @@ export async function build() {
     ],
     outdir: "dist",
     write: false,
+    metafile: true,
     bundle: true,
     minify: true,
     format: "esm",
@@ -36,6 +49,7 @@ export async function build() {
     "index.html",
     Buffer.from(String(files.get("index.html")).replace("POLICY", PAGE_POLICY)),
   );
+  files.set("third-party.txt", await licences(Object.keys(metafile.inputs)));
   const sha256 = (name) => createHash("sha256").update(files.get(name)).digest("hex");
   const sums = [...files.keys()].sort().map((name) => `${sha256(name)}  ${name}\n`);
   return files.set("SHA256SUMS", Buffer.from(sums.join("")));

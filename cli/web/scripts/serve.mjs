@@ -4,7 +4,7 @@
 // on to it. These ports are other origins than the app's, so nothing that a home sends can run as the app.
 
 import { once } from "node:events";
-import { readFile } from "node:fs/promises";
+import { readdir, readFile } from "node:fs/promises";
 import http from "node:http";
 import https from "node:https";
 import { homedir } from "node:os";
@@ -12,7 +12,6 @@ import { extname, join, resolve } from "node:path";
 import { pipeline } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { build } from "./build.mjs";
 import { headers } from "./policy.mjs";
 
 const TYPES = {
@@ -81,11 +80,18 @@ function proxy(node, agent, origin) {
   };
 }
 
-/** Builds and serves the app. `trust` is the path of a trust file, and `ca` replaces the home's CA in it (PEM). */
-export async function serve({ trust: path, ca, port = 5173 }) {
+/** Reads the built app in `folder`. Without one it builds the app, which needs the npm packages. */
+async function appFiles(folder) {
+  if (!folder) return (await import("./build.mjs")).build();
+  const read = async (name) => [name, await readFile(join(folder, name))];
+  return new Map(await Promise.all((await readdir(folder)).map(read)));
+}
+
+/** Serves the app. `trust` is the path of a trust file, and `ca` replaces the home's CA in it (PEM). */
+export async function serve({ trust: path, ca, built, port = 5173 }) {
   const text = await readFile(path);
   const trust = JSON.parse(text);
-  const files = (await build()).set("trust.json", text);
+  const files = (await appFiles(built)).set("trust.json", text);
   let common = {};
   const app = await listen("localhost", port, (request, response) => {
     const name = request.url.split("?")[0].slice(1) || "index.html";
@@ -123,7 +129,7 @@ export async function main() {
   try {
     const text = { type: "string" };
     const { values } = parseArgs({
-      options: { deployment: text, trust: text, ca: text, port: text },
+      options: { deployment: text, trust: text, ca: text, app: text, port: text },
     });
     // npm runs scripts in the package's folder, and keeps the user's in INIT_CWD.
     const path = (...parts) => resolve(env.INIT_CWD ?? ".", ...parts);
@@ -132,6 +138,7 @@ export async function main() {
         values.trust ?? join(values.deployment ?? env.QUORATE_DEPLOYMENT ?? dev, "trust.json"),
       ),
       ca: values.ca && (await readFile(path(values.ca))),
+      built: values.app && path(values.app),
       port: Number(values.port ?? 5173),
     });
     console.log(`The app is at ${url}\nThis server is for trials. Stop it with Ctrl-C.`);

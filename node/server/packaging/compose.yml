@@ -1,5 +1,6 @@
-# A trial deployment: a home with backups, three custodians, and Prometheus. See docs/operations/trial.md.
-# One volume has all keys, so store no secrets in it. Everything listens on 127.0.0.1, on ports 7100 to 7119.
+# A trial deployment: a home with backups, three custodians, sign-in, the chat app, and Prometheus.
+# See docs/operations/trial.md.
+# One volume has all keys, so store no secrets in it. Everything listens on 127.0.0.1, on ports 7100 to 7120, and the app on 5173.
 name: quorate
 
 x-container: &container
@@ -38,6 +39,23 @@ services:
   ch: { <<: *node, working_dir: /var/lib/quorate/trial/ch/node-1 }
   is: { <<: *node, working_dir: /var/lib/quorate/trial/is/node-1 }
   sg: { <<: *node, working_dir: /var/lib/quorate/trial/sg/node-1 }
+
+  # Its trial login believes any name.
+  sign-in:
+    <<: *command
+    command: identity serve --authority trial/id-ee
+    read_only: true
+    depends_on: { init: { condition: service_completed_successfully } }
+
+  app:
+    <<: *container
+    image: docker.io/library/node:20.20.2-slim
+    command: node /app/scripts/serve.mjs --app /app/dist --deployment /var/lib/quorate/trial
+    user: "10001:10001"
+    init: true
+    read_only: true
+    volumes: ["deployment:/var/lib/quorate:ro", "../../../cli/web:/app:ro,z"]
+    depends_on: [sign-in]
 
   backup:
     <<: *command

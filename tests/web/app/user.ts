@@ -15,16 +15,15 @@ type Role = Parameters<Page["getByRole"]>[0];
 export class User {
   readonly page: Page;
   readonly incidents: string[];
-  readonly #site: Site;
 
-  private constructor(site: Site, page: Page, incidents: string[]) {
-    [this.#site, this.page, this.incidents] = [site, page, incidents];
+  constructor(page: Page, incidents: string[] = []) {
+    [this.page, this.incidents] = [page, incidents];
   }
 
   static async open(browser: Browser, site: Site, options = {}): Promise<User> {
     const { page, incidents } = await openProfile(browser, site, options);
     await page.goto(site.url);
-    return new User(site, page, incidents);
+    return new User(page, incidents);
   }
 
   get(role: Role, name: string | RegExp, within: Page | Locator = this.page): Locator {
@@ -45,7 +44,7 @@ export class User {
 
   /** Presses the provider's button, and logs in on its page. */
   async logIn(name: string): Promise<void> {
-    await this.press(`Continue with ${this.#site.provider.title}`);
+    await this.press("Continue with Example");
     await this.fill("Name", name);
     await this.press("Log in");
   }

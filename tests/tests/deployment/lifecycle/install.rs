@@ -184,15 +184,18 @@ fn purge_packages(machine: &Machine) {
 #[ignore = "nightly: builds images, and waits for an alert"]
 fn the_compose_file_runs_a_deployment_with_prometheus() {
     let dir = tempfile::tempdir().unwrap();
-    let requirement = "test $EUID = 0; type -P podman runc catatonit docker-compose prometheus";
+    let requirement =
+        "test $EUID = 0; type -P podman runc catatonit docker-compose prometheus npm chromium";
     let Some(machine) = Machine::new(dir.path(), requirement) else { return };
     let sh = &machine.0;
     let wait_for = |query: &str| machine.ok(&format!("wait_for_metric '{query}'"));
-    machine.ok("build_prometheus_image");
+    machine.ok(r#"build_stand_in_image prometheus 'ENTRYPOINT ["/bin/prometheus"]'"#);
+    machine.ok("build_stand_in_image node");
     machine.ok(&script("trial#start-it"));
     wait_for("sum(up) == 4");
     sh.run_until("trial#use-it/1", "fault tolerance: 1");
     sh.run("trial#use-it/2");
+    machine.ok("chat_in_browser");
     wait_for("quorate_home_backup_age_seconds >= 0 < 30");
     wait_for("absent(ALERTS)");
 

@@ -101,15 +101,18 @@ docker-compose() {
     DOCKER_HOST=unix://$PWD/api.sock COMPOSE_FILE=$COMPOSE_FILE:$PWD/limits.yml command docker-compose "$@"
 }
 
-# Builds the image that the compose file names from this machine's Prometheus, so that no registry is needed.
-build_prometheus_image() {
+# Builds the compose file's image of program $1 from this machine's copy, so that no registry is needed. $2 ends its Dockerfile.
+build_stand_in_image() {
     umask 022
-    install -D -t prometheus/root/bin "$(command -v prometheus)"
-    install -d -m 777 prometheus/root/prometheus
-    { ldd prometheus/root/bin/prometheus || true; } | sed -n 's|[^/]*\(/[^ ]*\).*|\1|p' | xargs -r cp -L --parents -t prometheus/root
-    printf 'FROM scratch\nCOPY root/ /\nUSER 65534\nENTRYPOINT ["/bin/prometheus"]\n' >prometheus/Dockerfile
-    podman build --layers=false --network none --tag "$(grep -o 'quay.io/.*' "$SOURCE/node/server/packaging/compose.yml")" prometheus
+    install -D -t "$1/root/bin" "$(command -v "$1")"
+    install -d -m 777 "$1/root/$1"
+    { ldd "$(command -v "$1")" || true; } | sed -n 's|[^/]*\(/[^ ]*\).*|\1|p' | xargs -r cp -L --parents -t "$1/root"
+    printf 'FROM scratch\nCOPY root/ /\nUSER 65534\n%s\n' "${2:-}" >"$1/Dockerfile"
+    podman build --layers=false --network none --tag "$(grep -o "[a-z]*\.io/.*/$1:.*" "$SOURCE/node/server/packaging/compose.yml")" "$1"
 }
+
+# Signs up and sends a message in the trial's chat app, with Chromium.
+chat_in_browser() { env -C "$SOURCE" node --import tsx tests/web/app/trial.ts http://localhost:5173/; }
 
 # Waits until the trial's Prometheus has a result for the query $1.
 wait_for_metric() {
