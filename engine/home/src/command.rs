@@ -762,6 +762,8 @@ pub enum RestoreStep {
     Finish,
     /// Notes that custodians hold newer shares than the backup knows of.
     MissedMove,
+    /// Names the policy that the lost home used last, so that repeated deletions reach its custodians.
+    ExpectPolicy(SetPolicy),
     /// Sets the policy that the lost home used last, and sends an unfinished move there.
     AdoptPolicy(SetPolicy),
 }

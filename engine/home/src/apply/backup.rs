@@ -145,6 +145,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
         RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
+        RestoreStep::ExpectPolicy(policy) => return moves::expect_policy(cx, policy),
         RestoreStep::AdoptPolicy(policy) => return moves::adopt_policy(cx, policy),
         RestoreStep::Finish => {
             let number = Incarnation::read(cx.kv)?.won;

@@ -43,6 +43,20 @@ pub(super) fn set_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> 
     use_policy(cx, id, c)
 }
 
+/// Stores the policy that [`adopt_policy`] will bring into use.
+pub(super) fn expect_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult<Reply> {
+    let id = match parse(&c.canonical) {
+        Ok(policy) => policy.id(),
+        Err(reply) => return Ok(reply),
+    };
+    let is_replaced = state::latest(cx.kv)?.is_some_and(|job| job.replaced.contains(&id));
+    if !is_replaced && cx.meta.policy != Some(id) {
+        cx.meta.backup.expected_policy = Some(id);
+        table::POLICY.put(cx.kv, id, &PolicyRow { canonical: c.canonical, margins: c.margins })?;
+    }
+    Ok(Reply::Done)
+}
+
 /// Gives a restored shard today's policy, unless one of its moves has replaced that.
 ///
 /// An unfinished move gets the new target too, or it would bring keys back to former custodians.
@@ -51,6 +65,7 @@ pub(super) fn adopt_policy(cx: &mut Context<'_>, policy: SetPolicy) -> KvResult<
         Ok(today) => today,
         Err(reply) => return Ok(reply),
     };
+    cx.meta.backup.expected_policy = None;
     match state::latest(cx.kv)? {
         Some(job) if job.replaced.contains(&today.id()) => Ok(Reply::Done),
         Some(job) if job.to != today.id() && state::progress(cx.kv)?.remaining > 0 => {

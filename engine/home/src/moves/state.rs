@@ -125,6 +125,16 @@ pub(crate) fn custodians(kv: &dyn KvRead, policy: &PolicyId) -> KvResult<BTreeSe
     Ok(read::policy(kv, policy)?.map(|(policy, _)| policy.custodians()).unwrap_or_default())
 }
 
+/// Returns the policies under which a recent key without a row may have shares.
+pub(crate) fn recent_policies(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
+    let meta = read::meta(kv)?;
+    let mut all = BTreeSet::from_iter(meta.policy.into_iter().chain(meta.backup.expected_policy));
+    if progress(kv)?.remaining > 0 {
+        all.extend(latest(kv)?.and_then(|job| job.previous));
+    }
+    Ok(all)
+}
+
 /// Returns who may hold shares of a key under other policies than that of its row.
 pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
     let former = row.history.former_policies.iter().map(|id| (*id, BTreeSet::new()));
@@ -139,7 +149,8 @@ pub fn other_holders(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Holders> {
         }
     }
     // After a restore, a key may have moved to the current policy without a trace in this state.
-    let mut targets = BTreeSet::from_iter(meta.policy);
+    let mut targets =
+        BTreeSet::from_iter(meta.policy.into_iter().chain(meta.backup.expected_policy));
     if row.history.mark != MoveMark::reached(meta.move_number) {
         // Dealers also attest the target of a move that was replaced before it stored anything.
         let jobs = latest(kv)?.into_iter();

@@ -89,6 +89,8 @@ pub struct BackupState {
     pub restoring: bool,
     /// Shares moved after the restored backup, and no move has begun since.
     pub missed_move: bool,
+    /// The policy that the lost home used last, until the restore adopts it.
+    pub expected_policy: Option<PolicyId>,
 }
 
 impl BackupState {

@@ -615,8 +615,8 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
     };
-    /// Keys that were split after the restored backup.
-    pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Nothing> = Table::new(0xb3, "orphan"), {
+    /// Keys that were split after the restored backup, with the policies that their shares may have.
+    pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Vec<PolicyId>> = Table::new(0xb3, "orphan"), {
         owner: Owner::shard("custodians must still destroy the key"),
         backup: Backup::included(),
         expiry: Expiry::never(),

@@ -117,11 +117,15 @@ pub fn end_backup_waits(cx: &mut Context<'_>) -> KvResult<()> {
 }
 
 /// Stores the keys that a lost home split, unless they are retired already.
+///
+/// No move takes them along, so each keeps the policies of this time.
 pub fn note_orphans(cx: &mut Context<'_>, chat: ChatId, keys: &[(EpochNo, KeyId)]) -> KvResult<()> {
     for &(epoch, key_id) in keys {
         let id = RetiredKeyId::of_content(chat, epoch, 0, key_id);
         if retired(cx.kv, &id)?.is_none() {
-            table::ORPHAN.insert(cx.kv, (chat, epoch, key_id))?;
+            let mut policies = state::recent_policies(cx.kv)?;
+            policies.extend(table::ORPHAN.get(cx.kv, (chat, epoch, key_id))?.unwrap_or_default());
+            table::ORPHAN.put(cx.kv, (chat, epoch, key_id), &Vec::from_iter(policies))?;
         }
     }
     Ok(())
@@ -168,9 +172,14 @@ pub fn retire_orphans(
 ) -> KvResult<()> {
     let Some(policy) = cx.meta.policy else { return Ok(()) };
     for (epoch, key_id) in orphans(cx, chat, epoch)? {
+        let mut other_holders = Holders::new();
+        let stored = table::ORPHAN.get(cx.kv, (chat, epoch, key_id))?.unwrap_or_default();
+        for other in stored.into_iter().filter(|other| *other != policy) {
+            other_holders.insert(other, state::custodians(cx.kv, &other)?);
+        }
         table::ORPHAN.delete(cx.kv, (chat, epoch, key_id))?;
         let id = RetiredKeyId::of_content(*chat, epoch, 0, key_id);
-        mark_retired(cx, id, (policy, Holders::new(), None), causes, true)?;
+        mark_retired(cx, id, (policy, other_holders, None), causes, true)?;
     }
     Ok(())
 }
@@ -210,7 +219,8 @@ pub fn erased(
             && follows_its_deletions(cx, id, &row)?
         {
             cancel_retirement(cx, id, &row)?;
-            table::ORPHAN.insert(cx.kv, (id.chat, epoch, id.key_id))?;
+            let policies = Vec::from_iter(row.other_holders.into_keys().chain([row.policy]));
+            table::ORPHAN.put(cx.kv, (id.chat, epoch, id.key_id), &policies)?;
         }
     }
     Ok(Reply::Done)

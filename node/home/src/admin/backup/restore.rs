@@ -309,9 +309,12 @@ impl Restore<'_> {
             )
             .await;
         }
-        let policy = &self.todays_policy().await?.policy;
+        let NamedPolicy { policy, margins, .. } = &self.todays_policy().await?;
         if after.is_none() {
             self.check_later_moves(policy).await?;
+            let expected = SetPolicy { canonical: policy.canonical(), margins: *margins };
+            let step = BackupStep::Restore(self.backup_ms, RestoreStep::ExpectPolicy(expected));
+            commit_everywhere(self.home, &step).await?;
         }
         let (after, until_mono) =
             (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
