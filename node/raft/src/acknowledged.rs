@@ -210,52 +210,72 @@ impl Acknowledged {
         at.1 = at.1.max(upto);
     }
 
-    /// Checks whether `node` reports a conflict `at` an entry that it had acknowledged.
-    pub(super) fn check_conflict(
+    /// Returns the last committed entry that `node` is known to have acknowledged.
+    pub(super) fn committed(&self, node: NodeId, group: GroupId) -> Option<LogId> {
+        self.known.lock().ends.get(&(node, group))?.log
+    }
+
+    /// Like [`Self::committed`], with the entries that `node` confirmed to this node as `leader`.
+    pub(super) fn confirmed(
         &self,
         node: NodeId,
         group: GroupId,
         leader: LeaderId,
+    ) -> Option<LogId> {
+        let counted = self.known.lock().matched.get(&(node, group)).copied();
+        let counted = counted.filter(|(of, _)| *of == leader).and_then(|(_, upto)| upto);
+        counted.max(self.committed(node, group))
+    }
+
+    /// Checks whether `node` reports a conflict `at` an entry that it has acknowledged.
+    ///
+    /// `earlier` is [`Self::confirmed`] from before the request was sent.
+    pub(super) fn check_conflict(
+        &self,
+        (node, group, leader): (NodeId, GroupId, LeaderId),
         at: Option<LogId>,
+        earlier: Option<LogId>,
     ) -> Option<Rollback> {
-        let had = {
-            let known = self.known.lock();
-            let counted = known.matched.get(&(node, group)).copied();
-            let counted = counted.filter(|(of, _)| *of == leader);
-            let reported = known.ends.get(&(node, group)).and_then(|e| e.log);
-            counted.and_then(|(_, upto)| upto).max(reported)
-        };
+        let had = self.confirmed(node, group, leader).filter(|had| at <= Some(*had));
         // The reply does not say where its log ends, only that it is before `at`.
         let has = at.and_then(|at| {
             let before = at.index.checked_sub(1)?;
             Some(LogId { index: before, ..at })
         });
-        self.lost(node, group, had.filter(|_| at <= had), has)
+        self.refuse((node, group), had, has, at <= earlier)
     }
 
-    /// Checks whether `node`, whose log ends at `last`, had acknowledged more.
+    /// Checks whether `node`, whose log ends at `last`, has acknowledged more.
+    ///
+    /// `earlier` is [`Self::committed`] from before the node wrote its message, if that is known.
     pub(super) fn check_last_entry(
         &self,
         node: NodeId,
         group: GroupId,
         last: Option<LogId>,
+        earlier: Option<LogId>,
     ) -> Option<Rollback> {
-        let had = self.known.lock().ends.get(&(node, group))?.log;
-        self.lost(node, group, had.filter(|_| last < had), last)
+        let had = self.committed(node, group).filter(|had| last < Some(*had));
+        self.refuse((node, group), had, last, last < earlier)
     }
 
-    fn lost(
+    /// Refuses a message that shows less than `had`, and marks its node if the loss `is_proven`.
+    ///
+    /// Otherwise the message may only be late: its node may have caught up since it wrote it.
+    fn refuse(
         &self,
-        node: NodeId,
-        group: GroupId,
+        (node, group): (NodeId, GroupId),
         had: Option<LogId>,
         has: Option<LogId>,
+        is_proven: bool,
     ) -> Option<Rollback> {
         let end = |log| LogEnd { log, leader: None };
         let had = had.filter(|_| !planted::loses_data())?;
         let why = Rollback { group, had: end(Some(had)), has: end(has) };
-        metrics::counter!("quorate_raft_answers_refused_total").increment(1);
-        self.mark(node, why);
+        if is_proven {
+            metrics::counter!("quorate_raft_answers_refused_total").increment(1);
+            self.mark(node, why);
+        }
         Some(why)
     }
 }
@@ -300,23 +320,45 @@ mod tests {
     fn an_answer_that_openraft_would_die_of_is_told_from_one_that_is_behind() {
         let a = Acknowledged::new("ch", 1, Standing::Member);
         let leader = |term| LeaderId { term, node_id: 1 };
+        let conflict =
+            |term, at| a.check_conflict((2, 0, leader(term)), at, a.confirmed(2, 0, leader(term)));
         // A node without recorded acknowledgements never counts as rolled back.
-        assert_eq!(a.check_conflict(2, 0, leader(5), at(5, 50)), None);
+        assert_eq!(conflict(5, at(5, 50)), None);
         a.matched(2, 0, leader(5), at(5, 50));
         a.matched(2, 0, leader(5), at(5, 40));
-        assert_eq!(a.check_conflict(2, 0, leader(5), at(5, 51)), None);
-        assert!(a.check_conflict(2, 0, leader(5), at(5, 50)).is_some());
-        assert!(a.check_conflict(2, 0, leader(5), at(4, 7)).is_some());
+        assert_eq!(conflict(5, at(5, 51)), None);
+        assert!(conflict(5, at(5, 50)).is_some());
+        assert!(conflict(5, at(4, 7)).is_some());
         // Uncommitted entries of an earlier term may have been replaced.
-        assert_eq!(a.check_conflict(2, 0, leader(6), at(5, 50)), None);
+        assert_eq!(conflict(6, at(5, 50)), None);
         a.matched(2, 0, leader(6), at(5, 30));
-        assert_eq!(a.check_conflict(2, 0, leader(6), at(5, 40)), None);
+        assert_eq!(conflict(6, at(5, 40)), None);
         // Committed entries may not.
         a.learn(2, 0, &end(5, 45));
-        assert!(a.check_conflict(2, 0, leader(6), at(5, 40)).is_some());
-        assert!(a.check_last_entry(2, 0, at(5, 44)).is_some());
-        assert_eq!(a.check_last_entry(2, 0, at(5, 45)), None);
-        assert_eq!(a.check_last_entry(2, 1, None), None);
+        assert!(conflict(6, at(5, 40)).is_some());
+        assert!(a.check_last_entry(2, 0, at(5, 44), a.committed(2, 0)).is_some());
+        assert_eq!(a.check_last_entry(2, 0, at(5, 45), a.committed(2, 0)), None);
+        assert_eq!(a.check_last_entry(2, 1, None, a.committed(2, 1)), None);
+    }
+
+    #[test]
+    fn a_late_message_of_a_node_that_has_caught_up_is_refused_and_accuses_nobody() {
+        let (a, leader) =
+            (Acknowledged::new("ch", 1, Standing::Member), LeaderId { term: 5, node_id: 1 });
+        a.matched(2, 0, leader, at(5, 10));
+        a.learn(2, 0, &end(5, 10));
+        let (confirmed, committed) = (a.confirmed(2, 0, leader), a.committed(2, 0));
+        a.matched(2, 0, leader, at(5, 50));
+        a.learn(2, 0, &end(5, 50));
+        assert!(a.check_conflict((2, 0, leader), at(5, 50), confirmed).is_some());
+        assert!(a.check_last_entry(2, 0, at(5, 10), committed).is_some());
+        assert!(a.check_last_entry(2, 0, at(5, 10), None).is_some());
+        assert!(a.rolled_back().is_empty());
+        // The same replies to later requests prove a loss.
+        a.check_conflict((2, 0, leader), at(5, 50), a.confirmed(2, 0, leader));
+        a.learn(3, 0, &end(5, 50));
+        a.check_last_entry(3, 0, at(5, 10), a.committed(3, 0));
+        assert_eq!(a.rolled_back().len(), 2);
     }
 
     #[test]

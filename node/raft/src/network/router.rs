@@ -85,8 +85,9 @@ impl Router {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let wait = option.soft_ttl().max(VOTE_WAIT_MIN);
+        let earlier = self.acknowledged.committed(node, group);
         let reply = self.ask_raft(node, message, wait).await?;
-        match self.acknowledged.check_last_entry(node, group, reply.last_log_id) {
+        match self.acknowledged.check_last_entry(node, group, reply.last_log_id, earlier) {
             None => Ok(reply),
             Some(why) => Err(rpc_error(RequestError::Answer(why.to_string()))),
         }
@@ -313,6 +314,7 @@ impl Router {
         let upto = rpc.entries.last().map(|e| e.log_id).or(before);
         let wait = option.soft_ttl().max(APPEND_WAIT_MIN);
         let known = &self.acknowledged;
+        let earlier = known.confirmed(target, group, leader);
         let confirmed_ms = self.contacts.lock().get(&group).and_then(|contact| contact.age_ms());
         let message = to_member::Append(group, rpc, confirmed_ms);
         let answer = match self.ask_raft(target, message, wait).await? {
@@ -337,7 +339,7 @@ impl Router {
             }
             // A conflict below the matched index would also be fatal to openraft.
             AppendEntriesResponse::Conflict => {
-                if let Some(why) = known.check_conflict(target, group, leader, before) {
+                if let Some(why) = known.check_conflict((target, group, leader), before, earlier) {
                     return Err(rpc_error(RequestError::Answer(why.to_string())));
                 }
             }

@@ -251,7 +251,7 @@ impl RaftService {
             RaftCall::Vote(g, r, reply) => {
                 check_sender(&r.vote)?;
                 if let Some(why) =
-                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
+                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id, None)
                 {
                     return Ok(Err(why.to_string()));
                 }
@@ -260,7 +260,7 @@ impl RaftService {
             RaftCall::PreVote(g, r, reply) => {
                 check_sender(&r.vote)?;
                 if let Some(why) =
-                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id)
+                    self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id, None)
                 {
                     return Ok(Err(why.to_string()));
                 }
