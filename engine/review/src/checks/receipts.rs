@@ -68,7 +68,9 @@ pub(crate) fn compare(
                 && !seen.contains(&(*custodian, *entry))
                 && !losses.explain_receipt(custodian, release.time_ms)
             {
-                let what = "shares were released, but the home has no receipt for them";
+                let what = format!(
+                    "home {home} shows no receipt for shares that {custodian} released to it"
+                );
                 notes.found.add_at(
                     Code::ReceiptHidden,
                     custodian.as_str(),

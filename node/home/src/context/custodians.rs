@@ -3,6 +3,7 @@
 //! Every [`CustodianRequest`] is safe to retry: a key id is stored only once, and a repeated release
 //! is logged again under the same request id. So a lost call goes to another node until its deadline.
 
+use super::late_reply::{LATE_REPLY_WAIT, LastingCall, LatePlaces, OnLateReply};
 use crate::shard::{Clock, Shard, sleep_ms};
 use futures::future::{BoxFuture, join_all, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -166,6 +167,7 @@ pub(crate) struct CustodianState {
     statement: Option<(SealingKeyStatement, u64)>,
     statement_retry: u64,
     successor_search: Arc<tokio::sync::Mutex<()>>,
+    late_places: LatePlaces,
 }
 
 /// A client for all custodians that this node trusts.
@@ -243,7 +245,7 @@ impl Custodians {
     /// Asks the leader for programs and feature level.
     pub async fn probe(&self, id: &CustodianId, wait_ms: u64) {
         let Some(leader) = self.state(id).leader else { return };
-        let reply = self.attempt(id, leader, &CustodianRequest::Programs, wait_ms).await;
+        let reply = self.attempt(id, leader, &CustodianRequest::Programs, wait_ms, None).await;
         if let Ok(CustodianReply::Programs(all)) = reply {
             self.state(id).programs = all.into_iter().collect();
             let (leader, wait) = (custodian_node(id, leader), Duration::from_millis(wait_ms));
@@ -288,8 +290,31 @@ impl Custodians {
         request: R,
         wait_ms: u64,
     ) -> Result<R::Reply, AskError> {
-        let reply = self.call_leader(id, &request.into(), wait_ms).await?;
+        let reply = self.call_leader(id, &request.into(), wait_ms, None).await?;
         R::read_reply(reply).map_err(|WrongReply| AskError::WrongReply(id.clone()))
+    }
+
+    /// Like [`Self::ask`], but gives `on_late` the replies to attempts that were given up.
+    pub async fn ask_with_late<R: Request<CustodianRequest>>(
+        &self,
+        id: &CustodianId,
+        request: R,
+        wait_ms: u64,
+        on_late: impl Fn(R::Reply) + Send + Sync + 'static,
+    ) -> Result<R::Reply, AskError>
+    where
+        R::Reply: 'static,
+    {
+        let read: fn(CustodianReply) -> Result<R::Reply, WrongReply> = R::read_reply;
+        let on_late: OnLateReply = Arc::new(move |bytes| {
+            if let Ok(Ok(reply)) =
+                codec::decode("custodian reply", PROTOCOL_VERSION, bytes).map(read)
+            {
+                on_late(reply);
+            }
+        });
+        let reply = self.call_leader(id, &request.into(), wait_ms, Some(&on_late)).await?;
+        read(reply).map_err(|WrongReply| AskError::WrongReply(id.clone()))
     }
 
     /// Repeats a request until the leader sends a reply that is not a failure.
@@ -298,6 +323,7 @@ impl Custodians {
         id: &CustodianId,
         request: &CustodianRequest,
         wait_ms: u64,
+        on_late: Option<&OnLateReply>,
     ) -> Result<CustodianReply, AskError> {
         let descriptor = self.descriptor(id)?;
         let deadline = self.clock.mono() + wait_ms;
@@ -320,7 +346,7 @@ impl Custodians {
             let sent = self.clock.mono();
             let reply = tokio::select! {
                 biased;
-                reply = self.attempt(id, node, request, left.min(attempt_ms)) => reply,
+                reply = self.attempt(id, node, request, left.min(attempt_ms), on_late) => reply,
                 () = self.replaced(id, node, &nodes), if !held && nodes.len() > 1 => {
                     Err(format!("node {node} lost its leadership"))
                 }
@@ -386,7 +412,7 @@ impl Custodians {
         let ping = &CustodianRequest::Feed { since: 0 };
         let ask = |node| async move {
             while self.state(id).leader.is_none_or(|leader| leader == silent) {
-                match self.attempt(id, node, ping, ATTEMPT_MS_MAX).await {
+                match self.attempt(id, node, ping, ATTEMPT_MS_MAX, None).await {
                     Ok(CustodianReply::Feed(_)) => self.answered(id, node, None),
                     _ => sleep_ms(SUCCESSOR_EVERY_MS).await,
                 }
@@ -404,10 +430,21 @@ impl Custodians {
         node: NodeId,
         request: &CustodianRequest,
         wait_ms: u64,
+        on_late: Option<&OnLateReply>,
     ) -> Result<CustodianReply, String> {
         let (target, body) = (custodian_node(id, node), request.encode(self.incarnation().token));
         let wait = Duration::from_millis(wait_ms);
-        let answer = self.transport.call(&target, services::CUSTODIAN, body, wait).await;
+        let answer = match on_late.cloned() {
+            None => self.transport.call(&target, services::CUSTODIAN, body, wait).await,
+            Some(on_late) => {
+                let (transport, places) =
+                    (self.transport.clone(), self.state(id).late_places.clone());
+                let call = Box::pin(async move {
+                    transport.call(&target, services::CUSTODIAN, body, LATE_REPLY_WAIT).await
+                });
+                LastingCall { call: Some(call), on_late, places }.wait(wait).await
+            }
+        };
         let up = !matches!(answer, Err(CallError::NotSent(_) | CallError::Unknown(_)));
         self.state(id).up.insert(node, up);
         let bytes = answer.map_err(|e| format!("node {node}: {e}"))?;

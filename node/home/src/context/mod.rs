@@ -9,6 +9,7 @@ mod conditions;
 pub mod custodians;
 mod drill;
 pub mod large_reads;
+mod late_reply;
 pub mod leases;
 pub mod locks;
 pub mod moves;

@@ -175,6 +175,22 @@ fn hints(cx: &Context, splits: &[KeySplit]) -> BTreeMap<CustodianId, (Hint, Opti
     out
 }
 
+fn has_shares(reply: &ReleaseReply) -> bool {
+    reply.shares.iter().any(|share| !matches!(share, ShareResult::Refused(_)))
+}
+
+/// Queues a reply's receipt for the journal if it is valid, and returns whether it is.
+fn journal_receipt(cx: &Context, ask: &Ask, request: RequestId, reply: &ReleaseReply) -> bool {
+    let verify = |key| reply.receipt.verify(&cx.config.deployment, &ask.custodian, &request, &key);
+    let is_valid = matches!(cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(())));
+    if is_valid {
+        cx.record_receipt(&ask.keys, &reply.receipt);
+    } else {
+        tracing::warn!(custodian = %ask.custodian, "a release has no valid receipt");
+    }
+    is_valid
+}
+
 /// A custodian's answer for each key, and the log entry that its receipt names.
 type Release = (Vec<Answer>, Option<u64>);
 
@@ -187,6 +203,12 @@ impl Collection {
         let keys = ask.keys.clone();
         let (custodians, id) = (&self.cx.custodians, &ask.custodian);
         let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
+        let (cx, asked) = (Arc::downgrade(&self.cx), ask.clone());
+        let on_late = move |reply: ReleaseReply| {
+            if let Some(cx) = cx.upgrade().filter(|_| has_shares(&reply)) {
+                journal_receipt(&cx, &asked, request, &reply);
+            }
+        };
         let reply = match &self.authority {
             Authority::Grant(grant, reason) => {
                 let (reason, grant) = (*reason, grant.compact().to_owned());
@@ -200,13 +222,13 @@ impl Collection {
                     keys,
                     grant,
                 };
-                custodians.ask(id, to_custodian::Release(body), wait).await
+                custodians.ask_with_late(id, to_custodian::Release(body), wait, on_late).await
             }
             Authority::Order(order) => {
                 let order = *order;
                 let body =
                     OrderReleaseRequest { request, home, node, deployment, lease_key, order, keys };
-                custodians.ask(id, to_custodian::OrderRelease(body), wait).await
+                custodians.ask_with_late(id, to_custodian::OrderRelease(body), wait, on_late).await
             }
             Authority::Mandate(statement) => {
                 let statement = (**statement).clone();
@@ -219,7 +241,9 @@ impl Collection {
                     statement,
                     keys,
                 };
-                custodians.ask(id, to_custodian::MandateRelease(body), wait).await
+                custodians
+                    .ask_with_late(id, to_custodian::MandateRelease(body), wait, on_late)
+                    .await
             }
         };
         self.observe(&ask, &reply);
@@ -256,17 +280,10 @@ impl Collection {
     /// Journals the receipt and unseals the shares. Shares without a valid receipt count as false.
     fn open(&self, ask: &Ask, request: RequestId, reply: ReleaseReply) -> Release {
         let config = &self.cx.config;
-        let verify = |key| reply.receipt.verify(&config.deployment, &ask.custodian, &request, &key);
-        let released = reply.shares.iter().any(|share| !matches!(share, ShareResult::Refused(_)));
-        if released
-            && !matches!(self.cx.custodians.log_key(&ask.custodian).map(verify), Some(Ok(())))
-        {
-            tracing::warn!(custodian = %ask.custodian, "a release has no valid receipt");
-            return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
-        }
         // Refusals are left out, so that an audit notices a release that was logged as a refusal.
-        if released {
-            self.cx.record_receipt(&ask.keys, &reply.receipt);
+        let released = has_shares(&reply);
+        if released && !journal_receipt(&self.cx, ask, request, &reply) {
+            return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
         }
         let info = release_info(&config.deployment, &ask.custodian);
         let receiver = Receiver::new(&self.lease_key, &reply.encapsulated, &info).ok();
