@@ -196,7 +196,7 @@ pub fn open(path: &Path) -> Result<(Box<dyn Files + Send + Sync>, Option<String>
 }
 
 /// Packs the named files into a new bundle and returns its hash. Missing files are skipped.
-pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure> {
+pub fn pack(dir: &Dir, names: Vec<String>, out: &Path, force: bool) -> Result<String, Failure> {
     let unread =
         |what: String| Failure::new(Exit::Failed, ErrorCode::File, what, "run the export again");
     let mut listed = Vec::new();
@@ -217,6 +217,8 @@ pub fn pack(dir: &Dir, names: Vec<String>, out: &Path) -> Result<String, Failure
     }
     let id = packer.end();
     let done = file.write_all(&id).and_then(|()| file.as_file().sync_all());
-    done.and_then(|()| file.persist(out).map_err(|e| e.error)).map_err(|e| failed(&e))?;
+    done.map_err(|e| failed(&e))?;
+    let placed = if force { file.persist(out) } else { file.persist_noclobber(out) };
+    placed.map_err(|e| failed(&e.error))?;
     Ok(hex::encode(id))
 }

@@ -38,6 +38,9 @@ pub struct Export {
     /// The new bundle
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
+    /// Replace the file that --out names
+    #[arg(long)]
+    force: bool,
     /// Directory that `audit run` keeps: only what is new is fetched
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
@@ -142,11 +145,16 @@ pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
 }
 
 pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
+    if args.out.symlink_metadata().is_ok() && !args.force {
+        let what =
+            format!("{} exists, and may be the evidence of an earlier audit", args.out.display());
+        return Err(Failure::usage(what, "choose another name, or replace it with --force"));
+    }
     let temporary = crate::commands::temporary_dir("quorate-audit-")?;
     let dir = Dir::open(args.keep.as_deref().unwrap_or(temporary.path()))?;
     let _lock = lock(&dir)?;
     collect_all(&args.fetch, &dir, context).await?;
-    let id = files::pack(&dir, collect::bundle_files(&dir)?, &args.out)?;
+    let id = files::pack(&dir, collect::bundle_files(&dir)?, &args.out, args.force)?;
     let policy = args.fetch.sources.policy.as_deref();
     let missing = examine(&args.out, policy, Period::ALL, context)?.1.inconclusive;
     context.show(&json!({"file": args.out, "bundle": id, "missing": missing}), || {

@@ -108,7 +108,8 @@ fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement(
     }
     world.send(&world.chat("and another"), &["more".into()]);
     let export =
-        [&["--json", "audit", "export", "--out", text(&bundle)][..], &here, &inputs].concat();
+        [&["--json", "audit", "export", "--force", "--out", text(&bundle)][..], &here, &inputs]
+            .concat();
     until(|| world.quorate(&export), |code, _| code == Some(0));
     let verified = value(verify_edited(&world, &bundle, |_| {}), 0);
     for code in ["log_rolled_back", "log_rewritten"] {

@@ -68,6 +68,10 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     // The exported bundle alone is enough to repeat the audit.
     let export = ["audit", "export", "--key", text(&key), "--keep", text(&keep), "--out"];
     done(world.quorate(&[&export[..], &[text(&bundle)]].concat()));
+    let exported = std::fs::read(&bundle).unwrap();
+    let again = world.quorate(&[&export[..], &[text(&bundle)]].concat());
+    assert_eq!(again.status.code(), Some(2), "a second export must not replace the first");
+    assert_eq!(std::fs::read(&bundle).unwrap(), exported);
     let alone = |args: &[&str]| {
         let nowhere = scratch.join("nowhere");
         crate::world::run("quorate", &[&["--json", "--deployment", text(&nowhere)], args].concat())

@@ -97,6 +97,10 @@ fn follow(desk: &Path, deployment: &Path, command: &str, (code, expected): (i32,
     // A busy machine can delay the inputs of the commands that download.
     let downloads = ["audit run", "audit export", "log show"].iter().any(|c| command.contains(c));
     let ran = eventually(if downloads { WAIT } else { Duration::ZERO }, || {
+        if command.contains("audit export") {
+            // An attempt that lacked an input has left its bundle.
+            std::fs::remove_file(desk.join("2026.bundle")).ok();
+        }
         let ran = shell.output()?;
         let output = String::from_utf8([ran.stdout, ran.stderr].concat())?;
         let outcome = (ran.status.code(), missing(expected, &output));
