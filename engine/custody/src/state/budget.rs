@@ -20,9 +20,12 @@ pub const ABANDON_BUDGET: Budget =
 /// Log entries for one home's requests to erase shares that changed nothing.
 pub const ERASE_REFUSAL_BUDGET: Budget =
     Budget { name: "refused erasures", capacity: 256, per_hour: 64, id: 0x60 };
-/// Deletion statements that one home hands over.
+/// Deletion statements that one home hands over. A token stands for about 512 bytes of log.
+///
+/// That is a million ordinary deletions, or 2 GiB, an hour. Beyond it, the home has to repeat them
+/// later, so that none is kept without an entry for this reason.
 pub const KEPT_DELETION_BUDGET: Budget =
-    Budget { name: "kept deletions", capacity: 1 << 20, per_hour: 1 << 20, id: 0x65 };
+    Budget { name: "kept deletions", capacity: 1 << 22, per_hour: 1 << 22, id: 0x65 };
 /// Log entries for the deletions of one account. A token stands for about 512 bytes.
 ///
 /// That is about 4,000 ordinary deletions at once, and then 1,000 an hour.

@@ -32,6 +32,11 @@ const LINE_BYTES: usize = 80;
 /// Calls of `prune` in one command.
 const PRUNE_STEPS_MAX: usize = 1024;
 
+/// Returns what a statement's entry costs, in tokens of 512 bytes.
+fn tokens(HandedStatement { statement, keys }: &HandedStatement) -> u64 {
+    ((ENTRY_BYTES + statement.payload.len() + LINE_BYTES * keys.len()) / 512) as u64
+}
+
 /// Begins the 24 hours of a valid statement that is pending, unless they have begun.
 fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<(), KvError> {
     if obstacle(&*kv, mandate, now_ms)? != Some(KeptReason::Pending { until_ms: None }) {
@@ -102,13 +107,13 @@ impl Run<'_> {
         randomness: &EntryRandomness,
         now_ms: WallMs,
     ) -> Result<Effect, KvError> {
-        let (home, count) = (Spender::Home(c.home.clone()), c.statements.len() as u64);
-        if let Err(retry_ms) = KEPT_DELETION_BUDGET.spend_for(self.kv, &home, now_ms, count)? {
+        let (home, all) = (Spender::Home(c.home.clone()), c.statements.iter().map(tokens).sum());
+        if let Err(retry_ms) = KEPT_DELETION_BUDGET.spend_for(self.kv, &home, now_ms, all)? {
             return Ok(Effect::OverBudget { retry_ms });
         }
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
         let mut kept = Vec::new();
-        for HandedStatement { statement, keys } in &c.statements {
+        for handed @ HandedStatement { statement, keys } in &c.statements {
             let shown = (deployment, &c.home, now_ms);
             let deletion = verify_deletion(self.kv, standings, shown, statement)?.ok();
             let is_cancellation_logged = deletion.is_none() && cancels_logged(self.kv, statement)?;
@@ -132,10 +137,8 @@ impl Run<'_> {
             let is_logged = match &deletion {
                 Some(valid) => {
                     let signer = Spender::Account(valid.mandate.deletion().account);
-                    let tokens =
-                        (ENTRY_BYTES + statement.payload.len() + LINE_BYTES * keys.len()) / 512;
                     LOGGED_DELETION_BUDGET
-                        .spend_for(self.kv, &signer, now_ms, tokens as u64)?
+                        .spend_for(self.kv, &signer, now_ms, tokens(handed))?
                         .is_ok()
                 }
                 // It needs no budget: without its entry, audits would report the home.
