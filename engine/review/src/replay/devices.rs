@@ -40,6 +40,16 @@ impl Devices {
 }
 
 impl Replay {
+    /// Whether the log proves that a device which signed at `at_ms` was not the account's.
+    pub(super) fn is_never_enrolled(
+        &self,
+        account: &AccountId,
+        device: &DeviceId,
+        at_ms: WallMs,
+    ) -> bool {
+        self.devices.are_known_at(at_ms) && !self.accounts.knows(account, device)
+    }
+
     /// Checks that the device which got shares could act for the account.
     pub(super) fn check_device(&mut self, entry: &Entry, account: AccountId, device: DeviceId) {
         let is_complete = self.devices.are_known_at(entry.time_ms);

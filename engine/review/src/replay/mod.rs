@@ -380,8 +380,9 @@ impl Replay {
                 self.governance.erasures.push(Change::of(entry, what));
             }
             Event::Deletion { authority, .. } => self.check_deletion(entry, &fields, authority),
-            // `Deletions` has recorded it.
-            Event::DeletionCancelled { .. } => {}
+            Event::DeletionCancelled { cancels, .. } => {
+                self.cancel_deletion(entry, &fields, cancels)
+            }
             // Maintenance of nodes and of their own keys gives nobody a right.
             Event::AttestKey { .. }
             | Event::UseVersion { .. }

@@ -5,12 +5,13 @@
 
 use super::deletions::OVERDUE_MS;
 use super::disclosed_fields::DisclosedFields;
-use super::evidence::Evidence;
+use super::evidence::{Evidence, names_signer};
 use super::{FreezeEvent, Replay, ReplayedLogs};
 use crate::finding::{Code, Findings, names};
 use crate::input::KnownPolicy;
 use crate::words::{counted, time};
 use quorate_authz::deletion::pending::PENDING_MS;
+use quorate_authz::evidence::read_cancellation;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId, WallMs};
 use quorate_custody::RENEW_MS;
@@ -78,9 +79,6 @@ impl Deletions {
             }
             Event::Erase { authority: Some(authority), .. } => {
                 self.cover(entry, fields, (*authority, None), KeyOutcome::ErasureBudget);
-            }
-            Event::DeletionCancelled { cancels, .. } if entry.is_done() => {
-                self.cancelled.insert(*cancels);
             }
             Event::Takeover { is_confirmed: true, .. } if entry.is_done() => {
                 self.takeovers.push((entry.home.clone(), entry.time_ms));
@@ -188,6 +186,40 @@ impl Replay {
         };
         let what = format!("the statement does not support the logged deletion: {why}");
         self.find(Code::DeletionInvented, entry, what);
+    }
+
+    /// Records the cancellation of the deletion `id`, unless the evidence shows that it is invented.
+    pub(super) fn cancel_deletion(
+        &mut self,
+        entry: &Entry,
+        fields: &DisclosedFields,
+        id: &StatementId,
+    ) {
+        let why = match fields.evidence().map(read_cancellation) {
+            _ if !entry.is_done() => return,
+            None if entry.evidence.is_none() => {
+                Some("the log does not have its signed text".into())
+            }
+            None => None,
+            Some(Err(why)) => Some(why.to_string()),
+            Some(Ok(c)) if c.cancels.0 != id.0 || c.deployment != self.deployment => {
+                Some("it cancels another deletion".into())
+            }
+            Some(Ok(c))
+                if !names_signer(fields, c.account, c.device)
+                    || self.is_never_enrolled(&c.account, &c.device, c.at_ms) =>
+            {
+                Some("no device of the account that the entry names signed it".into())
+            }
+            Some(Ok(_)) => None,
+        };
+        match why {
+            None => _ = self.deletions.cancelled.insert(*id),
+            Some(why) => {
+                let what = format!("the statement does not support the logged cancellation: {why}");
+                self.find(Code::DeletionInvented, entry, what);
+            }
+        }
     }
 
     /// Whether this custodian still holds a share whose erasure the home should have obtained.

@@ -1,6 +1,7 @@
 //! Signs the grants, deletion statements and private proposals of hand-written logs.
 
 use super::world::{ANNA, CHAT, D, DAY, Line, PHONE, home};
+use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::evidence;
 use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
@@ -96,6 +97,20 @@ impl Line {
         }
     }
 
+    /// Attaches a cancellation that `key` signed as a device of Anna.
+    pub(super) fn attach_cancellation(&mut self, cancels: [u8; 32], key: &SigningKey) {
+        let cancellation = Cancellation {
+            deployment: D,
+            home: home(),
+            chat: CHAT,
+            account: ANNA,
+            device: quorate_authz::identity::device_id(&PublicKey(key.public())),
+            cancels: StatementHash(cancels),
+            at_ms: self.entry.time_ms,
+        };
+        self.attach(evidence::of_cancellation(&cancellation.sign(key)).unwrap());
+    }
+
     /// Attaches a private proposal that officers 1 and 2 signed, and names it in the entry.
     pub(super) fn attach_proposal(&mut self, act: Action) {
         let proposal = Proposal {
@@ -133,6 +148,9 @@ impl Line {
     ///
     /// Entries with the same first byte of `authority` share their statement.
     pub(super) fn sign_request(&mut self, earlier: &[Line]) {
+        if let Event::DeletionCancelled { cancels, .. } = self.entry.event {
+            return self.attach_cancellation(cancels.0, &phone_key());
+        }
         let Some(HexBytes([id, ..])) = self.entry.event.authority() else { return };
         if self.entry.evidence.is_some() {
             return;

@@ -198,3 +198,33 @@ fn a_pending_deletion_is_excused_by_its_own_cancellation_at_enough_custodians() 
         assert_eq!(found.len(), count, "{at} {is_same}");
     }
 }
+
+#[test]
+fn an_invented_cancellation_names_its_custodian_and_excuses_nothing() {
+    let forgeries: [fn(&mut Line, [u8; 32]); 4] = [
+        |line, _| line.detach(),
+        |line, _| line.attach_cancellation([7; 32], &super::signing::phone_key()),
+        |line, id| line.attach_cancellation(id, &quorate_authz::officers::testkit::key(0x77)),
+        |line, id| {
+            line.attach_cancellation([7; 32], &super::signing::phone_key());
+            let text = line.disclosed_fields.last().unwrap().text.clone();
+            line.attach(text.replace(&hex::encode([7; 32]), &hex::encode(id)));
+        },
+    ];
+    for (n, forge) in forgeries.into_iter().enumerate() {
+        let mut w = World::honest();
+        for (at, log) in w.logs[..3].iter_mut().enumerate() {
+            let id = deletion(log, LATE, true).entry.event.authority().unwrap();
+            if at < 2 {
+                cancel(log, true);
+                forge(log.last(), id.0);
+            }
+        }
+        w.journal();
+        let findings = w.audit().findings;
+        let named =
+            |code| Vec::from_iter(findings.iter().filter(|f| f.code == code).map(|f| &*f.whom));
+        assert_eq!(named(Code::DeletionInvented), NAMES[..2], "{n}");
+        assert_eq!(named(Code::DeletionUnfinished), ["home"], "{n}");
+    }
+}

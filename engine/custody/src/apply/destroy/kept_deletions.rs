@@ -19,6 +19,7 @@ use crate::state::view::{self, Held};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::evidence;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{KeyId, WallMs};
 use quorate_log::{DisclosedKind, EntryRandomness, Event, HexBytes, KeyOutcome};
@@ -68,6 +69,9 @@ fn record_cancellation(draft: &mut Draft<'_>, statement: &Envelope) {
     draft.open(DisclosedKind::Account, c.account.0);
     draft.open(DisclosedKind::Device, c.device.0);
     draft.chat(&c.chat);
+    if let Some(text) = evidence::of_cancellation(statement) {
+        draft.attach(statement.hash(), text);
+    }
 }
 
 impl Run<'_> {

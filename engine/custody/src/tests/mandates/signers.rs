@@ -266,6 +266,7 @@ fn only_an_admins_device_cancels_and_then_the_statement_destroys_nothing() {
         let is_logged = matches!(s.w.b.last_entry().event,
             quorate_log::Event::DeletionCancelled { cancels, .. } if cancels.0 == statement.hash());
         assert_eq!(is_logged, role == Role::Admin);
+        assert!(!is_logged || s.w.b.last_entry().evidence.is_some());
         assert!(s.hand_over(&statement));
         let expected = (role == Role::Admin).then_some(KeptReason::CancelledByAdmin);
         assert_eq!(s.ask(&statement, old), expected);
