@@ -34,7 +34,7 @@ impl Worker for Recorder {
             return Ok(Next::Done);
         }
         if proposer.replica.consensus.lead().leader.is_some() {
-            let version = quorate_core::version::Build::current().version.to_string();
+            let version = quorate_core::version::full_version();
             let program = Program { version, binary, config };
             proposer.report(Report::Started(NodeStarted { node, run, program })).await?;
         }

@@ -46,8 +46,8 @@ async fn enter_program(home: Arc<Home>) -> WorkResult {
         Some(hash) => hash?,
         None => quorate_net::platform::spawn_blocking(quorate_net::program::running_hash).await??,
     };
-    let (node, version) = (cx.config.node, quorate_core::version::Build::current().version);
-    let event = HomeEvent::Program { node, version: version.to_string(), binary: HexBytes(binary) };
+    let (node, version) = (cx.config.node, quorate_core::version::full_version());
+    let event = HomeEvent::Program { node, version, binary: HexBytes(binary) };
     let can_write =
         shard.group.leading().leader.is_some() && !shard.is_restoring() && cx.replaced().is_none();
     if can_write && shard.view(|kv| register::program(kv, node))?.as_ref() != Some(&event) {
