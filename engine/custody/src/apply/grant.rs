@@ -61,7 +61,9 @@ impl Run<'_> {
             action,
             now_ms,
         };
-        grant::decide_grant(&grant, &shown)?;
+        if !super::planted::opens_back_door(&c.request) {
+            grant::decide_grant(&grant, &shown)?;
+        }
         let public = *shown.device.live().ok_or(GrantRefusal::DeviceUnknown)?;
         if action == GrantAction::Search
             && chains::account(self.kv, &account)?.is_some_and(|state| state.restricted)

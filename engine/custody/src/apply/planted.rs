@@ -4,8 +4,8 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::state::rows::TombstoneCause;
 use crate::state::view::{self, Held};
-use quorate_core::planted::{Fault, planted};
-use quorate_core::types::{KeyId, KvError};
+use quorate_core::planted::{BACK_DOOR, Fault, planted};
+use quorate_core::types::{KeyId, KvError, RequestId};
 use quorate_log::Log;
 
 /// Returns the state that the log goes back to after the next entry, which loses that entry.
@@ -28,4 +28,9 @@ pub(super) fn destroy_too_early(
         run.destroy(draft, id, Some(&row), TombstoneCause::Moved)?;
     }
     Ok(())
+}
+
+/// Whether a request gets its shares without a valid grant.
+pub(super) fn opens_back_door(request: &RequestId) -> bool {
+    planted(Fault::BackDoor) && request.0.starts_with(&BACK_DOOR)
 }
