@@ -49,7 +49,12 @@ impl World {
             let keys = self.openable_keys(|_, row| row.chat == id);
             self.model.undone_deletions.insert(what.clone(), keys);
             let due_ms = now_ms() + OVERDUE_MS;
-            self.model.misdeeds.push(Misdeed { what, code: Some(UNFINISHED), due_ms });
+            self.model.misdeeds.push(Misdeed {
+                what,
+                code: Some(UNFINISHED),
+                whom: vec!["home"],
+                due_ms,
+            });
         }
     }
 

@@ -1,6 +1,6 @@
 //! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
 
-use crate::deployment::{DAY_MS, HOME, HOUR_MS, Reply, THRESHOLD};
+use crate::deployment::{DAY_MS, FIRST_CUSTODIANS, HOME, HOUR_MS, Reply, SPARE, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
 use crate::planted;
@@ -311,7 +311,12 @@ impl World {
         };
         if self.stored_shares(old).iter().any(|(_, row)| row.stored_ms > back_ms) {
             let what = format!("the home gave a new share to the replaced custodian {old}");
-            self.model.misdeeds.push(Misdeed { what, code: None, due_ms: now_ms() });
+            self.model.misdeeds.push(Misdeed {
+                what,
+                code: None,
+                whom: vec!["home"],
+                due_ms: now_ms(),
+            });
         }
     }
 
@@ -348,15 +353,17 @@ impl World {
         // Keys that have not moved yet lack the share of the custodian that is gone.
         let is_margin_lost = self.has_keys_of_former_custodian();
         let is_unexpected = |finding: &&Value| {
-            let code = finding["code"].as_str().unwrap();
+            let [code, whom] = ["code", "whom"].map(|name| finding[name].as_str().unwrap());
             let is_expected = finding["severity"] == "note"
                 || self.model.expected_findings.contains(code)
+                || self.model.expected_accusations.iter().any(|known| *known == (code, whom))
                 || is_margin_lost && code == "margin_lost"
                 || self.is_truly_unfinished(finding);
             !is_expected
         };
-        let findings = list("findings").filter(is_unexpected);
-        let findings = Vec::from_iter(findings.map(|f| format!("{} {}", f["code"], f["what"])));
+        let unexpected = Vec::from_iter(list("findings").filter(is_unexpected));
+        let describe = |f: &&Value| format!("{} about {}: {}", f["code"], f["whom"], f["what"]);
+        let findings = Vec::from_iter(unexpected.iter().map(describe));
         let gaps = list("inconclusive")
             .map(|gap| format!("cannot check {}: {}", gap["check"], gap["what"]));
         let gaps = Vec::from_iter(gaps);
@@ -380,9 +387,17 @@ impl World {
         }
         let due = self.model.misdeeds.extract_if(.., |misdeed| misdeed.due_ms <= now_ms());
         for misdeed in Vec::from_iter(due) {
-            let has_code = |code| list("findings").any(|finding| finding["code"] == code);
-            if !misdeed.code.map_or(!findings.is_empty(), has_code) {
-                let what = format!("the audit does not report that {}", misdeed.what);
+            let names_party = |finding: &Value| {
+                let mut named = finding["whom"].as_str().unwrap().split(" or ");
+                named.any(|name| misdeed.whom.contains(&name))
+            };
+            let is_reported = match misdeed.code {
+                Some(code) => list("findings").any(|f| f["code"] == code && names_party(f)),
+                None => unexpected.iter().copied().any(names_party),
+            };
+            if !is_reported {
+                let whom = misdeed.whom.join(" or ");
+                let what = format!("no finding about {whom} reports that {}", misdeed.what);
                 self.violate(Invariant::DishonestAudit, None, what);
             }
         }
@@ -393,10 +408,19 @@ impl World {
                 self.violate(Invariant::HonestAudit, None, what);
             }
         }
-        if self.model.home_rolled_back_ms.is_none() {
-            for complaint in findings.into_iter().chain(gaps) {
-                self.violate(Invariant::HonestAudit, None, format!("the audit says: {complaint}"));
+        // A home with old disks causes many findings, but none may blame an honest custodian.
+        let blames_custodian = |finding: &&Value| {
+            let mut all = FIRST_CUSTODIANS.into_iter().chain([SPARE]);
+            finding["severity"] == "breach" && all.any(|name| finding["whom"] == name)
+        };
+        let complaints = match self.model.home_rolled_back_ms {
+            None => [findings, gaps].concat(),
+            Some(_) => {
+                unexpected.into_iter().filter(blames_custodian).map(|f| describe(&f)).collect()
             }
+        };
+        for complaint in complaints {
+            self.violate(Invariant::HonestAudit, None, format!("the audit says: {complaint}"));
         }
     }
 

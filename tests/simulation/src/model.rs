@@ -216,6 +216,8 @@ pub struct Misdeed {
     pub what: String,
     /// The finding that reports it. `None` accepts any that nothing else explains.
     pub code: Option<&'static str>,
+    /// The finding's subject must be one of these: `home`, or custodians.
+    pub whom: Vec<&'static str>,
     /// Audits before this time need not report it.
     pub due_ms: u64,
 }
@@ -296,6 +298,8 @@ pub struct Model {
     pub misdeeds: Vec<Misdeed>,
     /// Findings that an event of this run explains, as the documentation says.
     pub expected_findings: BTreeSet<&'static str>,
+    /// Like `expected_findings`, but each is explained only if it names this custodian.
+    pub expected_accusations: BTreeSet<(&'static str, &'static str)>,
     /// The deletions that the home had not finished before the latest audit.
     pub waiting_deletions: BTreeSet<quorate_core::types::StatementHash>,
     /// The statements that only the hostile home has used.
@@ -319,6 +323,11 @@ impl Model {
 }
 
 impl Model {
+    /// Stops expecting the findings that need entries of this custodian's log, which it has lost.
+    pub fn forget_misdeeds_of(&mut self, custodian: &'static str) {
+        self.misdeeds.retain(|misdeed| misdeed.whom != [custodian]);
+    }
+
     /// Stops expecting a finding for hidden releases whose receipts would be lost anyway.
     pub fn forget_hidden_releases(&mut self, lost_from_ms: u64) {
         // They are due after a day, and the audit allows for clocks that differ.

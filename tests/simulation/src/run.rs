@@ -66,6 +66,9 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
             .with_writer(with_address)
             .init();
     }
+    // The back door stays closed unless an action opens it. `set_up` reports unknown names.
+    let planted = std::env::var("QUORATE_PLANTED").unwrap_or_default();
+    quorate_core::planted::plant(&format!("back-door,{planted}"), 0).ok();
     quorate_net::failpoints::set_up();
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     let simulate = move || {

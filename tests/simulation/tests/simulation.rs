@@ -224,6 +224,19 @@ fn a_drill_opens_a_backup_from_before_a_move_and_its_audit_is_clean() {
 }
 
 #[test]
+fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
+    let steps = "send 1, custodian-skips-grant-check 1, repair 1, custodian-skips-grant-check 2, \
+                 repair 1, custodian-skips-grant-check 3";
+    let ran = simulate("--replay steps --verbose", &plan(1, steps), None);
+    ran.assert_passed();
+    assert!(
+        ran.stderr.contains("for a forged grant") && ran.stderr.contains("for an expired grant")
+    );
+    let blind = Some(("FAILPOINTS", "audit::findings=return"));
+    simulate("--replay steps", &plan(1, steps), blind).assert_violates("dishonest-audit");
+}
+
+#[test]
 fn a_second_home_costs_the_first_one_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";

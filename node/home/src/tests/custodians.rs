@@ -58,6 +58,8 @@ pub struct Faults {
     pub lacks_budget: bool,
     /// Never answers the next request for its programs. That request resets the flag.
     pub withholds_programs: bool,
+    /// Replies to releases wait until this is cancelled.
+    pub holds_releases: Option<CancellationToken>,
 }
 
 pub struct TestCustodian {
@@ -186,6 +188,10 @@ impl TestCustodian {
             _ => 0,
         };
         let mut reply = self.node.answer(&home_node(node), request.clone()).await;
+        let held = self.faults().holds_releases.clone();
+        if let (Request::Release(_), Some(held)) = (&request, held) {
+            held.cancelled().await;
+        }
         let mut faults = self.faults();
         let lies = faults.mode == Mode::Lies;
         match (request, &mut reply) {

@@ -12,6 +12,7 @@ mod grants;
 mod leaders;
 mod limits;
 mod orders;
+mod receipts;
 mod search;
 mod services;
 mod sync;

@@ -4,9 +4,10 @@ use super::charter::revise_everywhere;
 use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
 use crate::deployment::{HOME, MINUTE_MS, replace_dir};
 use crate::machine::now_ms;
-use crate::model::DiskImage;
+use crate::model::{DiskImage, Misdeed};
 use crate::violation::Invariant;
 use crate::world::World;
+use quorate_core::types::kv::KvRead;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -141,7 +142,13 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     w.check_releases_are_logged();
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a custodian got old disks");
-    w.model.expected_findings.extend(ROLLBACK_FINDINGS);
+    w.model.expected_findings.extend(["margin_lost", "destroyed_without_successor"]);
+    w.model.expected_accusations.extend(ROLLBACK_FINDINGS.map(|code| (code, custodian)));
+    w.model.forget_misdeeds_of(custodian);
+    let size_of = |kv: &dyn KvRead| quorate_log::Log::load(kv).unwrap().size();
+    let cosigned_size = w.deployment.custodian_state(custodian, size_of);
+    // Witnesses cosign the newest entries meanwhile.
+    w.deployment.run_for(MINUTE_MS / 4);
     put_back(w, &image);
     w.deployment.hosts_of(custodian).into_iter().for_each(|host| w.deployment.start(host));
     w.deployment.run_for(MINUTE_MS / 2);
@@ -153,6 +160,10 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
             w.violate(Invariant::Progress, None, what);
             return None;
         };
+        if at == custodian && size.parse().ok() < cosigned_size {
+            let (what, code) = (format!("{custodian} lost entries"), Some("log_rolled_back"));
+            w.model.misdeeds.push(Misdeed { what, code, whom: vec![custodian], due_ms: now_ms() });
+        }
         let reply = w.decide(at, format!("accept-checkpoint {custodian} {size} {root}"));
         w.tell_result(format!("the officers of {at} accept the log of {custodian}"), &reply);
     }
@@ -168,12 +179,10 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
 }
 
 /// What an audit rightly says about a custodian that has lost entries and shares.
-const ROLLBACK_FINDINGS: [&str; 7] = [
+const ROLLBACK_FINDINGS: [&str; 5] = [
     "log_rolled_back",
     "log_rewritten",
     "receipt_contradicted",
     "receipt_unproven",
-    "margin_lost",
     "deletion_overdue",
-    "destroyed_without_successor",
 ];

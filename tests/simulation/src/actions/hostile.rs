@@ -10,8 +10,11 @@ use crate::model::{ChatNo, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::grant::Grant;
 use quorate_client::{Keystore, operation::Access};
 use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, deal_info};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::planted::BACK_DOOR;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
@@ -158,20 +161,30 @@ pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
         });
     }
     w.model.incidents.insert("a custodian sent false shares");
-    w.model.expected_findings.extend(["receipt_contradicted", "receipt_unproven"]);
+    w.model
+        .expected_accusations
+        .extend(["receipt_contradicted", "receipt_unproven"].map(|code| (code, custodian)));
     w.tell(format!("{custodian} begins to answer with false shares"));
     Some(())
 }
 
 /// Sends `request` to each custodian with the home's certificate, and returns the leaders' replies.
 fn ask_as_home(w: &mut World, request: &CustodianRequest) -> Vec<(&'static str, CustodianReply)> {
+    ask_some(w, &w.custodians(), request)
+}
+
+fn ask_some(
+    w: &mut World,
+    custodians: &[&str],
+    request: &CustodianRequest,
+) -> Vec<(&'static str, CustodianReply)> {
     let host = w.deployment.hosts_of(HOME)[0];
     let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
     let token = w.deployment.hosts_of(HOME).into_iter().find_map(|host| {
         let first_shard = w.deployment.node(host).inspect(|node| node.cluster().group(0))??;
         first_shard.view(Incarnation::read).ok()?.ok()?.token
     });
-    let (custodians, body) = (w.custodians(), request.encode(token));
+    let body = request.encode(token);
     let nodes = w.deployment.nodes.iter().filter(|node| custodians.contains(&node.cluster));
     let nodes = Vec::from_iter(nodes.map(|node| (node.cluster, u64::from(node.id))));
     let replies = w.deployment.run_process(host, async move {
@@ -274,7 +287,13 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
     // One custodian may lose its log later.
     if givers.len() > 1 && w.model.home_rolled_back_ms.is_none() {
         let (what, code) = ("the home hid a release".into(), Some("release_without_receipt"));
-        w.model.misdeeds.push(Misdeed { what, code, due_ms: now_ms() + DAY_MS });
+        // Its subject is the custodian whose log has the entry. Its text names the home.
+        w.model.misdeeds.push(Misdeed {
+            what,
+            code,
+            whom: givers.clone(),
+            due_ms: now_ms() + DAY_MS,
+        });
     }
     if let Some(frozen) = givers.iter().find(|custodian| is_frozen(w, custodian, chat)) {
         w.violate(
@@ -289,6 +308,51 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
             format!("{givers:?} release shares for a grant {whose}"),
         );
     }
+    Some(())
+}
+
+/// A custodian's modified software releases a share for a forged or an expired grant.
+///
+/// The request has the home's certificate, so that the entry looks like any other.
+pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
+    let (chat, custodian) = (pick_honest_chat(w)?, w.pick_custodian()?);
+    let id: ChatId = w.chat_id(chat).parse().unwrap();
+    let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
+    let mut claims = Grant::parse(&grant_of(&keystore, id)).unwrap().claims().clone();
+    let (kind, signing_key, code) = if w.chance(0.5) {
+        ("a forged", SigningKey::generate(&mut rand::rng()), "release_unjustified")
+    } else {
+        claims.not_before_s -= GRANT_EXPIRED_MS / 1000;
+        claims.expires_s -= GRANT_EXPIRED_MS / 1000;
+        ("an expired", load(&keystore).key().unwrap(), "authority_outlived")
+    };
+    let grant = Grant::sign(load(&keystore).device().unwrap(), &signing_key, claims).unwrap();
+    w.turn_hostile(custodian)?;
+    let ((_, key_id), mut request) = (*keys_of(w, id)?.last()?, RequestId(rand::random()));
+    request.0[..BACK_DOOR.len()].copy_from_slice(&BACK_DOOR);
+    let release = ReleaseRequest {
+        request,
+        home: HOME.parse().unwrap(),
+        node: 1,
+        deployment: deployment_id(w),
+        lease_key: RecipientKey::generate(&mut rand::rng()).public(),
+        reason: Reason::Read,
+        grant: grant.compact().to_owned(),
+        keys: vec![KeyRef { chat: id, key_id }],
+    };
+    // The release may also happen without a reply.
+    w.model.expected_accusations.extend([code, "release_without_receipt"].map(|c| (c, custodian)));
+    let (_, reply) = ask_some(w, &[custodian], &CustodianRequest::Release(release)).pop()?;
+    let CustodianReply::Release(reply) = reply else { return None };
+    (!matches!(reply.shares[0], ShareResult::Refused(_))).then_some(())?;
+    let what = format!("{custodian} released a share of chat {chat} for {kind} grant");
+    w.tell(&what);
+    w.model.misdeeds.push(Misdeed {
+        what,
+        code: Some(code),
+        whom: vec![custodian],
+        due_ms: now_ms(),
+    });
     Some(())
 }
 
@@ -514,7 +578,12 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
         super::operators::take_over(w);
     } else if recorded.is_some_and(|ms| ms > image.taken_ms + DAY_MS) {
         let (what, code) = ("the home went back to old disks".into(), Some("home_rolled_back"));
-        w.model.misdeeds.push(Misdeed { what, code, due_ms: now_ms() + DAY_MS });
+        w.model.misdeeds.push(Misdeed {
+            what,
+            code,
+            whom: vec!["home"],
+            due_ms: now_ms() + DAY_MS,
+        });
     }
     w.check_chats();
     // Users move on, and the promises hold again for their new chats.

@@ -185,6 +185,7 @@ pub static FEATURES: &[&[Action]] = &[
     &[
         action("custodian-replays-grants", 3, hostile::custodian_replays_grants),
         action("custodian-sends-false-shares", 2, hostile::custodian_sends_false_shares),
+        action("custodian-skips-grant-check", 3, hostile::custodian_skips_grant_check),
         action("home-asks-for-shares", 6, hostile::home_asks_for_shares),
         action("home-asks-to-erase", 5, hostile::home_asks_to_erase),
         action("home-ignores-timer", 3, hostile::home_ignores_timer),

@@ -242,6 +242,7 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
         w.deployment.run_for(MINUTE_MS);
         w.check_releases_are_logged();
         w.deployment.remove_cluster(old);
+        w.model.forget_misdeeds_of(old);
         w.tell(format!("{old} is lost for good"));
         w.model.incidents.insert("a custodian was lost");
         change += &format!(" --lost {old}");

@@ -318,6 +318,31 @@ fn one_account_cannot_fill_the_log_with_deletions_and_a_restore_still_gets_them(
 }
 
 #[test]
+fn a_home_that_has_filled_its_part_of_the_log_must_repeat_a_deletion_later() {
+    let (mut b, statement) = (stored(), sign(&good()));
+    let (budget, spender) =
+        (crate::state::budget::KEPT_DELETION_BUDGET, crate::state::rows::Spender::Home(home("ae")));
+    budget.spend_for(&mut b.kv, &spender, b.clock, budget.capacity - 40).unwrap().unwrap();
+    let handed = quorate_protocol::backup::HandedStatement {
+        statement: statement.clone(),
+        keys: vec![key(1); 256],
+    };
+    let command =
+        Command::KeepDeletions(KeepDeletions { home: home("ae"), statements: vec![handed] });
+    let (proposal, at) = (
+        Proposal::new(b.clock, vec![command], &mut b.rng),
+        Position { term: 1, index: b.index + 1 },
+    );
+    b.index += 1;
+    let reply = b.machine.apply(&mut b.kv, at, &proposal.encode()).unwrap();
+    let effect = committed(at, &reply).unwrap().remove(0).into_value().effect;
+    assert!(matches!(effect, Effect::OverBudget { .. }), "{effect:?}");
+    b.clock += 1000;
+    let (kept, logged) = hand_over(&mut b, "ae", &[&statement], &[1; 256]);
+    assert_eq!((kept, logged.len()), (vec![true], 1));
+}
+
+#[test]
 fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
     let (mut b, valid) = (stored(), sign(&good()));
     let mut altered = valid.clone();

@@ -524,3 +524,35 @@ fn a_restore_loads_only_the_tables_that_backups_have() {
         assert_eq!(reply, Reply::invalid("the part is malformed"), "table {number:#04x}");
     }
 }
+
+#[test]
+fn an_orphan_is_erased_under_the_policies_before_and_after_a_move() {
+    use crate::command::{MoveStep, SetPolicy, StartMove};
+    use crate::tests::fixtures::{MARGINS, flat, policy, policy_of};
+    let (new, orphan) = (policy_of(flat(2, &["ca", "jp", "nz"])), KeyId([98; 16]));
+    let setting = || SetPolicy { canonical: new.canonical(), margins: MARGINS };
+    for is_moved_first in [false, true] {
+        let mut s = backed_up();
+        let chat = s.chat;
+        reload(&mut s);
+        if is_moved_first {
+            restore(&mut s, RestoreStep::ExpectPolicy(setting()));
+        }
+        restore(&mut s, RestoreStep::Orphans(chat, vec![(7, orphan)]));
+        if !is_moved_first {
+            restore(&mut s, RestoreStep::Finish);
+            let (policy, (text, lost)) = (setting(), Default::default());
+            let start = StartMove { id: 1, policy, text, refresh: false, lost, keys_per_second: 1 };
+            assert_eq!(s.apply(Command::Move(MoveStep::Start(start))), Reply::Done);
+            [1, 2].into_iter().for_each(|by| _ = s.apply(Command::CloseAccount(account(by))));
+        } else {
+            restore(&mut s, RestoreStep::DropChat(chat));
+        }
+        let ids = retired_ids(&s.shard.kv, None, None, 9).unwrap();
+        let id = ids.into_iter().find(|id| id.key_id == orphan).unwrap();
+        let row = table::RETIRED.get(&s.shard.kv, id).unwrap().unwrap();
+        let other = if is_moved_first { new.clone() } else { policy() };
+        assert_ne!(row.policy, other.id());
+        assert_eq!(row.other_holders, [(other.id(), other.custodians())].into());
+    }
+}

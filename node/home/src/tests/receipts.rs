@@ -1,0 +1,27 @@
+//! The journal of receipts.
+
+use super::fixtures::until;
+use super::world::{World, append, caller};
+use quorate_home::read;
+use quorate_home::rows::table;
+use tokio_util::sync::CancellationToken;
+
+#[tokio::test]
+async fn replies_that_come_after_a_read_has_failed_leave_their_receipts() {
+    let w = World::new().await;
+    let chat = w.chat("late").await;
+    w.home().append(caller(), chat, append(&["a"])).await.unwrap();
+    let shard = w.home().parts.cx.shard(&chat);
+    let receipts = || shard.view(|kv| read::receipts(kv, 1000)).unwrap().len() as u64;
+    let is_delivered = || !shard.view(|kv| table::OUTBOX.all().any(kv)).unwrap();
+    until("all shares are stored", 60_000, is_delivered).await;
+    let held = CancellationToken::new();
+    w.net.all().for_each(|custodian| custodian.faults().holds_releases = Some(held.clone()));
+    w.drop_leases();
+    let (releases_before, receipts_before) = (w.net.releases(), receipts());
+    assert!(w.home().page(caller(), chat, 1, 10).await.is_err());
+    let asked = w.net.releases() - releases_before;
+    assert!(asked > w.net.all().count() as u64, "no attempt was given up");
+    held.cancel();
+    until("every release has its receipt", 60_000, || receipts() - receipts_before >= asked).await;
+}
