@@ -7,8 +7,8 @@ use crate::command::{
 };
 use crate::state::budget::MOVE_BUDGET;
 use crate::state::erasure::{frozen_periods, holds};
-use crate::state::held_retirements::{remember_held, take_held};
-use crate::state::inherited_freezes::{Reports, stored_report};
+use crate::state::moves::held_retirements::{remember_held, take_held};
+use crate::state::moves::inherited_freezes::{Reports, stored_report};
 use crate::state::moves::{MoveError, Route, chains_end, is_same_key, is_source};
 use crate::state::rows::{
     DestroyedShare, FreezeKind, FreezeOrigin, FreezeReport, FreezeRow, ShareRow, Tombstone,

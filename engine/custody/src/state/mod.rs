@@ -7,8 +7,6 @@ pub(crate) mod chains;
 pub(crate) mod charter;
 pub(crate) mod epochs;
 pub(crate) mod erasure;
-pub(crate) mod held_retirements;
-pub(crate) mod inherited_freezes;
 pub(crate) mod inventory;
 pub(crate) mod key_access;
 pub(crate) mod losses;

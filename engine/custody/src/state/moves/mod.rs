@@ -1,5 +1,8 @@
 //! Decides which shares may move. The leader asks before it computes, and `apply` asks again.
 
+pub(crate) mod held_retirements;
+pub(crate) mod inherited_freezes;
+
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::rows::{MoveApproval, ShareRow, TombstoneCause};

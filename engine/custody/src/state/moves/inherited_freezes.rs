@@ -5,9 +5,9 @@
 //! without that freeze satisfy their policy again. It stores their reports, so a freeze still counts
 //! after its custodian was switched off.
 
-use super::rows::FreezeReport;
 use crate::command::{FREEZES_MAX, InheritFreeze, PeerFreezes};
 use crate::state::moves::approvals;
+use crate::state::rows::FreezeReport;
 use crate::state::rows::{self, FreezeOrigin};
 use crate::state::view;
 use crate::state::{chains, tables};
