@@ -1,4 +1,7 @@
 export type * from "./api/accounts.ts";
 export type * from "./api/chats.ts";
 export * from "./api/errors.ts";
-export * from "./quorate.ts";
+export { browserStore } from "./browser/store.ts";
+export { newKey } from "./core/bytes.ts";
+export { memoryStore } from "./core/memory-store.ts";
+export { Quorate } from "./quorate.ts";

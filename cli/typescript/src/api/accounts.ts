@@ -14,7 +14,7 @@ import type {
 /** Keeps the device key and a little state. Values are JSON, except for the keys. */
 export interface Store {
   get(name: string): Promise<unknown>;
-  /** Returns once the value is durable. `undefined` deletes it. */
+  /** Returns once the value is durable. `undefined` deletes it, or the key of this name. */
   set(name: string, value: unknown): Promise<void>;
   /** Creates an Ed25519 key, replacing the one of this name. */
   createKey(name: string): Promise<DeviceKey>;
@@ -35,8 +35,10 @@ export interface DeviceKey {
 export interface ConnectOptions {
   /** The deployment's trust file, as text or parsed. Never fetch it from a home or an authority. */
   trust: string | object;
-  /** By default IndexedDB in a browser, and `fileStore()` in Node. */
+  /** By default IndexedDB in a browser, and a directory below `~/.config/quorate` in Node. */
   store?: Store;
+  /** The sign-in service; by default the first one in the trust file. */
+  signInUrl?: string;
   /** Replaces the global `fetch`. */
   fetch?: typeof fetch;
 }
@@ -52,20 +54,34 @@ export interface Provider {
 export interface LoginOptions extends Abortable {
   /** The id of a {@link Provider}; the first one by default. */
   provider?: string;
-  /** Shows the login page. By default a browser goes there, and Node prints the address. */
+  /** In a browser, the app's address as the service has it; by default that of this page. */
+  returnTo?: string;
+  /** Log in on any other machine by typing a code there. */
+  withCode?: boolean;
+  /**
+   * Shows the login page. Node prints its address by default. A browser goes there for `signIn`,
+   * and otherwise opens a tab, which must come back to a page that calls `Quorate.connect`.
+   */
   openLogin?: (url: string, code: string | undefined) => void | Promise<void>;
 }
 
-/** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
-export interface SignInOptions extends LoginOptions {
-  /** Shows a new recovery code, after a sign-up or a recovery. Resolve once the user has saved it. */
+export interface RecoveryCodeOptions extends LoginOptions {
+  /** Shows a new recovery code. Resolve once the user has saved it: only then does it take effect. */
   showRecoveryCode?: (code: string) => void | Promise<void>;
-  /** The login has an account already. After a wrong code it is called again, with the error. */
+}
+
+/** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
+export interface SignInOptions extends RecoveryCodeOptions {
+  /**
+   * The login has an account already. After a wrong code it is called again, with the error.
+   *
+   * A recovery revokes all other devices, unless `keepDevices` is set.
+   */
   chooseAccess?: (
     error: Error | undefined,
-  ) => Promise<{ method: "pair" } | { method: "recover"; code: string }>;
-  /** Shows the code for `approveDevice`. Put `link` into a QR code. */
-  showPairing?: (pairing: { code: string; link: string }) => void;
+  ) => Promise<{ method: "pair" } | { method: "recover"; code: string; keepDevices?: boolean }>;
+  /** Shows `link` as a QR code. Called again with `code` when the other device calls `deviceRequests`. */
+  showPairing?: (pairing: { link: string; code: string | undefined }) => void;
 }
 
 export interface Device {
@@ -86,7 +102,7 @@ export interface DeviceRequest {
   reject(): Promise<void>;
 }
 
-/** A change of the account that another device made, from the chain that custodians signed. */
+/** A change of the account that was not made here, from the chain that custodians signed. */
 export interface Notice {
   /** The number of its statement. */
   number: number;
@@ -95,6 +111,7 @@ export interface Notice {
     | "device_revoked"
     | "recovered"
     | "recovery_begun"
+    | "recovery_code_announced"
     | "recovery_code_replaced"
     | "account_changed";
   device: string | undefined;
@@ -190,9 +207,9 @@ export interface Session {
   setBlocked(account: string, blocked: boolean): Promise<void>;
 
   devices(): Promise<Device[]>;
-  /** Lists the new devices that wait for approval. */
+  /** Answers the new devices, which then show their code. Call it only when the user asks for that. */
   deviceRequests(options?: Abortable): Promise<DeviceRequest[]>;
-  /** Approves the waiting device that shows this code or QR link. */
+  /** Approves the device that shows this QR link or, after `deviceRequests`, this code. */
   approveDevice(codeOrLink: string): Promise<void>;
   revokeDevice(device: string): Promise<void>;
   /** Gets the notices that were not dismissed on this device, the oldest first. */
@@ -202,15 +219,20 @@ export interface Session {
   /** Stops a slow recovery that somebody has begun. */
   vetoRecovery(): Promise<void>;
   /** Replaces the recovery code, after a fresh login. It needs the present code. */
-  replaceRecoveryCode(
-    code: string,
-    options?: LoginOptions & Pick<SignInOptions, "showRecoveryCode">,
-  ): Promise<void>;
+  replaceRecoveryCode(code: string, options?: RecoveryCodeOptions): Promise<void>;
+  /** Announces a new code to all devices, if the present one is lost. That one works meanwhile. */
+  announceRecoveryCode(options?: RecoveryCodeOptions): Promise<void>;
+  /** Gets the device that has announced a code, and when its wait of about a week ends. */
+  announcedRecoveryCode(): Promise<{ device: string; readyMs: number } | undefined>;
+  /** Puts the code that this device has announced into effect, after its wait and a fresh login. */
+  finishRecoveryCode(options?: LoginOptions): Promise<void>;
   logins(): Promise<Login[]>;
-  /** Links another login, after a fresh one of the account. A browser leaves the page for each. */
+  /** Links another login, after a fresh one of the account. It calls `openLogin` for each. */
   linkLogin(options?: LoginOptions & { newProvider?: string }): Promise<void>;
   /** Removes a login, after a fresh one of the account. */
   removeLogin(id: string, options?: LoginOptions): Promise<void>;
+  /** Creates a bot in an empty store, after a fresh login. It signs in there without a login. */
+  createBot(store: Store, options?: LoginOptions): Promise<string>;
 
   /** Revokes this device, and deletes its key and state. */
   signOut(): Promise<void>;

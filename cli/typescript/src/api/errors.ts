@@ -26,6 +26,8 @@ export type ErrorKind =
 export interface QuorumProblem {
   answered: string[];
   refused: { name: string; reason: string }[];
+  /** Those of `refused` whose officers have frozen them. */
+  frozen: string[];
   /** Their share did not match its commitment. */
   lied: string[];
   unreachable: string[];

@@ -1,0 +1,180 @@
+// Reads the account's chain, and believes it only if enough custodians have signed its tip.
+
+import type { Device, Notice } from "../api/accounts.ts";
+import * as s from "../core/shape.ts";
+import {
+  type Statement,
+  accountId,
+  deviceId,
+  statementHash,
+  statementShape,
+} from "../core/statement.ts";
+import { Queues } from "../core/tasks.ts";
+import { type Tip, type Trust, acksShape, requireSigned, tipFields } from "../core/trust.ts";
+import { type Home, NO_CHAT } from "../net/home.ts";
+import type { Signer } from "./deployment.ts";
+
+/** More than the limits of `docs/identity.md` allow. */
+const STATEMENTS_MAX = 24_000;
+const CHARS_MAX = 64 << 20;
+
+const replyShape = s.object({
+  ...tipFields,
+  statements: s.list(statementShape, STATEMENTS_MAX),
+  acks: acksShape,
+});
+const payloadShape = s.object({
+  genesis: s.optional(s.object({ device: s.id, expires_ms: s.count, created_ms: s.count })),
+  statement: s.optional(
+    s.object({
+      account: s.id,
+      number: s.count,
+      previous: s.id,
+      at_ms: s.count,
+      change: s.anything,
+    }),
+  ),
+});
+const changeShape = s.object({
+  public: s.optional(s.id),
+  device: s.optional(s.id),
+  expires_ms: s.optional(s.count),
+  next_code: s.optional(s.id),
+  revoke: s.optional(s.list(s.id)),
+});
+
+const NOTICES = new Map<string, Notice["kind"]>([
+  ["add_device", "device_added"],
+  ["revoke", "device_revoked"],
+  ["recover_begin", "recovery_begun"],
+  ["recover_finish", "recovered"],
+  ["recover_with_code", "recovered"],
+  ["announce_code", "recovery_code_announced"],
+  ["set_code", "recovery_code_replaced"],
+]);
+const ADDITIONS = new Map<string, Device["addedBy"]>([
+  ["genesis", "sign_up"],
+  ["add_device", "approval"],
+  ["recover_finish", "recovery"],
+  ["recover_with_code", "recovery"],
+]);
+
+export interface Link extends Tip {
+  previous?: string;
+  atMs: number;
+  change: string;
+  /** The device that it is about. */
+  device: string | undefined;
+  expiresMs: number | undefined;
+  nextCode?: string | undefined;
+  revokes: string[];
+}
+
+function linkOf(account: string, statement: Statement): Link {
+  const { genesis, statement: fields } = s.parse(statement.payload, payloadShape, "statement");
+  const common = { hash: statementHash(statement.payload) };
+  if (genesis && accountId(statement.payload) === account) {
+    const about = { device: deviceId(genesis.device), expiresMs: genesis.expires_ms, revokes: [] };
+    return { ...common, ...about, number: 0, atMs: genesis.created_ms, change: "genesis" };
+  }
+  if (fields?.account !== account) throw s.malformed("a statement is about another account");
+  const [entry] = s.isRecord(fields.change) ? Object.entries(fields.change) : [];
+  const [change, value] = entry ?? [String(fields.change), {}];
+  const about = changeShape(value, change);
+  const device = about.public && change !== "set_secret" ? deviceId(about.public) : about.device;
+  const revokes = change === "revoke" && device ? [device] : (about.revoke ?? []);
+  const { number, previous, at_ms: atMs } = fields;
+  return {
+    ...common,
+    number,
+    previous,
+    atMs,
+    change,
+    device,
+    revokes,
+    expiresMs: about.expires_ms,
+    nextCode: about.next_code,
+  };
+}
+
+export class AccountChain {
+  /** Verified, from the genesis on. */
+  links: readonly Link[] = [];
+  readonly #trust: Trust;
+  readonly #home: Home;
+  readonly #signer: Signer;
+  readonly #queue = new Queues();
+
+  constructor(trust: Trust, home: Home, signer: Signer) {
+    this.#trust = trust;
+    this.#home = home;
+    this.#signer = signer;
+  }
+
+  /** Brings the chain up to date, and returns its last statement. */
+  refresh(signal?: AbortSignal): Promise<Link> {
+    return this.#queue.run("", async () => {
+      // After a fork, the tip can be on another branch than the known statements.
+      const links =
+        (await this.#extend([...this.links], signal)) ?? (await this.#extend([], signal));
+      const tip = links?.at(-1);
+      if (!links || !tip) throw s.malformed("the account's statements do not form a chain");
+      // An old answer must not undo what this device has seen.
+      if (this.links[tip.number]?.hash !== tip.hash) this.links = links;
+      return this.links.at(-1) ?? tip;
+    });
+  }
+
+  async #extend(links: Link[], signal: AbortSignal | undefined): Promise<Link[] | undefined> {
+    const { account } = this.#signer;
+    for (let chars = 0; ;) {
+      const call = {
+        path: `/v1/accounts/${account}/statements`,
+        query: { from: links.length },
+        access: NO_CHAT,
+        signal,
+      };
+      const reply = await this.#home.call(call, replyShape);
+      for (const statement of reply.statements) {
+        const link = linkOf(account, statement);
+        if (link.number !== links.length || link.previous !== links.at(-1)?.hash) return undefined;
+        chars += statement.payload.length;
+        if (links.push(link) > STATEMENTS_MAX || chars > CHARS_MAX) return undefined;
+      }
+      if (links[reply.number]?.hash === reply.hash) {
+        await requireSigned(this.#trust, { account }, reply, reply.acks, false);
+        return links.slice(0, reply.number + 1);
+      }
+      if (reply.statements.length === 0) return undefined;
+    }
+  }
+
+  devices(nowMs: number): Device[] {
+    const own = deviceId(this.#signer.key.publicKey);
+    const revoked = new Set(this.links.flatMap((link) => link.revokes));
+    const devices = new Map<string, Device>();
+    for (const { change, device: id, atMs, expiresMs } of this.links) {
+      if (!id || expiresMs === undefined) continue;
+      const addedBy = ADDITIONS.get(change);
+      const added =
+        devices.get(id) ?? (addedBy && { id, current: id === own, addedBy, addedMs: atMs });
+      const state = revoked.has(id) ? "revoked" : expiresMs <= nowMs ? "expired" : "live";
+      if (added) devices.set(id, { ...added, state, expiresMs });
+    }
+    return [...devices.values()];
+  }
+
+  /** Lists the changes since this device was added, except for these hashes. */
+  notices(dismissed: readonly string[]): (Notice & { hash: string })[] {
+    const own = deviceId(this.#signer.key.publicKey);
+    const start = this.links.findIndex(
+      ({ change, device }) => device === own && ADDITIONS.has(change),
+    );
+    const notices = [];
+    for (const { change, hash, number, device, atMs } of this.links.slice(start + 1)) {
+      if (change === "renew" || change === "veto" || dismissed.includes(hash)) continue;
+      notices.push({ number, kind: NOTICES.get(change) ?? "account_changed", device, atMs, hash });
+    }
+    return notices;
+  }
+}

@@ -1,0 +1,114 @@
+// Takes the user through a provider's login, which the service binds to the device's key.
+
+import type { DeviceKey, LoginOptions, RecoveryCodeOptions } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
+import { hex, random } from "../core/bytes.ts";
+import { recoveryCode, recoveryKey } from "../core/codes.ts";
+import * as s from "../core/shape.ts";
+import { abortable, ignoring, sleep } from "../core/tasks.ts";
+import { secureUrl } from "../net/nodes.ts";
+import type { Deployment } from "./deployment.ts";
+
+const LOGIN_MS_MAX = 10 * 60_000;
+const POLL_MS = 2_000;
+
+const startShape = s.object({
+  url: s.text(),
+  code: s.optional(s.matching(/^[\w-]{1,32}$/)),
+  ticket: s.optional(s.text()),
+});
+const redeemShape = s.object({ proof: s.text(), account: s.optional(s.id) });
+export type FreshLogin = s.Of<typeof redeemShape>;
+
+export const loginFailed = (code: string) =>
+  new QuorateError("forbidden", `login_${code}`, `the login failed (${code})`, {
+    nextStep: "log in again",
+  });
+
+/** Exchanges the parameters with which the browser came back for the proof of a fresh login. */
+export async function redeem(
+  d: Deployment,
+  key: DeviceKey,
+  returned: URLSearchParams,
+): Promise<FreshLogin> {
+  const ticket = returned.get("ticket");
+  if (!ticket) throw loginFailed(/^\w{1,32}$/.exec(returned.get("error") ?? "")?.[0] ?? "denied");
+  return d.service.call({ key }, "redeem", { ticket }, redeemShape);
+}
+
+/** With `mayLeave`, a browser unloads the page instead of returning. */
+export async function logIn(
+  d: Deployment,
+  key: DeviceKey,
+  options: LoginOptions,
+  mayLeave = false,
+): Promise<FreshLogin> {
+  const { signal } = options;
+  const provider = options.provider ?? (await d.service.info()).providers[0]?.name;
+  const start = async (fields: object) => {
+    const begun = await d.service.call(
+      { key, signal },
+      "start",
+      { provider, ...fields },
+      startShape,
+    );
+    // A `javascript:` address would run the authority's script in the app's origin.
+    return { ...begun, url: new URL(secureUrl(begun.url)).href };
+  };
+  if (options.withCode) {
+    const { url, code, ticket } = await start({});
+    if (options.openLogin) await options.openLogin(url, code);
+    else d.platform.tell(`To log in, open ${url} and enter the code ${code}`);
+    for (
+      const deadline = Date.now() + LOGIN_MS_MAX;
+      Date.now() < deadline;
+      await sleep(POLL_MS, signal)
+    ) {
+      const login = await d.service
+        .call({ key, signal }, "redeem", { ticket }, redeemShape)
+        .catch(ignoring("pending"));
+      if (login) return login;
+    }
+    throw loginFailed("expired");
+  }
+  const state = hex(random(16));
+  const receiver = await d.platform.listen(state, options, mayLeave);
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  try {
+    const { url } = await start({ return_to: receiver.returnTo, state });
+    const expired = new Promise<never>(
+      (_, reject) => (timer = setTimeout(reject, LOGIN_MS_MAX, loginFailed("expired"))),
+    );
+    return await redeem(
+      d,
+      key,
+      await abortable(Promise.race([receiver.receive(url), expired]), signal),
+    );
+  } finally {
+    clearTimeout(timer);
+    receiver.close();
+  }
+}
+
+/** Makes a recovery code. The user has it before any statement that names it can leave the device. */
+export async function newRecoveryKey(
+  d: Deployment,
+  options: RecoveryCodeOptions,
+): Promise<DeviceKey> {
+  const code = recoveryCode();
+  const question = `Your recovery code is ${code}\nSave it: you need it if you lose all devices. Then confirm.`;
+  if (options.showRecoveryCode)
+    await abortable(Promise.resolve(options.showRecoveryCode(code)), options.signal);
+  else if ((await d.platform.ask(question)) === undefined) throw loginFailed("cancelled");
+  return recoveryKey(code);
+}
+
+/** Derives the key of a typed code, which must have this public key. */
+export async function presentRecoveryKey(
+  typed: string,
+  publicKey: string | undefined,
+): Promise<DeviceKey> {
+  const key = await recoveryKey(typed);
+  if (key.publicKey === publicKey) return key;
+  throw s.invalid("this is not the account's recovery code", "recovery_code_wrong");
+}

@@ -1,0 +1,240 @@
+// Makes this device a live device of an account, by whichever way applies.
+
+import type { DeviceKey, SignInOptions } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
+import { hex, random } from "../core/bytes.ts";
+import { type Statement, deviceId } from "../core/statement.ts";
+import { abortable, hasCode, hasKind } from "../core/tasks.ts";
+import { isRefusal } from "../net/problem.ts";
+import type { Caller } from "../net/service.ts";
+import { AccountChain } from "./chain.ts";
+import {
+  type Deployment,
+  IDENTITY,
+  type Identity,
+  type Signer,
+  homeOf,
+  loadIdentity,
+  updateIdentity,
+} from "./deployment.ts";
+import {
+  type FreshLogin,
+  logIn,
+  loginFailed,
+  newRecoveryKey,
+  presentRecoveryKey,
+  redeem,
+} from "./login.ts";
+import { requestPairing } from "./pairing.ts";
+import { renew } from "./renewal.ts";
+import {
+  DEVICE_LIFE_MS,
+  countersign,
+  enrol,
+  racing,
+  readAccount,
+  signChange,
+  signGenesis,
+  submit,
+} from "./statements.ts";
+
+const CANDIDATE = "candidate";
+/** Most devices that one recovery can revoke. */
+const REVOKED_MAX = 64;
+
+/** A key that no account has yet, and the statement that may have added it to one. */
+interface Candidate {
+  keyName: string;
+  /** A genesis without `account`. */
+  sent?: { account?: string; statement: Statement } | undefined;
+}
+
+/** Returns the stored identity if nothing speaks against it. */
+export async function resume(d: Deployment): Promise<(Identity & Signer) | undefined> {
+  const identity = await loadIdentity(d.store);
+  return identity && !identity.isRefused && identity.expiresMs > d.clock.now()
+    ? identity
+    : undefined;
+}
+
+/** `returned` has the parameters with which the page came back from a login. */
+export async function signIn(
+  d: Deployment,
+  options: SignInOptions,
+  returned: URLSearchParams | undefined,
+): Promise<void> {
+  const { store } = d;
+  const login = (key: DeviceKey) =>
+    returned ? redeem(d, key, returned) : logIn(d, key, options, true);
+  const former = await loadIdentity(store);
+  if (former && (await revive(d, former, login, options.signal))) return;
+
+  const { keyName, key, sent } = await store.lock(
+    CANDIDATE,
+    async (): Promise<Candidate & { key: DeviceKey }> => {
+      const stored = (await store.get(CANDIDATE)) as Candidate | undefined;
+      const known = stored && (await store.getKey(stored.keyName));
+      if (known && stored.keyName !== former?.keyName) return { ...stored, key: known };
+      const keyName = `key/${hex(random(8))}`;
+      const key = await store.createKey(keyName);
+      await store.set(CANDIDATE, { keyName });
+      return { keyName, key };
+    },
+  );
+  const enrolment = new Enrolment(d, keyName, key, options);
+  const account = (await enrolment.finishSent(sent)) ?? (await enrolment.run(await login(key)));
+  const own = await readOwnDevice(d, { account, key }, options.signal).catch(
+    async (error: unknown) => {
+      // The next attempt must not take this key for enrolled again.
+      if (hasKind(error, "signed_out")) await store.set(CANDIDATE, undefined);
+      throw error;
+    },
+  );
+  await store.set(IDENTITY, { account, keyName, expiresMs: own.expiresMs } satisfies Identity);
+  await store.set(CANDIDATE, undefined);
+  if (former) await store.set(former.keyName, undefined);
+}
+
+async function readOwnDevice(d: Deployment, signer: Signer, signal: AbortSignal | undefined) {
+  const chain = new AccountChain(d.trust, homeOf(d, signer), signer);
+  await chain.refresh(signal);
+  const own = chain.devices(d.clock.now()).find((device) => device.current);
+  if (own) return own;
+  throw new QuorateError(
+    "unverified",
+    "device_missing",
+    "the account's chain does not have this device",
+  );
+}
+
+/** Makes a refused or expired device work again. Returns false if it needs a new key. */
+async function revive(
+  d: Deployment,
+  identity: Identity & Signer,
+  login: (key: DeviceKey) => Promise<FreshLogin>,
+  signal: AbortSignal | undefined,
+): Promise<boolean> {
+  try {
+    const { state, expiresMs } = await readOwnDevice(d, identity, signal);
+    if (state === "live")
+      await updateIdentity(d.store, identity.keyName, { expiresMs, isRefused: false });
+    if (state !== "expired") return state === "live";
+  } catch (error) {
+    if (!hasKind(error, "signed_out")) throw error;
+    if (!hasCode(error, "device_expired")) return false;
+  }
+  // A bot needs no login.
+  await renew(d, identity, { signal }).catch(async (error: unknown) => {
+    if (!hasCode(error, "login_required")) throw error;
+    await renew(d, identity, { signal, proof: (await login(identity.key)).proof });
+  });
+  return true;
+}
+
+class Enrolment {
+  readonly #d: Deployment;
+  readonly #keyName: string;
+  readonly #key: DeviceKey;
+  readonly #options: SignInOptions;
+
+  constructor(d: Deployment, keyName: string, key: DeviceKey, options: SignInOptions) {
+    this.#d = d;
+    this.#keyName = keyName;
+    this.#key = key;
+    this.#options = options;
+  }
+
+  /** Submits the statement of an interrupted attempt again. Returns the account if it is in force. */
+  async finishSent(sent: Candidate["sent"]): Promise<string | undefined> {
+    try {
+      return sent && (await this.#send(sent, { key: this.#key, signal: this.#options.signal }));
+    } catch (error) {
+      if (!isRefusal(error) && !hasCode(error, "statement_not_done")) throw error;
+      return undefined;
+    }
+  }
+
+  /** Signs up, pairs or recovers, and returns the account. */
+  async run({ account, proof }: FreshLogin): Promise<string> {
+    const [d, key, options] = [this.#d, this.#key, this.#options];
+    const common = { key, proof, signal: options.signal };
+    if (!account) {
+      const code = await newRecoveryKey(d, options);
+      return this.#send({ statement: await signGenesis(d, key, code) }, common);
+    }
+    const caller = { ...common, account };
+    const { state } = await readAccount(d, caller);
+    if (state.devices.some(({ id }) => id === deviceId(key.publicKey))) return account;
+    for (let mistake: Error | undefined; ;) {
+      const choice = await abortable(this.#choose(mistake), options.signal);
+      if (choice.method === "pair") return this.#pair(caller);
+      const code = await presentRecoveryKey(choice.code, state.code).catch(
+        (error: Error) => void (mistake = error),
+      );
+      if (code) return this.#recover(caller, code, choice.keepDevices);
+    }
+  }
+
+  async #choose(
+    mistake: Error | undefined,
+  ): ReturnType<NonNullable<SignInOptions["chooseAccess"]>> {
+    if (this.#options.chooseAccess) return this.#options.chooseAccess(mistake);
+    const question = "Enter your recovery code, or nothing to approve this device on another one.";
+    const code = await this.#d.platform.ask(
+      mistake ? `Error: ${mistake.message}. ${question}` : question,
+    );
+    if (code === undefined) throw loginFailed("cancelled");
+    return code.trim() ? { method: "recover", code } : { method: "pair" };
+  }
+
+  async #pair(caller: Caller & Signer): Promise<string> {
+    const d = this.#d;
+    // A browser's dialog would stop the pairing until it is closed, so only the code is shown.
+    const tell = ({ code }: { code: string | undefined }) =>
+      void (code && d.platform.tell(`Approve this device if the other one shows ${code}`));
+    const approved = await requestPairing(d, caller, this.#options.showPairing ?? tell);
+    const { statement } = await countersign(d, caller, approved);
+    return this.#send({ account: caller.account, statement }, caller);
+  }
+
+  async #recover(caller: Caller & Signer, code: DeviceKey, keepDevices = false): Promise<string> {
+    const [d, { account, key }] = [this.#d, caller];
+    const next = await newRecoveryKey(d, this.#options);
+    return racing(async () => {
+      const { state } = await readAccount(d, caller);
+      // An expired device could be renewed, so it is revoked too.
+      const lost = state.devices.filter(
+        (device) => !keepDevices && device.revoked_ms === undefined,
+      );
+      const latest = lost.sort((a, b) => b.expires_ms - a.expires_ms).slice(0, REVOKED_MAX);
+      const [revoke, expires_ms] = [
+        latest.map(({ id }) => id).sort(),
+        d.clock.now() + DEVICE_LIFE_MS,
+      ];
+      const fields = {
+        public: key.publicKey,
+        expires_ms,
+        code: code.publicKey,
+        next_code: next.publicKey,
+        revoke,
+      };
+      const signed = await signChange(d, account, state, { recover_with_code: fields }, [
+        key,
+        code,
+        next,
+      ]);
+      return this.#send(
+        { account, statement: (await countersign(d, caller, signed)).statement },
+        caller,
+      );
+    });
+  }
+
+  /** Saves a statement, so that a later `signIn` can submit the same one, and submits it. */
+  async #send(sent: NonNullable<Candidate["sent"]>, caller: Caller): Promise<string> {
+    await this.#d.store.set(CANDIDATE, { keyName: this.#keyName, sent } satisfies Candidate);
+    if (!sent.account) return enrol(this.#d, caller, sent.statement);
+    await submit(this.#d, sent.statement, caller.signal);
+    return sent.account;
+  }
+}

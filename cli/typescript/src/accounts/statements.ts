@@ -1,0 +1,173 @@
+// Signs and submits statements about the account (`docs/identity.md`).
+
+import type { DeviceKey } from "../api/accounts.ts";
+import { hex, random } from "../core/bytes.ts";
+import * as s from "../core/shape.ts";
+import {
+  ACCOUNT,
+  type Statement,
+  accountId,
+  signStatement,
+  statementHash,
+  statementShape,
+} from "../core/statement.ts";
+import { backoffMs, hasCode, sleep } from "../core/tasks.ts";
+import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts";
+import { readJson } from "../net/nodes.ts";
+import type { Caller } from "../net/service.ts";
+import { type Deployment, dismiss } from "./deployment.ts";
+
+/** Just under the 30 days that custodians allow, because clocks differ. */
+export const DEVICE_LIFE_MS = 30 * 24 * 3_600_000 - 10 * 60_000;
+/** A statement is not dated before its predecessor, but none of those is further ahead. */
+const AHEAD_MS_MAX = 3 * 60_000;
+const RACES_MAX = 4;
+
+type Codes = { code: string | null; next_code: string };
+export type AccountChange =
+  | "veto"
+  | { add_device: { public: string; expires_ms: number } }
+  | { renew: { device: string; expires_ms: number } }
+  | { revoke: { device: string } }
+  | { set_code: Codes }
+  | { announce_code: Codes & { device: string } }
+  | { recover_with_code: Codes & { public: string; expires_ms: number; revoke: string[] } };
+
+const accountShape = s.object({
+  state: s.object({
+    ...tipFields,
+    at_ms: s.optional(s.count),
+    code: s.optional(s.id),
+    announced_code: s.optional(s.object({ device: s.id, ready_ms: s.count })),
+    devices: s.list(
+      s.object({ id: s.id, expires_ms: s.count, revoked_ms: s.optional(s.count) }),
+      24_000,
+    ),
+  }),
+  logins: s.list(s.object({ id: s.id, provider: s.text(), linked_ms: s.optional(s.count) })),
+});
+
+/** Gets the service's word on an account. Custodians refuse a statement that follows a false tip. */
+export async function readAccount({ service }: Deployment, caller: Caller) {
+  const { state, logins } = await service.call(caller, "account", {}, accountShape);
+  return { state: { ...state, atMs: state.at_ms ?? 0 }, logins };
+}
+
+/** Signs the statement that follows `tip`. */
+export async function signChange(
+  { trust, clock, store }: Deployment,
+  account: string,
+  tip: Tip & { atMs: number },
+  change: AccountChange,
+  keys: DeviceKey[],
+): Promise<Statement> {
+  const at_ms = Math.min(Math.max(clock.now(), tip.atMs), clock.now() + AHEAD_MS_MAX);
+  const statement = { account, number: tip.number + 1, previous: tip.hash, at_ms, change };
+  const signed = await signStatement(ACCOUNT, trust.deployment, { statement }, keys);
+  // Any other statement gets a notice, even with this device's key: a thief may have used that.
+  await dismiss(store, account, [statementHash(signed.payload)]).catch(() => {});
+  return signed;
+}
+
+/** Gets the authority's signature. The service cannot change what is signed. */
+export async function countersign(
+  d: Deployment,
+  caller: Caller,
+  statement: Statement,
+  call = "sign",
+) {
+  const shape = s.object({ statement: statementShape, acks: s.anything });
+  const reply = await d.service.call(caller, call, { statement }, shape);
+  if (reply.statement.payload !== statement.payload) throw s.malformed("it has another statement");
+  return reply;
+}
+
+/** Submits a statement to the home, and verifies that it is in force. It is safe to repeat. */
+export async function submit(
+  d: Deployment,
+  statement: Statement,
+  signal?: AbortSignal,
+): Promise<void> {
+  const { account, number, change } = JSON.parse(statement.payload).statement as {
+    account: string;
+    number: number;
+    change: AccountChange;
+  };
+  const { acks } = await d.nodes.send({
+    method: "POST",
+    path: `/v1/accounts/${account}/statements`,
+    headers: async () => ({ "content-type": "application/json" }),
+    body: JSON.stringify({ statement }),
+    writes: true,
+    signal,
+    read: (response) => readJson(response, s.object({ acks: acksShape })),
+  });
+  const restricts = change === "veto" || "revoke" in change;
+  await requireSigned(
+    d.trust,
+    { account },
+    { number, hash: statementHash(statement.payload) },
+    acks,
+    !restricts,
+  );
+}
+
+/** Repeats `attempt`, which reads the tip and signs, while another statement takes its place. */
+export async function racing<T>(attempt: () => Promise<T>): Promise<T> {
+  for (let races = 0; ; races++) {
+    try {
+      return await attempt();
+    } catch (error) {
+      const isRace = hasCode(error, "statement_fork", "statement_behind", "statement_bad_date");
+      if (!isRace || races >= RACES_MAX) throw error;
+      await sleep(backoffMs(races, 2_000));
+    }
+  }
+}
+
+/** Signs the genesis of an account whose first device has `key`. */
+export async function signGenesis(
+  d: Deployment,
+  key: DeviceKey,
+  code?: DeviceKey,
+): Promise<Statement> {
+  const { trust, clock } = d;
+  const { authority } = await d.service.info();
+  const own = trust.authorities.find(({ name }) => name === authority);
+  if (!own) throw s.invalid(`the trust file does not name the authority ${authority}`, "trust");
+  // Without the code, a recovery needs two authorities of entities that run no home.
+  const second =
+    code &&
+    trust.authorities.find(({ entity }) => ![own.entity, trust.home.entity].includes(entity));
+  const genesis = {
+    deployment: trust.deployment,
+    authorities: [authority, ...(second ? [second.name] : [])].sort(),
+    device: key.publicKey,
+    expires_ms: clock.now() + DEVICE_LIFE_MS,
+    secret: null,
+    code: code?.publicKey,
+    created_ms: clock.now(),
+    nonce: hex(random(16)),
+  };
+  return signStatement(ACCOUNT, trust.deployment, { genesis }, code ? [key, code] : [key]);
+}
+
+/** Has the service send a genesis to the custodians, and verifies their answers. */
+export async function enrol(
+  d: Deployment,
+  caller: Caller,
+  genesis: Statement,
+  call = "sign",
+): Promise<string> {
+  const reply = await countersign(d, caller, genesis, call);
+  const { acks } = s.object({ acks: acksShape })(reply.acks, "acks");
+  const account = accountId(genesis.payload);
+  await requireSigned(
+    d.trust,
+    { account },
+    { number: 0, hash: statementHash(genesis.payload) },
+    acks,
+    true,
+  );
+  return account;
+}

@@ -1,0 +1,274 @@
+// Turns changes of the inbox's rows into changes of messages.
+//
+// A feed remembers how far it has come in each chat, and reads only while its consumer keeps up.
+// So a slow consumer or a broken connection costs no memory, and loses nothing.
+
+import type { Change, ChangesOptions, Notice } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
+import * as s from "../core/shape.ts";
+import { Notifier, backoffMs, hasKind, onAbort, sleep } from "../core/tasks.ts";
+import { type Context, pathOf, read } from "./context.ts";
+import type { InboxEvent } from "./inbox.ts";
+import { messageOf, readPage, readStored } from "./messages.ts";
+import { type Row, editsOf, positionShape, stateOf } from "./rows.ts";
+
+const CHATS_AT_ONCE = 8;
+const QUEUED_MAX = 256;
+const PAGE_MESSAGES = 64;
+/** Messages from before the account joined a chat that are reported. */
+const EARLIER_MESSAGES = 20;
+/** The name of the work that reads the account's chain. No chat has it as its id. */
+const ACCOUNT = "account";
+
+/** A range can end at the largest 64-bit number. */
+const bound: s.Shape<number> = (value, path) =>
+  s.count(typeof value === "number" ? Math.min(value, Number.MAX_SAFE_INTEGER) : value, path);
+const eventShape = s.object({
+  event: s.text(),
+  id: s.optional(s.count),
+  messages: s.optional(s.list(s.list(bound, 2), 4096)),
+});
+const eventsShape = s.object({
+  events: s.list(eventShape, 4096),
+  position: positionShape,
+  more: s.flag,
+});
+
+/** Returns the notices once the account's chain has reached this number. */
+type ReadNotices = (number: number, signal: AbortSignal) => Promise<Notice[]>;
+
+/** How far a chat has been reported. */
+interface Progress {
+  position: string;
+  last: number;
+  /** The newest message that the stream of the focused chat has announced. */
+  announced: number;
+  isSettings: boolean;
+}
+
+const progressOf = (row: Row, last = row.last): Progress => ({
+  position: row.position,
+  last,
+  announced: 0,
+  isSettings: row.kind === "settings",
+});
+
+export class Feed implements AsyncIterableIterator<Change> {
+  readonly #cx: Context;
+  readonly #wants: NonNullable<ChangesOptions["messages"]>;
+  readonly #readNotices: ReadNotices;
+  readonly #stop = new AbortController();
+  readonly #changed = new Notifier();
+  readonly #queue: Change[] = [];
+  /** Undefined until the first `synced`, and after a restore. */
+  #progress: Map<string, Progress> | undefined;
+  /** Chats whose row is not reported yet, and whether each is a settings chat. */
+  readonly #rows = new Map<string, boolean>();
+  readonly #due = new Set<string>();
+  readonly #busy = new Set<string>();
+  readonly #failures = new Map<string, number>();
+  readonly #noticed = new Set<string>();
+  #accountNumber = 0;
+  #isOnline: boolean | undefined;
+  #wasRestored = false;
+  #error: unknown;
+
+  constructor(cx: Context, options: ChangesOptions, readNotices: ReadNotices) {
+    this.#cx = cx;
+    this.#wants = options.messages ?? ((chat) => !chat.request);
+    this.#readNotices = readNotices;
+    const stop = () => this.#stop.abort();
+    const releases = [
+      cx.inbox.listen((event) => this.#receive(event)),
+      cx.focus.listen((chat, id) => this.#announce(chat, id)),
+      onAbort(options.signal, stop),
+      onAbort(cx.closed, stop),
+      () => this.#changed.notify(),
+    ];
+    onAbort(this.#stop.signal, () => releases.forEach((release) => release()));
+    if (cx.inbox.isSynced) this.#receive({ type: "synced" });
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async next(): Promise<IteratorResult<Change>> {
+    while (!this.#stop.signal.aborted) {
+      const value = this.#queue.shift() ?? this.#takeRow();
+      this.#work();
+      if (value) return { done: false, value };
+      await this.#changed.next();
+    }
+    const error = this.#error;
+    this.#error = undefined;
+    if (error) throw error;
+    return this.return();
+  }
+
+  async return(): Promise<IteratorResult<Change>> {
+    this.#stop.abort();
+    return { done: true, value: undefined };
+  }
+
+  #fail(error: unknown): void {
+    this.#error = error;
+    this.#stop.abort();
+  }
+
+  #push(change: Change): void {
+    this.#queue.push(change);
+    this.#changed.notify();
+  }
+
+  #takeRow(): Change | undefined {
+    for (const [chat, isSettings] of this.#rows) {
+      this.#rows.delete(chat);
+      const row = this.#cx.inbox.rows.get(chat);
+      if (isSettings) return { type: "settings" };
+      return row ? { type: "chat", chat, state: stateOf(row) } : { type: "left", chat };
+    }
+    return undefined;
+  }
+
+  #receive(event: InboxEvent): void {
+    const { rows } = this.#cx.inbox;
+    if (event.type === "failed") {
+      if (hasKind(event.error, "signed_out")) return this.#fail(event.error);
+      if (this.#isOnline !== false) this.#push({ type: "offline", error: event.error });
+      this.#isOnline = false;
+    } else if (event.type === "restored") {
+      [this.#progress, this.#wasRestored] = [undefined, true];
+    } else if (event.type === "synced") {
+      if (!this.#progress) this.#due.add(ACCOUNT);
+      this.#progress ??= new Map([...rows].map(([chat, row]) => [chat, progressOf(row)]));
+      if (!this.#isOnline) this.#push({ type: "online" });
+      if (this.#wasRestored) this.#push({ type: "reset", chat: undefined });
+      [this.#isOnline, this.#wasRestored] = [true, false];
+    } else if (event.type === "account") {
+      if (event.number !== this.#accountNumber) this.#due.add(ACCOUNT);
+      this.#accountNumber = event.number;
+    } else if (event.type === "row" && this.#progress) {
+      const { chat } = event;
+      const row = rows.get(chat);
+      const known =
+        this.#progress.get(chat) ??
+        (row && progressOf(row, Math.max(0, row.last - EARLIER_MESSAGES)));
+      if (!known) return;
+      if (row) this.#progress.set(chat, known);
+      else this.#progress.delete(chat);
+      this.#rows.set(chat, known.isSettings);
+      if (row && !known.isSettings) this.#due.add(chat);
+      this.#changed.notify();
+    }
+    this.#work();
+  }
+
+  #announce(chat: string, id: number): void {
+    const progress = this.#progress?.get(chat);
+    if (!progress || id <= progress.last) return;
+    progress.announced = id;
+    this.#due.add(chat);
+    this.#work();
+  }
+
+  #work(): void {
+    for (const name of this.#due) {
+      if (this.#busy.size >= CHATS_AT_ONCE || this.#queue.length >= QUEUED_MAX) return;
+      if (this.#stop.signal.aborted) return;
+      if (this.#busy.has(name)) continue;
+      this.#due.delete(name);
+      this.#busy.add(name);
+      void this.#attempt(name);
+    }
+  }
+
+  async #attempt(name: string): Promise<void> {
+    const { signal } = this.#stop;
+    try {
+      await (name === ACCOUNT ? this.#reportNotices() : this.#reportChat(name));
+      this.#failures.delete(name);
+    } catch (error) {
+      const row = this.#cx.inbox.rows.get(name);
+      if (signal.aborted) return;
+      if (hasKind(error, "signed_out")) {
+        this.#fail(error);
+      } else if (
+        name === ACCOUNT ||
+        hasKind(error, "offline", "unknown_outcome", "quorum", "limit")
+      ) {
+        const failures = (this.#failures.get(name) ?? 0) + 1;
+        this.#failures.set(name, failures);
+        const retry = () => {
+          this.#due.add(name);
+          this.#work();
+        };
+        sleep(backoffMs(failures + 2, 10_000), signal).then(retry, () => {});
+      } else if (!(error instanceof QuorateError)) {
+        this.#fail(error);
+      } else if (row) {
+        this.#progress?.set(name, progressOf(row));
+        this.#push({ type: "reset", chat: name });
+      }
+    } finally {
+      this.#busy.delete(name);
+      this.#work();
+    }
+  }
+
+  async #reportNotices(): Promise<void> {
+    for (const notice of await this.#readNotices(this.#accountNumber, this.#stop.signal)) {
+      const name = JSON.stringify(notice);
+      if (!this.#noticed.has(name)) this.#push({ type: "notice", notice });
+      this.#noticed.add(name);
+    }
+  }
+
+  /** Reports one page of edits and deletions and one of messages, and queues the rest. */
+  async #reportChat(chat: string): Promise<void> {
+    const [cx, { signal }] = [this.#cx, this.#stop];
+    const [row, progress] = [cx.inbox.rows.get(chat), this.#progress?.get(chat)];
+    if (!row || !progress) return;
+    const isWanted = row.takedown === undefined && this.#wants(stateOf(row));
+    // After a restore or a departure, what was read meanwhile is void.
+    const report = (change: Change) => this.#progress?.get(chat) === progress && this.#push(change);
+
+    if (editsOf(row.position) > editsOf(progress.position)) {
+      const call = {
+        path: pathOf(chat, "/events"),
+        query: { after: progress.position },
+        access: read(chat),
+        signal,
+      };
+      const { events, position, more } = await cx.home.call(call, eventsShape);
+      // Deletions need no key, so a missing quorum for an edit must not hold them back.
+      for (const { event, messages } of events) {
+        const ranges = messages?.map(([first = 0, last = first]): [number, number] => [
+          first,
+          last,
+        ]);
+        if (event === "deleted" && ranges?.length) report({ type: "deleted", chat, ranges });
+        if (event === "missed" || event === "deletion_cancelled") report({ type: "reset", chat });
+      }
+      const edited = events.flatMap(({ event, id }) =>
+        event === "message" && id && id <= progress.last ? [id] : [],
+      );
+      for (const id of new Set(isWanted ? edited : [])) {
+        const stored = await readStored(cx, chat, id, cx.newestEpoch(chat), signal);
+        if (stored) report({ type: "message", chat, message: messageOf(cx, chat, stored) });
+      }
+      if (more && editsOf(position) > editsOf(progress.position)) this.#due.add(chat);
+      progress.position = position;
+    }
+
+    const last = Math.max(row.last, progress.announced);
+    if (last <= progress.last) return;
+    const query = { from: Math.max(progress.last + 1, row.first), limit: PAGE_MESSAGES };
+    const page = isWanted ? await readPage(cx, chat, query, signal) : undefined;
+    for (const stored of page?.messages ?? []) {
+      report({ type: "message", chat, message: messageOf(cx, chat, stored) });
+    }
+    progress.last = page?.next ? page.next - 1 : Math.max(last, page?.messages.at(-1)?.id ?? 0);
+    if (page?.next) this.#due.add(chat);
+  }
+}

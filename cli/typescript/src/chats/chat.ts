@@ -1,0 +1,184 @@
+import type {
+  Chat,
+  Content,
+  HistoryOptions,
+  HistoryPage,
+  NewMessage,
+  SendOptions,
+} from "../api/chats.ts";
+import { QuorateError } from "../api/errors.ts";
+import { newKey } from "../core/bytes.ts";
+import * as s from "../core/shape.ts";
+import { hasCode } from "../core/tasks.ts";
+import { type Context, pathOf, read } from "./context.ts";
+import { cancelDeletion, pendingDeletions } from "./deletions.ts";
+import { upload } from "./files.ts";
+import { keyHolders } from "./holders.ts";
+import { changeChat, createInvite, firstEpoch, listMembers, resealProfile } from "./members.ts";
+import { append, messageOf, readPage, readStored, replace, textFields } from "./messages.ts";
+import type { Settings } from "./settings.ts";
+import type { Titles } from "./titles.ts";
+
+const FILES_MAX = 256;
+
+const invitesShape = s.object({
+  invites: s.list(
+    s.object({
+      key: s.id,
+      issuer: s.id,
+      device_revoked: s.flag,
+      expires_ms: s.count,
+      uses: s.count,
+    }),
+  ),
+});
+
+export interface ChatParts {
+  cx: Context;
+  settings: Settings;
+  titles: Titles;
+  /** Returns the account of an id or `@username`. */
+  resolve(who: string): Promise<string>;
+}
+
+async function history(cx: Context, chat: string, options: HistoryOptions): Promise<HistoryPage> {
+  const { before, after, around, signal } = options;
+  const limit = s.givenCount(options.limit ?? 50, "limit", 1, 256);
+  const given = [before, after, around].filter((id) => id !== undefined);
+  if (given.length > 1) throw s.invalid("give at most one of before, after and around");
+  const anchor = s.givenCount(given[0] ?? Number.MAX_SAFE_INTEGER, "a message's id");
+  // The page has ids below `split`, ids from it on, or both.
+  const split = Math.max(1, after === undefined ? anchor : anchor + 1);
+  const olderLimit = after !== undefined ? 0 : around !== undefined ? limit >> 1 : limit;
+  const [older, newer] = await Promise.all([
+    olderLimit > 0 && split > 1
+      ? readPage(cx, chat, { before: split, limit: olderLimit }, signal)
+      : undefined,
+    olderLimit < limit
+      ? readPage(cx, chat, { from: split, limit: limit - olderLimit }, signal)
+      : undefined,
+  ]);
+  const stored = [...(older?.messages ?? []), ...(newer?.messages ?? [])];
+  return {
+    messages: stored.map((each) => messageOf(cx, chat, each)),
+    older: older ? older.next : split > 1 ? split : undefined,
+    newer: newer ? newer.next && newer.next - 1 : before === undefined ? undefined : split - 1,
+  };
+}
+
+async function send(cx: Context, chat: string, message: NewMessage, options: SendOptions) {
+  const { text = "", replyTo, ...others } = message;
+  const { key = newKey(), signal, onProgress } = options;
+  const files = [...(options.files ?? [])];
+  if (!/^[!-~]{1,56}$/.test(key)) throw s.invalid("key must have 1 to 56 printable characters");
+  s.givenCount(files.length, "the number of files", 0, FILES_MAX);
+  const reply_to_message_id =
+    replyTo === undefined ? undefined : s.givenCount(replyTo, "replyTo", 1);
+  const total = files.reduce((sum, file) => sum + file.size, 0);
+  let sent = 0;
+  const onBytes = (bytes: number) => void onProgress?.((sent += bytes), total);
+  const attached: Content[] = [];
+  for (const [index, file] of files.entries()) {
+    attached.push(await upload(cx, chat, file, { key: `${key}-f${index}`, signal, onBytes }));
+  }
+  const first = { ...textFields(text), reply_to_message_id, ...others, ...attached[0] };
+  const rest = attached.slice(1).map((fields) => ({ ...textFields(""), ...fields }));
+  const messages = [first, ...rest].map((fields, index) => ({
+    idempotency_key: index > 0 ? `${key}-m${index}` : key,
+    content: { type: "message", ...fields },
+  }));
+  return messageOf(cx, chat, await append(cx, chat, messages, signal));
+}
+
+export function chatOf({ cx, settings, titles, resolve }: ChatParts, id: string): Chat {
+  s.givenId(id, "a chat");
+  const missing = () =>
+    new QuorateError("not_found", "not_found", "the chat is not in this account's inbox");
+  const rowOf = async (signal?: AbortSignal) => {
+    const row = (await cx.inbox.current(signal)).get(id);
+    if (!row || row.kind === "settings") throw missing();
+    return row;
+  };
+  const mark = async (last: number) => {
+    const call = { method: "PUT", path: pathOf(id, "/mark"), json: { id: last }, access: read(id) };
+    await cx.home.call(call, s.anything);
+    cx.inbox.expect(id, (row) => (row?.mark ?? -1) >= last);
+  };
+  return {
+    id,
+    info: async ({ previews, signal } = {}) => titles.entry(await rowOf(signal), previews, signal),
+    history(options = {}) {
+      cx.focus.touch(id);
+      return history(cx, id, options);
+    },
+    async message(number, { signal } = {}) {
+      const stored = await readStored(
+        cx,
+        id,
+        s.givenCount(number, "a message's id", 1),
+        undefined,
+        signal,
+      );
+      return stored && messageOf(cx, id, stored);
+    },
+    send(message, options = {}) {
+      cx.focus.touch(id);
+      return send(cx, id, message, options);
+    },
+    async markRead(last) {
+      cx.focus.touch(id);
+      await mark(s.givenCount(last ?? (await rowOf()).last, "a message's id"));
+    },
+    accept: () => mark(0),
+    draft: async () => (await settings.drafts()).get(id) ?? "",
+    saveDraft: (text) => settings.saveDraft(id, text),
+    async rename(name) {
+      const profile = await readStored(cx, id, 0, cx.inbox.rows.get(id)?.profile_epoch);
+      if (!profile) throw missing();
+      await replace(cx, id, profile, { name });
+    },
+    async members({ after } = {}) {
+      const { members, next } = await listMembers(cx, id, 256, after && s.givenId(after, "after"));
+      return { members: members.map(({ account, role, bot }) => ({ account, role, bot })), next };
+    },
+    async add(who, { admin, history } = {}) {
+      const [account, from_epoch] = await Promise.all([resolve(who), firstEpoch(cx, id, history)]);
+      await changeChat(cx, id, { add: { account, role: admin ? "admin" : "member", from_epoch } });
+      await resealProfile(cx, id, from_epoch);
+    },
+    remove: async (account) =>
+      changeChat(cx, id, { remove: { account: s.givenId(account, "an account") } }),
+    setRole: async (account, role) =>
+      changeChat(cx, id, { set_role: { account: s.givenId(account, "an account"), role } }),
+    leave: () =>
+      changeChat(cx, id, "leave").catch(async (error: unknown) => {
+        if (!hasCode(error, "subscriber")) throw error;
+        await cx.home.call(
+          { method: "DELETE", path: pathOf(id, "/mark"), access: read(id) },
+          s.anything,
+        );
+        cx.inbox.expect(id);
+      }),
+    invite: (options = {}) => createInvite(cx, id, options),
+    async invites() {
+      const { invites } = await cx.home.call(
+        { path: pathOf(id, "/invites"), access: read(id) },
+        invitesShape,
+      );
+      const valid = invites.filter(
+        (each) => !each.device_revoked && each.expires_ms > cx.clock.now(),
+      );
+      return valid.map(({ key, issuer, expires_ms, uses }) => ({
+        key,
+        issuer,
+        expiresMs: expires_ms,
+        uses,
+      }));
+    },
+    revokeInvite: async (key) =>
+      changeChat(cx, id, { revoke_invite: { key: s.givenId(key, "an invite's key") } }),
+    pendingDeletions: () => pendingDeletions(cx, id),
+    cancelDeletion: (deletion) => cancelDeletion(cx, id, deletion),
+    keyHolders: () => keyHolders(cx, id),
+  };
+}

@@ -1,0 +1,78 @@
+import type { DeviceKey, Store } from "../api/accounts.ts";
+import { count, object } from "../core/shape.ts";
+import { type Statement, deviceId, signStatement } from "../core/statement.ts";
+import { remember } from "../core/tasks.ts";
+import type { Trust } from "../core/trust.ts";
+import type { Clock } from "../net/clock.ts";
+import type { Access, Epochs } from "../net/grants.ts";
+import type { Home } from "../net/home.ts";
+import { Focus } from "./focus.ts";
+import { Inbox } from "./inbox.ts";
+
+export interface ContextParts {
+  trust: Trust;
+  clock: Clock;
+  store: Store;
+  home: Home;
+  account: string;
+  key: DeviceKey;
+  /** Aborts when the session is closed. */
+  closed: AbortSignal;
+}
+
+/** What all operations on chats share. */
+export function makeContext(parts: ContextParts) {
+  const { trust, home, account, key, closed } = parts;
+  const inbox = new Inbox(home, account, closed);
+  const seen = new Map<string, number>();
+  const newestEpoch = (chat: string) => {
+    const row = inbox.rows.get(chat);
+    const epoch = Math.max(seen.get(chat) ?? -1, row?.last_epoch ?? -1, row?.profile_epoch ?? -1);
+    return epoch < 0 ? undefined : epoch;
+  };
+  return {
+    ...parts,
+    device: deviceId(key.publicKey),
+    inbox,
+    focus: new Focus(home),
+    /** Geneses whose outcome is unknown, by kind and profile. */
+    geneses: new Map<string, Statement>(),
+    sign: (label: string, fields: object, ...others: DeviceKey[]): Promise<Statement> =>
+      signStatement(label, trust.deployment, fields, [key, ...others]),
+    newestEpoch,
+    noteEpoch(chat: string, epoch: number): void {
+      remember(seen, chat, Math.max(epoch, seen.get(chat) ?? 0), 1024);
+    },
+    /** A write uses the newest epoch, or opens the next one. */
+    writing(chat: string): Access {
+      const from = newestEpoch(chat);
+      return write(chat, from === undefined ? undefined : { from, to: from + 1 });
+    },
+  };
+}
+export type Context = ReturnType<typeof makeContext>;
+
+export const read = (chat: string, epochs?: Epochs): Access => ({
+  act: "read",
+  chats: [chat],
+  epochs,
+});
+export const write = (chat: string, epochs?: Epochs): Access => ({
+  act: "write",
+  chats: [chat],
+  epochs,
+});
+export const pathOf = (chat: string, rest = "") => `/v1/chats/${chat}${rest}`;
+
+/** Asks the home for a chat's present epoch, where a guess is not enough. */
+export async function presentEpoch(
+  cx: Context,
+  chat: string,
+  signal?: AbortSignal,
+): Promise<number> {
+  const { epochs } = await cx.home.call(
+    { path: pathOf(chat), access: read(chat), signal },
+    object({ epochs: count }),
+  );
+  return Math.max(0, epochs - 1);
+}

@@ -1,0 +1,237 @@
+// Signs deletion statements, and follows the custodians' attestations.
+
+import type { Deletion, DeletionLevel, DeletionWaitOptions } from "../api/chats.ts";
+import { QuorateError } from "../api/errors.ts";
+import { hex, random } from "../core/bytes.ts";
+import {
+  type Proof,
+  type SignedDeletion,
+  type Verdict,
+  judgeProof,
+  proofShape,
+  reportShape,
+} from "../core/proof.ts";
+import * as s from "../core/shape.ts";
+import { CANCELLATION, DELETION, type Statement, statementHash } from "../core/statement.ts";
+import { hasCode, hasKind, sleep } from "../core/tasks.ts";
+import { describeCompany } from "../core/trust.ts";
+import type { Epochs } from "../net/grants.ts";
+import { type Context, pathOf, read, write } from "./context.ts";
+
+/** How often a statement is signed again because its plan changed before it arrived. */
+const RACES_MAX = 4;
+const POLL_MS = 250;
+const POLL_MS_MAX = 5_000;
+const WAIT_MS_DEFAULT = 120_000;
+const LEVELS: DeletionLevel[] = ["cancelled", "pending", "hidden", "unreadable", "purged"];
+
+export interface Target {
+  /** For a member who is not an admin, `anyone` becomes `own`. */
+  what: "own" | "anyone" | "me" | "former";
+  messages: number[];
+  objects: string[];
+}
+
+const planShape = s.object({ epochs: s.list(s.count), is_admin: s.flag, pending: s.flag });
+
+/** Signs a deletion of exactly `target` and submits it. The home chooses only the epochs. */
+export async function withDeletion<T>(
+  cx: Context,
+  chat: string,
+  target: Target,
+  signal: AbortSignal | undefined,
+  submit: (statement: Statement, epochs: Epochs | undefined, signed: SignedDeletion) => Promise<T>,
+): Promise<T> {
+  for (let races = 0; ; races++) {
+    const plan = {
+      path: pathOf(chat, "/deletions/plan"),
+      json: target,
+      access: write(chat),
+      signal,
+    };
+    const { epochs, is_admin, pending } = await cx.home.call(plan, planShape);
+    const what = target.what === "anyone" && !is_admin ? "own" : target.what;
+    const signed = {
+      deployment: cx.trust.deployment,
+      home: cx.trust.home.name,
+      chat,
+      account: cx.account,
+      device: cx.device,
+      what,
+      messages: target.messages,
+      range: null,
+      objects: target.objects,
+      epochs,
+      ...(pending && what === "anyone" && { pending }),
+      at_ms: cx.clock.now(),
+      nonce: hex(random(16)),
+    };
+    const span =
+      epochs.length > 0 ? { from: Math.min(...epochs), to: Math.max(...epochs) } : undefined;
+    try {
+      return await submit(await cx.sign(DELETION, signed), span, signed);
+    } catch (error) {
+      if (races >= RACES_MAX || !hasCode(error, "statement_epochs", "statement_pending"))
+        throw error;
+    }
+  }
+}
+
+export async function deleteTarget(
+  cx: Context,
+  chat: string,
+  target: Target,
+  options: DeletionWaitOptions = {},
+): Promise<Deletion> {
+  const { signal, wait = "hidden" } = options;
+  const { tracker, report } = await withDeletion(
+    cx,
+    chat,
+    target,
+    signal,
+    async (statement, epochs, signed) => {
+      const json = { statement, now: wait !== "hidden" };
+      const call = { path: pathOf(chat, "/deletions"), json, access: write(chat, epochs), signal };
+      // Proofs are checked against this device's own statement, never against the home's copy.
+      const tracker = new Tracker(cx, statementHash(statement.payload), signed);
+      return { tracker, report: await cx.home.call(call, reportShape) };
+    },
+  );
+  cx.inbox.expect(chat);
+  return tracker.follow(options, report);
+}
+
+class Tracker {
+  readonly #cx: Context;
+  readonly #id: string;
+  readonly #signed: SignedDeletion;
+
+  constructor(cx: Context, id: string, signed: SignedDeletion) {
+    this.#cx = cx;
+    this.#id = id;
+    this.#signed = signed;
+  }
+
+  async follow(options: DeletionWaitOptions, report?: Proof["deletion"]): Promise<Deletion> {
+    const { wait = "hidden", timeoutMs = WAIT_MS_DEFAULT, onProgress, signal } = options;
+    const began = Date.now();
+    let now = await (report
+      ? this.#judge({ deletion: report, attestations: [] })
+      : this.#fetch(signal));
+    for (let shown = ""; ;) {
+      const state = JSON.stringify([now.level, now.custodians, now.waitsFor]);
+      if (state !== shown) onProgress?.(now);
+      shown = state;
+      const rank = LEVELS.indexOf(now.level);
+      const hasReaders = now.keptByOthers || now.adminsUntilMs || rank < LEVELS.indexOf("hidden");
+      if (hasReaders || rank >= LEVELS.indexOf(wait)) return now;
+      const waitedMs = Date.now() - began;
+      if (waitedMs >= timeoutMs) {
+        const reasons = now.waitsFor.join("; ") || "valid signatures of enough custodians";
+        throw new QuorateError(
+          "unverified",
+          "deletion_timeout",
+          `the content is ${now.level}, and waits for ${reasons}`,
+          {
+            nextStep: "the deletion continues; call refresh on the value that onProgress got",
+          },
+        );
+      }
+      await sleep(Math.min(POLL_MS + waitedMs / 20, POLL_MS_MAX), signal);
+      now = await this.#fetch(signal).catch((error: unknown) => {
+        if (hasKind(error, "offline", "quorum")) return now;
+        throw error;
+      });
+    }
+  }
+
+  async #fetch(signal: AbortSignal | undefined): Promise<Deletion> {
+    const { chat } = this.#signed;
+    const path = pathOf(chat, `/deletions/${this.#id}/proof`);
+    const proof = await this.#cx.home.call({ path, access: read(chat), signal }, s.anything);
+    return this.#judge(proofShape(proof, "proof"), JSON.stringify(proof));
+  }
+
+  async #judge(proof: Proof, json?: string): Promise<Deletion> {
+    const { trust } = this.#cx;
+    const report = proof.deletion;
+    const verdict = await judgeProof(trust, this.#signed, proof);
+    // What the home says can only lower the level, so it needs no signature.
+    let level: DeletionLevel = verdict.level;
+    if (report.kept_by_others || report.admins_until_ms !== undefined) level = "hidden";
+    if (report.pending_until_ms !== undefined) level = "pending";
+    if (report.cancelled_ms !== undefined) level = "cancelled";
+    const names =
+      verdict.holders.size > 0 ? [...verdict.holders.keys()] : trust.policy.canonical.custodians;
+    return {
+      id: this.#id,
+      chat: this.#signed.chat,
+      level,
+      custodians: names.map((name) => this.#custodian(name, verdict)),
+      waitsFor: report.waits_for,
+      keptByOthers: report.kept_by_others,
+      adminsUntilMs: report.admins_until_ms,
+      pendingUntilMs: report.pending_until_ms,
+      proof: json,
+      refresh: (options = {}) => this.follow(options),
+    };
+  }
+
+  #custodian(name: string, verdict: Verdict): Deletion["custodians"][number] {
+    const known = this.#cx.trust.custodians.find((each) => each.name === name);
+    const attestations = verdict.holders.get(name);
+    const latest = attestations?.toSorted((a, b) => a.time_ms - b.time_ms).at(-1);
+    return {
+      ...(known ? describeCompany(known) : { name, jurisdiction: "", legalEntity: "" }),
+      state: !attestations
+        ? "waiting"
+        : attestations.every((a) => a.purged)
+          ? "purged"
+          : "destroyed",
+      signedMs: latest?.time_ms,
+      signature: latest?.signature,
+    };
+  }
+}
+
+const pendingShape = s.object({
+  deletions: s.list(
+    s.object({ id: s.id, account: s.id, signed_ms: s.count, until_ms: s.optional(s.count) }),
+  ),
+  next: s.optional(s.id),
+});
+/** A chat has at most 1,024 pending deletions, but the list also has a year of cancelled ones. */
+const PENDING_PAGES_MAX = 64;
+
+export async function pendingDeletions(cx: Context, chat: string) {
+  const all = [];
+  for (let pages = 0, after: string | undefined; pages < PENDING_PAGES_MAX; pages++) {
+    const call = {
+      path: pathOf(chat, "/pending-deletions"),
+      query: { after, limit: 256 },
+      access: read(chat),
+    };
+    const page: s.Of<typeof pendingShape> = await cx.home.call(call, pendingShape);
+    for (const { id, account, signed_ms, until_ms } of page.deletions) {
+      if (until_ms !== undefined) all.push({ id, account, signedMs: signed_ms, untilMs: until_ms });
+    }
+    if (!(after = page.next)) return all;
+  }
+  throw s.malformed("the pending deletions do not end");
+}
+
+export async function cancelDeletion(cx: Context, chat: string, id: string): Promise<void> {
+  const signedMs = (await pendingDeletions(cx, chat)).find((each) => each.id === id)?.signedMs ?? 0;
+  const statement = await cx.sign(CANCELLATION, {
+    deployment: cx.trust.deployment,
+    home: cx.trust.home.name,
+    chat,
+    account: cx.account,
+    device: cx.device,
+    cancels: s.givenId(id, "a deletion"),
+    at_ms: Math.max(cx.clock.now(), signedMs + 1),
+  });
+  const path = pathOf(chat, `/deletions/${id}/cancel`);
+  await cx.home.call({ path, json: { statement }, access: write(chat) }, s.anything);
+  cx.inbox.expect(chat);
+}

@@ -1,0 +1,198 @@
+// Uploads and downloads files in pieces, so that their size does not matter.
+
+import type { Attachment, Content, FileSource } from "../api/chats.ts";
+import { QuorateError } from "../api/errors.ts";
+import type { Bytes } from "../core/bytes.ts";
+import * as s from "../core/shape.ts";
+import { mapLimited, onAbort } from "../core/tasks.ts";
+import { clean } from "../core/text.ts";
+import { only } from "../net/grants.ts";
+import { readBytes } from "../net/nodes.ts";
+import { type Context, pathOf, read } from "./context.ts";
+
+const FILES = "quorate:files";
+const CHUNKS_AT_ONCE = 3;
+const CHUNK_BYTES_MIN = 64 << 10;
+const CHUNK_BYTES_MAX = 4 << 20;
+const RANGE_BYTES = 4 << 20;
+const BLOB_BYTES_DEFAULT = 64 << 20;
+const OCTETS = "application/octet-stream";
+const MEDIA_TYPE = /^(?=.{3,127}$)[a-z0-9][\w!#$&^.+-]*\/[a-z0-9][\w!#$&^.+-]*$/;
+/** The first bytes of the image formats that cannot contain a script. */
+const IMAGES = {
+  "image/png": /^\x89PNG\r\n/,
+  "image/jpeg": /^\xff\xd8\xff/,
+  "image/gif": /^GIF8[79]a/,
+  "image/webp": /^RIFF.{4}WEBP/s,
+};
+
+const uploadShape = s.object({
+  id: s.hexOf(16),
+  length: s.count,
+  chunk_bytes: s.count,
+  stored: s.list(s.list(s.count, 2), 1 << 16),
+  complete: s.flag,
+});
+const objectShape = s.object({
+  length: s.count,
+  account: s.id,
+  epoch: s.count,
+  seen_ttl_s: s.optional(s.count),
+});
+
+/** Uploads the chunks that the home lacks, and returns the fields that refer to the file. */
+export async function upload(
+  cx: Context,
+  chat: string,
+  file: FileSource,
+  options: { key: string; signal: AbortSignal | undefined; onBytes(bytes: number): void },
+): Promise<Content> {
+  const { key, signal, onBytes } = options;
+  const name = clean(file.name ?? "").replace(/[/\\]/g, "_") || "file";
+  const type = file.type.split(";")[0] ?? "";
+  const media_type = MEDIA_TYPE.test(type) ? type : undefined;
+  const common = { access: cx.writing(chat), signal };
+  const json = { idempotency_key: key, length: file.size, name, media_type };
+  const begun = await cx.home.call(
+    { ...common, path: pathOf(chat, "/uploads"), json },
+    uploadShape,
+  );
+  const { id, chunk_bytes: size } = begun;
+  if (
+    begun.length !== file.size ||
+    size > CHUNK_BYTES_MAX ||
+    size < Math.min(file.size || 1, CHUNK_BYTES_MIN)
+  ) {
+    throw s.malformed("the upload has another length, or an impossible chunk size");
+  }
+  const isStored = (index: number) =>
+    begun.complete || begun.stored.some(([first = 1, last = 0]) => first <= index && index <= last);
+  const indices = [...Array(Math.ceil(file.size / size) || 1).keys()];
+  await mapLimited(indices, CHUNKS_AT_ONCE, async (index) => {
+    const chunk = file.slice(index * size, (index + 1) * size);
+    if (!isStored(index)) {
+      const path = pathOf(chat, `/uploads/${id}/chunks/${index}`);
+      const bytes = new Uint8Array(await chunk.arrayBuffer());
+      await cx.home.call({ ...common, method: "PUT", path, bytes }, s.anything);
+    }
+    onBytes(chunk.size);
+  });
+  await cx.home.call(
+    { ...common, method: "POST", path: pathOf(chat, `/uploads/${id}/complete`) },
+    objectShape,
+  );
+  // The id in the path keeps two files with the same name apart.
+  const path = `${id.slice(0, 8)}/${name}`;
+  return media_type && media_type in IMAGES
+    ? { photo: `photos/${path}`, photo_file_size: file.size, [FILES]: { photo: id } }
+    : {
+        file: `files/${path}`,
+        file_name: name,
+        file_size: file.size,
+        mime_type: media_type,
+        [FILES]: { file: id },
+      };
+}
+
+/** Where a file is. `epoch` is a guess. */
+export interface FileRef {
+  chat: string;
+  id: string;
+  epoch: number;
+}
+
+export function describeObject(cx: Context, { chat, id, epoch }: FileRef, signal?: AbortSignal) {
+  const call = { path: pathOf(chat, `/objects/${id}`), access: read(chat, only(epoch)), signal };
+  return cx.home.call(call, objectShape);
+}
+
+async function* download(
+  cx: Context,
+  file: FileRef,
+  offset: number,
+  maxBytes: number,
+  signal?: AbortSignal,
+) {
+  const { length, epoch, seen_ttl_s } = await describeObject(cx, file, signal);
+  if (seen_ttl_s !== undefined) {
+    throw new QuorateError("forbidden", "view_once", "this file is deleted once it is seen", {
+      nextStep: "open it with `quorate object get`, which starts its timer",
+    });
+  }
+  if (length > maxBytes) {
+    throw new QuorateError("limit", "file_too_large", `the file has ${length} bytes`, {
+      nextStep: "stream it, or raise maxBytes",
+    });
+  }
+  const path = pathOf(file.chat, `/objects/${file.id}/content`);
+  for (let from = offset, to = 0; from < length; from = to) {
+    to = Math.min(length, from - (from % RANGE_BYTES) + RANGE_BYTES);
+    const [headers, wanted] = [{ range: `bytes=${from}-${to - 1}` }, to - from];
+    const call = { path, headers, access: read(file.chat, only(epoch)), signal };
+    const bytes = await cx.home.send(call, (response) => readBytes(response, wanted));
+    if (bytes.length !== wanted) throw s.malformed("a part of the file is missing");
+    yield bytes;
+  }
+}
+
+function attachment(
+  cx: Context,
+  file: FileRef,
+  about: Omit<Attachment, "id" | "stream" | "blob">,
+): Attachment {
+  return {
+    ...about,
+    id: file.id,
+    stream({ offset = 0, signal } = {}) {
+      const stop = new AbortController();
+      const ranges = download(cx, file, s.givenCount(offset, "offset"), Infinity, stop.signal);
+      return new ReadableStream({
+        async pull(controller) {
+          const unlink = onAbort(signal, () => stop.abort(signal?.reason));
+          const { value } = await ranges.next().finally(unlink);
+          if (value) controller.enqueue(value);
+          else controller.close();
+        },
+        cancel: () => stop.abort(),
+      });
+    },
+    async blob({ maxBytes = BLOB_BYTES_DEFAULT, signal } = {}) {
+      const parts: Bytes[] = [];
+      for await (const part of download(cx, file, 0, maxBytes, signal)) parts.push(part);
+      const start = String.fromCharCode(...(parts[0]?.slice(0, 12) ?? []));
+      const type = Object.entries(IMAGES).find(([, magic]) => magic.test(start))?.[0];
+      return new Blob(parts, { type: type ?? OCTETS });
+    },
+  };
+}
+
+/** Lists the objects that a message names, with the field that names each. */
+export function objectsOf(content: Content): [field: string, id: string][] {
+  const named = Object.entries(s.isRecord(content[FILES]) ? content[FILES] : {});
+  const isId = (id: unknown) => typeof id === "string" && /^[0-9a-f]{32}$/.test(id);
+  return named.filter((entry): entry is [string, string] => isId(entry[1])).slice(0, 32);
+}
+
+export function attachmentsOf(
+  cx: Context,
+  chat: string,
+  epoch: number,
+  content: Content,
+): Attachment[] {
+  const textOf = (key: string) => (typeof content[key] === "string" ? content[key] : "");
+  const shown = objectsOf(content).filter(([field]) => field === "photo" || field === "file");
+  return shown.map(([field, id]) => {
+    const photo = field === "photo";
+    const size = content[photo ? "photo_file_size" : "file_size"];
+    const path = (photo ? "" : textOf("file_name")) || textOf(field);
+    const name = clean(path.split(/[/\\]/).pop() ?? "") || field;
+    const format = /\.(png|gif|webp)$/.exec(name.toLowerCase())?.[1] ?? "jpeg";
+    const claimed = photo ? `image/${format}` : textOf("mime_type");
+    const mediaType = MEDIA_TYPE.test(claimed) ? claimed : OCTETS;
+    return attachment(
+      cx,
+      { chat, id, epoch },
+      { name, mediaType, photo, size: s.isCount(size) ? size : undefined },
+    );
+  });
+}

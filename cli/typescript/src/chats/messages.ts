@@ -1,0 +1,183 @@
+// Reads, writes and edits messages with the content of `docs/content.md`.
+
+import type { Content, DeleteOptions, Message } from "../api/chats.ts";
+import { newKey } from "../core/bytes.ts";
+import * as s from "../core/shape.ts";
+import { ignoring, mapLimited } from "../core/tasks.ts";
+import { clean } from "../core/text.ts";
+import { only, union } from "../net/grants.ts";
+import { type Context, pathOf, read, write } from "./context.ts";
+import { deleteTarget, withDeletion } from "./deletions.ts";
+import { attachmentsOf, describeObject, objectsOf } from "./files.ts";
+
+const storedShape = s.object({
+  id: s.count,
+  revision: s.count,
+  sent_ms: s.count,
+  edited_ms: s.optional(s.count),
+  account: s.id,
+  epoch: s.count,
+  content: s.record,
+});
+export type Stored = s.Of<typeof storedShape>;
+
+const pageShape = s.object({ messages: s.list(storedShape), next: s.optional(s.count) });
+const writtenShape = s.object({ id: s.count, revision: s.count, at_ms: s.count });
+const appendedShape = s.object({ messages: s.list(writtenShape) });
+
+export const textFields = (text: string) => ({ text, text_entities: [{ type: "plain", text }] });
+
+export function plainText({ text, text_entities }: Content): string {
+  if (typeof text === "string") return text;
+  const spans: unknown[] = [text_entities, text].find(Array.isArray) ?? [];
+  const texts = spans.map((span) => (s.isRecord(span) ? span.text : span));
+  return texts.filter((each) => typeof each === "string").join("");
+}
+
+/** Reads a page from `from` on, or the one that ends before `before`. */
+export async function readPage(
+  cx: Context,
+  chat: string,
+  query: { from?: number; before?: number; limit: number },
+  signal?: AbortSignal,
+) {
+  const { from = 1, before = Infinity } = query;
+  // Older pages need other epochs than the newest, and the home names them.
+  const isNewest =
+    (query.before ?? from + query.limit) > (cx.inbox.rows.get(chat)?.last ?? Infinity);
+  const access = read(chat, isNewest ? only(cx.newestEpoch(chat)) : undefined);
+  const page = await cx.home.call(
+    { path: pathOf(chat, "/messages"), query, access, signal },
+    pageShape,
+  );
+  let last = from - 1;
+  for (const { id, epoch } of page.messages) {
+    if (id <= last || id >= before)
+      throw s.malformed("a page has messages that were not asked for");
+    last = id;
+    cx.noteEpoch(chat, epoch);
+  }
+  const { next } = page;
+  if (
+    next !== undefined &&
+    (query.before === undefined ? next <= Math.max(from, last) : next >= before)
+  ) {
+    throw s.malformed("the next page does not advance");
+  }
+  return page;
+}
+
+/** Returns undefined for a deleted message. `epoch` is a guess. */
+export async function readStored(
+  cx: Context,
+  chat: string,
+  id: number,
+  epoch?: number,
+  signal?: AbortSignal,
+): Promise<Stored | undefined> {
+  const call = { path: pathOf(chat, `/messages/${id}`), access: read(chat, only(epoch)), signal };
+  const stored = await cx.home.call(call, storedShape).catch(ignoring("not_found"));
+  if (stored && stored.id !== id) throw s.malformed("it has another message");
+  return stored;
+}
+
+/** Appends messages, all or none, and returns the first. */
+export async function append(
+  cx: Context,
+  chat: string,
+  messages: { idempotency_key: string; content: Content }[],
+  signal?: AbortSignal,
+): Promise<Stored> {
+  const call = {
+    path: pathOf(chat, "/messages"),
+    json: { messages },
+    access: cx.writing(chat),
+    signal,
+  };
+  const [written] = (await cx.home.call(call, appendedShape)).messages;
+  if (!written) throw s.malformed("it names no message");
+  const last = written.id + messages.length - 1;
+  cx.inbox.expect(chat, (row) => !!row && row.last >= last && (row.mark ?? 0) >= last);
+  const { id, revision, at_ms: sent_ms } = written;
+  const [epoch, content] = [
+    cx.newestEpoch(chat) ?? 0,
+    JSON.parse(JSON.stringify(messages[0]?.content)),
+  ];
+  return { id, revision, sent_ms, edited_ms: undefined, account: cx.account, epoch, content };
+}
+
+/** Replaces fields of a message or profile, and deletes its former content. */
+export async function replace(
+  cx: Context,
+  chat: string,
+  stored: Stored,
+  fields: Content,
+  signal?: AbortSignal,
+): Promise<Stored> {
+  const exact = (_: string, value: unknown) => {
+    if (!Number.isInteger(value) || Number.isSafeInteger(value)) return value;
+    throw s.invalid("an edit would round a number above 2^53 in this message", "unsafe_number");
+  };
+  const content: Content = JSON.parse(JSON.stringify({ ...stored.content, ...fields }, exact));
+  const [idempotency_key, headers] = [newKey(), { "if-match": `"${stored.revision}"` }];
+  const target = { what: "former" as const, messages: [stored.id], objects: [] };
+  const { revision, at_ms } = await withDeletion(cx, chat, target, signal, (former, epochs) => {
+    const access = write(chat, union(epochs, cx.writing(chat).epochs));
+    const [path, json] = [
+      pathOf(chat, `/messages/${stored.id}`),
+      { idempotency_key, content, former },
+    ];
+    return cx.home.call({ method: "PUT", path, headers, json, access, signal }, writtenShape);
+  });
+  cx.inbox.expect(chat);
+  return { ...stored, account: cx.account, content, revision, edited_ms: at_ms };
+}
+
+async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
+  const named = options.forMe || options.keepFiles ? [] : objectsOf(stored.content);
+  // A message can name anybody's file, so only those of its sender go with it.
+  const own = await mapLimited([...new Set(named.map(([, id]) => id))].sort(), 4, async (id) => {
+    const described = describeObject(cx, { chat, id, epoch: stored.epoch }, options.signal);
+    const object = await described.catch(ignoring("not_found", "epoch_before_membership"));
+    return object?.account === stored.account ? [id] : [];
+  });
+  const what = options.forMe ? "me" : "anyone";
+  return deleteTarget(cx, chat, { what, messages: [stored.id], objects: own.flat() }, options);
+}
+
+/** An edited text is no longer that of its origin. */
+const NO_ORIGIN = {
+  forwarded_from: undefined,
+  forwarded_from_id: undefined,
+  forwarded_date_unixtime: undefined,
+};
+const claimed = (name: unknown) =>
+  typeof name === "string" ? clean(name) : name === null ? "" : undefined;
+
+export function messageOf(cx: Context, chat: string, stored: Stored): Message {
+  const { content } = stored;
+  const replyTo = content.reply_to_message_id;
+  return {
+    chat,
+    id: stored.id,
+    revision: stored.revision,
+    account: stored.account,
+    mine: stored.account === cx.account,
+    sentMs: stored.sent_ms,
+    editedMs: stored.edited_ms,
+    text: plainText(content),
+    // An imported reply names an id of the other service.
+    replyTo: s.isCount(replyTo) && replyTo > 0 && !("id" in content) ? replyTo : undefined,
+    files: attachmentsOf(cx, chat, stored.epoch, content),
+    forwardedFrom: claimed(content.forwarded_from),
+    importedFrom: claimed("from" in content ? content.from : content.actor),
+    content,
+    edit: async ({ text }, { signal } = {}) =>
+      messageOf(
+        cx,
+        chat,
+        await replace(cx, chat, stored, { ...textFields(text), ...NO_ORIGIN }, signal),
+      ),
+    delete: (options = {}) => deleteMessage(cx, chat, stored, options),
+  };
+}

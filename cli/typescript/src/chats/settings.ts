@@ -1,0 +1,157 @@
+// Drafts and contacts: messages in the account's settings chats (`docs/inbox.md`).
+//
+// No message there is edited. A device appends the new value, and then deletes the values that it
+// has read, so it never destroys what another device wrote meanwhile.
+
+import type { Contact } from "../api/accounts.ts";
+import type { Content } from "../api/chats.ts";
+import { newKey } from "../core/bytes.ts";
+import * as s from "../core/shape.ts";
+import { Queues, ignoring } from "../core/tasks.ts";
+import { clean } from "../core/text.ts";
+import type { Context } from "./context.ts";
+import { deleteTarget } from "./deletions.ts";
+import { createChat } from "./members.ts";
+import { append, plainText, readPage, textFields } from "./messages.ts";
+
+/** Bounds what a hostile home can make this device read and keep. */
+const PAGES_MAX = 256;
+const CHARS_MAX = 32 << 20;
+
+const contactShape = s.object({ account: s.id, name: s.text(), phone: s.optional(s.text()) });
+const draftShape = s.object({ chat: s.id, content: s.record });
+
+interface Entry {
+  chat: string;
+  id: number;
+  savedMs: number;
+  contact: Contact | undefined;
+  draft: { chat: string; text: string } | undefined;
+}
+
+/** Apps may keep other settings in these chats, so anything else is skipped. */
+function ifValid<T>(shape: s.Shape<T>, value: unknown): T | undefined {
+  try {
+    return value === undefined ? undefined : shape(value, "setting");
+  } catch {
+    return undefined;
+  }
+}
+
+export class Settings {
+  readonly #cx: Context;
+  readonly #queue = new Queues();
+  #cached: { version: string; entries: Promise<Entry[]> } | undefined;
+
+  constructor(cx: Context) {
+    this.#cx = cx;
+  }
+
+  async contacts(): Promise<Contact[]> {
+    const all = (await this.#current()).flatMap(({ contact }) => contact ?? []);
+    const newest = [...new Map(all.map((contact) => [contact.account, contact])).values()];
+    return newest.sort((a, b) => a.name.localeCompare(b.name));
+  }
+
+  /** It runs for each name on a screen, so it uses the rows that the device has. */
+  async contactName(account: string): Promise<string | undefined> {
+    const entries = await (this.#cx.inbox.rows.size > 0 ? this.#entries() : this.#current());
+    return entries.findLast(({ contact }) => contact?.account === account)?.contact?.name;
+  }
+
+  async drafts(): Promise<Map<string, string>> {
+    const all = await this.#queue.run("", () => this.#current());
+    return new Map(all.flatMap(({ draft }) => (draft ? [[draft.chat, draft.text]] : [])));
+  }
+
+  saveDraft(chat: string, text: string): Promise<void> {
+    const value = text
+      ? { draft: { chat, content: { type: "message", ...textFields(text) } } }
+      : undefined;
+    return this.#replace(
+      value,
+      ({ draft }) => draft?.chat === chat,
+      ({ draft }) => draft?.text === text,
+    );
+  }
+
+  /** Saves a contact, or deletes it. */
+  async saveContact(account: string, contact: Contact | undefined): Promise<void> {
+    s.givenId(account, "an account");
+    const name = clean(contact?.name ?? "");
+    if (contact && !name) throw s.invalid("a contact needs a name");
+    const value = contact && { contact: { account, name, phone: contact.phone ?? null } };
+    await this.#replace(value, (entry) => entry.contact?.account === account);
+    await this.#cx.inbox.current();
+  }
+
+  #replace(
+    value: Content | undefined,
+    isOld: (entry: Entry) => boolean,
+    isSame = (_: Entry) => false,
+  ) {
+    const cx = this.#cx;
+    return this.#queue.run("", async () => {
+      const old = (await this.#current()).filter(isOld);
+      // Each deletion makes custodians replace a key.
+      if (old.length === 1 && old.every(isSame)) return;
+      if (value) {
+        const chat = this.#rows()[0]?.chat ?? (await createChat(cx, "settings", {}));
+        await append(cx, chat, [{ idempotency_key: newKey(), content: value }]);
+      }
+      // The oldest first, so that a failure cannot bring a former value back.
+      for (const { chat, id } of old) {
+        await deleteTarget(cx, chat, { what: "own", messages: [id], objects: [] }).catch(
+          ignoring("not_found"),
+        );
+      }
+    });
+  }
+
+  /** Devices that race can each create a settings chat. The lowest id gets new values. */
+  #rows() {
+    const rows = [...this.#cx.inbox.rows.values()].filter((row) => row.kind === "settings");
+    return rows.sort((a, b) => (a.chat < b.chat ? -1 : 1));
+  }
+
+  async #current(): Promise<Entry[]> {
+    await this.#cx.inbox.current();
+    return this.#entries();
+  }
+
+  /** Returns all values, the oldest first. */
+  #entries(): Promise<Entry[]> {
+    const rows = this.#rows();
+    const version = this.#cx.inbox.restoredMs + rows.map((row) => row.chat + row.position).join();
+    if (this.#cached?.version === version) return this.#cached.entries;
+    const entries = this.#read(rows.filter((row) => row.last > 0).map((row) => row.chat));
+    this.#cached = { version, entries };
+    entries.catch(() => (this.#cached = undefined));
+    return entries;
+  }
+
+  async #read(chats: string[]): Promise<Entry[]> {
+    const entries: Entry[] = [];
+    let [pages, chars] = [0, 0];
+    for (const chat of chats) {
+      for (let from: number | undefined = 1; from !== undefined;) {
+        const page = await readPage(this.#cx, chat, { from, limit: 256 });
+        chars += JSON.stringify(page).length;
+        if (++pages > PAGES_MAX || chars > CHARS_MAX) throw s.malformed("the settings do not end");
+        for (const { id, sent_ms, content } of page.messages) {
+          const contact = ifValid(contactShape, content.contact);
+          const draft = ifValid(draftShape, content.draft);
+          entries.push({
+            chat,
+            id,
+            savedMs: sent_ms,
+            contact: contact && { ...contact, name: clean(contact.name) },
+            draft: draft && { chat: draft.chat, text: plainText(draft.content) },
+          });
+        }
+        from = page.next;
+      }
+    }
+    return entries.sort((a, b) => a.savedMs - b.savedMs);
+  }
+}

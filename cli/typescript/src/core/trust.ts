@@ -1,0 +1,112 @@
+// The trust file, and whether enough custodians have signed for a statement.
+
+import type { Custodian } from "../api/chats.ts";
+import { QuorateError } from "../api/errors.ts";
+import { codec, unhex } from "./bytes.ts";
+import { policyShape, without } from "./policy.ts";
+import * as s from "./shape.ts";
+import { verify } from "./statement.ts";
+
+const company = { name: s.name, entity: s.text(), jurisdiction: s.text() };
+const urls = s.optional(s.list(s.text()));
+const pem = s.optional(s.text(64 << 10));
+
+const trustShape = s.object({
+  format: s.count,
+  deployment: s.hexOf(16),
+  homes: s.list(s.object({ ...company, service_name: s.optional(s.text()), urls, ca_pem: pem })),
+  custodians: s.list(s.object({ ...company, log_key: s.id, lost: s.optional(s.flag) })),
+  policies: s.list(s.object({ canonical: policyShape, text: s.text() })),
+  authorities: s.list(s.object({ ...company, sign_in_urls: urls, ca_pem: pem })),
+});
+
+/** Checks a trust file. `policy` is the present policy; `policies` also has the former ones. */
+export function readTrust(given: string | object) {
+  try {
+    const json = typeof given === "string" ? given : JSON.stringify(given);
+    const file = s.parse(json, trustShape, "trust");
+    const [home, policy] = [file.homes[0], file.policies[0]];
+    if (file.format !== 1 || !home || !policy)
+      throw new Error("it needs format 1, home and policy");
+    const policies = file.policies.map((each) => each.canonical);
+    return { ...file, home, policy, policies, namedPolicies: file.policies };
+  } catch (cause) {
+    throw new QuorateError("invalid", "trust", "the trust file is invalid", {
+      nextStep: "pass the content of the file that `quorate trust export` writes",
+      cause,
+    });
+  }
+}
+export type Trust = ReturnType<typeof readTrust>;
+
+export function describeCompany(
+  company: Trust["authorities" | "custodians" | "homes"][0],
+): Custodian {
+  return { name: company.name, jurisdiction: company.jurisdiction, legalEntity: company.entity };
+}
+
+/** The end of a chain of statements. */
+export interface Tip {
+  number: number;
+  hash: string;
+}
+export const tipFields = { number: s.count, hash: s.id };
+export type Chain = { account: string } | { chat: string };
+
+const ackShape = s.object({
+  ...tipFields,
+  custodian: s.name,
+  entry: s.count,
+  time_ms: s.count,
+  signature: s.hexOf(64),
+});
+export const acksShape = s.list(ackShape, 64);
+export type Ack = s.Of<typeof ackShape>;
+
+export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signature">) {
+  const { integer, text } = codec;
+  return codec.signed(
+    "quorate/head/1",
+    unhex(deployment),
+    text(ack.custodian),
+    unhex("account" in chain ? `00${chain.account}` : `01${chain.chat}`),
+    integer(ack.number),
+    unhex(ack.hash),
+    integer(ack.entry),
+    integer(ack.time_ms),
+  );
+}
+
+/**
+ * Throws unless a blocking set of every policy has signed this tip.
+ *
+ * A statement that gives access must also be known to custodians who can open a key.
+ */
+export async function requireSigned(
+  trust: Trust,
+  chain: Chain,
+  tip: Tip,
+  acks: readonly Ack[],
+  givesAccess: boolean,
+): Promise<void> {
+  const signed: string[] = [];
+  for (const { name, log_key } of trust.custodians) {
+    const ack = acks.find(({ custodian }) => custodian === name);
+    if (ack?.number !== tip.number || ack.hash !== tip.hash) continue;
+    if (await verify(log_key, tipBytes(trust.deployment, chain, ack), ack.signature))
+      signed.push(name);
+  }
+  const lost = trust.custodians.filter((each) => each.lost).map((each) => each.name);
+  const absent = [...signed, ...without(lost, trust.policy.canonical.custodians)];
+  const isBlocked = trust.policies.every((each) => !each.opens(without(each.custodians, absent)));
+  if (isBlocked && (!givesAccess || trust.policies.some((each) => each.opens(signed)))) return;
+  const who = signed.length > 0 ? `only ${signed.join(", ")}` : "no custodian";
+  throw new QuorateError(
+    "unverified",
+    "statement_not_done",
+    `${who} signed statement ${tip.number}`,
+    {
+      nextStep: "try again; if it persists, check that the trust file is up to date",
+    },
+  );
+}
