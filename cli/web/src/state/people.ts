@@ -8,10 +8,12 @@ const people = new Map<string, Signal<Person | undefined>>();
 
 export function reloadPerson(account: string): void {
   const known = people.get(account);
-  if (known)
-    me()
-      .person(account)
-      .then((person) => (known.value = person), console.warn);
+  if (!known) return;
+  me()
+    .person(account)
+    .then((person) => {
+      if (JSON.stringify(person) !== JSON.stringify(known.peek())) known.value = person;
+    }, console.warn);
 }
 
 export function reloadPeople(): void {

@@ -3,6 +3,7 @@ import { followChanges } from "../state/changes.ts";
 import { hasUnsavedDraft, saveDrafts } from "../state/drafts.ts";
 import { chats, latestFirst } from "../state/inbox.ts";
 import { outbox } from "../state/outbox.ts";
+import { reloadPeople } from "../state/people.ts";
 import { forgetLink, openedLink, route } from "../state/route.ts";
 import { session } from "../state/session.ts";
 import { closeDialogs, Dialogs } from "../ui/Dialog.tsx";
@@ -28,6 +29,8 @@ export function App() {
 function Messenger() {
   useLayoutEffect(() => {
     void followChanges();
+    // Names have no events. The SDK answers most of these calls from its cache.
+    setInterval(() => document.hidden || reloadPeople(), 30_000);
     addEventListener("blur", () => saveDrafts());
     addEventListener("hashchange", closeDialogs);
     document.addEventListener("visibilitychange", () => saveDrafts());

@@ -1,17 +1,14 @@
-import type { LoginOptions, SignInOptions } from "@quorate/sdk";
+import type { RecoveryCodeOptions } from "@quorate/sdk";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { date } from "../../lib/format.ts";
-import { linkify } from "../../lib/text.ts";
+import { date, dateTime } from "../../lib/format.ts";
 import { deployment, me } from "../../state/session.ts";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
-import { CopyButton, Field, Form } from "../../ui/forms.tsx";
+import { Field, Form } from "../../ui/forms.tsx";
 import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { toast } from "../../ui/Toasts.tsx";
 import { RecoveryCode } from "./RecoveryCode.tsx";
-
-type Options = LoginOptions & Pick<SignInOptions, "showRecoveryCode">;
 
 interface Task {
   title: string;
@@ -19,7 +16,7 @@ interface Task {
   fields?: ComponentChildren;
   /** What to log in with, for each login that the task needs. */
   logins?: string[];
-  run: (options: Options, field: (name: string) => string) => Promise<unknown>;
+  run: (options: RecoveryCodeOptions, field: (name: string) => string) => Promise<unknown>;
   result: string;
 }
 
@@ -36,18 +33,15 @@ function FreshLoginDialog({
   const [step, setStep] = useState<ComponentChildren>(null);
   const own = useLoad(async () => {
     const [logins, providers] = await Promise.all([me().logins(), deployment().providers()]);
-    return providers.filter(({ id, name }) =>
-      logins.some(({ provider }) => provider === id || provider === name),
-    );
+    return providers.filter(({ name }) => logins.some(({ provider }) => provider === name));
   }, []);
 
   async function run(field: (name: string) => string) {
     const logins = ["a login that your account has", ...(task.logins ?? [])];
-    const options: Options = {
+    const options: RecoveryCodeOptions = {
       provider: field("provider") || undefined,
       signal: stop.signal,
-      openLogin: (url, code) =>
-        setStep(<LoginLink key={url} url={url} code={code} which={logins.shift()} />),
+      openLogin: (url) => setStep(<LoginLink key={url} url={url} which={logins.shift()} />),
       showRecoveryCode: (code) =>
         new Promise<void>((done) => setStep(<RecoveryCode code={code} replaces done={done} />)),
     };
@@ -96,36 +90,13 @@ function NewProviderField() {
   return <ProviderField label="New login at" name="new" providers={providers.value} />;
 }
 
-function LoginLink({
-  url,
-  code,
-  which,
-}: {
-  url: string;
-  code: string | undefined;
-  which: string | undefined;
-}) {
+function LoginLink({ url, which }: { url: string; which: string | undefined }) {
   return (
     <>
-      <p>
-        Open the login page, {code && "enter this code, "}and use {which}. Then come back here.
-      </p>
-      {code && (
-        <p class="code large" data-testid="login-code">
-          {code}
-        </p>
-      )}
-      <div class="buttons">
-        <a
-          class="button primary"
-          href={linkify(url)[0]?.href}
-          target="_blank"
-          rel="noopener noreferrer"
-        >
-          Open the login page
-        </a>
-        {code && <CopyButton text={code} />}
-      </div>
+      <p>Open the login page, and use {which}. Then come back here.</p>
+      <a class="button primary" href={url} target="_blank" rel="noopener noreferrer">
+        Open the login page
+      </a>
     </>
   );
 }
@@ -165,6 +136,22 @@ export function Logins() {
       run: (options, field) => me().replaceRecoveryCode(field("code"), options),
       result: "Replaced the recovery code",
     });
+  const announced = useLoad(() => me().announcedRecoveryCode(), []);
+  const announceCode = () =>
+    start({
+      title: "Replace a lost recovery code",
+      text: "Without the present code, a new one takes about a week, and all your devices are told. Come back here then to finish. The present code works until you do.",
+      run: (options) => me().announceRecoveryCode(options).then(announced.reload),
+      result: "Announced the new recovery code",
+    });
+  const finishCode = () =>
+    start({
+      title: "Use the new recovery code",
+      text: "The code that you saved when you announced it replaces the old one.",
+      run: (options) => me().finishRecoveryCode(options).then(announced.reload),
+      result: "Replaced the recovery code",
+    });
+  const waiting = announced.value;
   return (
     <section>
       <h3>Logins and recovery</h3>
@@ -198,7 +185,23 @@ export function Logins() {
         <button class="button" onClick={replaceCode}>
           Replace recovery code
         </button>
+        {!waiting && (
+          <button class="button" onClick={announceCode}>
+            I lost my recovery code
+          </button>
+        )}
+        {waiting?.device === me().device && waiting.readyMs <= Date.now() && (
+          <button class="button primary" onClick={finishCode}>
+            Use the new recovery code
+          </button>
+        )}
       </div>
+      {waiting && (
+        <p class="note warning">
+          Device {waiting.device.slice(0, 8)} has announced a new recovery code, and can put it into
+          effect from {dateTime(waiting.readyMs)}. Revoking that device stops this.
+        </p>
+      )}
     </section>
   );
 }

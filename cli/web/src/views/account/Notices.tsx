@@ -11,6 +11,7 @@ const TEXTS: Record<Notice["kind"], string> = {
   device_revoked: "A device was revoked",
   recovered: "Your account was recovered on a new device",
   recovery_begun: "Somebody has begun to recover your account",
+  recovery_code_announced: "A device has asked to replace your recovery code without knowing it",
   recovery_code_replaced: "Your recovery code was replaced",
   account_changed: "Another device changed your account's security settings",
 };

@@ -63,11 +63,17 @@ export function SignIn() {
     async function start() {
       if (!isSecureContext) throw new Error("the app needs an address that begins with https://");
       const q = await connect();
+      if (q.forwarded) return setStep(<StepHeading>You can close this tab</StepHeading>);
       const reason = takeRestartReason();
       if (q.returning) return signIn(q);
       session.value = reason === null ? await q.resume() : undefined;
       if (!session.value) welcome(q, reason);
     }
+    // The Back button at a login page would otherwise return to a page that waits for ever.
+    addEventListener(
+      "pageshow",
+      (event) => event.persisted && !session.peek() && location.reload(),
+    );
     start().catch((error: unknown) =>
       setStep(
         <>
@@ -153,9 +159,17 @@ function ChooseAccess({
         <Problem error={error} />
         <Form
           submit="Recover account"
-          action={async (field) => choose({ method: "recover", code: field("code") })}
+          action={async (field) =>
+            choose({ method: "recover", code: field("code"), keepDevices: !!field("keep") })
+          }
         >
           <Field label="Recovery code" name="code" verbatim required />
+          <label class="row">
+            <input type="checkbox" name="keep" />
+            <span>
+              Keep my other devices signed in<small>Leave this off if one is lost or stolen.</small>
+            </span>
+          </label>
         </Form>
         <button class="button quiet" onClick={() => setRecovering(false)}>
           Back

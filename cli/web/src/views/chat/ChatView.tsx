@@ -8,7 +8,7 @@ import { saveDrafts } from "../../state/drafts.ts";
 import { History } from "../../state/history.ts";
 import { loadChats, useSummary } from "../../state/inbox.ts";
 import { outbox } from "../../state/outbox.ts";
-import { nameOf, personOf } from "../../state/people.ts";
+import { nameOf, personOf, reloadPeople } from "../../state/people.ts";
 import { openChat, route } from "../../state/route.ts";
 import { me } from "../../state/session.ts";
 import { Avatar } from "../../ui/Avatar.tsx";
@@ -85,14 +85,20 @@ export function ChatView({ chat }: { chat: ChatState }) {
             <bdi>{title || "Chat"}</bdi>
           </h1>
           <small>
-            <bdi>{partner?.username ? `@${clean(partner.username)}` : KINDS[chat.kind]}</bdi>
+            <bdi>
+              {partner?.username
+                ? `@${clean(partner.username)}`
+                : chat.partner
+                  ? `Account ${chat.partner.slice(0, 8)}`
+                  : KINDS[chat.kind]}
+            </bdi>
           </small>
         </div>
         <KeyHoldersButton chat={id} />
         <IconButton icon="info" label="Chat details" onClick={() => openDetails(id)} />
       </div>
       {partner?.formerAccount && (
-        <p class="banner warning" role="alert">
+        <div class="banner warning" role="alert">
           <Icon name="warning" />
           <span class="grow">
             <b>
@@ -100,7 +106,14 @@ export function ChatView({ chat }: { chat: ChatState }) {
             </b>{" "}
             This may be somebody else. Ask them by another way before you share anything private.
           </span>
-        </p>
+          <ActionButton
+            action={() =>
+              me().find(`@${partner.username}`, { acceptChange: true }).then(reloadPeople)
+            }
+          >
+            I have checked
+          </ActionButton>
+        </div>
       )}
       <PendingDeletions chat={chat} events={deletionEvents} />
       {locked ? (

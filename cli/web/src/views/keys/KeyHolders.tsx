@@ -108,13 +108,13 @@ function KeyHoldersDialog({ chat, close }: { chat: string | undefined; close: ()
 
 /** Says of each custodian what it did when the key was requested. */
 function Answers({ holders, error }: { holders: KeyHolders; error: QuorateError }) {
-  const { answered = [], refused = [], lied = [] } = error.quorum ?? {};
+  const { answered = [], refused = [], lied = [], frozen = [] } = error.quorum ?? {};
   const state = ({
     name,
     state,
     available,
   }: KeyHolders["custodians"][number]): [boolean, string] => {
-    if (state === "frozen") return [false, "Frozen"];
+    if (state === "frozen" || frozen.includes(name)) return [false, "Frozen"];
     if (refused.some((one) => one.name === name)) return [false, "Refuses"];
     if (lied.includes(name)) return [false, "Sent a wrong part"];
     const silent = error.quorum?.unreachable.includes(name) || !available;
