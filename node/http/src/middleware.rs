@@ -13,6 +13,7 @@ use futures::FutureExt;
 use metrics::{Counter, Histogram};
 use parking_lot::Mutex;
 use quorate_core::types::{Outcome, RequestId};
+use quorate_net::limits::{ExtraPlace, Origin};
 use quorate_protocol::api::REQUEST_HEADER;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -81,6 +82,31 @@ pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
 /// Returns the id of a request inside a [`wrap`]ped router.
 pub(crate) fn request_id(extensions: &Extensions) -> RequestId {
     *extensions.get().expect("the middleware sets the request id")
+}
+
+/// The sender of a request inside a [`wrap`]ped router, for planes in other crates.
+pub struct Requester(Arc<Places>);
+
+impl Requester {
+    pub fn of(extensions: &Extensions) -> Self {
+        Self(Places::of(extensions).clone())
+    }
+
+    /// Returns its network, or the one that a configured proxy names.
+    pub fn origin(&self) -> Origin {
+        self.0.origin()
+    }
+
+    /// Counts the request for the account `id`, so that anonymous callers cannot displace it.
+    pub async fn verified(&self, id: [u8; 32]) -> HttpResult<()> {
+        self.0.verified(id).await
+    }
+
+    /// Moves a request that waits for an event out of the others' way, while the result is kept.
+    pub async fn wait(&self) -> HttpResult<Option<ExtraPlace>> {
+        self.0.move_to(Pool::SyncStreams).await?;
+        Ok(self.0.enlarge_listener())
+    }
 }
 
 async fn unknown_route(request: Request) -> Failure {

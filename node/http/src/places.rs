@@ -99,6 +99,10 @@ impl Places {
         extensions.get().expect("the middleware adds the places")
     }
 
+    pub(crate) fn origin(&self) -> Origin {
+        self.owner.lock().origin
+    }
+
     /// Takes a place in `pool`, unless the request has one.
     pub(crate) async fn acquire(&self, pool: Pool) -> HttpResult<()> {
         let index = pool as usize;

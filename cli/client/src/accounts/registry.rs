@@ -132,6 +132,33 @@ impl RegistryClient {
         }
     }
 
+    /// Submits a genesis to every custodian, and reports the answers so far to `progress`.
+    pub async fn submit_genesis(
+        &self,
+        genesis: &Envelope,
+        until: Instant,
+        progress: impl Fn(&StatementAcks),
+    ) {
+        let report = |acks: &StatementAcks| {
+            progress(acks);
+            false
+        };
+        self.submit_to_all(&CreateAccount { body: genesis.into() }, Some(until), report).await;
+    }
+
+    /// Asks every custodian for an account. Yields the answers as they arrive.
+    pub fn ask<'a>(
+        &'a self,
+        get: &'a GetAccount,
+    ) -> FuturesUnordered<impl Future<Output = (&'a CustodianId, Result<Account, ClientError>)>>
+    {
+        let calls = FuturesUnordered::new();
+        for (id, client) in &self.custodians {
+            calls.push(async move { (id, client.call(get).await) });
+        }
+        calls
+    }
+
     /// Submits a revocation or veto to every custodian. Returns as soon as the answers are `enough`.
     pub async fn submit_restriction(
         &self,
@@ -217,15 +244,12 @@ impl RegistryClient {
     /// Gets the account from every custodian that answers. Fails if none does.
     pub async fn views(&self, account: &AccountId) -> Result<AccountViews, Failure> {
         let get = &GetAccount { account: *account };
-        let mut asked = FuturesUnordered::new();
-        for (id, client) in &self.custodians {
-            asked.push(async move { (id.to_string(), client.call(get).await) });
-        }
+        let mut asked = self.ask(get);
         let (mut views, mut error, mut until) = (AccountViews::new(), None, None);
         while let Some((custodian, answer)) = next_before(until, &mut asked).await {
             match answer {
                 Ok(view) => {
-                    views.insert(custodian, view);
+                    views.insert(custodian.to_string(), view);
                     until.get_or_insert_with(|| Instant::now() + LATE_WAIT);
                 }
                 Err(e) => error = error.or(Some(e)),

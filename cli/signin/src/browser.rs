@@ -1,0 +1,172 @@
+//! The routes that a person's browser visits during a login.
+
+use crate::pages;
+use crate::provider::LoginError;
+use crate::service::{Rate, Service, TRIAL_ISSUER};
+use crate::settings::TRIAL;
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Form, Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use quorate_client::now_ms;
+use quorate_signin::api::{Login, Suggested};
+use quorate_signin::logins::{Flow, Identity, Recipient};
+use quorate_signin::{login_id, names};
+use serde::Deserialize;
+use std::sync::Arc;
+
+const FORM_BYTES_MAX: usize = 8 << 10;
+
+type Shared = State<Arc<Service>>;
+
+pub(crate) fn routes(service: &Service) -> Router<Arc<Service>> {
+    let mut routes = Router::new()
+        .route("/callback/{provider}", get(callback))
+        .route("/style.css", get(pages::style));
+    if service.settings.code_login {
+        routes = routes.route("/code", get(code)).route("/confirm", post(confirm));
+    }
+    if service.settings.trial {
+        routes = routes.route("/trial", get(trial_form).post(trial));
+    }
+    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+}
+
+/// The fields of all queries and forms. Providers add others.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Fields {
+    state: String,
+    code: Option<String>,
+    iss: Option<String>,
+    error: Option<String>,
+    provider: Option<String>,
+    name: String,
+    ticket: String,
+}
+
+/// Opens `state`, if its login began at `provider`.
+///
+/// Each provider has its own redirect URI, so none can obtain another's code (RFC 9700, 4.4.2).
+fn flow_at(service: &Service, provider: &str, state: &str) -> Option<Flow> {
+    service.desk.lock().flow(state).filter(|flow| flow.provider == provider)
+}
+
+fn unknown_flow() -> Response {
+    pages::failed(StatusCode::BAD_REQUEST, "This login is not known here, or no longer.")
+}
+
+fn require_unexpired(flow: &Flow) -> Result<(), LoginError> {
+    if now_ms() < flow.expires_ms {
+        Ok(())
+    } else {
+        Err(LoginError::new("expired", "it took too long"))
+    }
+}
+
+async fn callback(
+    State(service): Shared,
+    Path(name): Path<String>,
+    Query(fields): Query<Fields>,
+) -> Response {
+    let flow = flow_at(&service, &name, &fields.state);
+    let Some((flow, provider)) = flow.zip(service.provider(&name)) else { return unknown_flow() };
+    let result = async {
+        require_unexpired(&flow)?;
+        let (Some(code), None) = (fields.code, &fields.error) else {
+            return Err(LoginError::new(
+                "denied",
+                format!("{:.64}", fields.error.unwrap_or_default()),
+            ));
+        };
+        let secrets = service.desk.lock().nonce_and_verifier(&flow);
+        provider.finish(&flow, secrets, code, fields.iss.as_deref()).await
+    };
+    let result = result.await;
+    conclude(&service, flow, result)
+}
+
+/// Passes the result of a login to its recipient.
+fn conclude(service: &Service, flow: Flow, result: Result<Identity, LoginError>) -> Response {
+    let ticket = result.and_then(|identity| {
+        let counted = service.count(Rate::Logins, &identity.login.id.0);
+        counted.map_err(|refusal| LoginError::new("rate_limited", refusal))?;
+        Ok(service.desk.lock().ticket(flow.clone(), identity, now_ms(), &mut rand::rng()))
+    });
+    let Flow { provider, recipient, .. } = flow;
+    if let Err(LoginError { code, detail }) = &ticket {
+        quorate_net::warn_throttled!(provider, code, ?detail, "a login failed");
+    }
+    let result = ticket.as_ref().map_or_else(|error| error.code, |_| "ok");
+    metrics::counter!("quorate_sign_in_logins_total", "provider" => provider, "result" => result)
+        .increment(1);
+    match (recipient, ticket) {
+        (Recipient::Redirect { return_to, state, .. }, ticket) => {
+            let first =
+                ticket.map_or_else(|e| format!("error={}", e.code), |t| format!("ticket={t}"));
+            let state = state.map_or_else(String::new, |state| format!("&state={state}"));
+            Redirect::to(&format!("{return_to}{first}{state}")).into_response()
+        }
+        (Recipient::Code(code), Ok(ticket)) => pages::confirm(&code, &ticket),
+        (Recipient::Code(_), Err(error)) => {
+            let why = match error.code {
+                "denied" => "The login was cancelled.",
+                "expired" => "The login took more than ten minutes.",
+                "rate_limited" => "You have logged in too often. Wait a few minutes.",
+                "unavailable" => "The provider does not answer.",
+                _ => "The provider's answer was not accepted.",
+            };
+            pages::failed(StatusCode::BAD_REQUEST, why)
+        }
+    }
+}
+
+async fn code(State(service): Shared, Query(fields): Query<Fields>) -> Response {
+    let form = |problem| {
+        let mut providers = service.info().providers;
+        if let Ok(chosen) = service.choose(fields.provider.as_deref()) {
+            providers.retain(|provider| provider.name == chosen);
+        }
+        pages::enter_code(&providers, problem)
+    };
+    let Some(typed) = &fields.code else { return form(None) };
+    let Some(code) = service.desk.lock().read_code(typed) else {
+        return form(Some("This code is not valid. Check it, and enter it again."));
+    };
+    let Ok(provider) = service.choose(fields.provider.as_deref()) else { return form(None) };
+    match service.begin(&provider, Recipient::Code(code), None).await {
+        Ok(url) => Redirect::to(&url).into_response(),
+        Err(_) => pages::failed(StatusCode::SERVICE_UNAVAILABLE, "The provider does not answer."),
+    }
+}
+
+async fn confirm(State(service): Shared, Form(fields): Form<Fields>) -> Response {
+    match service.desk.lock().confirm(&fields.ticket, now_ms()) {
+        Ok(()) => pages::confirmed(),
+        Err(_) => {
+            pages::failed(StatusCode::BAD_REQUEST, "This login has expired, or was used already.")
+        }
+    }
+}
+
+async fn trial_form(State(service): Shared, Query(fields): Query<Fields>) -> Response {
+    let form = |_| pages::trial(&fields.state, &fields.name, None);
+    flow_at(&service, TRIAL, &fields.state).map_or_else(unknown_flow, form)
+}
+
+async fn trial(State(service): Shared, Form(fields): Form<Fields>) -> Response {
+    let Some(flow) = flow_at(&service, TRIAL, &fields.state) else { return unknown_flow() };
+    let Ok(name) = names::display_name(fields.name.trim_start_matches('@')) else {
+        return pages::trial(
+            &fields.state,
+            &fields.name,
+            Some("Enter a name of 1 to 64 characters."),
+        );
+    };
+    let id = login_id(TRIAL_ISSUER, &name.to_lowercase());
+    let login = Login { id, provider: TRIAL.into(), issuer: TRIAL_ISSUER.into(), linked_ms: None };
+    let suggested = Suggested { username: names::username(&name).ok(), display_name: Some(name) };
+    let result = require_unexpired(&flow).map(|()| Identity { login, suggested });
+    conclude(&service, flow, result)
+}

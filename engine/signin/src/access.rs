@@ -1,0 +1,127 @@
+//! Who may do what with an account's record.
+
+use crate::api::{Login, LoginId};
+use crate::directory::{self, AccountRecord, LogEntry};
+use crate::refusal::{Refusal, SignInCode};
+use crate::standing::{Standing, find_device, is_live};
+use quorate_authz::identity::device_id;
+use quorate_core::types::{AccountId, Kv, KvRead, PublicKey, WallMs};
+use quorate_protocol::api::registry::Account;
+
+/// The verified facts of one call about one account.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// The key that signed the call.
+    pub device: PublicKey,
+    /// The fresh login of this device, whichever account it belongs to.
+    pub login: Option<Login>,
+    pub account: AccountId,
+    pub standing: Standing,
+    pub now_ms: WallMs,
+}
+
+/// What a call needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    Device,
+    Login,
+    DeviceAndLogin,
+    DeviceOrLogin,
+    /// A login, or a device that may have expired.
+    AnyDeviceOrLogin,
+}
+
+impl Caller {
+    pub fn fresh_login(&self) -> Result<&Login, Refusal> {
+        let missing =
+            || SignInCode::LoginRequired.because("this needs a fresh login of this device");
+        self.login.as_ref().ok_or_else(missing)
+    }
+
+    pub(crate) fn require_login(&self, record: &AccountRecord) -> Result<(), Refusal> {
+        let is_own = record.has_login(&self.fresh_login()?.id);
+        SignInCode::WrongLogin.unless(is_own, "this login does not belong to the account")
+    }
+
+    pub fn is_live(&self) -> bool {
+        self.standing.as_ref().is_some_and(|state| is_live(state, &self.device, self.now_ms))
+    }
+
+    pub(crate) fn require_live(&self) -> Result<(), Refusal> {
+        SignInCode::Device.unless(self.is_live(), "this is not a live device of the account")
+    }
+
+    /// Returns the account, unless it is unknown or closed.
+    pub fn open_account(&self) -> Result<&Account, Refusal> {
+        let unknown = "the custodians know no such account with this authority";
+        let state = self.standing.as_ref();
+        let state = state.ok_or_else(|| SignInCode::UnknownAccount.because(unknown))?;
+        SignInCode::Closed.unless(state.closed_ms.is_none(), "the account is closed")?;
+        Ok(state)
+    }
+
+    /// Returns the account's record if the caller has what the call needs.
+    pub fn authorize(&self, kv: &dyn KvRead, need: Need) -> Result<AccountRecord, Refusal> {
+        let (state, record) = (self.open_account()?, directory::record(kv, &self.account)?);
+        match need {
+            Need::Device => self.require_live()?,
+            Need::Login => self.require_login(&record)?,
+            Need::DeviceAndLogin => self.require_live().and(self.require_login(&record))?,
+            Need::DeviceOrLogin if self.is_live() => {}
+            Need::AnyDeviceOrLogin if find_device(state, &self.device).is_some() => {}
+            Need::DeviceOrLogin | Need::AnyDeviceOrLogin => self.require_login(&record)?,
+        }
+        require_not_suspended(kv, &record)?;
+        Ok(record)
+    }
+
+    pub(crate) fn entry(&self, event: &str) -> LogEntry {
+        LogEntry {
+            at_ms: self.now_ms,
+            event: event.into(),
+            account: self.account,
+            device: Some(device_id(&self.device)),
+            login: self.login.as_ref().map(|login| login.id),
+            ..LogEntry::default()
+        }
+    }
+
+    /// Adds `other`, a second fresh login of this device.
+    pub fn link(&self, kv: &mut dyn Kv, other: &Login) -> Result<(), Refusal> {
+        if self.authorize(kv, Need::DeviceAndLogin)?.has_login(&other.id) {
+            return Ok(());
+        }
+        directory::link(kv, &self.account, other, self.now_ms)?;
+        Ok(directory::log(kv, LogEntry { note: Some(other.id.to_string()), ..self.entry("link") })?)
+    }
+
+    /// Removes a login, unless it is the last.
+    pub fn unlink(&self, kv: &mut dyn Kv, login: &LoginId) -> Result<(), Refusal> {
+        // A repeated call may have removed its own login.
+        if !self.authorize(kv, Need::Device)?.has_login(login) {
+            return self.fresh_login().map(drop);
+        }
+        let others = self.authorize(kv, Need::DeviceAndLogin)?.logins.len() - 1;
+        SignInCode::LastLogin.unless(others > 0, "this is the account's only login")?;
+        directory::unlink(kv, &self.account, login)?;
+        Ok(directory::log(kv, LogEntry { note: Some(login.to_string()), ..self.entry("unlink") })?)
+    }
+
+    /// Replaces the username and the display name.
+    pub fn set_name(
+        &self,
+        kv: &mut dyn Kv,
+        names: (Option<&str>, Option<&str>),
+    ) -> Result<(), Refusal> {
+        self.authorize(kv, Need::Device)?;
+        directory::set_names(kv, self.account, names, self.now_ms)?;
+        Ok(directory::log(kv, self.entry("set_name"))?)
+    }
+}
+
+/// Refuses a suspended account, and the bots of one.
+pub fn require_not_suspended(kv: &dyn KvRead, record: &AccountRecord) -> Result<(), Refusal> {
+    let owner = record.owner.map(|owner| directory::record(kv, &owner)).transpose()?;
+    let is_active = record.suspended.is_none() && owner.is_none_or(|o| o.suspended.is_none());
+    SignInCode::Suspended.unless(is_active, "the identity authority has suspended the account")
+}
