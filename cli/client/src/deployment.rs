@@ -58,6 +58,9 @@ pub struct ClientFile {
     /// The account that gets reports of messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moderators: Option<AccountId>,
+    /// The URL of an identity authority's sign-in service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_in: Option<String>,
     /// `https://HOST:PORT` of each audit plane, by custodian.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub audit: BTreeMap<String, Vec<String>>,
@@ -99,6 +102,7 @@ impl ClientFile {
         };
         Self {
             moderators: None,
+            sign_in: layout.sign_in.clone(),
             deployment: layout.deployment.to_string(),
             endpoints: layout.client_endpoints().iter().map(https).collect(),
             ca: layout.home().ca.clone(),
@@ -164,6 +168,14 @@ impl Deployment {
             Err(e) => return Err(Failure::file("read", &path, &e)),
         };
         Ok(this)
+    }
+
+    /// Returns the URL of the sign-in service.
+    pub fn sign_in_url(&self) -> Result<String, Failure> {
+        let next =
+            "ask your identity authority for its URL, and write it into client.toml as `sign_in`";
+        let url = self.file.sign_in.as_ref().map(|url| url.trim_end_matches('/').to_owned());
+        url.ok_or_else(|| Failure::usage("this deployment names no sign-in service", next))
     }
 
     fn invalid(&self, file: &str, why: impl std::fmt::Display) -> Failure {

@@ -86,7 +86,7 @@ impl Authority {
         while let Ok(Some((custodian, answer))) = timeout_at(until, asked.next()).await {
             let standing = match answer {
                 Ok(state) => Some(state),
-                Err(ClientError::Problem(p)) if p.code == ErrorCode::AccountUnknown => None,
+                Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => None,
                 Err(e) => {
                     quorate_net::warn_throttled!(%custodian, "cannot read an account: {e}");
                     continue;

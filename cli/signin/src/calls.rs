@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
 use quorate_client::now_ms;
-use quorate_core::types::{AccountId, DeviceId, Outcome, PublicKey, RequestId, WallMs};
+use quorate_core::types::{AccountId, DeviceId, Kv, Outcome, PublicKey, RequestId, WallMs};
 use quorate_http::middleware::Requester;
 use quorate_http::problem::PROBLEM_JSON;
 use quorate_net::limits::Origin;
@@ -185,7 +185,7 @@ impl Exchange {
     /// Gathers the facts about `account`. They can be a minute old if the call `only_reads`.
     async fn caller(&self, account: AccountId, only_reads: bool) -> Result<Caller, Refusal> {
         let (device, login) = (self.device, self.login.as_ref().map(|(login, _)| login.clone()));
-        let recent = self.service.recent_standing(&account, login.is_none().then_some(&device));
+        let recent = self.service.recent_standing(&account, &device);
         let standing = match recent.filter(|_| only_reads) {
             Some(state) => Some(state),
             None => self.service.standing(account, Some(device)).await?,
@@ -199,12 +199,8 @@ impl Exchange {
         only_reads: bool,
     ) -> Result<(Caller, AccountRecord), Refusal> {
         let account = self.own_account()?;
-        let authorize = |caller: &Caller| self.service.store.read(|kv| caller.authorize(kv, need));
-        let mut caller = self.caller(account, only_reads).await?;
-        if only_reads && self.login.is_some() && authorize(&caller).is_err() {
-            caller = self.caller(account, false).await?;
-        }
-        let record = authorize(&caller)?;
+        let caller = self.caller(account, only_reads).await?;
+        let record = self.service.store.read(|kv| caller.authorize(kv, need))?;
         self.requester.verified(account.0).await.map_err(overloaded)?;
         Ok((caller, record))
     }
@@ -212,9 +208,7 @@ impl Exchange {
     /// Runs a live device's change of its account. Returns the new record.
     async fn change(
         &self,
-        change: impl FnOnce(&Caller, &mut dyn quorate_core::types::Kv) -> Result<(), Refusal>
-        + Send
-        + 'static,
+        change: impl FnOnce(&Caller, &mut dyn Kv) -> Result<(), Refusal> + Send + 'static,
     ) -> Result<(AccountId, AccountRecord), Refusal> {
         let (caller, _) = self.authorized(Need::Device, false).await?;
         self.service.count(Rate::Changes, &self.device.0)?;

@@ -161,12 +161,12 @@ impl Service {
         Ok(standing)
     }
 
-    /// Returns a recent standing in which `device` is live, or any recent one without a device.
-    pub fn recent_standing(&self, account: &AccountId, device: Option<&PublicKey>) -> Standing {
+    /// Returns a recent standing in which `device` is live.
+    pub fn recent_standing(&self, account: &AccountId, device: &PublicKey) -> Standing {
         let mut standings = self.standings.lock();
         let (_, standing) =
             standings.get(account).filter(|(at, _)| at.elapsed() < STANDING_LIFE)?;
-        standing.clone().filter(|state| device.is_none_or(|key| is_live(state, key, now_ms())))
+        standing.clone().filter(|state| is_live(state, device, now_ms()))
     }
 
     /// Returns the name of the provider that a caller has chosen, or of the only one.

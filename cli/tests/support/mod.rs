@@ -138,6 +138,7 @@ impl FakeHome {
             home: "ae".into(),
             trust: None,
             moderators: None,
+            sign_in: None,
             audit: BTreeMap::new(),
             operator: BTreeMap::new(),
         };

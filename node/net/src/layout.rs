@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+/// The settings of a sign-in service, in its authority's directory.
+pub const SIGN_IN_FILE: &str = "sign-in.toml";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLayout {
     pub id: NodeId,
@@ -46,6 +49,9 @@ pub struct ClusterLayout {
 pub struct Layout {
     pub deployment: DeploymentId,
     pub dir: PathBuf,
+    /// The URL of the first authority's sign-in service, which `quorate dev` runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_in: Option<String>,
     /// Home first, then custodians in the topology's order.
     #[serde(rename = "cluster")]
     pub clusters: Vec<ClusterLayout>,

@@ -27,16 +27,17 @@ pub(super) struct PublishWaits(Duration, Duration);
 pub(super) const THOROUGH: PublishWaits =
     PublishWaits(Duration::from_secs(30), Duration::from_secs(3));
 /// Must not hold up the revocation of a device.
-const BRIEF: PublishWaits = PublishWaits(Duration::from_secs(2), Duration::from_millis(200));
+pub(super) const BRIEF: PublishWaits =
+    PublishWaits(Duration::from_secs(2), Duration::from_millis(200));
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct AuthorityArgs {
     /// The authority's own directory [default: that of --deployment]
     #[arg(long, visible_alias = "dir", value_name = "DIR")]
-    authority: Option<PathBuf>,
+    pub(super) authority: Option<PathBuf>,
     /// A custodian's registry plane, as NAME=HOST:PORT[,HOST:PORT...]; repeat for each [default: those in the descriptors]
     #[arg(long, value_name = "NAME=ADDRESSES")]
-    registry: Vec<String>,
+    pub(super) registry: Vec<String>,
 }
 
 impl AuthorityArgs {
@@ -82,7 +83,7 @@ impl OwnAuthority {
         Ok(SigningKey::from_seed(&Secret::take(&mut key.to_bytes())))
     }
 
-    fn registry(&self) -> Result<RegistryClient, Failure> {
+    pub fn registry(&self) -> Result<RegistryClient, Failure> {
         let mut addresses = self.named.clone();
         if addresses.is_empty() {
             let trust =

@@ -27,6 +27,9 @@ use tokio::time::Instant;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum IdentityCommand {
+    #[cfg(feature = "sign-in")]
+    #[command(flatten)]
+    SignIn(super::sign_in::SignInCommand),
     /// Show an authority's keys and when they expire
     Show(AuthorityArgs),
     /// Renew the client certificate before it expires
@@ -96,6 +99,8 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
     let with_root_keys =
         |args: &AuthorityArgs| open(ClusterRole::Authority, &args.load(context)?.dir);
     match command {
+        #[cfg(feature = "sign-in")]
+        IdentityCommand::SignIn(command) => super::sign_in::run(command, context).await,
         IdentityCommand::Enrol(args) => enrol(&args, context).await,
         IdentityCommand::Attest(args) => attest(&args, context),
         IdentityCommand::Card { at, out } => {

@@ -7,6 +7,8 @@ pub mod moves;
 pub mod person;
 pub mod policy;
 pub mod revoke_node;
+#[cfg(feature = "sign-in")]
+pub mod sign_in;
 pub mod status;
 pub mod support;
 pub mod trust;

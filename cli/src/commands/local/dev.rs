@@ -3,6 +3,7 @@
 use super::deploy::TESTS_ONLY;
 use super::renew;
 use crate::commands::Context;
+use crate::commands::admin::sign_in::SignInService;
 use crate::local::{READY_WAIT, create};
 use crate::output::until_reader_leaves;
 use quorate_client::deployment::default_dir;
@@ -39,22 +40,29 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
     renew::entities(&layout).map_err(failed)?;
     let nodes: usize = layout.clusters.iter().map(|c| c.nodes.len()).sum();
     let clusters = layout.clusters.len();
-    let event =
-        serde_json::json!({"event": "ready", "deployment": dir.to_string_lossy(), "nodes": nodes});
+    let event = serde_json::json!({"event": "ready", "deployment": dir.to_string_lossy(), "nodes": nodes, "sign_in": layout.sign_in});
     let dir = dir.display();
+    let sign_in = layout.sign_in.as_ref().map_or_else(String::new, |url| {
+        format!("The sign-in service at {url} has a trial login, which believes any name.\n")
+    });
     let text = format!(
-        "{clusters} clusters with {nodes} nodes run in {dir}\n{TESTS_ONLY}\n\
+        "{clusters} clusters with {nodes} nodes run in {dir}\n{TESTS_ONLY}\n{sign_in}\
              In another terminal: quorate{option} status, and quorate{option} login --name NAME before the first chat\n\
              Stop it with Ctrl-C; the data is kept."
     );
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let embedded = Embedded::start(layout).await.map_err(failed)?;
+    let mut service = None;
     let serve = async {
         embedded.wait_ready(READY_WAIT).await.map_err(failed)?;
+        service = SignInService::of_layout(&embedded.layout, context).await?;
         renew::devices(context).await?;
         context.show(&event, || text)?;
         loop {
-            tokio::time::sleep(RENEW_EVERY).await;
+            tokio::select! {
+                () = tokio::time::sleep(RENEW_EVERY) => {}
+                Some(failure) = async { Some(service.as_mut()?.run().await) } => return Err(failure),
+            }
             renew::entities(&embedded.layout).map_err(failed)?;
             renew::devices(context).await?;
         }
@@ -64,6 +72,9 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
         _ = terminate.recv() => Ok(Exit::Ok),
         _ = tokio::signal::ctrl_c() => Ok(Exit::Ok),
     };
+    if let Some(service) = service {
+        service.stop().await;
+    }
     embedded.shutdown().await;
     result
 }
