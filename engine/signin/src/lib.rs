@@ -20,6 +20,8 @@ mod request;
 pub mod signing;
 pub mod staff;
 pub mod standing;
+#[cfg(test)]
+mod tests;
 
 pub use refusal::{Refusal, SignInCode};
 pub use request::login_id;

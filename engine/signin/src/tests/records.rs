@@ -1,0 +1,148 @@
+use super::*;
+use crate::access::Need;
+use crate::directory::{FREED_NAMES_MAX, LOGINS_MAX, NAME_HOLD_MS};
+use crate::standing::agreed;
+use SignInCode::{Device, LastLogin, LoginRequired, LoginTaken, NameTaken, WrongLogin};
+use quorate_core::policy::Policy;
+use quorate_core::types::{CustodianId, Structure};
+
+const OTHER: AccountId = AccountId([0xb0; 32]);
+
+#[test]
+fn each_need_admits_exactly_its_callers() {
+    let records = Records::of_anna();
+    for device in [LIVE, EXPIRED, REVOKED, NEW] {
+        for subject in [None, Some("anna"), Some("bo")] {
+            let (live, owner) = (device == LIVE, subject == Some("anna"));
+            for (need, expected) in [
+                (Need::Device, live),
+                (Need::Login, owner),
+                (Need::DeviceAndLogin, live && owner),
+                (Need::DeviceOrLogin, live || owner),
+                (Need::AnyDeviceOrLogin, live || owner || device == EXPIRED),
+            ] {
+                let result = caller(device, subject).authorize(&records.0, need);
+                assert_eq!(result.is_ok(), expected, "{need:?} {device} {subject:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn logins_change_only_with_a_device_and_a_login_and_one_always_stays() {
+    let mut records = Records::of_anna();
+    let mut link = |by: Caller, other: &str| records.write(|kv| by.link(kv, &login(other)));
+    assert_eq!(link(caller(LIVE, Some("thief")), "thief"), Err(WrongLogin));
+    assert_eq!(link(caller(LIVE, None), "thief"), Err(LoginRequired));
+    assert_eq!(link(caller(NEW, Some("anna")), "thief"), Err(Device));
+    assert_eq!(link(caller(LIVE, Some("anna")), "bo"), Err(LoginTaken));
+    (0..2).for_each(|_| link(caller(LIVE, Some("anna")), "new").unwrap());
+
+    let mut unlink = |by: Caller, other: &str| records.write(|kv| by.unlink(kv, &login(other).id));
+    assert_eq!(unlink(caller(LIVE, Some("bo")), "anna"), Err(WrongLogin));
+    assert_eq!(unlink(caller(EXPIRED, Some("new")), "anna"), Err(Device));
+    (0..2).for_each(|_| unlink(caller(LIVE, Some("anna")), "anna").unwrap());
+    unlink(caller(LIVE, Some("new")), "bo").unwrap();
+    assert_eq!(unlink(caller(LIVE, Some("new")), "new"), Err(LastLogin));
+    let holders = ["anna", "new", "bo"].map(|subject| records.holder(subject));
+    assert_eq!(holders, [None, Some(ACCOUNT), Some(OTHER)]);
+
+    let own = directory::read_log(&records.0, Some(ACCOUNT), 2, 9).unwrap();
+    let own = Vec::from_iter(own.iter().map(|entry| (entry.number, entry.event.as_str())));
+    assert_eq!(own, [(3, "link"), (4, "unlink")]);
+    for n in 1..=LOGINS_MAX {
+        let linked = records.write(|kv| caller(LIVE, Some("new")).link(kv, &login(&n.to_string())));
+        assert_eq!(linked.is_ok(), n < LOGINS_MAX);
+    }
+}
+
+fn rename(
+    records: &mut Records,
+    account: AccountId,
+    name: &str,
+    now_ms: u64,
+) -> Result<(), SignInCode> {
+    records.write(|kv| directory::set_names(kv, account, (Some(name), None), now_ms))
+}
+
+#[test]
+fn a_name_is_found_exactly_and_is_held_after_it_was_freed() {
+    let mut records = Records::of_anna();
+    let find =
+        |records: &Records, name| directory::find(&records.0, name).ok().map(|found| found.0);
+    rename(&mut records, ACCOUNT, "Coco", NOW).unwrap();
+    assert_eq!(
+        ["@COCO", "c0co", "coc"].map(|name| find(&records, name)),
+        [Some(ACCOUNT), None, None]
+    );
+    for taken in ["coco", "c0co", "сосо"] {
+        assert_eq!(rename(&mut records, OTHER, taken, NOW), Err(NameTaken));
+    }
+    rename(&mut records, ACCOUNT, "c0co", NOW).unwrap();
+    assert_eq!(rename(&mut records, OTHER, "coco", NOW + NAME_HOLD_MS), Err(NameTaken));
+    rename(&mut records, ACCOUNT, "anna", NOW).unwrap();
+    assert_eq!(find(&records, "c0co"), None);
+    assert_eq!(rename(&mut records, OTHER, "coco", NOW + NAME_HOLD_MS - 1), Err(NameTaken));
+    rename(&mut records.clone(), ACCOUNT, "coco", NOW).unwrap();
+    rename(&mut records, OTHER, "coco", NOW + NAME_HOLD_MS).unwrap();
+    assert_eq!(find(&records, "coco"), Some(OTHER));
+}
+
+#[test]
+fn an_account_cannot_block_many_names() {
+    let mut records = Records::of_anna();
+    let renamed =
+        (2..20).take_while(|n| rename(&mut records, ACCOUNT, &"a".repeat(*n), NOW).is_ok());
+    assert_eq!(renamed.count(), 1 + FREED_NAMES_MAX);
+    records.staff(ACCOUNT, StaffChange::RemoveName).unwrap();
+    assert_eq!(rename(&mut records, ACCOUNT, "anna", NOW), Err(SignInCode::RateLimited));
+    rename(&mut records, ACCOUNT, "anna", NOW + NAME_HOLD_MS).unwrap();
+}
+
+#[test]
+fn only_closing_or_leaving_frees_a_login() {
+    let (mut records, closed) =
+        (Records::of_anna(), Some(Account { closed_ms: Some(1), ..state() }));
+    rename(&mut records, ACCOUNT, "anna", NOW).unwrap();
+    records.settle(ACCOUNT, &None, None, 2 * NOW);
+    assert_eq!(records.holder("anna"), Some(ACCOUNT));
+
+    let mut leaving = records.clone();
+    let leave = AccountChange::SetAuthorities { authorities: [authority("post")].into() };
+    leaving.approve(&propose(statement(leave), &[LIVE]), &caller(LIVE, Some("anna"))).unwrap();
+    leaving.settle(ACCOUNT, &Some(state()), None, NOW);
+    assert_eq!(leaving.holder("anna"), Some(ACCOUNT));
+    leaving.settle(ACCOUNT, &None, None, NOW);
+    assert_eq!(leaving.holder("anna"), None);
+
+    records.staff(ACCOUNT, StaffChange::Suspend("spam".into())).unwrap();
+    records.settle(ACCOUNT, &closed, None, NOW);
+    assert_eq!(records.holder("anna"), Some(ACCOUNT));
+    records.staff(ACCOUNT, StaffChange::Lift).unwrap();
+    (0..2).for_each(|_| records.settle(ACCOUNT, &closed, None, NOW));
+    assert_eq!((records.holder("anna"), records.get(&ACCOUNT)), (None, Default::default()));
+    assert_eq!(rename(&mut records, OTHER, "anna", NOW), Err(NameTaken));
+    assert_eq!(records.log().iter().filter(|entry| entry.event == "forget").count(), 1);
+    assert_eq!(directory::next_account(&records.0, &AccountId::default()), Ok(Some(OTHER)));
+    assert_eq!(directory::next_account(&records.0, &OTHER), Ok(None));
+}
+
+#[test]
+fn only_custodians_who_can_open_a_key_are_believed() {
+    let ids = ["ch", "is", "sg"].map(|name| CustodianId::new(name).unwrap());
+    let gate = Structure::Gate { threshold: 2, children: ids.clone().map(Structure::Leaf).into() };
+    let identities = ids.iter().cloned().zip([[1; 32], [2; 32], [3; 32]]).collect();
+    let policies = [Policy::new(gate, identities).unwrap()];
+    // This one has the same tip, but hides the revocation.
+    let mut lie = state();
+    lie.devices[2].revoked_ms = None;
+    let choices = [None, Some(None), Some(Some(state())), Some(Some(lie))];
+    for n in 0..64 {
+        let chosen = [n % 4, n / 4 % 4, n / 16];
+        let answers =
+            ids.iter().zip(chosen).filter_map(|(id, c)| Some((id.clone(), choices[c].clone()?)));
+        let twice = (1..4).find(|c| chosen.iter().filter(|other| *other == c).count() >= 2);
+        let expected = twice.and_then(|c| choices[c].as_ref());
+        assert_eq!(agreed(&answers.collect(), &policies), expected, "{chosen:?}");
+    }
+}
