@@ -13,9 +13,10 @@ const PAGE: &str = "docs/operations/settings.md";
 const MARK: &str = "<!-- tests/tests/project/settings.rs generates the rest of this page. -->\n";
 const NODE_FILE: &str = "config.toml";
 /// Each file, with the source and the name of its struct.
-const FILES: [(&str, &str, &str); 3] = [
+const FILES: [(&str, &str, &str); 4] = [
     (NODE_FILE, "node/net/src/config/mod.rs", "Config"),
     ("client.toml", "cli/client/src/deployment.rs", "ClientFile"),
+    ("sign-in.toml", "cli/signin/src/settings.rs", "Settings"),
     ("topology.toml", "node/net/src/topology.rs", "File"),
 ];
 

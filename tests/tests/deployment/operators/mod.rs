@@ -9,5 +9,6 @@ pub(crate) mod entities;
 pub(crate) mod operations;
 pub(crate) mod people;
 pub(crate) mod runbooks;
+pub(crate) mod sign_in;
 pub(crate) mod spreading;
 pub(crate) mod support;
