@@ -107,7 +107,8 @@ fn render(file: &str, source: &str, fields: Vec<Item>, table: &str) -> String {
         }
         let (key, declared) = code.split_once(": ").expect("one field on each line");
         let rust_type = inside("Option<", declared).unwrap_or(declared);
-        let is_optional = rust_type != declared || attributes.contains("default");
+        let has_default = attributes.contains("default") || doc.contains(" Default: ");
+        let is_optional = rust_type != declared || has_default;
         let (list, map) = (inside("Vec<", rust_type), inside("BTreeMap<String, ", rust_type));
         let nested = format!("struct {}", list.or(map).unwrap_or(rust_type));
         if let Some((about, fields)) = declaration(source, &nested) {
