@@ -177,6 +177,10 @@ impl TrustFile {
         let mut file = Self::of(&charter, &[]);
         let endpoints = layout.client_endpoints();
         file.homes[0].urls = endpoints.iter().map(|address| format!("https://{address}")).collect();
+        let first = layout.authorities.first().map(|authority| &authority.name);
+        for authority in file.authorities.iter_mut().filter(|a| Some(&a.company.name) == first) {
+            authority.sign_in_urls.extend(layout.sign_in.clone());
+        }
         Ok(file)
     }
 

@@ -5,7 +5,7 @@
 //!  DIR/officers/          keys of the officers of all custodians
 //!  DIR/ENTITY/            keys, descriptor.json, operator.crt (see `pki::entity`)
 //!  DIR/ENTITY/node-N/     config.toml, certificates, data/
-//!  DIR/AUTHORITY/         an identity authority's keys, descriptor.json, authority.crt
+//!  DIR/AUTHORITY/         an identity authority's keys, descriptor.json, authority.crt, sign-in.toml
 //! ```
 
 use super::officers::LocalOfficers;
@@ -13,6 +13,7 @@ use super::topology::{self, Topology};
 use quorate_core::types::{DeploymentId, NodeId};
 use quorate_net::clock::system_clock;
 use quorate_net::config::{ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind};
+use quorate_net::layout::SIGN_IN_FILE;
 pub use quorate_net::layout::{AuthorityLayout, ClusterLayout, Layout, NodeLayout};
 use quorate_net::pki::charter::{Charter, CharterError, Terms};
 use quorate_net::pki::enrolment;
@@ -27,6 +28,8 @@ const PORT_FIRST: u16 = 20_000;
 const PORT_LAST: u16 = 31_999;
 /// First port of a node with an address of its own, unless the topology sets `base_port`.
 const OWN_HOST_PORT: u16 = 7_001;
+/// Where the chat app runs in a trial.
+const APPS: [&str; 2] = ["http://localhost:5173/", "http://127.0.0.1:5173/"];
 /// The name in each entity's first personal certificate.
 const OPERATOR: &str = "operator";
 
@@ -128,10 +131,29 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         let text = [files::read(&node.config)?, web.into_bytes()].concat();
         files::replace(&node.config, &text, files::Access::Public)?;
     }
-    let layout = Layout { deployment, dir, clusters, authorities };
+    let first = authorities.first();
+    let sign_in = first.map(|a| write_sign_in(&a.dir, ports.take()?.port(), &options.origins));
+    let layout = Layout { deployment, dir, sign_in: sign_in.transpose()?, clusters, authorities };
     layout.create_file()?;
     TrustFile::of_layout(&layout)?.save(&layout.dir.join(TRUST_FILE))?;
     Ok(layout)
+}
+
+/// Writes the settings of a sign-in service with the trial login. Returns its URL.
+fn write_sign_in(dir: &Path, port: u16, origins: &[String]) -> Result<String, LayoutError> {
+    let (listen, mut apps) = (format!("127.0.0.1:{port}"), APPS.map(String::from).to_vec());
+    let others = origins.iter().map(|origin| format!("{origin}/"));
+    apps.extend(others.filter(|app| app.starts_with("https:") || is_local(app)));
+    let text = format!(
+        "# See docs/operations/sign-in.md.\nurl = \"http://{listen}\"\nlisten = \"{listen}\"\n\
+         apps = {apps:?}\n# This login believes any name.\ntrial = true\n"
+    );
+    files::create(&dir.join(SIGN_IN_FILE), text.as_bytes(), files::Access::Public)?;
+    Ok(format!("http://{listen}"))
+}
+
+fn is_local(url: &str) -> bool {
+    ["http://localhost:", "http://127.0.0.1:"].iter().any(|start| url.starts_with(start))
 }
 
 fn address(host: &str) -> Result<IpAddr, LayoutError> {

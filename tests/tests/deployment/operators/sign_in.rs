@@ -30,15 +30,23 @@ struct Device {
 
 impl Device {
     fn new(world: &World) -> Self {
-        let (url, key) = (world.d.layout.sign_in.clone().unwrap(), SigningKey::generate(&mut rand::rng()));
-        Self { url, deployment: world.d.layout.deployment, key, account: Value::Null, proof: Value::Null }
+        let (url, key) =
+            (world.d.layout.sign_in.clone().unwrap(), SigningKey::generate(&mut rand::rng()));
+        Self {
+            url,
+            deployment: world.d.layout.deployment,
+            key,
+            account: Value::Null,
+            proof: Value::Null,
+        }
     }
 
     /// Returns the head and the body of the reply.
     fn post(&self, path: &str, body: &str) -> (String, String) {
         let mut stream = TcpStream::connect(&self.url["http://".len()..]).unwrap();
         let form = "content-type: application/x-www-form-urlencoded";
-        let head = format!("host: a\r\nconnection: close\r\n{form}\r\ncontent-length: {}", body.len());
+        let head =
+            format!("host: a\r\nconnection: close\r\n{form}\r\ncontent-length: {}", body.len());
         write!(stream, "POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").unwrap();
         let mut reply = String::new();
         stream.read_to_string(&mut reply).unwrap();
@@ -102,7 +110,8 @@ fn submit(world: &World, statement: &Value) {
     let home = Deployment::find(Some(world.dir())).unwrap().client(None);
     let submitter = Submitter { home, direct: Default::default(), trusted: None };
     let submit = || {
-        let sent = world.wait(async { submitter.submit(&statement, tokio::time::Instant::now()).await });
+        let sent =
+            world.wait(async { submitter.submit(&statement, tokio::time::Instant::now()).await });
         let acks = sent.map_err(|e| anyhow::anyhow!("{e}"))?.acks;
         (acks.acks.len() == 3).then_some(()).with_context(|| format!("{acks:?}"))
     };
@@ -114,10 +123,12 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let authority = world.d.layout.authorities[0].clone();
     let (dir, log) = (authority.dir.to_str().unwrap(), world.scratch().join("service.log"));
-    let (mut anna, mut phone, mut bo) = (Device::new(&world), Device::new(&world), Device::new(&world));
+    let (mut anna, mut phone, mut bo) =
+        (Device::new(&world), Device::new(&world), Device::new(&world));
     let address = anna.url["http://".len()..].to_owned();
     let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
-    let (health, settings) = (format!("127.0.0.1:{}", port + 1), authority.dir.join("sign-in.toml"));
+    let (health, settings) =
+        (format!("127.0.0.1:{}", port + 1), authority.dir.join("sign-in.toml"));
     let text = std::fs::read_to_string(&settings).unwrap();
     std::fs::write(&settings, format!("metrics = {health:?}\n{text}")).unwrap();
     let serve = || {
@@ -175,7 +186,9 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     staff(&world, &["rotate", "--forget-old", "--no-push"]);
     let with_new_key = || {
         let statement = anna.renew(&state)["statement"].clone();
-        (statement["signatures"][1]["key"] != before).then_some(statement).context("the old key signs")
+        (statement["signatures"][1]["key"] != before)
+            .then_some(statement)
+            .context("the old key signs")
     };
     submit(&world, &eventually(WAIT, with_new_key).unwrap());
 
@@ -189,7 +202,8 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     std::fs::rename(copy, authority.dir.join("sign-in/store.redb")).unwrap();
     let _service = serve();
     let entries = staff(&world, &["log", "--account", &account]);
-    let event = |line| serde_json::from_str::<Value>(line).unwrap()["event"].as_str().unwrap().to_owned();
+    let event =
+        |line| serde_json::from_str::<Value>(line).unwrap()["event"].as_str().unwrap().to_owned();
     let events = Vec::from_iter(entries.lines().map(event)).join(" ");
     let expected = "genesis set_name genesis add_device renew suspend lift renew renew";
     assert!(events.starts_with(expected), "{events}");
