@@ -73,3 +73,15 @@ export async function scrollUpTo(
   }
   return { framesMs, elementsMax };
 }
+
+/** Draws a QR code's path, and returns its pixels as RGBA. */
+export function qrPixels(svg: SVGSVGElement): { size: number; data: number[] } {
+  const size = 3 * svg.viewBox.baseVal.width;
+  const context = new OffscreenCanvas(size, size).getContext("2d")!;
+  context.fillStyle = getComputedStyle(svg).backgroundColor;
+  context.fillRect(0, 0, size, size);
+  context.scale(3, 3);
+  context.fillStyle = getComputedStyle(svg).fill;
+  context.fill(new Path2D(svg.querySelector("path")!.getAttribute("d")!));
+  return { size, data: [...context.getImageData(0, 0, size, size).data] };
+}

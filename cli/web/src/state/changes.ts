@@ -12,6 +12,9 @@ import { me, restart } from "./session.ts";
 export const online = signal(true);
 export const notices = signal<Notice[]>([]);
 
+const SIGNED_OUT =
+  "This device has expired, or was revoked by another device or with your recovery code. Sign in again.";
+
 const listeners = new Set<(change: Change) => void>();
 
 /** Calls `listener` for each change, until the returned function is called. */
@@ -68,8 +71,7 @@ export async function followChanges(): Promise<void> {
       for await (const change of me().changes({ messages: ({ id }) => id === route.peek().chat }))
         apply(change);
     } catch (error) {
-      if (isKind(error, "signed_out"))
-        return restart("This device was revoked or has expired. Sign in again.");
+      if (isKind(error, "signed_out")) return restart(SIGNED_OUT);
       console.warn(error);
     }
     online.value = false;

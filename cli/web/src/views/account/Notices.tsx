@@ -27,8 +27,8 @@ export function Notices() {
           <Icon name="warning" />
           <p class="grow">
             <b>{TEXTS[notice.kind]}</b> on {dateTime(notice.atMs)}
-            {notice.device && ` (device ${notice.device.slice(0, 8)})`}. If that was not you, act
-            now.
+            {notice.device && ` (device ${notice.device.slice(0, 8)})`}. If that was not you,{" "}
+            {notice.kind === "recovery_begun" ? "stop it now." : "review your devices now."}
             {later.length > 0 && ` ${later.length} more to review.`}
           </p>
           <div class="buttons">

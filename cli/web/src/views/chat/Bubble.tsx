@@ -73,7 +73,7 @@ export function Bubble({
           {claim !== undefined && (
             <small class="claim">
               {message.forwardedFrom === undefined ? "Imported" : "Forwarded"} from{" "}
-              <bdi>{clean(claim)}</bdi>
+              <bdi>{clean(claim) || "somebody"}</bdi>
             </small>
           )}
           {message.replyTo !== undefined && <Quote id={message.replyTo} history={history} />}
