@@ -1,6 +1,6 @@
 // What people do in the chat app beyond the story: keyboard, long histories, a bad network, settings.
 
-import { eventually } from "@quorate/harness";
+import { HOME, eventually } from "@quorate/harness";
 import {
   type Browser,
   PHONE,
@@ -278,6 +278,29 @@ describe("everyday use of the chat app", () => {
           .getByText("Dismiss");
         await dismiss.click({ timeout: 1_000 });
       });
+    },
+  );
+
+  check(
+    "a chat says why it is closed while custodians are down, and opens when they return",
+    async () => {
+      const chat = await group("Outage", (chat) => chat.send({ text: "Still here" }));
+      const { deployment } = site;
+      await anna.page.goto("about:blank");
+      // The home loses the keys in its memory, too.
+      await Promise.all([HOME, "ch", "is"].map((name) => deployment.node(name).kill()));
+      await deployment.startNode(HOME);
+      await anna.page.goto(`${site.url}#/chat/${chat.id}`);
+      await anna.sees("heading", "This chat cannot be opened right now");
+      await anna
+        .get("list", "Custodians")
+        .getByRole("listitem")
+        .filter({ hasText: "Iceland" })
+        .getByText("No answer")
+        .waitFor();
+      await checkScreen("outage");
+      await deployment.startNode("is");
+      await anna.message("Still here").waitFor();
     },
   );
 });

@@ -3,13 +3,14 @@
 import { batch, signal } from "@preact/signals";
 import type { Change, Notice } from "@quorate/sdk";
 import { isKind, sleep } from "../lib/errors.ts";
-import { loadDrafts } from "./drafts.ts";
+import { loadDrafts, saveDrafts } from "./drafts.ts";
 import { chats, dropPreviews, expireSummary, loadChats, setChat } from "./inbox.ts";
 import { reloadPeople } from "./people.ts";
 import { route } from "./route.ts";
 import { me, restart } from "./session.ts";
 
-export const online = signal(true);
+/** Why changes do not arrive. Undefined while they do. */
+export const outage = signal<unknown>(undefined);
 export const notices = signal<Notice[]>([]);
 
 const SIGNED_OUT =
@@ -32,11 +33,12 @@ export function apply(change: Change): void {
   batch(() => {
     switch (change.type) {
       case "online":
-        online.value = true;
+        outage.value = undefined;
+        saveDrafts();
         Promise.all([loadChats(), loadDrafts(), loadNotices()]).catch(console.warn);
         break;
       case "offline":
-        online.value = false;
+        outage.value = change.error;
         break;
       case "chat":
         setChat(change.chat, change.state);
@@ -72,9 +74,8 @@ export async function followChanges(): Promise<void> {
         apply(change);
     } catch (error) {
       if (isKind(error, "signed_out")) return restart(SIGNED_OUT);
-      console.warn(error);
+      outage.value = error;
     }
-    online.value = false;
     await sleep(3_000);
     if (chats.peek()) apply({ type: "reset", chat: undefined });
   }

@@ -1,11 +1,13 @@
 // Each saved draft makes custodians replace a key. So a draft is saved when its user leaves, not while they type.
 
 import { signal } from "@preact/signals";
+import { retryDelayMs } from "../lib/errors.ts";
 import { me } from "./session.ts";
 
 const saved = signal<ReadonlyMap<string, string>>(new Map());
 /** Texts that were changed on this device, and not saved yet. They hide the saved ones. */
 const typed = signal<ReadonlyMap<string, string>>(new Map());
+let retryTimer: ReturnType<typeof setTimeout> | undefined;
 let queue = Promise.resolve();
 
 export const draftOf = (chat: string): string =>
@@ -22,10 +24,15 @@ function inTurn(work: () => Promise<void>): Promise<void> {
   return done;
 }
 
-export const loadDrafts = (): Promise<void> =>
-  inTurn(async () => {
-    saved.value = await me().drafts();
+/** Reads the drafts. If waiting can help after a failure, it reads them again. */
+export async function loadDrafts(): Promise<void> {
+  clearTimeout(retryTimer);
+  await inTurn(async () => void (saved.value = await me().drafts())).catch((error: unknown) => {
+    const delayMs = retryDelayMs(error);
+    clearTimeout(retryTimer);
+    if (delayMs) retryTimer = setTimeout(loadDrafts, 5 * delayMs);
   });
+}
 
 /** Saves the texts of all chats, or of one. A text that fails is tried again at the next call. */
 export function saveDrafts(only?: string): void {

@@ -25,7 +25,7 @@ export function forgetLink(): void {
   openedLink.value = undefined;
 }
 
-function read(): void {
+export function readRoute(): void {
   if (/^#\/(join|pair)\//.test(location.hash)) {
     // The link has to outlast a visit to the login page, and should not stay in the address bar.
     sessionStorage.setItem(SAVED_LINK, location.hash);
@@ -40,6 +40,6 @@ function read(): void {
 }
 
 export function followRoute(): void {
-  addEventListener("hashchange", read);
-  read();
+  addEventListener("hashchange", readRoute);
+  readRoute();
 }

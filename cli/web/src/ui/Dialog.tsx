@@ -29,8 +29,7 @@ export function Dialogs() {
 
 interface Props {
   title: string;
-  /** Without it, only the dialog's own buttons close it. */
-  onClose?: (() => void) | undefined;
+  onClose: () => void;
   class?: string;
   children: ComponentChildren;
 }
@@ -49,13 +48,12 @@ export function Dialog({ title, onClose, children, class: extra = "" }: Props) {
       ref={ref}
       class={extra}
       aria-labelledby={id}
-      // Browsers let a second Escape close any dialog.
-      onClose={() => (onClose ? onClose() : ref.current?.showModal())}
-      onMouseDown={(event) => event.target === ref.current && onClose?.()}
+      onClose={onClose}
+      onMouseDown={(event) => event.target === ref.current && onClose()}
     >
       <div class="dialog-head">
         <h2 id={id}>{title}</h2>
-        {onClose && <IconButton icon="close" label="Close" onClick={onClose} />}
+        <IconButton icon="close" label="Close" onClick={onClose} />
       </div>
       <div class="dialog-body">{children}</div>
     </dialog>

@@ -1,5 +1,6 @@
 import { useEffect, useLayoutEffect } from "preact/hooks";
-import { followChanges } from "../state/changes.ts";
+import { isKind } from "../lib/errors.ts";
+import { followChanges, outage } from "../state/changes.ts";
 import { hasUnsavedDraft, saveDrafts } from "../state/drafts.ts";
 import { chats, latestFirst } from "../state/inbox.ts";
 import { outbox } from "../state/outbox.ts";
@@ -14,7 +15,7 @@ import { SignIn } from "./account/SignIn.tsx";
 import { ChatView } from "./chat/ChatView.tsx";
 import { JoinDialog } from "./inbox/NewChat.tsx";
 import { Sidebar } from "./inbox/Sidebar.tsx";
-import { KeyHoldersButton } from "./keys/KeyHolders.tsx";
+import { KeyHoldersButton, Locked } from "./keys/KeyHolders.tsx";
 
 export function App() {
   return (
@@ -55,6 +56,15 @@ function Messenger() {
   const id = route.value.chat;
   const chat = id && chats.value?.get(id);
   const link = openedLink.value;
+  // Without custodians, the home cannot even check this device, and sends no inbox.
+  if (!chats.value && isKind(outage.value, "quorum")) {
+    return (
+      <main class="sign-in">
+        <h1 class="hidden-visually">Chats</h1>
+        <Locked chat={id} error={outage.value} />
+      </main>
+    );
+  }
   return (
     <main class={id ? "messenger chat-open" : "messenger"}>
       <Notices />

@@ -1,6 +1,7 @@
 import type { Notice } from "@quorate/sdk";
+import { isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
-import { loadNotices, notices, online } from "../../state/changes.ts";
+import { loadNotices, notices, outage } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
 import { ActionButton } from "../../ui/forms.tsx";
 import { Icon } from "../../ui/Icon.tsx";
@@ -46,7 +47,12 @@ export function Notices() {
         </div>
       )}
       <div role="status">
-        {!online.value && <p class="banner waiting">No connection. Trying again…</p>}
+        {!!outage.value && (
+          <p class="banner waiting">
+            {isKind(outage.value, "quorum") ? "Too few custodians answer." : "No connection."}{" "}
+            Trying again…
+          </p>
+        )}
       </div>
     </div>
   );

@@ -2,7 +2,7 @@ import type { Quorate, SignInOptions } from "@quorate/sdk";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { isAbort } from "../../lib/errors.ts";
-import { appLink, openedLink } from "../../state/route.ts";
+import { appLink, openedLink, readRoute } from "../../state/route.ts";
 import { connect, session, takeRestartReason } from "../../state/session.ts";
 import { Field, Form } from "../../ui/forms.tsx";
 import { Problem, StepHeading, useLoad } from "../../ui/hooks.tsx";
@@ -63,6 +63,8 @@ export function SignIn() {
     async function start() {
       if (!isSecureContext) throw new Error("the app needs an address that begins with https://");
       const q = await connect();
+      // After a login, the SDK has put back the address from before it.
+      readRoute();
       if (q.forwarded) return setStep(<StepHeading>You can close this tab</StepHeading>);
       const reason = takeRestartReason();
       if (q.returning) return signIn(q);

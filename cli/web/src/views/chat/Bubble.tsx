@@ -1,5 +1,5 @@
 import type { Message } from "@quorate/sdk";
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { dateTime, day, time } from "../../lib/format.ts";
 import { clean, fileName, gist, linkify } from "../../lib/text.ts";
@@ -34,7 +34,10 @@ interface Props {
   mayDelete: boolean;
 }
 
-export function Bubble({
+/** A message. It is drawn again only if one of its properties has changed. */
+export const Bubble = (props: Props) => useMemo(() => <Stored {...props} />, Object.values(props));
+
+function Stored({
   message,
   history,
   refer,

@@ -124,7 +124,7 @@ function Answers({ holders, error }: { holders: KeyHolders; error: QuorateError 
   return (
     <>
       <p>
-        Its key is split among {count(states.length, "custodian")}, and at least {holders.needed}{" "}
+        Each key is split among {count(states.length, "custodian")}, and at least {holders.needed}{" "}
         must give their part. Too few do at the moment.
         {states.some(([, text]) => text === "Frozen") &&
           " A custodian freezes its parts on purpose, for example when it suspects an attack."}
@@ -140,8 +140,8 @@ function Answers({ holders, error }: { holders: KeyHolders; error: QuorateError 
   );
 }
 
-/** Explains why too few custodians open a chat. */
-export function Locked({ chat, error }: { chat: string; error: QuorateError }) {
+/** Explains why a chat, or the inbox, cannot be opened without more custodians. */
+export function Locked({ chat, error }: { chat: string | undefined; error: QuorateError }) {
   const holders = useKeyHolders(chat, 3_000).value;
   return (
     <div class="locked" role="region" aria-label="Why the chat is closed" tabIndex={0}>
@@ -150,7 +150,7 @@ export function Locked({ chat, error }: { chat: string; error: QuorateError }) {
           <Icon name="lock" />
         </span>
         <div role="alert">
-          <h2>This chat cannot be opened right now</h2>
+          <h2>{chat ? "This chat" : "Your chats"} cannot be opened right now</h2>
         </div>
         {holders && <Answers holders={holders} error={error} />}
         <p class="muted">
