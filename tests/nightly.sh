@@ -10,6 +10,7 @@
 #   attacks       the long tests of real processes
 #   install       the Debian packages under systemd, the container image and the compose file
 #   demo          the demo on real chats, from ../shared/data
+#   openapi       generated clients and the Python example send a message; schemathesis attacks the API
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
@@ -50,6 +51,10 @@ part_install() {
     run_tests deployment -- --ignored lifecycle::install
 }
 part_demo() { cargo run --locked -- demo --import ../shared/data/ubuntu-irc/small.json; }
+part_openapi() {
+    cargo build --locked -p quorate
+    tests/api/openapi.sh target/debug/quorate target/openapi
+}
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
@@ -120,7 +125,7 @@ part_reproducible() (
     diff target/package/MANIFEST "$other/second/target/package/MANIFEST"
 )
 
-[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo fuzz power-cuts planted sweep smoke chaos hosts upgrade speed web package reproducible
+[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo openapi fuzz power-cuts planted sweep smoke chaos hosts upgrade speed web package reproducible
 for part in "$@"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh

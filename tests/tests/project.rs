@@ -1,5 +1,7 @@
 //! Checks that documents, dependencies and labels agree with the code.
 
+#[path = "project/api.rs"]
+mod api;
 #[path = "project/settings.rs"]
 mod settings;
 

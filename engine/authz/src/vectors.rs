@@ -1,4 +1,4 @@
-//! Checks the vectors in `docs/identity.md` for every kind of account and chat statement.
+//! Checks `docs/api/vectors/statements.json` for every kind of account and chat statement.
 
 use super::envelope::Envelope;
 use super::identity::{
@@ -15,7 +15,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
 };
 use serde::Serialize;
-use std::fmt::Write;
+use serde_json::{Value, json};
 
 const D: DeploymentId = DeploymentId([0x11; 16]);
 const T: u64 = 1_700_000_000_000;
@@ -27,16 +27,16 @@ fn public(n: u8) -> PublicKey {
     PublicKey(key(n).public())
 }
 
-fn show<T: Serialize>(out: &mut String, name: &str, label: &str, statement: &T) -> Envelope {
+fn show<T: Serialize>(out: &mut Vec<Value>, name: &str, label: &str, statement: &T) -> Envelope {
     let e = Envelope::sign(label, &D, statement, &[&key(1)]);
     let hash = hex::encode(e.hash());
     let signature = &e.signatures[0].signature;
-    writeln!(out, "{name}\n  {}\n  hash {hash}\n  signature {signature}", e.payload).unwrap();
+    out.push(json!({"name": name, "label": label, "payload": e.payload, "hash": hash, "signature": signature}));
     e
 }
 
-fn expected() -> String {
-    let mut out = String::new();
+fn expected() -> Value {
+    let mut out = Vec::new();
     let authorities = ["bank", "post"].map(|a| AuthorityId::new(a).unwrap());
     let genesis = AccountGenesis {
         deployment: D,
@@ -51,7 +51,7 @@ fn expected() -> String {
     let payload = AccountPayload::Genesis(genesis);
     let e = show(&mut out, "account genesis", SIGN_ACCOUNT, &payload);
     let account = account_id(&e);
-    writeln!(out, "  account {account}\n  device {}", device_id(&public(1))).unwrap();
+    out.last_mut().unwrap()["account"] = json!(account);
     let expires_ms = T + 2000;
     let changes = [
         AccountChange::AddDevice { public: public(2), expires_ms },
@@ -105,7 +105,7 @@ fn expected() -> String {
     let payload = ChatPayload::Genesis(genesis);
     let e = show(&mut out, "chat genesis", SIGN_MEMBERSHIP, &payload);
     let chat = chat_id(&e);
-    writeln!(out, "  chat {chat}").unwrap();
+    out.last_mut().unwrap()["chat"] = json!(chat);
     let other = AccountId([0x44; 32]);
     let invite = Invite { from_epoch: 5, expires_ms, uses: 3 };
     let changes = [
@@ -137,13 +137,14 @@ fn expected() -> String {
     let [authority, _] = authorities;
     let keys = AuthorityKeys { authority, key, oldest: 2 };
     show(&mut out, "authority keys", SIGN_AUTHORITY, &keys);
-    out
+    let seed = hex::encode([1; 32]);
+    let device = json!({"seed": seed, "public": public(1), "id": device_id(&public(1))});
+    json!({"deployment": D, "device": device, "statements": out})
 }
 
 #[test]
-fn the_page_has_the_bytes_that_this_build_signs() {
-    let page = include_str!("../../../docs/identity.md");
-    let block = page.split("```vectors\n").nth(1).and_then(|b| b.split("```").next());
-    let expected = expected();
-    assert_eq!(block, Some(expected.as_str()), "expected:\n{expected}");
+fn the_file_has_the_bytes_that_this_build_signs() {
+    let file = include_str!("../../../docs/api/vectors/statements.json");
+    let (found, expected): (Value, _) = (serde_json::from_str(file).unwrap(), expected());
+    assert!(found == expected, "statements.json should be:\n{expected:#}");
 }

@@ -222,7 +222,7 @@ fn each_scope_needs_its_role_and_destroys_only_its_epochs() {
 }
 
 #[test]
-fn codes_are_distinct_and_documented_with_a_vector() {
+fn codes_are_distinct_and_documented() {
     let page = include_str!("../../../../docs/grants.md");
     let mut codes = std::collections::BTreeSet::new();
     for why in MandateRefusal::ALL {
@@ -230,12 +230,4 @@ fn codes_are_distinct_and_documented_with_a_vector() {
         let line = format!("| `{}` | {} |", why.code(), why.text());
         assert!(page.contains(&line), "docs/grants.md lacks: {line}");
     }
-    let signed = good().sign(&key(1)).unwrap();
-    let vector = format!(
-        "{}\n  hash {}\n  signature {}\n",
-        signed.payload,
-        hex::encode(signed.hash()),
-        signed.signatures[0].signature
-    );
-    assert!(page.contains(&vector), "docs/grants.md lacks:\n{vector}");
 }

@@ -15,3 +15,4 @@ mod rights;
 mod search_command;
 pub(crate) mod services;
 mod single_shard;
+mod web;

@@ -1,11 +1,11 @@
-//! Checks `docs/grants.md` against the code.
+//! Checks `docs/grants.md` and its vectors against the code.
 
 use super::*;
 
 const PAGE: &str = include_str!("../../../../../docs/grants.md");
 
-/// The test vector in `docs/grants.md` for authors of other clients.
-fn vectors() -> String {
+/// The test vectors for authors of other clients.
+fn vectors() -> Value {
     let accepted = |name: &str, c: Claims| {
         let g = Grant::sign(device(1), &key(1), c).unwrap();
         json!({"name": name, "compact": g.compact(), "payload": g.claims(), "hash": hex::encode(g.hash().0)})
@@ -35,22 +35,17 @@ fn vectors() -> String {
         let (_, text, why) = refused.iter().find(|(n, _, _)| *n == name).unwrap();
         rows.push(json!({"name": name, "compact": text, "refused": why.code()}));
     }
-    let rows: Vec<String> = rows.iter().map(Value::to_string).collect();
     let key_of = json!({"seed": hex::encode([1; 32]), "public": hex::encode(key(1).public()), "kid": device(1)});
     let secret = hex::encode(secret().0.expose());
-    format!(
-        "{{\"device\":{key_of},\n\"secret\":\"{secret}\",\n\"vectors\":[\n{}\n]}}",
-        rows.join(",\n")
-    )
+    json!({"device": key_of, "secret": secret, "vectors": rows})
 }
 
 #[test]
-fn the_page_has_these_vectors() {
-    let block = PAGE.split("```json\n").nth(1).and_then(|b| b.split("\n```").next());
-    let want = vectors();
-    assert_eq!(block, Some(want.as_str()), "the block should be:\n{want}");
-    // Verify the vector using only the data on the page.
-    let page: Value = serde_json::from_str(block.unwrap()).unwrap();
+fn the_file_has_these_vectors() {
+    let file = include_str!("../../../../../docs/api/vectors/grants.json");
+    let (page, want): (Value, _) = (serde_json::from_str(file).unwrap(), vectors());
+    assert!(page == want, "grants.json should be:\n{want:#}");
+    // Verify the vectors using only the data in the file.
     let mut public = [0; 32];
     hex::decode_to_slice(page["device"]["public"].as_str().unwrap(), &mut public).unwrap();
     for v in page["vectors"].as_array().unwrap() {

@@ -295,3 +295,36 @@ fn a_node_renews_only_its_own_certificates_and_only_while_it_is_a_member() {
     home.revoke_node(1).unwrap();
     assert_eq!(renewed(&home, 400), 0);
 }
+
+#[test]
+fn a_node_never_overwrites_a_public_certificate_and_starts_with_an_expired_one() {
+    use crate::pki::CertSource;
+    let dir = tempfile::tempdir().unwrap();
+    let home = testkit::entity(dir.path(), Home, "ae", 1);
+    let config = Config::load(&home.config_path(1)).unwrap();
+    let [cert, key] =
+        ["crt", "key"].map(|e| home.node_dir(1).join("client-plane").with_extension(e));
+    let write = |last_year| {
+        let mut params = rcgen::CertificateParams::new(["chat.example".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let pair = rcgen::KeyPair::generate().unwrap();
+        fs::write(&key, pair.serialize_pem()).unwrap();
+        fs::write(&cert, params.self_signed(&pair).unwrap().pem()).unwrap();
+    };
+    write(2001);
+    assert!(CertSource::load("test", &cert, &key).is_err());
+    let source = CertSource::load_public("test", &cert, &key).unwrap();
+    let before = fs::read(&cert).unwrap();
+    assert_eq!(renew_due(&config, &home.descriptor, SystemTime::now() + 46 * DAY).unwrap(), 1);
+    crate::pki::renewal::issue_leaves(&home.node_dir(1)).unwrap();
+    assert_eq!(fs::read(&cert).unwrap(), before);
+
+    let reload = |last_year| {
+        write(last_year);
+        source.mark_changed();
+        source.reload()
+    };
+    assert!(reload(2200).unwrap());
+    assert_refused(reload(2001), "expired");
+    assert!(source.ends() > SystemTime::now());
+}
