@@ -70,7 +70,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     done(world.quorate(&[&export[..], &[text(&bundle)]].concat()));
     let exported = std::fs::read(&bundle).unwrap();
     let again = world.quorate(&[&export[..], &[text(&bundle)]].concat());
-    assert_eq!(again.status.code(), Some(2), "a second export must not replace the first");
+    assert_eq!(again.code, Some(2), "a second export must not replace the first");
     assert_eq!(std::fs::read(&bundle).unwrap(), exported);
     let alone = |args: &[&str]| {
         let nowhere = scratch.join("nowhere");
