@@ -1,0 +1,22 @@
+// Signs in, shows the inbox, sends a file to somebody, waits for their answer, and deletes it.
+//
+//   node --import tsx examples/first-message.ts TRUST_FILE @USERNAME FILE
+
+import { readFileSync } from "node:fs";
+import { Quorate, openFile } from "@quorate/sdk/node";
+
+const [trustFile = "", username = "", path = ""] = process.argv.slice(2);
+const trust = readFileSync(trustFile, "utf8");
+const files = [await openFile(path)];
+
+const q = await Quorate.connect(JSON.parse(trust).homes[0].urls, { trust });
+const me = await q.signIn();
+for (const c of await me.inbox({ limit: 20 })) console.log(c.title, c.unread);
+const sent = await (await me.dialogue(username)).send({ text: "hello" }, { files });
+for await (const change of me.changes()) {
+  if (change.type === "online") console.log("Waiting for an answer");
+  if (change.type === "message" && change.chat === sent.chat && !change.message.mine) break;
+}
+const proof = await sent.delete({ wait: "unreadable" });
+const signers = proof.custodians.filter(({ signature }) => signature).map(({ name }) => name);
+console.log(`The message is ${proof.level}. Signed by ${signers.join(", ")}`);

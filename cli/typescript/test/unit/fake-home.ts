@@ -1,0 +1,85 @@
+// A home that answers whatever a test wants, and custodians whose keys the test has.
+
+import { IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
+import { hex, utf8 } from "../../src/core/bytes.ts";
+import { keyFromSeed } from "../../src/core/statement.ts";
+import { type Chain, type Tip, readTrust, tipBytes } from "../../src/core/trust.ts";
+import { Quorate, memoryStore } from "../../src/index.ts";
+
+export const DEPLOYMENT = "de".repeat(16);
+export const [ACCOUNT, CHAT, OTHER] = ["ac", "c1", "0e"].map((byte) => byte.repeat(32)) as [string, string, string];
+export const NAMES = ["ch", "is", "sg"];
+
+export const canonical = (threshold: number, names: string[]) =>
+  `01010${threshold}0${names.length}${names.map((name) => `0002${hex(utf8(name))}${"00".repeat(32)}`).join("")}`;
+export const logKey = (name: string) => keyFromSeed(utf8(name.repeat(16)));
+
+const company = (name: string) => ({ name, entity: `${name} Ltd`, jurisdiction: name });
+export const trustFile = {
+  format: 1,
+  deployment: DEPLOYMENT,
+  homes: [{ ...company("ae"), urls: ["https://one.test", "https://two.test"] }],
+  custodians: await Promise.all([...NAMES, "nz"].map(async (name) => ({ ...company(name), log_key: (await logKey(name)).publicKey }))),
+  policies: [{ canonical: canonical(2, NAMES), text: "any 2 of ch, is, sg" }],
+  authorities: [{ ...company("id-ee"), sign_in_urls: ["https://id.test"] }],
+};
+export const trust = readTrust(trustFile);
+
+export function acks(chain: Chain, tip: Tip, names = NAMES) {
+  const sign = async (custodian: string) => {
+    const ack = { custodian, ...tip, entry: 7, time_ms: 9 };
+    return { ...ack, signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))) };
+  };
+  return Promise.all(names.map(sign));
+}
+
+export const problem = (status: number, code: string, more = {}, headers = {}) =>
+  Response.json({ code, detail: code, outcome: "not_done", ...more }, { status, headers });
+
+export const events = (...all: object[]) => new Response(all.map((event) => `data: ${JSON.stringify(event)}\n\n`).join(""));
+
+export const row = (fields = {}) => ({
+  chat: CHAT,
+  kind: "group",
+  partner_left: false,
+  role: "member",
+  banned: false,
+  position: "1.0.0.00000000",
+  profile_revision: 0,
+  mark: 0,
+  partner_mark: 0,
+  first: 1,
+  last: 1,
+  last_ms: 1,
+  ...fields,
+});
+export const OPENED = { event: "opened", restored_ms: 0 };
+export const inbox = (...rows: object[]) => events(OPENED, ...rows.map((row) => ({ event: "chat", row })), { event: "synced" });
+
+export const stored = (fields = {}) => ({ id: 1, revision: 0, sent_ms: 1, account: ACCOUNT, epoch: 0, content: { text: "x" }, ...fields });
+
+export interface Asked {
+  host: string;
+  path: string;
+  query: URLSearchParams;
+  body: any;
+  grant: any;
+}
+
+/** Opens a session at a home that `answer` plays. An answer that is no `Response` is sent as JSON. */
+export async function sessionAt(answer: (request: Asked) => unknown, account = ACCOUNT, store = memoryStore()) {
+  const asked: Asked[] = [];
+  if (!(await store.getKey("key"))) await store.createKey("key");
+  await store.set(IDENTITY, { account, keyName: "key", expiresMs: Date.now() + 2 ** 31 } satisfies Identity);
+  const fetch: typeof globalThis.fetch = async (url, init) => {
+    const { host, pathname: path, searchParams: query } = new URL(String(url));
+    const claims = new Headers(init?.headers).get("authorization")?.split(".")[1];
+    const grant = claims && JSON.parse(Buffer.from(claims, "base64url").toString());
+    const request = { host, path, query, grant, body: typeof init?.body === "string" && JSON.parse(init.body) };
+    asked.push(request);
+    const reply = await answer(request);
+    return reply instanceof Response ? reply : Response.json(reply);
+  };
+  const q = await Quorate.connect("https://one.test", { trust: trustFile, store, fetch });
+  return { me: (await q.resume())!, asked };
+}
