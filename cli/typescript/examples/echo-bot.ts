@@ -23,5 +23,8 @@ for await (const change of bot.changes({ messages: (chat) => chat.kind === "dial
   if (change.type !== "message" || change.message.mine || change.message.revision > 0) continue;
   const { chat, id, text } = change.message;
   // One person who has blocked the bot must not stop it.
-  await bot.chat(chat).send({ text: `You said: ${text}`, replyTo: id }).catch(console.error);
+  await bot
+    .chat(chat)
+    .send({ text: `You said: ${text}`, replyTo: id })
+    .catch(console.error);
 }

@@ -12,9 +12,12 @@ const files = [await openFile(path)];
 const q = await Quorate.connect(JSON.parse(trust).homes[0].urls, { trust });
 const me = await q.signIn();
 for (const c of await me.inbox({ limit: 20 })) console.log(c.title, c.unread);
+// Follow the changes first, so that no answer comes too early.
+const changes = me.changes();
+await changes.next();
 const sent = await (await me.dialogue(username)).send({ text: "hello" }, { files });
-for await (const change of me.changes()) {
-  if (change.type === "online") console.log("Waiting for an answer");
+console.log("Waiting for an answer");
+for await (const change of changes) {
   if (change.type === "message" && change.chat === sent.chat && !change.message.mine) break;
 }
 const proof = await sent.delete({ wait: "unreadable" });

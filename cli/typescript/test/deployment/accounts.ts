@@ -10,7 +10,10 @@ import { type Device, Wire, type World, callOf, follow, loginAs } from "./world.
 /** Starts a second device's sign-in, and returns once it waits for approval. */
 async function beginPairing(world: World, name: string, wire = new Wire()) {
   const shown: { link: string; code: string | undefined }[] = [];
-  const options: SignInOptions = { chooseAccess: async () => ({ method: "pair" }), showPairing: (pairing) => shown.push(pairing) };
+  const options: SignInOptions = {
+    chooseAccess: async () => ({ method: "pair" }),
+    showPairing: (pairing) => shown.push(pairing),
+  };
   const device = world.signIn(name, options, memoryStore(), wire);
   device.catch(() => {});
   const { link } = await eventually(() => shown[0]);
@@ -52,20 +55,29 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     assert.equal(await (await world.connect(first.store, first.wire)).resume(), undefined);
     await third.me.signOut();
     assert.equal(await third.store.get(IDENTITY), undefined);
-    assert.deepEqual((await second.me.devices()).map(({ state }) => state), ["revoked", "live", "revoked"]);
+    assert.deepEqual(
+      (await second.me.devices()).map(({ state }) => state),
+      ["revoked", "live", "revoked"],
+    );
   });
 
   it("signs nothing that a hostile relay slips into a pairing", async () => {
     const { world, bo } = get();
     const first = await world.signIn("ed");
-    const changing = (change: (pairing: any) => void): Wire["intercept"] => async (request, pass) => {
-      if (callOf(request)[0] !== "pairings") return pass();
-      const reply: any = await (await pass()).json();
-      reply.pairings.forEach(change);
-      return Response.json(reply);
-    };
+    const changing =
+      (change: (pairing: any) => void): Wire["intercept"] =>
+      async (request, pass) => {
+        if (callOf(request)[0] !== "pairings") return pass();
+        const reply: any = await (await pass()).json();
+        reply.pairings.forEach(change);
+        return Response.json(reply);
+      };
     const wire = new Wire();
-    wire.intercept = changing(({ statement }) => statement && (statement.payload = statement.payload.replace(first.me.account, bo.me.account)));
+    wire.intercept = changing(
+      ({ statement }) =>
+        statement &&
+        (statement.payload = statement.payload.replace(first.me.account, bo.me.account)),
+    );
     const second = await beginPairing(world, "ed", wire);
 
     const { publicKey } = await memoryStore().createKey("thief");
@@ -85,8 +97,12 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     const lost = await world.signIn("fay");
     const chat = await lost.me.createGroup("diary", { kind: "own" });
     await chat.send({ text: "kept" });
-    await assert.rejects(world.signIn("fay", recoverWith(recoveryCode())), { code: "recovery_code_wrong" });
-    await assert.rejects(world.signIn("fay", recoverWith("ABCD")), { code: "recovery_code_mistyped" });
+    await assert.rejects(world.signIn("fay", recoverWith(recoveryCode())), {
+      code: "recovery_code_wrong",
+    });
+    await assert.rejects(world.signIn("fay", recoverWith("ABCD")), {
+      code: "recovery_code_mistyped",
+    });
 
     // The page is closed while the home's answer is on its way.
     const [store, wire, closing] = [memoryStore(), new Wire(), new AbortController()];
@@ -97,24 +113,47 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
       closing.signal.throwIfAborted();
       return response;
     };
-    const options = { ...recoverWith(lost.code.toLowerCase()), showRecoveryCode: (code: string) => void (next = code) };
-    await assert.rejects(world.signIn("fay", { ...options, signal: closing.signal }, store, wire), { name: "AbortError" });
-    const found = await world.signIn("fay", { openLogin: () => assert.fail("it needs no second login") }, store);
+    const options = {
+      ...recoverWith(lost.code.toLowerCase()),
+      showRecoveryCode: (code: string) => void (next = code),
+    };
+    await assert.rejects(world.signIn("fay", { ...options, signal: closing.signal }, store, wire), {
+      name: "AbortError",
+    });
+    const found = await world.signIn(
+      "fay",
+      { openLogin: () => assert.fail("it needs no second login") },
+      store,
+    );
     assert.equal((await found.me.chat(chat.id).message(1))?.text, "kept");
     await eventually(() => assert.rejects(chat.history(), { kind: "signed_out" }).then(() => true));
-    await assert.rejects(world.signIn("fay", recoverWith(lost.code)), { code: "recovery_code_wrong" });
+    await assert.rejects(world.signIn("fay", recoverWith(lost.code)), {
+      code: "recovery_code_wrong",
+    });
     const everything = JSON.stringify([lost.wire.sent, wire.sent]);
     assert.ok([lost.code, next].every((code) => !everything.includes(code.slice(0, 14))));
 
     let third = "";
-    await found.me.replaceRecoveryCode(next, { ...loginAs("fay"), showRecoveryCode: (code) => void (third = code) });
+    await found.me.replaceRecoveryCode(next, {
+      ...loginAs("fay"),
+      showRecoveryCode: (code) => void (third = code),
+    });
     await found.me.announceRecoveryCode({ ...loginAs("fay"), showRecoveryCode: () => {} });
     assert.equal((await found.me.announcedRecoveryCode())?.device, found.me.device);
-    await assert.rejects(found.me.finishRecoveryCode(loginAs("fay")), { code: "statement_too_early" });
+    await assert.rejects(found.me.finishRecoveryCode(loginAs("fay")), {
+      code: "statement_too_early",
+    });
     // The revoked device comes back with a new key.
-    const back = await world.signIn("fay", { chooseAccess: async () => ({ method: "recover", code: third, keepDevices: true }) }, lost.store);
+    const back = await world.signIn(
+      "fay",
+      { chooseAccess: async () => ({ method: "recover", code: third, keepDevices: true }) },
+      lost.store,
+    );
     assert.notEqual(back.me.device, lost.me.device);
-    assert.deepEqual((await found.me.notices()).map(({ kind, device }) => [kind, device]), [["recovered", back.me.device]]);
+    assert.deepEqual(
+      (await found.me.notices()).map(({ kind, device }) => [kind, device]),
+      [["recovered", back.me.device]],
+    );
   });
 
   it("renews a device in use once for all tabs, and an expired one after a login", async () => {
@@ -125,34 +164,63 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     const shorten = async (ms: number) => {
       const call = async (call: object) => {
         const fields = { service: world.service.url, at_ms: Date.now(), account: me.account, call };
-        const body = JSON.stringify(await signStatement("quorate/sign-in/1", world.deployment.id, fields, [key]));
-        return (await fetch(`${world.service.url}/v1/calls`, { method: "POST", body })).json() as Promise<any>;
+        const body = JSON.stringify(
+          await signStatement("quorate/sign-in/1", world.deployment.id, fields, [key]),
+        );
+        return (
+          await fetch(`${world.service.url}/v1/calls`, { method: "POST", body })
+        ).json() as Promise<any>;
       };
       const { number, hash } = (await call({ account: {} })).state;
       const [at_ms, expiresMs] = [Date.now(), Date.now() + ms];
       const change = { renew: { device: me.device, expires_ms: expiresMs } };
       const fields = { account: me.account, number: number + 1, previous: hash, at_ms, change };
-      const { statement } = await call({ sign: { statement: await signStatement(ACCOUNT, world.deployment.id, { statement: fields }, [key]) } });
-      const init = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify({ statement }) };
-      const reply = await fetch(`${world.deployment.homeUrls[0]}/v1/accounts/${me.account}/statements`, init);
+      const { statement } = await call({
+        sign: {
+          statement: await signStatement(ACCOUNT, world.deployment.id, { statement: fields }, [
+            key,
+          ]),
+        },
+      });
+      const init = {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ statement }),
+      };
+      const reply = await fetch(
+        `${world.deployment.homeUrls[0]}/v1/accounts/${me.account}/statements`,
+        init,
+      );
       assert.ok(reply.ok, `${statementHash(statement.payload)}: ${await reply.text()}`);
       await store.set(IDENTITY, { ...identity, expiresMs } satisfies Identity);
     };
-    const daysLeft = async () => Math.round(((await me.devices())[0]!.expiresMs - Date.now()) / 86_400_000);
+    const daysLeft = async () =>
+      Math.round(((await me.devices())[0]!.expiresMs - Date.now()) / 86_400_000);
 
     await shorten(86_400_000);
     const from = wire.sent.length;
-    const tabs = [await world.signIn("gus", {}, store, wire), await world.signIn("gus", {}, store, wire)];
+    const tabs = [
+      await world.signIn("gus", {}, store, wire),
+      await world.signIn("gus", {}, store, wire),
+    ];
     await Promise.all(tabs.map((tab) => tab.me.chats()));
     await eventually(async () => (await daysLeft()) === 30);
     await store.lock("renewal", async () => {});
-    assert.equal(wire.sent.slice(from).filter((request) => callOf(request)[0] === "sign").length, 1);
+    assert.equal(
+      wire.sent.slice(from).filter((request) => callOf(request)[0] === "sign").length,
+      1,
+    );
 
     await shorten(5_000);
-    await eventually(() => assert.rejects(me.devices(), { code: "device_expired" }).then(() => true));
+    await eventually(() =>
+      assert.rejects(me.devices(), { code: "device_expired" }).then(() => true),
+    );
     await assert.rejects(world.signIn("somebody else", {}, store), { code: "wrong_login" });
     const renewed = await world.signIn("gus", {}, store);
-    assert.deepEqual((await renewed.me.devices()).map(({ id, state }) => [id, state]), [[me.device, "live"]]);
+    assert.deepEqual(
+      (await renewed.me.devices()).map(({ id, state }) => [id, state]),
+      [[me.device, "live"]],
+    );
   });
 
   it("links and removes a login", async () => {
@@ -172,7 +240,10 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     const impostor = "ee".repeat(32);
     ana.wire.intercept = async (request, pass) =>
       callOf(request)[0] === "find" ? Response.json({ account: impostor, username: "bo" }) : pass();
-    await assert.rejects(ana.me.dialogue("@bo"), new NameChangedError("bo", bo.me.account, impostor));
+    await assert.rejects(
+      ana.me.dialogue("@bo"),
+      new NameChangedError("bo", bo.me.account, impostor),
+    );
     assert.equal((await ana.me.find("@bo", { acceptChange: true })).account, impostor);
     ana.wire.intercept = undefined;
     await assert.rejects(ana.me.find("@bo"), { kind: "name_changed" });

@@ -22,16 +22,25 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const sent = await chat.send({ text: "hello" }, { files });
 
     const { message } = await feed.next("message");
-    assert.deepEqual([message.text, message.account, message.mine], ["hello", ana.me.account, false]);
+    assert.deepEqual(
+      [message.text, message.account, message.mine],
+      ["hello", ana.me.account, false],
+    );
     const photo = await message.files[0]!.blob();
     assert.deepEqual([photo.type, new Uint8Array(await photo.arrayBuffer())], ["image/png", PNG]);
     const [row] = await bo.me.inbox({ previews: true });
-    assert.deepEqual([row?.title, row?.unread, row?.request, row?.preview?.text], ["@ana", 1, true, "hello"]);
+    assert.deepEqual(
+      [row?.title, row?.unread, row?.request, row?.preview?.text],
+      ["@ana", 1, true, "hello"],
+    );
 
     const reply = await bo.me.chat(chat.id).send({ text: "hi", replyTo: sent.id });
     assert.equal((await chat.message(reply.id))?.replyTo, sent.id);
     const edited = await reply.edit({ text: "hi there" });
-    await feed.next("message", ({ message }) => message.revision === 1 && message.text === "hi there");
+    await feed.next(
+      "message",
+      ({ message }) => message.revision === 1 && message.text === "hi there",
+    );
     await assert.rejects(reply.edit({ text: "stale" }), { kind: "conflict" });
     await chat.markRead(edited.id);
     await feed.next("chat", ({ state }) => state.partnerMark === edited.id);
@@ -39,7 +48,10 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const steps: Deletion[] = [];
     const proof = await sent.delete({ wait: "unreadable", onProgress: (step) => steps.push(step) });
     assert.equal(proof.level, "unreadable");
-    assert.deepEqual(steps[0]?.custodians.map(({ state }) => state), ["waiting", "waiting", "waiting"]);
+    assert.deepEqual(
+      steps[0]?.custodians.map(({ state }) => state),
+      ["waiting", "waiting", "waiting"],
+    );
     assert.ok(proof.custodians.filter(({ signature }) => signature).length >= 2);
     assert.deepEqual((await feed.next("deleted")).ranges, [[sent.id, sent.id]]);
     await assert.rejects(message.files[0]!.blob(), { kind: "not_found" });
@@ -53,7 +65,11 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const { ana } = get();
     const sent = await (await ana.me.createGroup("notes", { kind: "own" })).send({ text: "x" });
     const deletion = await sent.delete({ wait: "unreadable" });
-    const changes: ((attestation: any) => void)[] = [(a) => (a.purged = true), (a) => (a.time_ms += 1), (a) => (a.custodian = "ch")];
+    const changes: ((attestation: any) => void)[] = [
+      (a) => (a.purged = true),
+      (a) => (a.time_ms += 1),
+      (a) => (a.custodian = "ch"),
+    ];
     for (const change of changes) {
       ana.wire.intercept = async (_, pass) => {
         const proof: any = await (await pass()).json();
@@ -62,7 +78,9 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
       };
       assert.equal((await deletion.refresh()).level, "hidden");
     }
-    await assert.rejects(deletion.refresh({ wait: "unreadable", timeoutMs: 0 }), { code: "deletion_timeout" });
+    await assert.rejects(deletion.refresh({ wait: "unreadable", timeoutMs: 0 }), {
+      code: "deletion_timeout",
+    });
     ana.wire.intercept = undefined;
     assert.equal((await deletion.refresh()).level, "unreadable");
   });
@@ -83,10 +101,16 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     assert.deepEqual(await page({ around: 5 }), ["3456", 3, 6]);
 
     const { hits, complete } = await ana.me.search("cafe");
-    assert.deepEqual([hits.map(({ message }) => [message.chat, message.id]), complete], [[[chat.id, 4]], true]);
+    assert.deepEqual(
+      [hits.map(({ message }) => [message.chat, message.id]), complete],
+      [[[chat.id, 4]], true],
+    );
     assert.deepEqual(hits[0]?.excerpt[0], { text: "Café", match: true });
     const some = await ana.me.search("m", { chats: [chat.id], limit: 3 });
-    assert.deepEqual([texts(some.hits.map(({ message }) => message)), some.complete], [["m9", "m8", "m7"], false]);
+    assert.deepEqual(
+      [texts(some.hits.map(({ message }) => message)), some.complete],
+      [["m9", "m8", "m7"], false],
+    );
   });
 
   it("manages a group, and grants only the chats and epochs that a call needs", async () => {
@@ -99,7 +123,9 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     await group.setRole(bo.me.account, "member");
     // A removal ends the epoch.
     await group.remove(bo.me.account);
-    await assert.rejects(bo.me.chat(group.id).history(), (error: QuorateError) => /forbidden|not_found/.test(error.kind));
+    await assert.rejects(bo.me.chat(group.id).history(), (error: QuorateError) =>
+      /forbidden|not_found/.test(error.kind),
+    );
     const second = await group.send({ text: "second epoch" });
     await group.add("@bo");
     assert.deepEqual(texts((await bo.me.chat(group.id).history()).messages), ["second epoch"]);
@@ -109,23 +135,42 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const { link, key } = await group.invite({ history: true, uses: 2 });
     const joined = await bo.me.join(`https://app.example/#/join/${encodeURIComponent(link)}`);
     assert.deepEqual(texts((await joined.history()).messages), ["first epoch", "second epoch"]);
-    assert.deepEqual((await group.invites()).map(({ uses }) => uses), [1]);
+    assert.deepEqual(
+      (await group.invites()).map(({ uses }) => uses),
+      [1],
+    );
     await group.revokeInvite(key);
     assert.deepEqual([await group.invites(), (await group.members()).members.length], [[], 2]);
 
     // A new session has no grants yet.
     const { me, wire } = await world.signIn("ana", {}, ana.store);
-    const named = async (work: () => Promise<unknown>) => (await wire.grantsOf(work)).map(({ act, chats }) => [...act, ...chats]);
+    const named = async (work: () => Promise<unknown>) =>
+      (await wire.grantsOf(work)).map(({ act, chats }) => [...act, ...chats]);
     const chat = me.chat(group.id);
     assert.deepEqual(await named(() => me.chats()), [["read"]]);
-    assert.deepEqual(await named(() => chat.members()), [["read", { chat: group.id, from: NO_EPOCH }]]);
-    assert.deepEqual(await named(() => chat.history({ after: second.id - 1 })), [["read", { chat: group.id, from: 1, to: 1 }]]);
-    assert.deepEqual((await named(() => chat.message(1))).at(-1), ["read", { chat: group.id, from: 0, to: 0 }]);
-    const writes = await wire.grantsOf(async () => [await chat.send({ text: "a" }), await chat.send({ text: "b" })]);
+    assert.deepEqual(await named(() => chat.members()), [
+      ["read", { chat: group.id, from: NO_EPOCH }],
+    ]);
+    assert.deepEqual(await named(() => chat.history({ after: second.id - 1 })), [
+      ["read", { chat: group.id, from: 1, to: 1 }],
+    ]);
+    assert.deepEqual((await named(() => chat.message(1))).at(-1), [
+      "read",
+      { chat: group.id, from: 0, to: 0 },
+    ]);
+    const writes = await wire.grantsOf(async () => [
+      await chat.send({ text: "a" }),
+      await chat.send({ text: "b" }),
+    ]);
     assert.deepEqual(writes[0]?.chats, [{ chat: group.id, from: 1, to: 2 }]);
     assert.equal(new Set(writes.map(({ jti }) => jti)).size, 1);
     const all = [ana, bo].flatMap(({ wire }) => wire.sent.flatMap(({ grant }) => grant ?? []));
-    assert.ok(all.every(({ chats }) => chats.length <= 1 && chats.every(({ from, to }) => to !== undefined || from === NO_EPOCH)));
+    assert.ok(
+      all.every(
+        ({ chats }) =>
+          chats.length <= 1 && chats.every(({ from, to }) => to !== undefined || from === NO_EPOCH),
+      ),
+    );
   });
 
   it("writes once when answers are lost, and resumes an upload", async () => {
@@ -139,17 +184,24 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     };
     const chat = await ana.me.createGroup("lossy", { members: [bo.me.account] });
     await (await chat.send({ text: "once" })).edit({ text: "twice" });
-    assert.deepEqual((await chat.history()).messages.map(({ text, revision }) => [text, revision]), [["twice", 1]]);
+    assert.deepEqual(
+      (await chat.history()).messages.map(({ text, revision }) => [text, revision]),
+      [["twice", 1]],
+    );
     assert.equal((await ana.me.inbox()).filter(({ title }) => title === "lossy").length, 1);
 
     const [bytes, key, stop] = [randomBytes(9 << 20), newKey(), new AbortController()];
     const files = [new File([bytes], "big.bin")];
     ana.wire.intercept = undefined;
     const onProgress = (sent: number) => sent >= 4 << 20 && stop.abort();
-    await assert.rejects(chat.send({}, { files, key, signal: stop.signal, onProgress }), { name: "AbortError" });
+    await assert.rejects(chat.send({}, { files, key, signal: stop.signal, onProgress }), {
+      name: "AbortError",
+    });
     const from = ana.wire.sent.length;
     const [file] = (await chat.send({}, { files, key })).files;
-    assert.ok(ana.wire.sent.slice(from).filter(({ path }) => path.includes("/chunks/")).length <= 5);
+    assert.ok(
+      ana.wire.sent.slice(from).filter(({ path }) => path.includes("/chunks/")).length <= 5,
+    );
     const rest = new Uint8Array(await new Response(file!.stream({ offset: 1234 })).arrayBuffer());
     assert.equal(digest(rest), digest(bytes.subarray(1234)));
     await assert.rejects(file!.blob({ maxBytes: 1 << 20 }), { code: "file_too_large" });
@@ -159,10 +211,19 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const { ana } = get();
     const chat = await ana.me.createGroup("files");
     const svg = "<svg xmlns='http://www.w3.org/2000/svg' onload='alert(1)'/>";
-    const files = [new File([svg], "a.svg", { type: "image/svg+xml" }), new File([svg], "b.png", { type: "image/png" }), new File([], "empty")];
+    const files = [
+      new File([svg], "a.svg", { type: "image/svg+xml" }),
+      new File([svg], "b.png", { type: "image/png" }),
+      new File([], "empty"),
+    ];
     await chat.send({ text: "three" }, { files });
-    const blobs = await Promise.all((await chat.history()).messages.map(({ files }) => files[0]!.blob()));
-    assert.deepEqual(blobs.map(({ type, size }) => [type, size]), [svg.length, svg.length, 0].map((size) => ["application/octet-stream", size]));
+    const blobs = await Promise.all(
+      (await chat.history()).messages.map(({ files }) => files[0]!.blob()),
+    );
+    assert.deepEqual(
+      blobs.map(({ type, size }) => [type, size]),
+      [svg.length, svg.length, 0].map((size) => ["application/octet-stream", size]),
+    );
   });
 
   it("shares links, files, drafts and contacts with the command line", async () => {
@@ -170,16 +231,28 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const { run, me: cy } = await world.commandLine("cy");
     const ours = await ana.me.createGroup("ours");
     await run("chat", "join", (await ours.invite()).link);
-    const [path, out] = ["in.txt", "out.txt"].map((name) => join(temporaryDirectory(), name)) as [string, string];
+    const [path, out] = ["in.txt", "out.txt"].map((name) => join(temporaryDirectory(), name)) as [
+      string,
+      string,
+    ];
     writeFileSync(path, "from Rust");
     await run("message", "send", ours.id, "see file", "--file", path);
     const [message] = (await ours.history()).messages;
-    assert.deepEqual([message?.text, message?.files[0]?.name, await (await message!.files[0]!.blob()).text()], ["see file", "in.txt", "from Rust"]);
-    const sent = await ours.send({ text: "back" }, { files: [new File(["from TypeScript"], "b.txt")] });
+    assert.deepEqual(
+      [message?.text, message?.files[0]?.name, await (await message!.files[0]!.blob()).text()],
+      ["see file", "in.txt", "from Rust"],
+    );
+    const sent = await ours.send(
+      { text: "back" },
+      { files: [new File(["from TypeScript"], "b.txt")] },
+    );
     await run("object", "get", ours.id, sent.files[0]!.id, "--out", out);
     assert.equal(readFileSync(out, "utf8"), "from TypeScript");
     const { id } = await run("chat", "create", "theirs");
-    assert.equal((await (await ana.me.join((await run("chat", "invite", id)).link)).info()).title, "theirs");
+    assert.equal(
+      (await (await ana.me.join((await run("chat", "invite", id)).link)).info()).title,
+      "theirs",
+    );
 
     await run("draft", "save", id, "typed in a terminal");
     await run("contact", "add", ana.me.account, "Ana B.");
@@ -219,9 +292,15 @@ export function faults(get: () => { world: World; ana: Device; bo: Device }): vo
     world.deployment.node("ae", 1).signal("SIGCONT");
     await world.deployment.node("ae", 2).kill();
     await send("dead");
-    const reported = feed.seen.flatMap((change) => (change.type === "message" ? [change.message] : []));
+    const reported = feed.seen.flatMap((change) =>
+      change.type === "message" ? [change.message] : [],
+    );
     assert.deepEqual(texts(reported), ["before", "hanging", "dead"]);
-    assert.deepEqual(texts((await chat.history({ limit: 3 })).messages), ["before", "hanging", "dead"]);
+    assert.deepEqual(texts((await chat.history({ limit: 3 })).messages), [
+      "before",
+      "hanging",
+      "dead",
+    ]);
     await feed.stop();
   });
 
@@ -229,9 +308,21 @@ export function faults(get: () => { world: World; ana: Device; bo: Device }): vo
     const { world, ana } = get();
     const chat = await ana.me.dialogue("@bo");
     const holders = await chat.keyHolders();
-    assert.deepEqual([holders.needed, holders.home.jurisdiction, holders.custodians.map(({ jurisdiction }) => jurisdiction)], [2, "ae", ["ch", "is", "sg"]]);
+    assert.deepEqual(
+      [
+        holders.needed,
+        holders.home.jurisdiction,
+        holders.custodians.map(({ jurisdiction }) => jurisdiction),
+      ],
+      [2, "ae", ["ch", "is", "sg"]],
+    );
     for (const name of ["ch", "is"]) await world.deployment.freeze(name);
-    const error = await eventually(() => chat.history().then(() => undefined, (error: QuorateError) => error.quorum?.frozen.length === 2 && error));
+    const error = await eventually(() =>
+      chat.history().then(
+        () => undefined,
+        (error: QuorateError) => error.quorum?.frozen.length === 2 && error,
+      ),
+    );
     assert.deepEqual([error.kind, error.quorum?.frozen], ["quorum", ["ch", "is"]]);
     await eventually(async () => !(await chat.keyHolders()).available);
     for (const name of ["ch", "is"]) await world.deployment.thaw(name);

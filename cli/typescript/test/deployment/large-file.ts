@@ -6,7 +6,10 @@ import { Quorate, keystore, openFile } from "../../src/node/index.ts";
 
 const [trustFile = "", directory = "", path = ""] = process.argv.slice(2);
 const trust = readFileSync(trustFile, "utf8");
-const q = await Quorate.connect(JSON.parse(trust).homes[0].urls, { trust, store: await keystore(directory) });
+const q = await Quorate.connect(JSON.parse(trust).homes[0].urls, {
+  trust,
+  store: await keystore(directory),
+});
 const chat = await (await q.signIn()).createGroup("large", { kind: "own" });
 
 let peak = 0;

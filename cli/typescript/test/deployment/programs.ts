@@ -18,7 +18,10 @@ const script = (path: string) => ["--import", "tsx", join(import.meta.dirname, p
 async function ownTrustFile(world: World): Promise<string> {
   const path = join(temporaryDirectory(), "trust.json");
   const { authority, url } = world.service;
-  writeFileSync(path, await world.deployment.quorate("trust", "export", "--sign-in", `${authority}=${url}`));
+  writeFileSync(
+    path,
+    await world.deployment.quorate("trust", "export", "--sign-in", `${authority}=${url}`),
+  );
   return path;
 }
 
@@ -44,7 +47,10 @@ function runExample(t: TestContext, file: string, name: string, args: string[]) 
 export function programs(get: () => { world: World; ana: Device; bo: Device }): void {
   it("runs the example first-message, which then exits by itself", async (t) => {
     const { world, bo } = get();
-    const [trustFile, feed] = [await ownTrustFile(world), await follow(bo.me, { messages: () => true })];
+    const [trustFile, feed] = [
+      await ownTrustFile(world),
+      await follow(bo.me, { messages: () => true }),
+    ];
     const example = runExample(t, "first-message.ts", "hal", [trustFile, "@bo", trustFile]);
     await example.prints(/Waiting for an answer/);
     const { message } = await feed.next("message");
@@ -57,7 +63,11 @@ export function programs(get: () => { world: World; ana: Device; bo: Device }): 
 
   it("runs the example echo-bot", async (t) => {
     const { world, ana } = get();
-    const example = runExample(t, "echo-bot.ts", "ivy", [await ownTrustFile(world), temporaryDirectory(), "echo"]);
+    const example = runExample(t, "echo-bot.ts", "ivy", [
+      await ownTrustFile(world),
+      temporaryDirectory(),
+      "echo",
+    ]);
     await example.prints(/@echo is listening/);
     const feed = await follow(ana.me);
     await (await ana.me.dialogue("@echo")).send({ text: "ping" });
@@ -69,7 +79,13 @@ export function programs(get: () => { world: World; ana: Device; bo: Device }): 
     const { world } = get();
     const [path, bytes] = [join(temporaryDirectory(), "large"), randomBytes(96 << 20)];
     writeFileSync(path, bytes);
-    const args = ["--expose-gc", ...script("large-file.ts"), await ownTrustFile(world), (await world.commandLine("jo")).dir, path];
+    const args = [
+      "--expose-gc",
+      ...script("large-file.ts"),
+      await ownTrustFile(world),
+      (await world.commandLine("jo")).dir,
+      path,
+    ];
     const { peak, hash } = JSON.parse((await promisify(execFile)(process.execPath, args)).stdout);
     t.diagnostic(`${(peak / 2 ** 20).toFixed(1)} MiB in use for 96 MiB`);
     assert.equal(hash, createHash("sha256").update(bytes).digest("hex"));

@@ -1,8 +1,24 @@
 // One deployment with a sign-in service, and devices whose requests a test can see and disturb.
 
 import { join } from "node:path";
-import { Deployment, type SignInService, logIn, startService, temporaryDirectory } from "@quorate/harness";
-import { type Change, type ChangesOptions, type LoginOptions, Quorate, type Session, type SignInOptions, type Store, keystore, memoryStore } from "../../src/node/index.ts";
+import {
+  Deployment,
+  type SignInService,
+  logIn,
+  startService,
+  temporaryDirectory,
+} from "@quorate/harness";
+import {
+  type Change,
+  type ChangesOptions,
+  type LoginOptions,
+  Quorate,
+  type Session,
+  type SignInOptions,
+  type Store,
+  keystore,
+  memoryStore,
+} from "../../src/node/index.ts";
 
 export interface Claims {
   act: string[];
@@ -83,10 +99,17 @@ export class World {
   }
 
   /** Signs in with the trial login. */
-  async signIn(name: string, options: SignInOptions = {}, store = memoryStore(), wire = new Wire()): Promise<Device> {
+  async signIn(
+    name: string,
+    options: SignInOptions = {},
+    store = memoryStore(),
+    wire = new Wire(),
+  ): Promise<Device> {
     let code = "";
     const showRecoveryCode = (shown: string) => void (code = shown);
-    const me = await (await this.connect(store, wire)).signIn({ ...loginAs(name), showRecoveryCode, ...options });
+    const me = await (
+      await this.connect(store, wire)
+    ).signIn({ ...loginAs(name), showRecoveryCode, ...options });
     this.#sessions.push(me);
     return { me, wire, store, code };
   }
@@ -118,12 +141,16 @@ export async function follow(me: Session, options?: ChangesOptions) {
   const changes = me.changes(options);
   const seen: Change[] = [];
   /** Returns the next change of this type that fits. */
-  const next = async <T extends Change["type"]>(type: T, fits = (_: Change & { type: T }) => true) => {
+  const next = async <T extends Change["type"]>(
+    type: T,
+    fits = (_: Change & { type: T }) => true,
+  ) => {
     for (;;) {
       const { done, value } = await changes.next();
       if (done) throw new Error(`the changes ended before ${type}`);
       seen.push(value);
-      if (value.type === type && fits(value as Change & { type: T })) return value as Change & { type: T };
+      if (value.type === type && fits(value as Change & { type: T }))
+        return value as Change & { type: T };
     }
   };
   await next("online");

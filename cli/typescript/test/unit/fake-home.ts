@@ -7,7 +7,11 @@ import { type Chain, type Tip, readTrust, tipBytes } from "../../src/core/trust.
 import { Quorate, memoryStore } from "../../src/index.ts";
 
 export const DEPLOYMENT = "de".repeat(16);
-export const [ACCOUNT, CHAT, OTHER] = ["ac", "c1", "0e"].map((byte) => byte.repeat(32)) as [string, string, string];
+export const [ACCOUNT, CHAT, OTHER] = ["ac", "c1", "0e"].map((byte) => byte.repeat(32)) as [
+  string,
+  string,
+  string,
+];
 export const NAMES = ["ch", "is", "sg"];
 
 export const canonical = (threshold: number, names: string[]) =>
@@ -19,7 +23,12 @@ export const trustFile = {
   format: 1,
   deployment: DEPLOYMENT,
   homes: [{ ...company("ae"), urls: ["https://one.test", "https://two.test"] }],
-  custodians: await Promise.all([...NAMES, "nz"].map(async (name) => ({ ...company(name), log_key: (await logKey(name)).publicKey }))),
+  custodians: await Promise.all(
+    [...NAMES, "nz"].map(async (name) => ({
+      ...company(name),
+      log_key: (await logKey(name)).publicKey,
+    })),
+  ),
   policies: [{ canonical: canonical(2, NAMES), text: "any 2 of ch, is, sg" }],
   authorities: [{ ...company("id-ee"), sign_in_urls: ["https://id.test"] }],
 };
@@ -28,7 +37,10 @@ export const trust = readTrust(trustFile);
 export function acks(chain: Chain, tip: Tip, names = NAMES) {
   const sign = async (custodian: string) => {
     const ack = { custodian, ...tip, entry: 7, time_ms: 9 };
-    return { ...ack, signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))) };
+    return {
+      ...ack,
+      signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))),
+    };
   };
   return Promise.all(names.map(sign));
 }
@@ -36,7 +48,8 @@ export function acks(chain: Chain, tip: Tip, names = NAMES) {
 export const problem = (status: number, code: string, more = {}, headers = {}) =>
   Response.json({ code, detail: code, outcome: "not_done", ...more }, { status, headers });
 
-export const events = (...all: object[]) => new Response(all.map((event) => `data: ${JSON.stringify(event)}\n\n`).join(""));
+export const events = (...all: object[]) =>
+  new Response(all.map((event) => `data: ${JSON.stringify(event)}\n\n`).join(""));
 
 export const row = (fields = {}) => ({
   chat: CHAT,
@@ -54,9 +67,18 @@ export const row = (fields = {}) => ({
   ...fields,
 });
 export const OPENED = { event: "opened", restored_ms: 0 };
-export const inbox = (...rows: object[]) => events(OPENED, ...rows.map((row) => ({ event: "chat", row })), { event: "synced" });
+export const inbox = (...rows: object[]) =>
+  events(OPENED, ...rows.map((row) => ({ event: "chat", row })), { event: "synced" });
 
-export const stored = (fields = {}) => ({ id: 1, revision: 0, sent_ms: 1, account: ACCOUNT, epoch: 0, content: { text: "x" }, ...fields });
+export const stored = (fields = {}) => ({
+  id: 1,
+  revision: 0,
+  sent_ms: 1,
+  account: ACCOUNT,
+  epoch: 0,
+  content: { text: "x" },
+  ...fields,
+});
 
 export interface Asked {
   host: string;
@@ -67,15 +89,29 @@ export interface Asked {
 }
 
 /** Opens a session at a home that `answer` plays. An answer that is no `Response` is sent as JSON. */
-export async function sessionAt(answer: (request: Asked) => unknown, account = ACCOUNT, store = memoryStore()) {
+export async function sessionAt(
+  answer: (request: Asked) => unknown,
+  account = ACCOUNT,
+  store = memoryStore(),
+) {
   const asked: Asked[] = [];
   if (!(await store.getKey("key"))) await store.createKey("key");
-  await store.set(IDENTITY, { account, keyName: "key", expiresMs: Date.now() + 2 ** 31 } satisfies Identity);
+  await store.set(IDENTITY, {
+    account,
+    keyName: "key",
+    expiresMs: Date.now() + 2 ** 31,
+  } satisfies Identity);
   const fetch: typeof globalThis.fetch = async (url, init) => {
     const { host, pathname: path, searchParams: query } = new URL(String(url));
     const claims = new Headers(init?.headers).get("authorization")?.split(".")[1];
     const grant = claims && JSON.parse(Buffer.from(claims, "base64url").toString());
-    const request = { host, path, query, grant, body: typeof init?.body === "string" && JSON.parse(init.body) };
+    const request = {
+      host,
+      path,
+      query,
+      grant,
+      body: typeof init?.body === "string" && JSON.parse(init.body),
+    };
     asked.push(request);
     const reply = await answer(request);
     return reply instanceof Response ? reply : Response.json(reply);

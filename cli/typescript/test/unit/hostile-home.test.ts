@@ -4,18 +4,39 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { accountId, chatId, deviceId, statementHash } from "../../src/core/statement.ts";
 import { type Change, Quorate, memoryStore } from "../../src/index.ts";
 import { Quorate as NodeQuorate } from "../../src/node/index.ts";
-import { ACCOUNT, type Asked, CHAT, OPENED, OTHER, acks, events, inbox, problem, row, sessionAt, stored, trustFile } from "./fake-home.ts";
+import {
+  ACCOUNT,
+  type Asked,
+  CHAT,
+  OPENED,
+  OTHER,
+  acks,
+  events,
+  inbox,
+  problem,
+  row,
+  sessionAt,
+  stored,
+  trustFile,
+} from "./fake-home.ts";
 
 const MALFORMED = { kind: "unverified", code: "malformed_answer" };
 const TIP = { number: 3, hash: "aa".repeat(32) };
-const tipOf = ({ payload }: { payload: string }) => ({ number: JSON.parse(payload).statement.number, hash: statementHash(payload) });
+const tipOf = ({ payload }: { payload: string }) => ({
+  number: JSON.parse(payload).statement.number,
+  hash: statementHash(payload),
+});
 
 test("a row must fit its genesis to count as a dialogue or as settings", async () => {
   const withGenesis = (creator: string, kind: unknown, fields: object) => {
     const genesis = JSON.stringify({ genesis: { creator, kind } });
     return row({ chat: chatId(genesis), genesis, ...fields });
   };
-  const dialogue = withGenesis(OTHER, { dialogue: { with: ACCOUNT } }, { kind: "dialogue", partner: OTHER });
+  const dialogue = withGenesis(
+    OTHER,
+    { dialogue: { with: ACCOUNT } },
+    { kind: "dialogue", partner: OTHER },
+  );
   const chatsOf = async (row: object) => (await sessionAt(() => inbox(row))).me.chats();
   assert.equal((await chatsOf(dialogue))[0]?.partner, OTHER);
   assert.deepEqual(await chatsOf(withGenesis(ACCOUNT, "settings", { kind: "settings" })), []);
@@ -36,10 +57,12 @@ test("a row must fit its genesis to count as a dialogue or as settings", async (
 
 test("endless answers end", async () => {
   const endless = (start: string) =>
-    new Response(new ReadableStream({
-      start: (controller) => controller.enqueue(Buffer.from(start)),
-      pull: (controller) => controller.enqueue(Buffer.alloc(1 << 20, "a")),
-    }));
+    new Response(
+      new ReadableStream({
+        start: (controller) => controller.enqueue(Buffer.from(start)),
+        pull: (controller) => controller.enqueue(Buffer.alloc(1 << 20, "a")),
+      }),
+    );
   const { me } = await sessionAt(() => endless("data: "));
   await assert.rejects(me.chat(CHAT).history(), /more than \d+ bytes/);
   await assert.rejects(me.chats(), /does not end/);
@@ -52,29 +75,49 @@ test("endless answers end", async () => {
 test("a deletion names only what the user chose", async () => {
   const files = { "quorate:files": { file: "f1".repeat(16), photo: "f2".repeat(16) } };
   const { me, asked } = await sessionAt(({ path }) => {
-    if (path.endsWith("/plan")) return { epochs: [2], is_admin: false, pending: true, what: "chat", messages: [1, 2, 3] };
-    if (path.includes("/objects/")) return { length: 1, epoch: 0, account: path.endsWith("f1") ? ACCOUNT : OTHER };
-    if (path.endsWith("/deletions")) return { id: OTHER, level: "purged", recorded_ms: 1, kept_by_others: false, waits_for: [], keys: [] };
+    if (path.endsWith("/plan"))
+      return { epochs: [2], is_admin: false, pending: true, what: "chat", messages: [1, 2, 3] };
+    if (path.includes("/objects/"))
+      return { length: 1, epoch: 0, account: path.endsWith("f1") ? ACCOUNT : OTHER };
+    if (path.endsWith("/deletions"))
+      return {
+        id: OTHER,
+        level: "purged",
+        recorded_ms: 1,
+        kept_by_others: false,
+        waits_for: [],
+        keys: [],
+      };
     return stored({ id: 7, content: files });
   });
   await assert.rejects(me.chat(CHAT).message(6), MALFORMED);
   const deletion = await (await me.chat(CHAT).message(7))!.delete();
   const { payload } = asked.at(-1)!.body.statement;
   const { what, messages, objects, epochs, pending } = JSON.parse(payload);
-  assert.deepEqual([what, messages, objects, epochs, pending], ["own", [7], ["f1".repeat(16)], [2], undefined]);
+  assert.deepEqual(
+    [what, messages, objects, epochs, pending],
+    ["own", [7], ["f1".repeat(16)], [2], undefined],
+  );
   assert.deepEqual([deletion.id, deletion.level], [statementHash(payload), "hidden"]);
 });
 
 test("an edit does not round a 64-bit number", async () => {
-  const json = JSON.stringify(stored({ content: { document_id: 0 } })).replace(":0}", ":9007199254740993}");
+  const json = JSON.stringify(stored({ content: { document_id: 0 } })).replace(
+    ":0}",
+    ":9007199254740993}",
+  );
   const { me, asked } = await sessionAt(() => new Response(json));
-  await assert.rejects((await me.chat(CHAT).message(1))!.edit({ text: "y" }), { code: "unsafe_number" });
+  await assert.rejects((await me.chat(CHAT).message(1))!.edit({ text: "y" }), {
+    code: "unsafe_number",
+  });
   assert.equal(asked.length, 1);
 });
 
 test("a removal counts only with valid signatures of a blocking set", async () => {
   const remove = async (sign: (tip: typeof TIP) => Promise<object[]>) => {
-    const { me } = await sessionAt(async ({ body }) => (body ? { acks: await sign(tipOf(body.statement)) } : { ...TIP, members: [] }));
+    const { me } = await sessionAt(async ({ body }) =>
+      body ? { acks: await sign(tipOf(body.statement)) } : { ...TIP, members: [] },
+    );
     return me.chat(CHAT).remove(OTHER);
   };
   await remove((tip) => acks({ chat: CHAT }, tip, ["ch", "sg"]));
@@ -91,11 +134,23 @@ test("a removal counts only with valid signatures of a blocking set", async () =
 
 test("after an unknown outcome, a later session submits the same statement", async () => {
   const store = memoryStore();
-  const first = await sessionAt(({ body }) => (body ? problem(503, "timeout", { outcome: "unknown" }) : { ...TIP, members: [] }), ACCOUNT, store);
+  const first = await sessionAt(
+    ({ body }) =>
+      body ? problem(503, "timeout", { outcome: "unknown" }) : { ...TIP, members: [] },
+    ACCOUNT,
+    store,
+  );
   await assert.rejects(first.me.chat(CHAT).leave(), { kind: "unknown_outcome" });
-  const second = await sessionAt(async ({ body }) => ({ acks: await acks({ chat: CHAT }, tipOf(body.statement)) }), ACCOUNT, store);
+  const second = await sessionAt(
+    async ({ body }) => ({ acks: await acks({ chat: CHAT }, tipOf(body.statement)) }),
+    ACCOUNT,
+    store,
+  );
   await second.me.chat(CHAT).leave();
-  assert.deepEqual(second.asked.map(({ body }) => body), [first.asked.at(-1)?.body]);
+  assert.deepEqual(
+    second.asked.map(({ body }) => body),
+    [first.asked.at(-1)?.body],
+  );
 });
 
 test("a home cannot hide a device from the chain that custodians signed", async () => {
@@ -104,26 +159,40 @@ test("a home cannot hide a device from the chain that custodians signed", async 
   const expires_ms = Date.now() + 2 ** 31;
   const genesis = JSON.stringify({ genesis: { device: publicKey, expires_ms, created_ms: 1 } });
   const account = accountId(genesis);
-  const next = (change: object) => JSON.stringify({ statement: { account, number: 1, previous: statementHash(genesis), at_ms: 2, change } });
-  const [added, harmless] = [next({ add_device: { public: OTHER, expires_ms } }), next({ renew: { device: deviceId(publicKey), expires_ms } })];
+  const next = (change: object) =>
+    JSON.stringify({
+      statement: { account, number: 1, previous: statementHash(genesis), at_ms: 2, change },
+    });
+  const [added, harmless] = [
+    next({ add_device: { public: OTHER, expires_ms } }),
+    next({ renew: { device: deviceId(publicKey), expires_ms } }),
+  ];
   const tip = tipOf({ payload: added });
   const noticesOf = async (payloads: string[], claimed = tip) => {
     const answer = async ({ query }: Asked) => ({
       ...claimed,
-      statements: payloads.slice(Number(query.get("from"))).map((payload) => ({ payload, signatures: [] })),
+      statements: payloads
+        .slice(Number(query.get("from")))
+        .map((payload) => ({ payload, signatures: [] })),
       acks: await acks({ account }, tip),
     });
     return (await sessionAt(answer, account, store)).me.notices();
   };
-  assert.deepEqual(await noticesOf([genesis, added]), [{ number: 1, kind: "device_added", device: deviceId(OTHER), atMs: 2 }]);
+  assert.deepEqual(await noticesOf([genesis, added]), [
+    { number: 1, kind: "device_added", device: deviceId(OTHER), atMs: 2 },
+  ]);
   await assert.rejects(noticesOf([genesis]), MALFORMED);
   await assert.rejects(noticesOf([genesis, harmless]), MALFORMED);
-  await assert.rejects(noticesOf([genesis, harmless], tipOf({ payload: harmless })), { code: "statement_not_done" });
+  await assert.rejects(noticesOf([genesis, harmless], tipOf({ payload: harmless })), {
+    code: "statement_not_done",
+  });
 });
 
 test("a home widens a grant only within the call's chat, and not for ever", async () => {
   let to = 0;
-  const { me, asked } = await sessionAt(() => problem(403, "grant_epoch", { epochs: { from: 5, to: 5 + to++, chat: OTHER } }));
+  const { me, asked } = await sessionAt(() =>
+    problem(403, "grant_epoch", { epochs: { from: 5, to: 5 + to++, chat: OTHER } }),
+  );
   await assert.rejects(me.chat(CHAT).history(), { code: "grant_epoch" });
   assert.deepEqual(asked[2]?.grant.chats, [{ chat: CHAT, from: 5, to: 6 }]);
   assert.equal(asked.length, 9);
@@ -141,29 +210,51 @@ test("grants follow the home's clock, but at most an hour into the future", asyn
 });
 
 test("a write moves to the next node with the same key, and a missing quorum is not retried", async () => {
-  const quorum = { answered: ["sg"], refused: [["ch", "frozen"]], frozen: ["ch"], lied: [], unreachable: ["is"], would_suffice: [["ch"]] };
+  const quorum = {
+    answered: ["sg"],
+    refused: [["ch", "frozen"]],
+    frozen: ["ch"],
+    lied: [],
+    unreachable: ["is"],
+    would_suffice: [["ch"]],
+  };
   const { me, asked } = await sessionAt(({ host, body }) => {
     if (host === "one.test") return new Response("Bad Gateway", { status: 502 });
-    return body ? { messages: [{ id: 1, revision: 0, at_ms: 1 }] } : problem(503, "quorum_refused", { quorum, retry_ms: 1 });
+    return body
+      ? { messages: [{ id: 1, revision: 0, at_ms: 1 }] }
+      : problem(503, "quorum_refused", { quorum, retry_ms: 1 });
   });
   await me.chat(CHAT).send({ text: "x" });
   assert.deepEqual(asked[0]?.body, asked[1]?.body);
   await assert.rejects(me.chat(CHAT).history(), { kind: "quorum" });
-  assert.deepEqual(asked.map(({ host }) => host), ["one.test", "two.test", "two.test"]);
+  assert.deepEqual(
+    asked.map(({ host }) => host),
+    ["one.test", "two.test", "two.test"],
+  );
 });
 
 test("changes read nothing while nobody takes them, and begin again after a restore", async () => {
   const streams: ReadableStreamDefaultController[] = [];
-  const push = (...all: object[]) => all.forEach((event) => streams.at(-1)?.enqueue(Buffer.from(`data: ${JSON.stringify(event)}\n\n`)));
+  const push = (...all: object[]) =>
+    all.forEach((event) =>
+      streams.at(-1)?.enqueue(Buffer.from(`data: ${JSON.stringify(event)}\n\n`)),
+    );
   const { me, asked } = await sessionAt(({ path, query }) => {
     if (path === "/v1/sync") {
       const body = new ReadableStream({ start: (controller) => void streams.push(controller) });
-      push({ ...OPENED, restored_ms: streams.length }, { event: "chat", row: row() }, { event: "synced" });
+      push(
+        { ...OPENED, restored_ms: streams.length },
+        { event: "chat", row: row() },
+        { event: "synced" },
+      );
       return new Response(body);
     }
     if (!path.endsWith("/messages")) return problem(404, "not_found");
     const from = Number(query.get("from"));
-    return { messages: Array.from({ length: 64 }, (_, n) => stored({ id: from + n })), next: from + 64 };
+    return {
+      messages: Array.from({ length: 64 }, (_, n) => stored({ id: from + n })),
+      next: from + 64,
+    };
   });
   const changes = me.changes();
   const next = async (): Promise<Change> => (await changes.next()).value;
@@ -175,19 +266,33 @@ test("changes read nothing while nobody takes them, and begin again after a rest
     if (change.type === "message") ids.push(change.message.id);
   }
   await sleep(100);
-  assert.deepEqual(ids, ids.map((_, n) => n + 2));
+  assert.deepEqual(
+    ids,
+    ids.map((_, n) => n + 2),
+  );
   assert.ok(asked.filter(({ path }) => path.endsWith("/messages")).length <= 7);
   streams[0]?.close();
   await sleep(100);
-  for (let change; (change = await next()).type !== "reset"; ) assert.notEqual(change.type, "offline");
+  for (let change; (change = await next()).type !== "reset";)
+    assert.notEqual(change.type, "offline");
   me.close();
   assert.equal((await changes.next()).done, true);
 });
 
 test("an authority cannot send the user to a script, and grants never travel unencrypted", async () => {
   const fetch = async () => Response.json({ url: "javascript:alert(1)" });
-  const q = await NodeQuorate.connect("https://one.test", { trust: trustFile, store: memoryStore(), fetch });
-  await assert.rejects(q.signIn({ provider: "p", openLogin: () => assert.fail("it was opened") }), /not an https address/);
-  await assert.rejects(Quorate.connect("http://one.test", { trust: trustFile }), /not an https address/);
+  const q = await NodeQuorate.connect("https://one.test", {
+    trust: trustFile,
+    store: memoryStore(),
+    fetch,
+  });
+  await assert.rejects(
+    q.signIn({ provider: "p", openLogin: () => assert.fail("it was opened") }),
+    /not an https address/,
+  );
+  await assert.rejects(
+    Quorate.connect("http://one.test", { trust: trustFile }),
+    /not an https address/,
+  );
   await assert.rejects(Quorate.connect("https://one.test", { trust: "{}" }), { code: "trust" });
 });

@@ -27,10 +27,19 @@ test("names lose what hides or reorders text", () => {
 });
 
 test("an excerpt marks the starts of words, without case and accents", () => {
-  const marked = (text: string, words: string) => excerpt(text, words).map((span) => (span.match ? `[${span.text}]` : span.text)).join("");
-  assert.equal(marked("Lunch, not brunch: Cafe\u0301!", "'lun' unch cafe"), "[Lun]ch, not brunch: [Cafe\u0301]!");
+  const marked = (text: string, words: string) =>
+    excerpt(text, words)
+      .map((span) => (span.match ? `[${span.text}]` : span.text))
+      .join("");
+  assert.equal(
+    marked("Lunch, not brunch: Cafe\u0301!", "'lun' unch cafe"),
+    "[Lun]ch, not brunch: [Cafe\u0301]!",
+  );
   assert.equal(marked("今天吃午饭", "午饭"), "今天吃[午饭]");
-  assert.match(marked(`${"a ".repeat(500)}needle${" b".repeat(500)}`, "needle"), /^….{40}\[needle\].{114}…$/);
+  assert.match(
+    marked(`${"a ".repeat(500)}needle${" b".repeat(500)}`, "needle"),
+    /^….{40}\[needle\].{114}…$/,
+  );
 });
 
 test("a file store keeps keys private, and takes over the lock of a dead process", async (t) => {
@@ -46,7 +55,8 @@ test("a file store keeps keys private, and takes over the lock of a dead process
   await assert.rejects(store.getKey("../key"), { code: "store_permissions" });
 
   writeFileSync(join(dir, "n.quorate.json.lock"), String(spawnSync("true").pid));
-  const count = () => store.lock("n", async () => store.set("n", Number((await store.get("n")) ?? 0) + 1));
+  const count = () =>
+    store.lock("n", async () => store.set("n", Number((await store.get("n")) ?? 0) + 1));
   await Promise.all([count(), count(), count()]);
   assert.equal(await store.get("n"), 3);
   writeFileSync(join(dir, "notes.txt"), "");
@@ -56,7 +66,13 @@ test("a file store keeps keys private, and takes over the lock of a dead process
 
 test("the SDK bundles for a browser into 40 kB", async (t) => {
   const entryPoints = [join(import.meta.dirname, "../../src/index.ts")];
-  const { outputFiles } = await build({ entryPoints, bundle: true, minify: true, format: "esm", write: false });
+  const { outputFiles } = await build({
+    entryPoints,
+    bundle: true,
+    minify: true,
+    format: "esm",
+    write: false,
+  });
   const { length } = gzipSync(outputFiles[0]!.contents);
   t.diagnostic(`${length} bytes with gzip`);
   assert.ok(length <= 40_000);

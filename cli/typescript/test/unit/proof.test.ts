@@ -2,23 +2,52 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { hex } from "../../src/core/bytes.ts";
 import { policyShape } from "../../src/core/policy.ts";
-import { type Attestation, type Proof, attestationBytes, judgeProof } from "../../src/core/proof.ts";
+import {
+  type Attestation,
+  type Proof,
+  attestationBytes,
+  judgeProof,
+} from "../../src/core/proof.ts";
 import { CHAT, DEPLOYMENT, NAMES, OTHER, canonical, logKey, trust } from "./fake-home.ts";
 
 const AT_MS = 1_800_000_000_000;
 const keyAt = (ms: number) => ms.toString(16).padStart(12, "0").padEnd(32, "0");
 const [OLD, OLDER, NEW] = [keyAt(AT_MS - 3_600_000), keyAt(AT_MS - 7_200_000), keyAt(AT_MS + 1)];
-const policyOf = (threshold: number, names: string[]) => policyShape(canonical(threshold, names), "policy");
+const policyOf = (threshold: number, names: string[]) =>
+  policyShape(canonical(threshold, names), "policy");
 const POLICY = policyOf(2, NAMES);
-const KEY: Proof["deletion"]["keys"][0] = { epoch: 4, key_id: OLD, policy: POLICY, other_splits: [] };
-const holding = (...of_epoch: string[]) => ({ remaining: { of_epoch, has_more: false, first_epochs: [4] } });
+const KEY: Proof["deletion"]["keys"][0] = {
+  epoch: 4,
+  key_id: OLD,
+  policy: POLICY,
+  other_splits: [],
+};
+const holding = (...of_epoch: string[]) => ({
+  remaining: { of_epoch, has_more: false, first_epochs: [4] },
+});
 
-async function attest(custodian: string, fields: Partial<Attestation> = {}, signer = custodian): Promise<Attestation> {
-  const about = { custodian, chat: CHAT, epoch: 4, key_id: OLD, policy: POLICY.id, earlier: [], dealt_into: [] };
+async function attest(
+  custodian: string,
+  fields: Partial<Attestation> = {},
+  signer = custodian,
+): Promise<Attestation> {
+  const about = {
+    custodian,
+    chat: CHAT,
+    epoch: 4,
+    key_id: OLD,
+    policy: POLICY.id,
+    earlier: [],
+    dealt_into: [],
+  };
   const a = { ...about, entry: 1, time_ms: AT_MS + 5, purged: false, ...holding(NEW), ...fields };
-  return { ...a, signature: hex(await (await logKey(signer)).sign(attestationBytes(DEPLOYMENT, a))) };
+  return {
+    ...a,
+    signature: hex(await (await logKey(signer)).sign(attestationBytes(DEPLOYMENT, a))),
+  };
 }
-const all = (fields: Partial<Attestation> = {}, names = NAMES) => names.map((name) => attest(name, fields));
+const all = (fields: Partial<Attestation> = {}, names = NAMES) =>
+  names.map((name) => attest(name, fields));
 
 async function levelOf(attestations: Promise<Attestation>[], keys = [KEY], epochs = [4]) {
   const deletion = { recorded_ms: AT_MS, keys } as Proof["deletion"];
@@ -36,14 +65,24 @@ test("the level follows the attestations", async () => {
 
 test("attestations of something else prove nothing", async () => {
   assert.equal(await levelOf(NAMES.map((name) => attest(name, {}, "nz"))), "hidden");
-  const others: Partial<Attestation>[] = [{ chat: OTHER }, { epoch: 5 }, { policy: OTHER }, { policy: undefined }, { time_ms: AT_MS - 3_600_000 }];
-  for (const fields of others) assert.equal(await levelOf(all(fields)), "hidden", Object.keys(fields)[0]);
+  const others: Partial<Attestation>[] = [
+    { chat: OTHER },
+    { epoch: 5 },
+    { policy: OTHER },
+    { policy: undefined },
+    { time_ms: AT_MS - 3_600_000 },
+  ];
+  for (const fields of others)
+    assert.equal(await levelOf(all(fields)), "hidden", Object.keys(fields)[0]);
   assert.equal(await levelOf(all(), [KEY], [4, 5]), "hidden");
 });
 
 test("a home cannot report a decoy key, or a policy of its own", async () => {
   assert.equal(await levelOf(all(holding(OLDER, NEW))), "hidden");
-  assert.equal(await levelOf(all({ remaining: { of_epoch: [], has_more: true, first_epochs: undefined } })), "hidden");
+  assert.equal(
+    await levelOf(all({ remaining: { of_epoch: [], has_more: true, first_epochs: undefined } })),
+    "hidden",
+  );
   const policy = policyOf(1, ["ch"]);
   assert.equal(await levelOf(all({ policy: policy.id }, ["ch"]), [{ ...KEY, policy }]), "hidden");
 });
@@ -56,8 +95,14 @@ test("the epoch of a former revision may keep the key that its edit made", async
 
 test("a move adds holders, unless only one custodian claims it", async () => {
   const policy = policyOf(1, ["nz"]);
-  const [keys, moved] = [[{ ...KEY, other_splits: [{ policy, holders: [] }] }], { dealt_into: [policy.id] }];
+  const [keys, moved] = [
+    [{ ...KEY, other_splits: [{ policy, holders: [] }] }],
+    { dealt_into: [policy.id] },
+  ];
   assert.equal(await levelOf(all(moved), keys), "hidden");
-  assert.equal(await levelOf([...all(moved), attest("nz", { policy: policy.id })], keys), "unreadable");
+  assert.equal(
+    await levelOf([...all(moved), attest("nz", { policy: policy.id })], keys),
+    "unreadable",
+  );
   assert.equal(await levelOf([...all({}, ["ch", "is"]), attest("sg", moved)], keys), "unreadable");
 });
