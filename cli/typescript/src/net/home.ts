@@ -63,6 +63,8 @@ export class Home {
     const search = String(new URLSearchParams(query as string[][]));
     const path = search ? `${call.path}?${search}` : call.path;
     const writes = method !== "GET" && !/\/(plan|search)$/.test(path);
+    const isTransfer = !!(call.bytes ?? call.headers?.range);
+    const fixed = { method, path, body, writes, isTransfer, signal: call.signal, read };
     let { access } = call;
     let needed: Epochs | undefined;
     let grant: Grant | undefined;
@@ -76,8 +78,7 @@ export class Home {
         ...call.headers,
       });
       try {
-        const signal = call.signal;
-        const reply = await this.#nodes.send({ method, path, headers, body, writes, signal, read });
+        const reply = await this.#nodes.send({ ...fixed, headers });
         void this.#onSettled();
         return reply;
       } catch (error) {

@@ -10,7 +10,9 @@ import { ProblemError, problemShape } from "./problem.ts";
 /** A page of messages has at most 8 MiB of content, and a range of a file 4 MiB. */
 const REPLY_BYTES_MAX = 16 << 20;
 const ATTEMPT_MS_MAX = 60_000;
-/** Attempts begin for this long, which covers the election of a new leader. */
+/** A piece of a file can take this long on a slow connection. */
+const TRANSFER_MS_MAX = 10 * 60_000;
+/** Attempts begin for this long after the first failure, which covers the election of a new leader. */
 const RETRY_MS_MAX = 15_000;
 /** Rounds of all nodes without any answer, after which the device is probably offline. */
 const SILENT_ROUNDS_MAX = 4;
@@ -25,6 +27,7 @@ export interface Request<T> {
   body?: string | Bytes | undefined;
   /** Whether a lost answer leaves the outcome unknown. */
   writes: boolean;
+  isTransfer?: boolean;
   signal?: AbortSignal | undefined;
   read(response: Response): Promise<T>;
 }
@@ -74,7 +77,7 @@ export class Nodes {
   }
 
   async send<T>(request: Request<T>): Promise<T> {
-    const deadline = Date.now() + RETRY_MS_MAX;
+    let deadline: number | undefined;
     let wasSent = false;
     let refusal: ProblemError | undefined;
     for (let attempt = 1; ; attempt++) {
@@ -85,6 +88,7 @@ export class Nodes {
         return await this.#attempt(node, request, headers, wasSent);
       } catch (error) {
         request.signal?.throwIfAborted();
+        deadline ??= Date.now() + RETRY_MS_MAX;
         if (error instanceof ProblemError) {
           // A person can do more about a missing quorum than a retry can.
           const waitMs = error.quorum ? Infinity : (error.retryMs ?? Infinity);
@@ -115,7 +119,10 @@ export class Nodes {
     const { method, path, body = null } = request;
     const attempt = new AbortController();
     const unlink = onAbort(request.signal, () => attempt.abort());
-    const timeout = setTimeout(() => attempt.abort(), ATTEMPT_MS_MAX);
+    const timeout = setTimeout(
+      () => attempt.abort(),
+      request.isTransfer ? TRANSFER_MS_MAX : ATTEMPT_MS_MAX,
+    );
     const watchdog = setInterval(async () => {
       await (this.#probe ??= this.#leaveIfDead(node).finally(() => (this.#probe = undefined)));
       if (this.#preferred !== node && !isOver) attempt.abort();
