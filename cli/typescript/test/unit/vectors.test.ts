@@ -1,0 +1,73 @@
+// The vectors that the Rust tests check, too (`docs/api/vectors.md`).
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { unhex } from "../../src/core/bytes.ts";
+import {
+  pairingCode,
+  pairingCommitment,
+  pairingLink,
+  recoveryCode,
+  recoveryKey,
+} from "../../src/core/codes.ts";
+import {
+  SIGN_IN,
+  accountId,
+  chatId,
+  deviceId,
+  keyFromSeed,
+  signStatement,
+  statementHash,
+} from "../../src/core/statement.ts";
+import { signGrant } from "../../src/net/grants.ts";
+
+const load = (name: string) =>
+  JSON.parse(
+    readFileSync(new URL(`../../../../docs/api/vectors/${name}.json`, import.meta.url), "utf8"),
+  );
+
+test("grants", async () => {
+  const { device, vectors } = load("grants");
+  const key = await keyFromSeed(unhex(device.seed));
+  assert.deepEqual([key.publicKey, deviceId(key.publicKey)], [device.public, device.kid]);
+  const valid = vectors.filter(({ refused }: any) => !refused);
+  assert.ok(valid.length > 0);
+  for (const { payload, compact } of valid) assert.equal(await signGrant(key, payload), compact);
+});
+
+for (const file of ["statements"]) {
+  test(file, async () => {
+    const { deployment, device, statements } = load(file);
+    const key = await keyFromSeed(unhex(device.seed));
+    assert.ok(statements.length > 0);
+    for (const { name, label, payload, hash, signature, account, chat } of statements) {
+      const signed = await signStatement(label, deployment, JSON.parse(payload), [key]);
+      assert.deepEqual(signed, { payload, signatures: [{ key: device.public, signature }] }, name);
+      assert.equal(statementHash(payload), hash, name);
+      if (account) assert.equal(accountId(payload), account, name);
+      if (chat) assert.equal(chatId(payload), chat, name);
+    }
+  });
+}
+
+test("recovery-code", async () => {
+  const vector = load("recovery-code");
+  assert.equal(recoveryCode(unhex(vector.entropy)), vector.text);
+  for (const typed of vector.same)
+    assert.equal((await recoveryKey(typed)).publicKey, vector.public);
+  for (const typed of vector.refused)
+    await assert.rejects(recoveryKey(typed), { code: "recovery_code_mistyped" });
+});
+
+test("sign-in", async () => {
+  const { deployment, account, seed, call, pairing } = load("sign-in");
+  const key = await keyFromSeed(unhex(seed));
+  assert.deepEqual(await signStatement(SIGN_IN, deployment, JSON.parse(call.payload), [key]), call);
+  assert.equal(pairingCommitment(key.publicKey, pairing.nonce), pairing.commitment);
+  assert.equal(
+    pairingCode(account, key.publicKey, pairing.nonce, pairing.approver_nonce),
+    pairing.code,
+  );
+  assert.equal(pairingLink(account, deviceId(key.publicKey)), pairing.qr);
+});
