@@ -53,6 +53,8 @@ pub struct Tally {
     pub recoveries: u64,
     /// Account recoveries completed.
     pub recovered: u64,
+    /// Accounts recovered at once, with their recovery code.
+    pub recovered_with_code: u64,
     /// Shares released under orders for epochs that extend beyond the order's dates.
     pub order_keys_beyond: u64,
     /// All orders, including those outside the period.
@@ -119,6 +121,7 @@ impl Tally {
         match change {
             LoggedName::RecoverBegin => self.recoveries += 1,
             LoggedName::RecoverFinish => self.recovered += 1,
+            LoggedName::RecoverWithCode => self.recovered_with_code += 1,
             _ => {}
         }
     }

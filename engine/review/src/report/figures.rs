@@ -185,6 +185,8 @@ impl Figures<'_> {
         self.logged("unavailable", "… that made chats unreadable", Attested, effective);
         self.most("recoveries", "recoveries of lost accounts begun", Proven, |t| t.recoveries);
         self.most("recovered", "recoveries of lost accounts completed", Proven, |t| t.recovered);
+        let with_code = "accounts recovered with their recovery code";
+        self.most("recovered_with_code", with_code, Proven, |t| t.recovered_with_code);
     }
 
     fn audit(&mut self, openings: &Openings) {

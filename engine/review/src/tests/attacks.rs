@@ -59,7 +59,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         }),
         [""; 0]
     );
-    let cases: [Case; 12] = [
+    let cases: [Case; 13] = [
         ("release_while_frozen", &|l| {
             l.freeze(LATE, EntryKind::Freeze);
             l.read(LATE, 7, &[1]);
@@ -83,6 +83,13 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         ("release_to_stranger", &|l| {
             l.put(Event::AccountStatement(link(1, "revoke")), LATE, |l| {
                 l.person(ANNA, PHONE);
+            });
+            l.read(LATE, 7, &[1]);
+        }),
+        ("release_to_stranger", &|l| {
+            l.put(Event::AccountStatement(link(1, "recover_with_code")), LATE, |l| {
+                l.person(ANNA, quorate_core::types::DeviceId([77; 32]));
+                l.open(DisclosedKind::Device, PHONE.0);
             });
             l.read(LATE, 7, &[1]);
         }),

@@ -308,7 +308,6 @@ fn recovery_against_a_thief(revoke_all: &[u8]) -> Scenario {
     scenario
         .branch(recovery, &[BANK, RECOVERED, CODE, NEXT])
         .branch(add(TABLET), &[BANK, PHONE, TABLET])
-        .then(set(Some(CODE), FORGED), &[BANK, PHONE])
         .branch(AccountChange::SetRestricted { restricted: true }, &[BANK, PHONE])
         .branch(revoke(LAPTOP), &[PHONE])
 }
@@ -318,6 +317,14 @@ fn a_recovery_with_the_code_defeats_a_thief_in_any_order() {
     recovery_against_a_thief(&[LAPTOP, PHONE]).assert_safe();
     let careless = recovery_against_a_thief(&[LAPTOP]).explore(REAL_RULES);
     assert_eq!(careless.unwrap_err().0, Violation::RecoveryDefeated);
+}
+
+/// The threat model lists this limit. Each custodian that accepts the recovery still honours it.
+#[test]
+fn the_exploration_finds_a_recovery_that_races_with_the_end_of_a_thiefs_wait() {
+    let scenario = recovery_against_a_thief(&[LAPTOP, PHONE]);
+    let scenario = scenario.branch(set(Some(CODE), FORGED), &[BANK, PHONE]);
+    assert_eq!(scenario.explore(REAL_RULES).unwrap_err().0, Violation::UndetectedDisagreement);
 }
 
 /// The threat model lists this limit: only the tips show that the custodians disagree.
