@@ -5,8 +5,10 @@
 //! nodes answered last or are revoked.
 
 use crate::accounts::keystore::Keystore;
+use crate::accounts::registry::RegistryClient;
 use crate::accounts::service::ServiceFile;
 use crate::accounts::signer::{GRANT_LIFE_S, Signer};
+use crate::accounts::submission::Submitter;
 use crate::accounts::trust::{self, TrustedCustodians};
 use crate::client::transport::operator_tls_config;
 use crate::client::{Client, ClientOptions, Identity};
@@ -340,6 +342,13 @@ impl Deployment {
         }
         let missing = || Failure::usage("client.toml names no charter", trust::TRUST_NEXT);
         Ok(TrustFile::of_layout(&self.layout()?.ok_or_else(missing)?)?)
+    }
+
+    /// Returns the ways to the custodians for an account's statements. See [`Self::trust`].
+    pub fn submitter(&self, trust: Option<&Path>) -> Result<Submitter, Failure> {
+        let direct = self.trust(trust)?.map(|t| RegistryClient::of_device(&t, &self.file.audit));
+        let (direct, trusted) = (direct.unwrap_or_default(), self.known(trust)?);
+        Ok(Submitter { home: self.client(None), direct, trusted })
     }
 
     /// Signs for the keystore's device at this deployment's home. Fails while a login is not finished.

@@ -43,6 +43,7 @@ pub mod names;
 pub mod objects;
 pub mod private_file;
 mod revocations;
+pub mod signin;
 pub mod small_file;
 
 pub use accounts::location::{self, KeystoreChoice};

@@ -35,7 +35,7 @@ pub struct AccountCard {
 
 impl AccountCard {
     /// Makes a card from a custodian's record of the account.
-    pub(super) fn of(
+    pub(crate) fn of(
         account: AccountId,
         deployment: DeploymentId,
         record: &Account,

@@ -14,6 +14,7 @@ use quorate_authz::identity::{
     DEVICE_LIFE_MS_MAX,
 };
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
@@ -45,6 +46,16 @@ pub fn sign_genesis(
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
 ) -> Result<Envelope, Failure> {
+    sign_genesis_with_code(deployment, authorities, key, None)
+}
+
+/// Like [`sign_genesis`], for an account that `code` can recover.
+pub fn sign_genesis_with_code(
+    deployment: &DeploymentId,
+    authorities: BTreeSet<AuthorityId>,
+    key: &SigningKey,
+    code: Option<&RecoveryCode>,
+) -> Result<Envelope, Failure> {
     let count = authorities.len();
     if !(1..=AUTHORITIES_MAX).contains(&count) {
         return Err(Failure::usage(
@@ -59,21 +70,33 @@ pub fn sign_genesis(
         device: PublicKey(key.public()),
         expires_ms: created_ms + DEVICE_LIFE_MS_MAX,
         secret: None,
-        code: None,
+        code: code.map(RecoveryCode::public),
         created_ms,
         nonce: Nonce(rand::random()),
     });
-    Ok(Envelope::sign(SIGN_ACCOUNT, deployment, &genesis, &[key]))
+    let code = code.map(RecoveryCode::key);
+    let keys = Vec::from_iter([key].into_iter().chain(&code));
+    Ok(Envelope::sign(SIGN_ACCOUNT, deployment, &genesis, &keys))
 }
 
 /// Signs the statement that follows the given tip of `account`.
 pub fn sign_statement(
-    (deployment, account): (DeploymentId, AccountId),
-    (number, previous): Tip,
+    of: (DeploymentId, AccountId),
+    tip: Tip,
     change: AccountChange,
     keys: &[&SigningKey],
 ) -> Envelope {
-    let next = AccountStatement { account, number: number + 1, previous, at_ms: now_ms(), change };
+    sign_statement_at(of, tip, now_ms(), change, keys)
+}
+
+pub(crate) fn sign_statement_at(
+    (deployment, account): (DeploymentId, AccountId),
+    (number, previous): Tip,
+    at_ms: u64,
+    change: AccountChange,
+    keys: &[&SigningKey],
+) -> Envelope {
+    let next = AccountStatement { account, number: number + 1, previous, at_ms, change };
     Envelope::sign(SIGN_ACCOUNT, &deployment, &AccountPayload::Statement(next), keys)
 }
 

@@ -336,19 +336,14 @@ impl Keystore {
     pub fn devices(&self) -> BTreeMap<DeviceId, (u64, bool)> {
         let mut all = BTreeMap::new();
         for change in self.changes() {
-            match change {
-                AccountChange::AddDevice { public, expires_ms }
-                | AccountChange::RecoverWithCode { public, expires_ms, .. }
-                | AccountChange::RecoverFinish { public, expires_ms } => {
-                    all.insert(device_id(&public), (expires_ms, false));
-                }
-                AccountChange::Renew { device, expires_ms } => {
-                    all.entry(device).and_modify(|(expiry, _)| *expiry = expires_ms);
-                }
-                AccountChange::Revoke { device } => {
-                    all.entry(device).and_modify(|(_, revoked)| *revoked = true);
-                }
-                _ => {}
+            if let Some((public, expires_ms)) = change.added() {
+                all.insert(device_id(&public), (expires_ms, false));
+            }
+            if let AccountChange::Renew { device, expires_ms } = change {
+                all.entry(device).and_modify(|(expiry, _)| *expiry = expires_ms);
+            }
+            for device in change.revoked() {
+                all.entry(device).and_modify(|(_, revoked)| *revoked = true);
             }
         }
         all

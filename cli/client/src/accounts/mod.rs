@@ -11,6 +11,7 @@
 //! What a statement means and who may sign it is decided in `quorate_authz`, at every custodian.
 
 pub mod card;
+mod chain;
 pub mod enrolment;
 pub mod keystore;
 pub mod location;
@@ -21,6 +22,7 @@ pub mod submission;
 pub mod trust;
 
 pub use card::{AccountCard, Tip};
+pub use chain::{Notices, VerifiedChain};
 pub use keystore::Keystore;
 pub use registry::RegistryClient;
 pub use service::Service;

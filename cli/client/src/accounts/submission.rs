@@ -6,7 +6,7 @@
 use super::card::Tip;
 use super::registry::RegistryClient;
 use super::signer::now_ms;
-use super::trust::TrustedCustodians;
+use super::trust::{Acceptance, TrustedCustodians};
 use crate::client::Client;
 use crate::exit::{Exit, Failure};
 use crate::small_file;
@@ -50,7 +50,26 @@ pub fn payload_of(statement: &Envelope) -> Result<AccountStatement, Failure> {
     }
 }
 
+/// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
+pub fn unverified(name: &str) -> Failure {
+    let what = format!("cannot verify the custodians' signatures for {name}");
+    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and the charter";
+    Failure::new(Exit::Unavailable, "unverified", what, next)
+}
+
 impl Submitter {
+    /// Fails unless enough custodians have signed for the statement.
+    pub fn confirm(&self, statement: &Envelope, answer: &Submitted) -> Result<Acceptance, Failure> {
+        let s = payload_of(statement)?;
+        let trusted = self.trusted.as_ref();
+        let trusted =
+            trusted.ok_or_else(|| unverified(&format!("the sent {}", s.change.name())))?;
+        let tip = (s.number, StatementHash(statement.hash()));
+        let acceptance = trusted.judge(ChainId::Account(s.account), tip, &answer.acks);
+        acceptance.require_done(s.change.name(), !s.change.restricts())?;
+        Ok(acceptance)
+    }
+
     /// Submits a statement. [`HOME_WAIT`] counts from `started`.
     pub async fn submit(
         &self,

@@ -2,6 +2,7 @@
 
 use super::text::fold;
 use crate::accounts::Signer;
+use crate::exit::{Exit, Failure};
 use quorate_core::crypto::device_file::{PIECE_BYTES, PLAIN_BYTES, PieceReader, seal_piece};
 use quorate_core::types::{AccountId, BlobId, ChatId};
 use quorate_net::pki::files::{self, Access};
@@ -35,6 +36,9 @@ pub(super) struct UsedNames {
     names: Vec<UsedName>,
     /// The last name that was refused because it had moved. Giving that chat's id confirms it.
     pub(super) moved: Option<UsedName>,
+    /// The account behind each username, in lower case and without `@`.
+    #[serde(default)]
+    usernames: BTreeMap<String, AccountId>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -137,6 +141,32 @@ pub fn remember_title(signer: &Signer, chat: ChatId, title: &str) {
     let mut cache = NameCache::load(signer);
     cache.used.insert(UsedName::new(title, chat, None));
     cache.save(signer);
+}
+
+/// Records the account behind a username, which is only an authority's word.
+///
+/// # Errors
+/// `username_moved` if this device has recorded another account, unless `accept` is set.
+pub fn pin_username(
+    signer: &Signer,
+    username: &str,
+    account: AccountId,
+    accept: bool,
+) -> Result<(), Failure> {
+    let (mut cache, name) =
+        (NameCache::load(signer), username.trim_start_matches('@').to_lowercase());
+    match cache.used.usernames.insert(name.clone(), account) {
+        Some(former) if former == account => {}
+        Some(former) if !accept => {
+            let what = format!("@{name} was account {former}, and is now account {account}");
+            let next = format!(
+                "ask the person in another way; if the new account is right, run `quorate contact find @{name} --accept`"
+            );
+            return Err(Failure::new(Exit::Conflict, "username_moved", what, next));
+        }
+        _ => cache.save(signer),
+    }
+    Ok(())
 }
 
 /// Removes a chat from the name cache of `signer`'s keystore. It makes no request.

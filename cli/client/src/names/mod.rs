@@ -7,7 +7,7 @@ mod cache;
 mod matching;
 mod text;
 
-pub use cache::{forget_all, forget_chat, remember_title};
+pub use cache::{forget_all, forget_chat, pin_username, remember_title};
 pub use matching::find_short_id;
 pub use text::{SHORT_ID_CHARS, clean, fold, short_id};
 
@@ -215,10 +215,15 @@ impl NameBook {
 
     /// Finds the accepted dialogues with `partner` that have no title, and that they have not left.
     pub async fn untitled_dialogues(&mut self, partner: AccountId) -> Result<Vec<ChatId>, Failure> {
-        let mut chats = self.accepted(|row| row.partner == Some(partner) && !row.partner_left);
+        let mut chats = self.dialogues(partner);
         self.load_titles(&chats).await?;
         chats.retain(|chat| self.known.cache.titles.get(chat).is_some_and(|t| t.text.is_empty()));
         Ok(chats)
+    }
+
+    /// Returns the accepted dialogues with `partner` that they have not left.
+    pub fn dialogues(&self, partner: AccountId) -> Vec<ChatId> {
+        self.accepted(|row| row.partner == Some(partner) && !row.partner_left)
     }
 
     /// Fails if `chat` is a dialogue that the partner has left.
