@@ -124,10 +124,12 @@ groups! {
 pub enum ChattingCommand {
     /// Create a keystore and an account, and enrol the account
     ///
-    /// On a local deployment (`dev`, `deploy init`) the account is enrolled at once. Elsewhere this writes a request. An
-    /// identity authority signs it and sends it to the custodians (`quorate identity enrol`). Finish with `--complete`.
-    Login(login::LoginArgs),
-    /// Export, restrict or close your account, and block others
+    /// This opens the browser, or prints a code. It then creates your account, or adds this device to it.
+    ///
+    /// With --name, a local deployment (`dev`, `deploy init`) enrols an account at once, without a login. With --name and
+    /// --authority, this writes a request for an authority's staff (`quorate identity enrol`); finish with --complete.
+    Login(Box<login::LoginArgs>),
+    /// Manage your names and logins, block others, and export, restrict or close your account
     #[command(subcommand)]
     Account(account::AccountCommand),
     /// Manage your account's devices
@@ -179,8 +181,18 @@ pub enum ChattingCommand {
 
 impl ChattingCommand {
     async fn run(self, context: &Context) -> CommandResult {
+        // A revocation must not wait for a renewal, and the others change the account themselves.
         match self {
-            Self::Login(args) => login::run(args, context).await,
+            Self::Login(_) | Self::Account(_) | Self::Device(_) | Self::Recover(_) => {
+                Box::pin(self.dispatch(context)).await
+            }
+            _ => accounts::online::while_renewing(context, Box::pin(self.dispatch(context))).await,
+        }
+    }
+
+    async fn dispatch(self, context: &Context) -> CommandResult {
+        match self {
+            Self::Login(args) => login::run(*args, context).await,
             Self::Account(command) => account::run(command, context).await,
             Self::Device(command) => device::run(command, context).await,
             Self::Recover(command) => recover::run(command, context).await,

@@ -4,23 +4,25 @@
 //! [`Context::chat_to_delete`] or [`Context::account`]. It prints with [`Context::names`].
 
 use super::Context;
+use super::accounts::online::logins;
 use crate::output::{remark, time};
 use quorate_client::Client;
 use quorate_client::accounts::{Keystore, location};
-use quorate_client::exit::Failure;
+use quorate_client::exit::{Exit, Failure};
 use quorate_client::forward::OMITTED;
 use quorate_client::names::{
     NameBook, clean, find_short_id, forget_chat, remember_title, short_id,
 };
+use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, SearchFields};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::{Content, Message};
 
-/// A chat on the command line: its id, a prefix of it, its title, or a contact's name.
+/// A chat on the command line: its id, a prefix of it, its title, a contact's name, or `@username`.
 #[derive(Clone, Debug)]
 pub struct ChatArg(String);
 
-/// An account on the command line: its id, a prefix of it, or a contact's name.
+/// An account on the command line: its id, a prefix of it, a contact's name, or `@username`.
 #[derive(Clone, Debug)]
 pub struct AccountArg(String);
 
@@ -87,8 +89,29 @@ impl Context {
 
     async fn find_chat(&self, name: &str) -> Result<(ChatId, NameBook), Failure> {
         let mut book = NameBook::open(&self.client()?).await?;
-        let chat = book.find_chat(name).await?;
-        Ok((chat, book))
+        let Some(partner) = self.find_username(name).await? else {
+            return Ok((book.find_chat(name).await?, book));
+        };
+        match book.dialogues(partner).as_slice() {
+            [chat] => Ok((*chat, book)),
+            chats => {
+                let what = format!("you have {} accepted dialogues with {name}", chats.len());
+                let next = format!(
+                    "see `quorate inbox`, or begin one with `quorate chat create TITLE --with {name}`"
+                );
+                let code = if chats.is_empty() { "not_found" } else { "name_ambiguous" };
+                Err(Failure::new(Exit::Conflict, code, what, next))
+            }
+        }
+    }
+
+    /// Finds the account behind `@name`, if this device signed in online. No title can compete.
+    async fn find_username(&self, name: &str) -> Result<Option<AccountId>, Failure> {
+        let dir = || location::find(&self.choice(), Some(&self.deployment()?));
+        if !name.starts_with('@') || SignInRecord::load(&dir()?).is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Box::pin(logins::find(name, false, self)).await?.account))
     }
 
     /// Finds the account that an argument names. A full id needs no request.
@@ -123,6 +146,9 @@ impl Context {
     ) -> Result<AccountId, Failure> {
         if let Ok(id) = name.parse() {
             return Ok(id);
+        }
+        if let Some(account) = self.find_username(name).await? {
+            return Ok(account);
         }
         // On a local deployment, the name of a user who is logged in stands for their account.
         if let Some(all) = location::keystores(&self.deployment()?)

@@ -2,7 +2,7 @@
 
 use super::blocks::{self, BlocksCommand};
 use super::export;
-use super::recover::present_secret;
+use super::online::logins::{self, LoginsCommand};
 use super::session::Session;
 use crate::commands::Context;
 use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal};
@@ -11,6 +11,8 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum AccountCommand {
+    #[command(flatten)]
+    Logins(LoginsCommand),
     /// Close the account for ever, and destroy the chats that nobody else can read
     Close {
         /// Confirm that it cannot be undone
@@ -50,6 +52,7 @@ pub enum AccountCommand {
 
 pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
     let (change, secret_fd, text) = match command {
+        AccountCommand::Logins(command) => return logins::run(command, context).await,
         AccountCommand::Blocks(command) => return blocks::run(command, context).await,
         AccountCommand::Export { dir } => return export::write(&dir, context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),
@@ -79,6 +82,6 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         let value = serde_json::json!({"done": true, "repeated": true});
         return context.done(&value, || "The account was already closed.".to_owned());
     }
-    let secret = present_secret(&session, secret_fd).await?;
+    let secret = session.present_secret(secret_fd).await?;
     session.change(change, secret.as_slice(), &text).await
 }

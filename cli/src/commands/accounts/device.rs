@@ -1,5 +1,6 @@
 //! `quorate device`: the devices of an account.
 
+use super::online::pairing::{self, ApproveArgs};
 use super::session::{self, Sent, Session, request};
 use super::{NewDevice, forks, recover, show_request};
 use crate::commands::Context;
@@ -23,7 +24,9 @@ pub enum DeviceCommand {
     List,
     /// Fetch changes that other devices made to the account
     Fetch,
-    /// Add a device: one that made its own key (--request), or one whose keystore is made here (--to)
+    /// Approve a new device on which you have run `quorate login`
+    Approve(ApproveArgs),
+    /// Add a device with files: one that made its own key (--request), or one whose keystore is made here (--to)
     Add {
         /// New directory for the other device's keystore; move it there and keep no copy
         #[arg(long, value_name = "DIR", required_unless_present = "request")]
@@ -68,6 +71,7 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
     let open = || Session::open(context);
     match command {
         DeviceCommand::Request { card, name, new } => ask(&card, &name, &new, context),
+        DeviceCommand::Approve(args) => pairing::approve(args, context).await,
         DeviceCommand::List => list(&mut open()?).await,
         DeviceCommand::Add { request: Some(file), device: Some(device), .. } => {
             approve(&mut open()?, &file, device).await
@@ -222,6 +226,10 @@ async fn list(session: &mut Session<'_>) -> CommandResult {
 
 /// Adds a device whose keystore is made here.
 async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
+    if session.is_online() {
+        let next = "run `quorate login` on the new device, and `quorate device approve` here";
+        return Err(Failure::usage("a new device of this account needs its own login", next));
+    }
     let exists = Keystore::exists(&to);
     let other = match exists {
         true => Keystore::load(&to)?,

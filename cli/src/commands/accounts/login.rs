@@ -1,5 +1,6 @@
 //! `quorate login`: a keystore, an account, and its enrolment.
 
+use super::online::join::{self, OnlineArgs};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::chain::ChainId;
@@ -16,8 +17,8 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Args)]
 pub struct LoginArgs {
-    /// Your name on this deployment: 1 to 32 characters of a-z, 0-9 and '-'
-    #[arg(long, required_unless_present = "complete")]
+    /// Your name on this machine: 1 to 32 characters of a-z, 0-9 and '-'
+    #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
     new: NewDevice,
@@ -30,6 +31,8 @@ pub struct LoginArgs {
     /// Finish with the file that the identity authority sent back
     #[arg(long, value_name = "FILE", conflicts_with_all = ["passphrase", "authority", "out"])]
     complete: Option<PathBuf>,
+    #[command(flatten)]
+    online: OnlineArgs,
 }
 
 pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
@@ -41,9 +44,16 @@ pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
     if let Some(file) = &args.complete {
         return complete(file, &args, deployment.as_ref(), context);
     }
-    let name = args.name.clone().unwrap_or_default();
-    let layout = deployment.as_ref().map(Deployment::layout).transpose()?;
-    let Some(layout) = layout.flatten() else {
+    let layout = deployment.as_ref().map(Deployment::layout).transpose()?.flatten();
+    let has_service = deployment.as_ref().is_some_and(|d| d.sign_in_url().is_ok());
+    let wants_files = !args.authority.is_empty() || args.new.out.is_some();
+    let is_offline =
+        args.online == OnlineArgs::default() && (layout.is_some() || wants_files || !has_service);
+    let Some(name) = args.name.clone().filter(|_| is_offline) else {
+        let given = (args.name.as_deref(), &args.new, args.authority.as_slice());
+        return Box::pin(join::run(&args.online, given, context)).await;
+    };
+    let Some(layout) = layout else {
         return request(&name, &args, deployment.as_ref(), context);
     };
     if !args.authority.is_empty() || args.new.out.is_some() {

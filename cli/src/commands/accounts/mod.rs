@@ -6,6 +6,8 @@ pub(crate) mod device;
 mod export;
 pub(crate) mod forks;
 pub(crate) mod login;
+pub(crate) mod notices;
+pub(crate) mod online;
 pub(crate) mod recover;
 pub(crate) mod secrets;
 pub(crate) mod session;

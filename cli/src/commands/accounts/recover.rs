@@ -1,5 +1,7 @@
 //! `quorate recover`: regain an account whose devices are lost.
 
+use super::online::recovery::{self, BeginOnline, NewCodeArgs};
+use super::secrets::secret_key;
 use super::session::{Sent, Session, pending_since_ms, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
@@ -9,16 +11,16 @@ use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms};
 use quorate_client::accounts::registry::AccountViews;
 use quorate_client::accounts::submission::PendingStatement;
 use quorate_client::accounts::{AccountCard, Keystore, location};
-use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::crypto::account_secret;
-use quorate_core::crypto::sign::SigningKey;
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::types::{AccountId, PublicKey};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
-    /// Make a keystore for a new device and begin the waiting period
-    Begin(Begin),
+    /// Replace the recovery code, with which `quorate login --recover` gets you back in at once
+    NewCode(NewCodeArgs),
+    /// Without the recovery code: make a keystore for a new device and begin the waiting period
+    Begin(Box<Begin>),
     /// Stop a recovery that you did not begin, from a device that you still have
     Veto,
     /// Finish after the waiting period, with the keystore that `begin` made
@@ -47,7 +49,7 @@ pub struct Begin {
     #[arg(long)]
     name: String,
     /// The account to recover
-    #[arg(long, value_name = "ACCOUNT", required_unless_present = "card")]
+    #[arg(long, value_name = "ACCOUNT", required_unless_present_any = ["card", "service"])]
     account: Option<AccountId>,
     /// The account's card from an identity authority (`quorate identity card`); writes a request for two authorities
     #[arg(long, value_name = "FILE", conflicts_with = "account")]
@@ -57,10 +59,16 @@ pub struct Begin {
     secret_fd: Option<u32>,
     #[command(flatten)]
     new: NewDevice,
+    #[command(flatten)]
+    online: BeginOnline,
 }
 
 pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
     match command {
+        RecoverCommand::NewCode(args) => recovery::new_code(args, context).await,
+        RecoverCommand::Begin(args) if !args.online.service.is_empty() => {
+            recovery::begin(&args.online, (&args.name, &args.new, args.secret_fd), context).await
+        }
         RecoverCommand::Begin(args) => begin(&args, context).await,
         RecoverCommand::Veto => {
             Session::open(context)?.change(AccountChange::Veto, &[], "Stopped the recovery").await
@@ -89,7 +97,7 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
         RecoverCommand::SetSecret { remove, secret_fd, old_secret_fd } => {
             let mut session = Session::open(context)?;
             let account = session.keystore.account;
-            let old = present_secret(&session, old_secret_fd).await?;
+            let old = session.present_secret(old_secret_fd).await?;
             let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;
             let public = new.as_ref().map(|key| PublicKey(key.public()));
             let mut keys: Vec<_> = old.into_iter().chain(new).collect();
@@ -101,25 +109,6 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
             session.change(AccountChange::SetSecret { public }, &keys, text).await
         }
     }
-}
-
-/// Asks for the account secret, if one is set.
-pub async fn present_secret(
-    session: &Session<'_>,
-    fd: Option<u32>,
-) -> Result<Option<SigningKey>, Failure> {
-    let AccountCard { account, secret, .. } = session.card().await?;
-    // A keystore may not know of a secret that another device has set.
-    let is_set = secret || (session.authorities.is_none() && fd.is_some());
-    is_set.then(|| secret_key(&account, fd, false)).transpose()
-}
-
-fn secret_key(account: &AccountId, fd: Option<u32>, new: bool) -> Result<SigningKey, Failure> {
-    let passphrase = secrets::account_secret(fd, new)?;
-    account_secret::derive(account, &passphrase.0).map_err(|e| {
-        let next = "it takes 64 MiB of memory; free some and run the command again";
-        Failure::new(Exit::Failed, "account_secret", e, next)
-    })
 }
 
 /// Returns the keystore of an earlier `recover begin` that was not confirmed.
@@ -187,8 +176,21 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
     show_request(&keystore, &path, next, context)
 }
 
-/// Returns lines to append to a command's output. Empty without a pending recovery.
+/// Returns lines to append to a command's output. Empty unless a recovery or a code is pending.
 pub(crate) fn describe(views: &AccountViews) -> String {
+    let announced = views.values().find_map(|view| view.announced_code.as_ref());
+    let announced = announced.map_or_else(String::new, |code| {
+        format!(
+            "\nDevice {} has announced a new recovery code, which it can set from {}.\n\
+             If the owner did not do that, revoke the device now.",
+            code.device,
+            time(code.ready_ms)
+        )
+    });
+    announced + &describe_recovery(views)
+}
+
+fn describe_recovery(views: &AccountViews) -> String {
     pending_since_ms(views).map_or_else(String::new, |since_ms| {
         format!(
             "\nA recovery of this account began at {}. After its wait, a new device can get access.\n\

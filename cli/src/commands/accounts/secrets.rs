@@ -1,8 +1,11 @@
 //! Reads passphrases and share files. Secrets never come from the command line.
 
 use crate::output::remark;
-use quorate_client::exit::Failure;
+use quorate_client::exit::{Exit, Failure};
 use quorate_client::private_file;
+use quorate_core::crypto::account_secret::derive;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::AccountId;
 use quorate_custody::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use std::io::Read;
 use std::path::Path;
@@ -71,7 +74,7 @@ pub(crate) fn keystore_passphrase(fd: Option<u32>, new: bool) -> Result<Passphra
 }
 
 /// Reads an account secret, twice if it is a new one that is typed.
-pub(crate) fn account_secret(fd: Option<u32>, new: bool) -> Result<Passphrase, Failure> {
+fn account_secret(fd: Option<u32>, new: bool) -> Result<Passphrase, Failure> {
     if fd.is_none() {
         remark(match new {
             true => "New account secret. Write it down and keep it apart from your devices.",
@@ -79,6 +82,28 @@ pub(crate) fn account_secret(fd: Option<u32>, new: bool) -> Result<Passphrase, F
         });
     }
     keystore_passphrase(fd, new)
+}
+
+/// Asks for the account secret, and derives its key.
+pub(crate) fn secret_key(
+    account: &AccountId,
+    fd: Option<u32>,
+    new: bool,
+) -> Result<SigningKey, Failure> {
+    let passphrase = account_secret(fd, new)?;
+    derive(account, &passphrase.0).map_err(|e| {
+        let next = "it takes 64 MiB of memory; free some and run the command again";
+        Failure::new(Exit::Failed, "account_secret", e, next)
+    })
+}
+
+/// Reads the text of a recovery code.
+pub(crate) fn recovery_code(fd: Option<u32>) -> Result<Zeroizing<Vec<u8>>, Failure> {
+    match fd {
+        Some(fd) => read_passphrase(&format!("/dev/fd/{fd}")),
+        None => prompt("Recovery code: ")
+            .map_err(|e| Failure { next: "give the recovery code with --code-fd FD".into(), ..e }),
+    }
 }
 
 pub(crate) fn read_share(path: &Path) -> Result<HeldShare, Failure> {

@@ -1,30 +1,36 @@
 //! Changes to an account: signed here, sent to the custodians, confirmed by them.
 
-use super::forks;
+use super::online::Online;
+use super::{forks, secrets};
 use crate::commands::Context;
 use crate::output::remark;
-use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
+use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, account_id};
+use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
-use quorate_client::accounts::registry::AccountViews;
+use quorate_client::accounts::registry::{AccountViews, agreed_view};
 use quorate_client::accounts::submission::{
     PendingStatement, Submitted, Submitter, payload_of, refusal_code,
 };
-use quorate_client::accounts::{Acceptance, AccountCard, Keystore, RegistryClient, Tip, now_ms};
+use quorate_client::accounts::{Acceptance, AccountCard, Keystore, Tip, VerifiedChain, now_ms};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
-use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::signin::{SignIn, SignInRecord};
 use quorate_client::{names, small_file};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::StatementHash;
-use quorate_protocol::api::{AccountChain, ChainQuery, GetAccountChain, StatementAcks};
+use quorate_core::types::{PublicKey, StatementHash};
+use quorate_protocol::api::registry::Account;
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
+pub(crate) use quorate_client::accounts::submission::unverified;
+
+/// The file in the keystore with the key of the last recovery code that it announced.
+const ANNOUNCED_FILE: &str = "announced-code.json";
 /// How often a change is signed again because another one got its number.
 const RACES_MAX: usize = 8;
 /// How long a revocation or veto waits for the account's tip. It then follows the keystore's.
@@ -38,7 +44,7 @@ pub(crate) struct Session<'a> {
     pub(crate) context: &'a Context,
     pub(crate) deployment: Deployment,
     pub(crate) keystore: Keystore,
-    /// Identity authorities of a local deployment. Elsewhere they sign request files.
+    /// Identity authorities of a local deployment. Elsewhere they sign online or in files.
     pub(crate) authorities: Option<LocalAuthorities>,
     /// The account at each custodian, as last read.
     pub(crate) views: AccountViews,
@@ -50,13 +56,6 @@ pub(crate) enum Sent {
     Done { acceptance: Acceptance, bypassed_home: bool },
     /// An identity authority has to sign the request in this file.
     Requested(PathBuf),
-}
-
-/// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
-pub fn unverified(name: &str) -> Failure {
-    let what = format!("cannot verify the custodians' signatures for {name}");
-    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and the charter";
-    Failure::new(Exit::Unavailable, "unverified", what, next)
 }
 
 /// Signs the statement after `tip` with the device's key and with `keys`.
@@ -121,8 +120,14 @@ impl<'a> Session<'a> {
         deployment: Deployment,
         keystore: Keystore,
     ) -> Result<Self, Failure> {
-        let authorities = deployment.layout()?.map(|l| LocalAuthorities::of(&l)).transpose()?;
+        let layout = deployment.layout()?.filter(|_| SignInRecord::load(&keystore.dir).is_none());
+        let authorities = layout.map(|l| LocalAuthorities::of(&l)).transpose()?;
         Ok(Self { context, deployment, keystore, authorities, views: AccountViews::new() })
+    }
+
+    /// Whether a sign-in service signs this device's changes.
+    pub fn is_online(&self) -> bool {
+        SignInRecord::load(&self.keystore.dir).is_some()
     }
 
     pub fn client(&self) -> Result<Client, Failure> {
@@ -133,8 +138,41 @@ impl<'a> Session<'a> {
     pub async fn card(&self) -> Result<AccountCard, Failure> {
         match &self.authorities {
             Some(local) => local.registry.card(self.keystore.account).await,
+            None if self.is_online() => Ok(self.online()?.service.read_account().await?.0),
             None => Ok(self.keystore.card()),
         }
+    }
+
+    fn online(&self) -> Result<Online<'a>, Failure> {
+        Online::of(self.context, &self.deployment, &self.keystore)
+    }
+
+    /// Reads the account as most custodians have it. The answer is not signed.
+    pub async fn state(&mut self) -> Result<Account, Failure> {
+        match self.authorities {
+            Some(_) => drop(self.refresh().await?),
+            None => drop(self.fetch().await?),
+        }
+        let state = agreed_view(&self.views).cloned();
+        state.ok_or_else(|| Failure::bad_answer("no custodian has shown the account"))
+    }
+
+    /// Asks for the account secret, if one is set.
+    pub async fn present_secret(&self, fd: Option<u32>) -> Result<Option<SigningKey>, Failure> {
+        let AccountCard { account, secret, .. } = self.card().await?;
+        // A keystore may not know of a secret that another device has set.
+        let is_set = secret || (self.authorities.is_none() && fd.is_some());
+        is_set.then(|| secrets::secret_key(&account, fd, false)).transpose()
+    }
+
+    /// Returns the key of the last recovery code that this keystore announced.
+    pub fn announced_code(&self) -> Option<PublicKey> {
+        let text = small_file::read_limited(&self.keystore.dir.join(ANNOUNCED_FILE)).ok()?;
+        serde_json::from_slice(&text).ok()
+    }
+
+    pub fn remember_announced_code(&self, public: PublicKey) -> Result<(), Failure> {
+        small_file::save(&self.keystore.dir.join(ANNOUNCED_FILE), &public)
     }
 
     /// Fetches other devices' statements through the home, and returns how many were new.
@@ -142,20 +180,18 @@ impl<'a> Session<'a> {
     pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
         let trusted = self.context.trusted(Some(&self.deployment))?;
         let trusted = trusted.ok_or_else(|| unverified("the account's statements"))?;
-        let known = self.keystore.tip;
-        let (found, tip, page, restart) = match self.read_chain(Some(known)).await {
-            Ok((found, tip, page)) => (found, tip, page, false),
+        let (client, keystore, known) = (self.client()?, &self.keystore, self.keystore.tip);
+        let read = |tip| VerifiedChain::read(&client, &trusted, keystore, tip);
+        let (chain, restart) = match read(Some(known)).await {
             // After a fork, the custodians may continue another branch than this keystore.
-            Err(e) if e.code == ErrorCode::Chain => match self.read_chain(None).await? {
-                (_, tip, _) if self.keystore.has_statement(&tip.1) => return Err(e),
-                (found, tip, page) => (found, tip, page, true),
+            Err(e) if e.code == ErrorCode::Chain => match read(None).await? {
+                chain if keystore.has_statement(&chain.tip.1) => return Err(e),
+                chain => (chain, true),
             },
-            Err(e) => return Err(e),
+            chain => (chain?, false),
         };
-        let acks =
-            StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
-        let acceptance = trusted.judge(ChainId::Account(self.keystore.account), tip, &acks);
-        acceptance.require_done("the account's newest statement", false)?;
+        let VerifiedChain { statements: found, acceptance, views, .. } = chain;
+        self.views = views;
         if restart {
             self.keystore.restart_at(&found[0]);
         }
@@ -164,39 +200,6 @@ impl<'a> Session<'a> {
         }
         self.keystore.save()?;
         Ok((found.len(), acceptance))
-    }
-
-    /// Reads the statements after `tip`, or all. Returns them with their tip and the last page.
-    async fn read_chain(
-        &mut self,
-        mut tip: Option<Tip>,
-    ) -> Result<(Vec<Envelope>, Tip, AccountChain), Failure> {
-        let (client, account) = (self.client()?, self.keystore.account);
-        let mut found = Vec::new();
-        // The loop ends because each page must advance the tip.
-        loop {
-            let query = ChainQuery { from: tip.map(|tip| tip.0 + 1) };
-            let page = client.call(&GetAccountChain { account, query }).await?;
-            self.views.clone_from(&page.custodians);
-            for statement in page.statements.iter().map(Envelope::from) {
-                tip = Some(match tip {
-                    Some(tip) => enrolment::follows(&self.keystore, tip, &statement)?,
-                    None if account_id(&statement) == account => {
-                        (0, StatementHash(statement.hash()))
-                    }
-                    None => return Err(enrolment::not_linked("the genesis of another account")),
-                });
-                found.push(statement);
-            }
-            match tip {
-                Some(tip) if page.hash == tip.1.to_string() => return Ok((found, tip, page)),
-                Some(tip) if tip.0 < page.number && !page.statements.is_empty() => {}
-                _ => {
-                    let why = format!("they do not end at the home's tip, number {}", page.number);
-                    return Err(enrolment::not_linked(why));
-                }
-            }
-        }
     }
 
     /// Reads the account from the custodians into [`Self::views`], and returns its tip.
@@ -216,14 +219,7 @@ impl<'a> Session<'a> {
     }
 
     pub fn submitter(&self) -> Result<Submitter, Failure> {
-        let trust = self.deployment.trust(self.context.global.trust.as_deref())?;
-        let direct = trust.map(|t| RegistryClient::of_device(&t, &self.deployment.file.audit));
-        let trusted = self.context.trusted(Some(&self.deployment))?;
-        Ok(Submitter {
-            home: self.deployment.client(None),
-            direct: direct.unwrap_or_default(),
-            trusted,
-        })
+        self.deployment.submitter(self.context.global.trust.as_deref())
     }
 
     /// Signs `change` with this device's key and `keys`, and sends it to the custodians.
@@ -236,6 +232,11 @@ impl<'a> Session<'a> {
     ) -> Result<Sent, Failure> {
         let pending = PendingStatement::new(&self.keystore.dir, &self.keystore.account, &change);
         let (submitter, started) = (self.submitter()?, Instant::now());
+        if self.is_online() && !change.restricts() {
+            let sent = Box::pin(self.send_online(&change, keys, &pending, &submitter)).await?;
+            pending.finish();
+            return Ok(sent);
+        }
         let mut races = 0;
         loop {
             let tip = match change.restricts() {
@@ -279,6 +280,34 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Has the sign-in service sign a change, after a login if it asks for one.
+    async fn send_online(
+        &mut self,
+        change: &AccountChange,
+        keys: &[SigningKey],
+        pending: &PendingStatement,
+        submitter: &Submitter,
+    ) -> Result<Sent, Failure> {
+        let (mut online, keys) = (self.online()?, Vec::from_iter(keys));
+        if !self.keystore.enrolled {
+            online.log_in().await?;
+        }
+        if pending.exists()
+            && let Some(saved) = pending.load(online.service.read_account().await?.0.tip())
+        {
+            let answer = submitter.submit(&saved, Instant::now()).await;
+            if refusal_code(&answer).is_none() {
+                return self.accept(&saved, &answer?);
+            }
+        }
+        let submit = async |service: &SignIn| {
+            service.change(submitter, (change, &keys), |signed| pending.save(signed)).await
+        };
+        let (statement, acceptance) = online.with_login(submit).await?;
+        self.keep(&statement)?;
+        Ok(Sent::Done { acceptance, bypassed_home: false })
+    }
+
     /// Signs as this device, and as the local authorities that the change needs.
     fn sign_fully(
         &self,
@@ -295,13 +324,19 @@ impl<'a> Session<'a> {
 
     /// Stores a statement in the keystore if enough custodians have confirmed it.
     pub fn accept(&mut self, statement: &Envelope, answer: &Submitted) -> Result<Sent, Failure> {
+        let acceptance = self.submitter()?.confirm(statement, answer)?;
+        self.keep(statement)?;
+        Ok(Sent::Done { acceptance, bypassed_home: answer.bypassed_home })
+    }
+
+    fn keep(&mut self, statement: &Envelope) -> Result<(), Failure> {
         let s = payload_of(statement)?;
-        let trusted = self.context.trusted(Some(&self.deployment))?;
-        let trusted =
-            trusted.ok_or_else(|| unverified(&format!("the sent {}", s.change.name())))?;
-        let tip = (s.number, StatementHash(statement.hash()));
-        let acceptance = trusted.judge(ChainId::Account(s.account), tip, &answer.acks);
-        acceptance.require_done(s.change.name(), !s.change.restricts())?;
+        if let AccountChange::Renew { expires_ms, .. }
+        | AccountChange::RecoverFinish { expires_ms, .. } = s.change
+            && let Some(record) = SignInRecord::load(&self.keystore.dir)
+        {
+            SignInRecord { expires_ms, ..record }.save(&self.keystore.dir)?;
+        }
         let ends_device = match s.change {
             AccountChange::Revoke { device } => self.keystore.device().is_ok_and(|d| d == device),
             _ => s.change == AccountChange::Close,
@@ -310,8 +345,7 @@ impl<'a> Session<'a> {
             names::forget_all(&self.keystore.dir);
         }
         self.keystore.keep(s.number, statement);
-        self.keystore.save()?;
-        Ok(Sent::Done { acceptance, bypassed_home: answer.bypassed_home })
+        self.keystore.save()
     }
 
     /// Sends a change and prints `text` once it is done.

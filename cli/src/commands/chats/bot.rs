@@ -3,6 +3,7 @@
 use super::chat::with_key;
 use super::members::add_bot;
 use crate::commands::Context;
+use crate::commands::accounts::online::logins;
 use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg};
 use quorate_client::accounts::service::ServiceFile;
@@ -15,6 +16,14 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum BotCommand {
+    /// Create an account for a bot, which renews itself without a login; needs your online login
+    Create {
+        /// New directory for the bot's keystore
+        dir: PathBuf,
+        /// The name by which others find the bot, as @NAME
+        #[arg(long, value_name = "NAME")]
+        username: Option<String>,
+    },
     /// Add an account as a bot, which gets none of the chat's keys; needs the creator or an admin
     Add {
         /// The chat
@@ -60,6 +69,7 @@ pub struct Text {
 
 pub async fn run(command: BotCommand, context: &Context) -> CommandResult {
     match command {
+        BotCommand::Create { dir, username } => logins::create_bot(&dir, username, context).await,
         BotCommand::Add { chat, bot } => {
             let (chat, account) = (context.chat(&chat).await?, context.account(&bot).await?);
             add_bot(chat, account, &format!("Added {bot} to the chat as a bot"), context).await

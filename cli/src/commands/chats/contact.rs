@@ -1,6 +1,7 @@
 //! `quorate contact`: the address book that all devices of an account share.
 
 use crate::commands::Context;
+use crate::commands::accounts::online::logins;
 use crate::commands::names::AccountArg;
 use crate::output::table;
 use quorate_client::Contact;
@@ -25,6 +26,14 @@ pub enum ContactCommand {
         /// Phone number, such as "+41 44 555 01 23"
         #[arg(long, value_name = "NUMBER", value_parser = parse_phone)]
         phone: Option<String>,
+    },
+    /// Find the account behind a username, and remember it on this device
+    Find {
+        /// The exact username, such as @anna
+        username: String,
+        /// Accept that the username now belongs to another account
+        #[arg(long)]
+        accept: bool,
     },
     /// List your contacts in order of name
     List,
@@ -57,9 +66,13 @@ fn parse_phone(text: &str) -> Result<String, String> {
 
 pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
     let client = context.client()?;
-    let mut settings = client.settings(&client.inbox().await?).await?;
+    let read_settings = async || client.settings(&client.inbox().await?).await;
     match command {
+        ContactCommand::Find { username, accept } => {
+            logins::show_found(&username, accept, context).await
+        }
         ContactCommand::Add { account, name, phone } => {
+            let mut settings = read_settings().await?;
             let contact = Contact { account: context.account(&account).await?, name, phone };
             let has_name =
                 |c: &Contact| c.account != contact.account && fold(&c.name) == fold(&contact.name);
@@ -77,13 +90,14 @@ pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
             context.done(&contact, || format!("Saved account {account} as {name}"))
         }
         ContactCommand::List => {
-            let contacts = settings.contacts();
+            let contacts = read_settings().await?.contacts();
             context.done(&json!({"contacts": contacts}), || {
                 let row = |c: Contact| [c.name, c.phone.unwrap_or_default(), c.account.to_string()];
                 table(["name", "phone", "account"], contacts.iter().cloned().map(row))
             })
         }
         ContactCommand::Delete { account } => {
+            let mut settings = read_settings().await?;
             let account = context.account(&account).await?;
             let Some(contact) = settings.contacts().into_iter().find(|c| c.account == account)
             else {

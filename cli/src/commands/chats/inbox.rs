@@ -1,6 +1,7 @@
 //! `quorate inbox`: all chats with their unread counts, and read marks.
 
 use crate::commands::Context;
+use crate::commands::accounts::notices;
 use crate::commands::names::{ChatArg, load_titles};
 use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
@@ -55,7 +56,11 @@ struct ShownRow<'a> {
 
 pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
     let (chat, until) = match &args.command {
-        None => return list(&args, context).await,
+        None => {
+            let listed = list(&args, context).await?;
+            notices::remark_new(context).await;
+            return Ok(listed);
+        }
         Some(InboxCommand::Read { chat, until }) => (chat, *until),
         Some(InboxCommand::Accept { chat }) => (chat, Some(0)),
     };

@@ -4,6 +4,7 @@
 
 use super::watch::{RESTORED, describe};
 use crate::commands::Context;
+use crate::commands::accounts::notices;
 use crate::commands::names::Names;
 use crate::output::{remark, until_reader_leaves};
 use quorate_client::exit::{CommandResult, Failure};
@@ -18,6 +19,7 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Wait before reading chats again that could not be read.
@@ -65,10 +67,19 @@ struct InboxWatcher<'a> {
 
 /// Prints what happens in all chats, until it is interrupted or nobody reads it.
 pub async fn run(context: &Context) -> CommandResult {
-    until_reader_leaves(print_changes(context)).await
+    let (announce, mut announced) = watch::channel(0);
+    let print_notices = async {
+        // The first change comes after the line that says that the command is watching.
+        let _ = announced.changed().await;
+        notices::follow(announced, context).await
+    };
+    tokio::select! {
+        done = until_reader_leaves(print_changes(&announce, context)) => done,
+        never = print_notices => match never {},
+    }
 }
 
-async fn print_changes(context: &Context) -> CommandResult {
+async fn print_changes(announce: &watch::Sender<u64>, context: &Context) -> CommandResult {
     let client = context.client()?;
     let mut stream = client.sync(client.inbox().await?);
     let mut watcher = InboxWatcher {
@@ -82,6 +93,7 @@ async fn print_changes(context: &Context) -> CommandResult {
         context,
     };
     watcher.begin(stream.inbox())?;
+    announce.send_replace(0);
     let mut retry_at = Instant::now();
     loop {
         // The timeout for retrying a read must not cancel an attempt to open the stream.
@@ -99,7 +111,8 @@ async fn print_changes(context: &Context) -> CommandResult {
             }
             Some(InboxChange::Chat(row)) => watcher.changed(&row, stream.inbox()).await?,
             Some(InboxChange::Left(row)) => watcher.left(&row, stream.inbox()).await?,
-            Some(InboxChange::Synced | InboxChange::Account { .. }) | None => {}
+            Some(InboxChange::Account { number }) => _ = announce.send_replace(number),
+            Some(InboxChange::Synced) | None => {}
         }
         if Instant::now() >= retry_at {
             for chat in std::mem::take(&mut watcher.behind) {

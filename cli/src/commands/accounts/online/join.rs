@@ -1,0 +1,308 @@
+//! `quorate login` at a sign-in service: a new account, a second device, or a recovery.
+
+use super::recovery::{read_code, show_new_code};
+use super::{LoginOptions, pairing, tell};
+use crate::commands::Context;
+use crate::commands::accounts::session::{Session, unverified};
+use crate::commands::accounts::{NewDevice, secrets};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountChange, REVOCATIONS_MAX};
+use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
+use quorate_client::accounts::submission::{Submitter, payload_of};
+use quorate_client::accounts::{Acceptance, Keystore, VerifiedChain, location, now_ms};
+use quorate_client::deployment::Deployment;
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::signin::api::{AccountInfo, Call, Name};
+use quorate_client::signin::{SignIn, SignInRecord};
+use quorate_core::crypto::recovery_code::RecoveryCode;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{AuthorityId, DeviceId, PublicKey};
+use quorate_custody::unlock::Passphrase;
+use serde_json::json;
+use std::path::PathBuf;
+use tokio::time::Instant;
+
+/// The keystore's name in an embedded deployment, if no option gives one.
+const DEFAULT_NAME: &str = "me";
+
+/// The options of an online login. Each of them implies `--online`.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = "Online sign-in")]
+pub struct OnlineArgs {
+    /// Sign in online, even with --name in a local deployment
+    #[arg(long)]
+    online: bool,
+    /// The sign-in service [default: `sign_in` in client.toml]
+    #[arg(long, value_name = "URL")]
+    service: Option<String>,
+    #[command(flatten)]
+    login: LoginOptions,
+    /// For a new account: the name by which others find you, as @NAME
+    #[arg(long, value_name = "NAME")]
+    username: Option<String>,
+    /// For a new account: the name that apps show
+    #[arg(long, value_name = "TEXT")]
+    display_name: Option<String>,
+    /// Get back into your account with its recovery code, and revoke its other devices
+    #[arg(long, conflicts_with_all = ["username", "display_name"])]
+    recover: bool,
+    /// Do not revoke the other devices
+    #[arg(long, requires = "recover")]
+    keep_devices: bool,
+    /// Read the recovery code from this file descriptor instead of the terminal
+    #[arg(long, value_name = "FD", requires = "recover")]
+    code_fd: Option<u32>,
+}
+
+/// A device on its way into an account.
+struct Joining<'a> {
+    context: &'a Context,
+    deployment: Deployment,
+    submitter: Submitter,
+    service: SignIn,
+    record: SignInRecord,
+    key: SigningKey,
+    dir: PathBuf,
+    name: String,
+    passphrase: Option<Passphrase>,
+}
+
+/// What a login did.
+struct Joined {
+    keystore: Keystore,
+    how: &'static str,
+    acceptance: Acceptance,
+    code: Option<RecoveryCode>,
+}
+
+pub async fn run(
+    args: &OnlineArgs,
+    (name, new, authorities): (Option<&str>, &NewDevice, &[AuthorityId]),
+    context: &Context,
+) -> CommandResult {
+    let deployment = context.deployment()?;
+    let others = [&args.username, &args.login.trial].into_iter().flatten();
+    let name = name.or(context.global.identity.as_deref());
+    let name = name.or(others.map(String::as_str).find(|n| location::check_name(n).is_ok()));
+    let name = name.unwrap_or(DEFAULT_NAME).to_owned();
+    let dir = location::of_name(&context.choice(), Some(&deployment), &name)?;
+    let mut earlier = Keystore::exists(&dir).then(|| Keystore::load(&dir)).transpose()?;
+    let is_sealed = earlier.as_ref().is_some_and(Keystore::is_sealed);
+    let ask = || secrets::keystore_passphrase(context.global.keystore_passphrase_fd, !is_sealed);
+    let passphrase = (new.passphrase || is_sealed).then(ask).transpose()?;
+    if let (Some(keystore), Some(passphrase)) = (&mut earlier, &passphrase) {
+        keystore.open(passphrase)?;
+    }
+    // An interrupted login continues with its key, which custodians may have accepted.
+    let key = match earlier {
+        Some(keystore) if keystore.enrolled || SignInRecord::load(&dir).is_none() => {
+            return again(args, Session::of(context, deployment, keystore)?).await;
+        }
+        Some(keystore) => keystore.key()?,
+        None => SigningKey::generate(&mut rand::rng()),
+    };
+    let submitter = deployment.submitter(context.global.trust.as_deref())?;
+    let id = *submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?.deployment();
+    let url = args.service.clone().map_or_else(|| deployment.sign_in_url(), Ok)?;
+    let mut service = SignIn::new(&url, id, SigningKey::from_seed(&key.seed()))?;
+    let login = args.login.log_in(&mut service, context).await?;
+    service.account = login.account;
+    let record = args.login.record(args.service.clone(), &login);
+    let mut joining =
+        Joining { context, deployment, submitter, service, record, key, dir, name, passphrase };
+    let joined = match login.account {
+        None if args.recover => {
+            let next = "use the login of your account, or omit --recover to create a new one";
+            return Err(Failure::new(
+                Exit::Conflict,
+                "no_account",
+                "this login has no account",
+                next,
+            ));
+        }
+        None => Box::pin(joining.sign_up(authorities)).await?,
+        Some(_) => Box::pin(joining.join(args)).await?,
+    };
+    joining.finish(joined, args, login.name).await
+}
+
+/// Renews the device of a keystore that is logged in, if that is due.
+async fn again(args: &OnlineArgs, mut session: Session<'_>) -> CommandResult {
+    let Keystore { name, dir, .. } = &session.keystore;
+    let record = SignInRecord::load(dir).map(|record| SignInRecord { attempted_ms: 0, ..record });
+    let Some(mut record) = record.filter(|record| !args.recover && record.is_due(now_ms())) else {
+        let what = format!("{} already has the keystore of {name}", dir.display());
+        let next = "use it, or choose another --name or --keystore DIR; if its device was revoked, delete the directory";
+        return Err(Failure::new(Exit::Conflict, "already_logged_in", what, next));
+    };
+    if args.login.provider.is_some() || args.login.trial.is_some() {
+        (record.provider, record.trial) = (args.login.provider.clone(), args.login.trial.clone());
+        record.save(dir)?;
+    }
+    let (device, expires_ms) = (session.keystore.device()?, device_expiry_ms());
+    let text = format!("Renewed device {device} for 30 days");
+    session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
+}
+
+impl Joining<'_> {
+    fn key(&self) -> SigningKey {
+        SigningKey::from_seed(&self.key.seed())
+    }
+
+    /// Writes the keystore. Call it before anybody can accept its key.
+    fn save(&self, keystore: &mut Keystore) -> Result<(), Failure> {
+        if let Some(passphrase) = &self.passphrase {
+            keystore.seal(passphrase)?;
+        }
+        self.record.save(&self.dir)?;
+        keystore.save()
+    }
+
+    async fn sign_up(&mut self, others: &[AuthorityId]) -> Result<Joined, Failure> {
+        let trusted = self.submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?;
+        let own = self.service.info().await?.authority;
+        let authorities = others.iter().cloned().chain([own]).collect();
+        let code = RecoveryCode::generate(&mut rand::rng());
+        let genesis =
+            sign_genesis_with_code(trusted.deployment(), authorities, &self.key, Some(&code))?;
+        let mut keystore = Keystore::new(&self.dir, &self.name, genesis.clone(), self.key())?;
+        show_new_code(&code, "", self.context);
+        self.record.expires_ms = device_expiry_ms();
+        self.save(&mut keystore)?;
+        let acceptance = self.service.sign_up(&genesis, trusted).await?;
+        Ok(Joined { keystore, how: "signed_up", acceptance, code: Some(code) })
+    }
+
+    async fn join(&mut self, args: &OnlineArgs) -> Result<Joined, Failure> {
+        if let Some(resumed) = self.resume_sign_up().await? {
+            return Ok(resumed);
+        }
+        let (card, info) = self.service.read_account().await?;
+        let mut keystore = Keystore::from_card(&self.dir, &self.name, &card, self.key());
+        let own = keystore.device()?.to_string();
+        if let Some(device) = info.state.devices.iter().find(|device| device.id == own) {
+            self.record.expires_ms = device.expires_ms;
+            return self.resume(keystore).await;
+        }
+        self.save(&mut keystore)?;
+        let (how, code, (statement, acceptance)) = if args.recover {
+            let next = RecoveryCode::generate(&mut rand::rng());
+            let accepted = self.recover(args, &info, &next).await?;
+            ("recovered", Some(next), accepted)
+        } else {
+            let approved = pairing::request(&self.service, self.context).await?;
+            let statement = self.service.countersign(&approved).await?;
+            let answer = self.submitter.submit(&statement, Instant::now()).await?;
+            let acceptance = self.submitter.confirm(&statement, &answer)?;
+            ("paired", None, (statement, acceptance))
+        };
+        let accepted = payload_of(&statement)?;
+        self.record.expires_ms = accepted.change.added().map_or(0, |(_, expires_ms)| expires_ms);
+        keystore.keep(accepted.number, &statement);
+        Ok(Joined { keystore, how, acceptance, code })
+    }
+
+    /// Repeats the genesis of an interrupted sign-up, which may have reached only some custodians.
+    async fn resume_sign_up(&mut self) -> Result<Option<Joined>, Failure> {
+        let earlier = Keystore::load(&self.dir).ok();
+        let earlier = earlier.filter(|keystore| Some(keystore.account) == self.service.account);
+        let genesis = earlier.as_ref().and_then(Keystore::genesis);
+        let (Some(genesis), Some(trusted)) = (genesis, &self.submitter.trusted) else {
+            return Ok(None);
+        };
+        let acceptance = self.service.sign_up(genesis, trusted).await?;
+        let keystore = Keystore::new(&self.dir, &self.name, genesis.clone(), self.key())?;
+        self.record.expires_ms = SignInRecord::load(&self.dir).map_or(0, |r| r.expires_ms);
+        Ok(Some(Joined { keystore, how: "resumed", acceptance, code: None }))
+    }
+
+    /// Verifies that an interrupted login has added this device.
+    async fn resume(&self, mut keystore: Keystore) -> Result<Joined, Failure> {
+        let trusted = self.submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?;
+        keystore.enrolled = true;
+        let client = self.deployment.client(Some(self.deployment.signer(&keystore)?))?;
+        let chain = VerifiedChain::read(&client, trusted, &keystore, None).await?;
+        let own = PublicKey(self.key.public());
+        let mut added = chain.statements.iter().filter_map(|s| payload_of(s).ok()?.change.added());
+        if !added.any(|(public, _)| public == own) {
+            return Err(Failure::bad_answer("the account's statements do not add this device"));
+        }
+        Ok(Joined { keystore, how: "resumed", acceptance: chain.acceptance, code: None })
+    }
+
+    async fn recover(
+        &self,
+        args: &OnlineArgs,
+        info: &AccountInfo,
+        next: &RecoveryCode,
+    ) -> Result<(Envelope, Acceptance), Failure> {
+        let code = read_code(args.code_fd, &info.state)?;
+        let others = info.state.devices.iter().filter(|device| device.revoked_ms.is_none());
+        let mut others = Vec::from_iter(others.filter(|_| !args.keep_devices));
+        others.sort_by_key(|device| std::cmp::Reverse(device.expires_ms));
+        let others = others.iter().filter_map(|device| device.id.parse::<DeviceId>().ok());
+        let change = AccountChange::RecoverWithCode {
+            public: self.service.public(),
+            expires_ms: device_expiry_ms(),
+            code: code.public(),
+            next_code: next.public(),
+            revoke: others.take(REVOCATIONS_MAX).collect(),
+        };
+        show_new_code(next, " Keep the old one until this command has succeeded.", self.context);
+        self.service
+            .change(&self.submitter, (&change, &[&code.key(), &next.key()]), |_| Ok(()))
+            .await
+    }
+
+    async fn finish(
+        mut self,
+        joined: Joined,
+        args: &OnlineArgs,
+        mut name: Option<Name>,
+    ) -> CommandResult {
+        let Joined { mut keystore, how, acceptance, code } = joined;
+        keystore.enrolled = true;
+        self.save(&mut keystore)?;
+        self.service.account = Some(keystore.account);
+        let (username, display_name) = (args.username.clone(), args.display_name.clone());
+        let is_named =
+            name.as_ref().is_some_and(|n| n.username.is_some() || n.display_name.is_some());
+        let mut exit = Exit::Ok;
+        if !is_named && (username.is_some() || display_name.is_some()) {
+            match self.service.call(Call::SetName { username, display_name }).await {
+                Ok(set) => name = Some(set),
+                Err(e) => {
+                    exit = Exit::Partial;
+                    let event = json!({"event": "not_named", "code": e.code, "detail": e.what});
+                    tell(self.context, &event, || {
+                        format!("Could not set your name: {}. Use `quorate account name`.", e.what)
+                    });
+                }
+            }
+        }
+        let (account, device) = (keystore.account, keystore.device()?);
+        let username = name.and_then(|name| name.username);
+        let code = code.map(|code| code.expose_text());
+        let value = json!({
+            "name": keystore.name, "account": account, "device": device, "username": username,
+            "deployment": keystore.deployment, "keystore": keystore.dir, "enrolled": true,
+            "how": how, "custodians": acceptance.confirmed, "recovery_code": code.as_deref(),
+        });
+        self.context.show(&value, || {
+            let heading = match how {
+                "signed_up" => "Created your account",
+                "paired" => "Added this device to your account",
+                "recovered" => "Recovered your account. Only the new recovery code works now",
+                _ => "Finished the interrupted login. If it showed a recovery code, that one is valid",
+            };
+            let username = username.as_ref().map_or_else(String::new, |n| format!("username @{n}\n"));
+            format!(
+                "{heading}\n{username}account  {account}\ndevice   {device}\nkeystore {}\nConfirmed by {}\n\
+                 This device renews itself while you use it.",
+                keystore.dir.display(),
+                acceptance.confirmed.join(", ")
+            )
+        })?;
+        Ok(exit)
+    }
+}

@@ -1,0 +1,180 @@
+//! What a sign-in service keeps of an account: logins, names and bots.
+
+use super::{LoginOptions, Online, tell};
+use crate::commands::Context;
+use crate::commands::accounts::session::{Sent, Session, show, unverified};
+use crate::output::{table, time};
+use quorate_authz::identity::AccountChange;
+use quorate_client::accounts::Keystore;
+use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis};
+use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::names::{clean, pin_username};
+use quorate_client::signin::api::{Call, Login, LoginId, Logins, Name};
+use quorate_client::signin::{SignIn, SignInRecord};
+use quorate_core::crypto::sign::SigningKey;
+use serde_json::json;
+use std::path::Path;
+use tokio::time::Instant;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum LoginsCommand {
+    /// Show or change your username and display name; an empty value removes one
+    Name {
+        /// The name by which others find you, as @NAME
+        #[arg(long, value_name = "NAME")]
+        username: Option<String>,
+        /// The name that apps show
+        #[arg(long, value_name = "TEXT")]
+        display_name: Option<String>,
+    },
+    /// List the logins that belong to the account
+    Logins,
+    /// Add a login: log in with one that the account has, and then with the new one
+    Link(LoginOptions),
+    /// Remove a login; needs a fresh login
+    Unlink {
+        /// Its id, from `quorate account logins`
+        login: LoginId,
+    },
+    /// Add a second identity authority, so that you can recover without the recovery code
+    AddAuthority {
+        /// The URL of its sign-in service
+        service: String,
+        #[command(flatten)]
+        login: LoginOptions,
+    },
+}
+
+pub async fn run(command: LoginsCommand, context: &Context) -> CommandResult {
+    let mut online = Online::open(context)?;
+    match command {
+        LoginsCommand::Name { username, display_name } => {
+            let mut name = online.service.read_account().await?.1.name;
+            if username.is_some() || display_name.is_some() {
+                let username = username.or(name.username).filter(|text| !text.is_empty());
+                let display_name = display_name.or(name.display_name).filter(|t| !t.is_empty());
+                name = online.service.call(Call::SetName { username, display_name }).await?;
+            }
+            context.done(&name, || describe(&name))
+        }
+        LoginsCommand::Logins => {
+            show_logins("", online.service.read_account().await?.1.logins, context)
+        }
+        LoginsCommand::Link(options) => {
+            tell(context, &json!({"event": "present_login"}), || {
+                "First use a login that the account has.".into()
+            });
+            online.log_in().await?;
+            tell(context, &json!({"event": "new_login"}), || "Now use the new login.".into());
+            let service = &online.service;
+            let other = options.begin(service, context).await?.redeem(service).await?.proof;
+            let Logins { logins } = service.call(Call::Link { other }).await?;
+            show_logins("Linked the login\n", logins, context)
+        }
+        LoginsCommand::Unlink { login } => {
+            let unlink = async |service: &SignIn| service.call(Call::Unlink { login }).await;
+            let Logins { logins } = online.with_login(unlink).await?;
+            show_logins("Removed the login\n", logins, context)
+        }
+        LoginsCommand::AddAuthority { service, login } => {
+            Box::pin(add_authority(online, &service, &login)).await
+        }
+    }
+}
+
+fn show_logins(heading: &str, logins: Vec<Login>, context: &Context) -> CommandResult {
+    context.done(&json!({"logins": logins}), || {
+        let row = |l: Login| {
+            [l.id.to_string(), l.provider, l.issuer, l.linked_ms.map(time).unwrap_or_default()]
+        };
+        let rows = logins.iter().cloned().map(row);
+        format!("{heading}{}", table(["login", "provider", "issuer", "linked"], rows))
+    })
+}
+
+fn describe(name: &Name) -> String {
+    let shown = |text: &Option<String>| text.as_deref().map_or_else(|| "none".into(), clean);
+    let bot = if name.bot { " (a bot)" } else { "" };
+    let (username, display_name) = (shown(&name.username), shown(&name.display_name));
+    format!(
+        "account      {}{bot}\nusername     {username}\ndisplay name {display_name}",
+        name.account
+    )
+}
+
+async fn add_authority(mut online: Online<'_>, url: &str, options: &LoginOptions) -> CommandResult {
+    let (context, mut session) = (online.context, Session::open(online.context)?);
+    let mut other = SignIn::new(url, session.keystore.deployment, session.keystore.key()?)?;
+    let authority = other.info().await?.authority;
+    let mut authorities = online.service.read_account().await?.0.authorities;
+    authorities.insert(authority.clone());
+    online.log_in().await?;
+    options.log_in(&mut other, context).await?;
+    let change = AccountChange::SetAuthorities { authorities };
+    let statement = online.service.sign_next(change, &[]).await?;
+    let statement = other.countersign(&online.service.countersign(&statement).await?).await?;
+    let answer = session.submitter()?.submit(&statement, Instant::now()).await?;
+    let sent: Sent = session.accept(&statement, &answer)?;
+    show(&sent, &format!("Added authority {authority}"), context)
+}
+
+/// Finds the account behind a username. Fails if this device has seen another, unless `accept`.
+pub(crate) async fn find(username: &str, accept: bool, context: &Context) -> Result<Name, Failure> {
+    let (online, deployment) = (Online::open(context)?, context.deployment()?);
+    let name: Name = online.service.call(Call::Find { username: username.to_owned() }).await?;
+    let signer = deployment.signer(&context.keystore(&deployment)?)?;
+    pin_username(&signer, username, name.account, accept)?;
+    Ok(name)
+}
+
+/// `quorate contact find`.
+pub(crate) async fn show_found(username: &str, accept: bool, context: &Context) -> CommandResult {
+    let name = find(username, accept, context).await?;
+    context.done(&name, || describe(&name))
+}
+
+/// `quorate bot create`. Repeating it continues with the keystore in `dir`.
+pub(crate) async fn create_bot(
+    dir: &Path,
+    username: Option<String>,
+    context: &Context,
+) -> CommandResult {
+    let (mut online, deployment) = (Online::open(context)?, context.deployment()?);
+    let trusted = context.trusted(Some(&deployment))?.ok_or_else(|| unverified("a new bot"))?;
+    let mut bot = if Keystore::exists(dir) {
+        Keystore::load(dir)?
+    } else {
+        let key = SigningKey::generate(&mut rand::rng());
+        let authorities = [online.service.info().await?.authority].into();
+        let genesis = sign_genesis(trusted.deployment(), authorities, &key)?;
+        let service = Some(online.service.url().to_owned());
+        let service = service.filter(|url| deployment.sign_in_url().ok().as_ref() != Some(url));
+        SignInRecord { service, expires_ms: device_expiry_ms(), ..SignInRecord::default() }
+            .save(dir)?;
+        let bot = Keystore::new(dir, "bot", genesis, key)?;
+        bot.save()?;
+        bot
+    };
+    let Some(genesis) = bot.genesis().filter(|_| !bot.enrolled && bot.name == "bot") else {
+        let what = format!("{} already has a keystore", dir.display());
+        return Err(Failure::new(
+            Exit::Conflict,
+            "already_logged_in",
+            what,
+            "name a new directory",
+        ));
+    };
+    online.with_login(async |service: &SignIn| service.sign_up(genesis, &trusted).await).await?;
+    let service = Online::of(context, &deployment, &bot)?.service;
+    let name: Name = service.call(Call::SetName { username, display_name: None }).await?;
+    bot.enrolled = true;
+    bot.save()?;
+    let value = json!({"account": bot.account, "username": name.username, "keystore": dir});
+    context.done(&value, || {
+        format!(
+            "Created a bot, which renews itself without a login\n{}\nkeystore     {}",
+            describe(&name),
+            dir.display()
+        )
+    })
+}
