@@ -4,7 +4,8 @@
 
 use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
-use quorate_core::types::{KeyId, OfficerId, RequestId};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{AccountId, KeyId, OfficerId, RequestId};
 use quorate_net::pki::charter::Charter;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,15 @@ pub struct User {
     pub is_active: bool,
     /// The keystore of a recovery that waits, and when it began.
     pub recovery: Option<(String, u64)>,
+}
+
+/// An account with a recovery code. It has no chats, and its device is never renewed.
+pub struct DormantAccount {
+    pub account: AccountId,
+    pub device: SigningKey,
+    pub code: SigningKey,
+    pub used_code: Option<SigningKey>,
+    pub seen_ms: u64,
 }
 
 /// A device that its owner has revoked, and whose key somebody else now has.
@@ -263,6 +273,7 @@ impl Charters {
 pub struct Model {
     pub charters: Charters,
     pub users: Vec<User>,
+    pub dormant: Option<DormantAccount>,
     pub lost_devices: Vec<LostDevice>,
     pub chats: Vec<Chat>,
     /// The rows that one device of a user keeps between syncs.

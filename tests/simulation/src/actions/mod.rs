@@ -12,6 +12,7 @@ mod moderation;
 mod names;
 mod officers;
 mod operators;
+mod recovery_code;
 mod repair;
 mod routine;
 mod search;
@@ -120,6 +121,8 @@ pub static FEATURES: &[&[Action]] = &[
         action("lose-device", 5, users::lose_device),
         action("use-lost-device", 3, hostile::use_lost_device),
         action("recover-account", 4, users::recover_account),
+        action("recover-with-code", 3, recovery_code::recover),
+        action("attack-recovery-code", 2, recovery_code::attack),
         action("close-account", 1, users::close_account),
     ],
     // Backups
