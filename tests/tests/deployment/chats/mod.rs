@@ -11,6 +11,7 @@ mod large;
 mod moderation;
 mod names;
 pub(crate) mod objects;
+mod online;
 mod rights;
 mod search_command;
 pub(crate) mod services;

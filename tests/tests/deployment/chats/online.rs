@@ -1,0 +1,306 @@
+//! Online sign-in through the `quorate` program, with the trial login of real sign-in services.
+
+use crate::world::{World, eventually, topology};
+use anyhow::Context;
+use quorate_authz::identity::AccountChange;
+use quorate_client::signin::SignInRecord;
+use quorate_client::{Deployment, Keystore, now_ms};
+use quorate_tests::deployment::{Process, binary, http_get};
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(120);
+
+fn text<'a>(value: &'a Value, field: &str) -> &'a str {
+    value[field].as_str().unwrap_or_else(|| panic!("no {field} in {value}"))
+}
+
+/// A command that runs, with the JSON lines of both its outputs.
+struct Running {
+    child: Child,
+    lines: Receiver<Value>,
+}
+
+impl Running {
+    /// Waits for an event, or with `None` for the result or the error.
+    fn next(&self, event: Option<&str>) -> Value {
+        loop {
+            let line = self.lines.recv_timeout(WAIT).unwrap_or_else(|e| panic!("{event:?}: {e}"));
+            if line["event"].as_str() == event {
+                return line;
+            }
+            assert!(line["error"].is_null(), "{event:?}: {line}");
+        }
+    }
+
+    fn answer(&mut self, line: &str) {
+        // A command that fails early reads nothing.
+        let _ = writeln!(self.child.stdin.take().unwrap(), "{line}");
+    }
+
+    #[track_caller]
+    fn done(mut self) -> Value {
+        let result = self.next(None);
+        assert!(self.child.wait().unwrap().success(), "{result}");
+        result
+    }
+
+    /// Returns the code of the error.
+    #[track_caller]
+    fn refusal(self) -> String {
+        let result = self.next(None);
+        result["error"]["code"].as_str().unwrap_or_else(|| panic!("{result}")).to_owned()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}
+
+/// A user's machine.
+struct Machine<'a>(&'a World, PathBuf);
+
+impl<'a> Machine<'a> {
+    fn new(world: &'a World, name: &str) -> Self {
+        Self(world, world.scratch().join(name))
+    }
+
+    fn start(&self, line: &str) -> Running {
+        let mut command = Command::new(binary("quorate").unwrap());
+        command.arg("--json").arg("--deployment").arg(self.0.dir()).arg("--keystore").arg(&self.1);
+        command.args(line.split(' ')).env("BROWSER", "true");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let (mut child, (send, lines)) = (command.spawn().unwrap(), channel());
+        let outputs: [Box<dyn Read + Send>; 2] =
+            [Box::new(child.stdout.take().unwrap()), Box::new(child.stderr.take().unwrap())];
+        for output in outputs {
+            let send = send.clone();
+            std::thread::spawn(move || {
+                for line in BufReader::new(output).lines().map_while(Result::ok) {
+                    let parsed = serde_json::from_str(&line);
+                    let _ =
+                        parsed.inspect_err(|_| eprintln!("{line}")).map(|value| send.send(value));
+                }
+            });
+        }
+        Running { child, lines }
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> Value {
+        self.start(line).done()
+    }
+
+    fn with_code(&self, line: &str, code: &str) -> Running {
+        let mut running = self.start(&format!("{line} --code-fd 0"));
+        running.answer(code);
+        running
+    }
+
+    fn expires_ms(&self) -> u64 {
+        SignInRecord::load(&self.1).unwrap().expires_ms
+    }
+
+    /// Renews the device for so short a time.
+    fn shorten_life(&self, life_ms: u64) {
+        let deployment = Deployment::find(Some(self.0.dir())).unwrap();
+        let (keystore, record) = (Keystore::load(&self.1).unwrap(), SignInRecord::load(&self.1));
+        let record =
+            SignInRecord { expires_ms: now_ms() + life_ms, attempted_ms: 0, ..record.unwrap() };
+        let (service, submitter) =
+            (record.service(&deployment, &keystore), deployment.submitter(None));
+        let (device, expires_ms) = (keystore.device().unwrap(), record.expires_ms);
+        let change = AccountChange::Renew { device, expires_ms };
+        let (service, submitter) = (service.unwrap(), submitter.unwrap());
+        self.0.wait(service.change(&submitter, (&change, &[]), |_| Ok(()))).unwrap();
+        record.save(&self.1).unwrap();
+    }
+}
+
+/// Starts the sign-in service of the `n`th authority, and returns it with its URL.
+fn serve(world: &World, n: usize) -> (Process, String) {
+    let dir = &world.d.layout.authorities[n].dir;
+    let url = Deployment::find(Some(world.dir())).unwrap().sign_in_url().unwrap();
+    let mut address = url.trim_start_matches("http://").to_owned();
+    if n > 0 {
+        address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let settings =
+            format!("url = \"http://{address}\"\nlisten = \"{address}\"\ntrial = true\n");
+        std::fs::write(dir.join("sign-in.toml"), settings).unwrap();
+    }
+    let mut command = Command::new(binary("quorate").unwrap());
+    command
+        .arg("--deployment")
+        .arg(world.dir())
+        .args(["identity", "serve", "--authority"])
+        .arg(dir);
+    let process =
+        Process::spawn(&mut command, world.scratch().join(format!("serve-{n}.log"))).unwrap();
+    let is_ready =
+        || (http_get(&address, "/v1/service")?.0 == 200).then_some(()).context("not ready");
+    eventually(WAIT, is_ready).unwrap();
+    (process, format!("http://{address}"))
+}
+
+/// Acts as a browser: fills in the trial login at `url`, and follows the redirect.
+fn browse(url: &str, name: &str) {
+    let (address, state) = url.trim_start_matches("http://").split_once("/trial?").unwrap();
+    let (mut stream, form) = (TcpStream::connect(address).unwrap(), format!("{state}&name={name}"));
+    let head = "connection: close\r\ncontent-type: application/x-www-form-urlencoded";
+    let length = form.len();
+    write!(stream, "POST /trial HTTP/1.1\r\nhost: {address}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{form}")
+        .unwrap();
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let back =
+        lines.find_map(|line| Some(line.strip_prefix("location: http://")?.to_owned())).unwrap();
+    let (address, path) = back.split_at(back.find('/').unwrap());
+    assert_eq!(http_get(address, path).unwrap().0, 200);
+}
+
+#[test]
+fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let _service = serve(&world, 0);
+    let [laptop, phone, tablet, new] =
+        ["laptop", "phone", "tablet", "new"].map(|name| Machine::new(&world, name));
+    let login = laptop.start("login --username anna");
+    browse(text(&login.next(Some("log_in")), "url"), "anna");
+    let anna = login.done();
+    assert_eq!((text(&anna, "how"), text(&anna, "username")), ("signed_up", "anna"));
+    let code = text(&anna, "recovery_code");
+    let chat = text(&laptop.run("chat create tea"), "id").to_owned();
+    laptop.run(&format!("message send {chat} hello"));
+    assert_eq!(laptop.start("login").refusal(), "already_logged_in");
+    let watch = laptop.start("watch");
+    watch.next(Some("watching"));
+
+    // A login alone adds no device.
+    for verdict in ["no", "yes"] {
+        let login = phone.start("login --trial anna");
+        login.next(Some("pairing"));
+        let mut approval = laptop.start("device approve");
+        let codes = [&login, &approval].map(|side| side.next(Some("pairing_code"))["code"].clone());
+        assert_eq!(codes[0], codes[1]);
+        approval.answer(verdict);
+        if verdict == "no" {
+            assert_eq!([approval.refusal(), login.refusal()], ["rejected", "pairing_ended"]);
+            assert_eq!(phone.start("inbox").refusal(), "not_enrolled");
+            continue;
+        }
+        let (paired, notice) = (login.done(), watch.next(Some("notice")));
+        assert_eq!(paired["account"], anna["account"]);
+        assert_eq!((text(&notice, "change"), &notice["device"]), ("add_device", &paired["device"]));
+    }
+    assert!(phone.run(&format!("message history {chat}")).to_string().contains("hello"));
+
+    // The code alone, or with another person's login, gets nobody in.
+    let other = Machine::new(&world, "other");
+    assert_eq!(new.with_code("login --recover --trial bo", code).refusal(), "no_account");
+    let bo = other.run("login --trial bo");
+    assert_eq!(new.with_code("login --recover --trial bo", code).refusal(), "recovery_code");
+    let recover = "login --recover --trial anna";
+    assert_eq!(new.with_code(recover, text(&bo, "recovery_code")).refusal(), "recovery_code");
+    let kept = tablet.with_code(&format!("{recover} --keep-devices"), &code.to_lowercase()).done();
+    assert_eq!(watch.next(Some("notice"))["change"], "recover_with_code");
+    assert_eq!(phone.start("inbox").next(Some("notice"))["device"], kept["device"]);
+    assert_eq!(new.with_code(recover, code).refusal(), "recovery_code", "it works once");
+
+    // Without the code, a device can only announce another, and the present one still works.
+    phone.run("recover new-code --lost");
+    assert_eq!(watch.next(Some("notice"))["change"], "announce_code");
+    assert_eq!(phone.start("recover new-code --lost").refusal(), "statement_too_early");
+    let replace = tablet.with_code("recover new-code", text(&kept, "recovery_code"));
+    let code = text(&replace.next(Some("recovery_code")), "code").to_owned();
+    assert_eq!(watch.next(Some("notice"))["change"], "set_code");
+    assert_eq!(new.with_code(recover, &code).done()["how"], "recovered");
+    assert!(new.run(&format!("message history {chat}")).to_string().contains("hello"));
+    let error = phone.start(&format!("message history {chat}")).next(None)["error"].clone();
+    assert_eq!(error["code"], "device_revoked");
+    assert!(!text(&error, "next_step").contains("revoked"), "{error}");
+    let devices = new.run("device list");
+    let revoked = devices["devices"].as_array().unwrap().iter().filter(|d| d["revoked"] == true);
+    assert_eq!(revoked.count(), 3, "{devices}");
+
+    // A crash before the last write of the keystore loses nothing.
+    for machine in [&new, &other] {
+        let mut keystore = Keystore::load(&machine.1).unwrap();
+        keystore.enrolled = false;
+        keystore.save().unwrap();
+    }
+    assert_eq!(new.run(recover)["how"], "resumed");
+    assert_eq!(other.run("login --trial bo")["account"], bo["account"]);
+}
+
+#[test]
+fn devices_renew_themselves_and_names_and_logins_change() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let [(_first, first), (_second, second)] = [0, 1].map(|n| serve(&world, n));
+    let [anna, bo, bot, new] = ["anna", "bo", "bot", "new"].map(|name| Machine::new(&world, name));
+    let account = anna.run("login --trial anna --username anna")["account"].clone();
+    let bo_account = bo.run("login --trial bo --username bo")["account"].clone();
+    anna.run(&format!("bot create {} --username helper", bot.1.display()));
+
+    let month_ms = now_ms() + 29 * 24 * 3_600_000;
+    bo.shorten_life(3_600_000);
+    bo.run("inbox");
+    assert!(bo.expires_ms() > month_ms);
+    for machine in [&bo, &bot] {
+        machine.shorten_life(5_000);
+    }
+    eventually(WAIT, || (now_ms() > bot.expires_ms()).then_some(()).context("live")).unwrap();
+    bot.run("inbox");
+    assert_eq!(bo.start("inbox").refusal(), "login_required");
+    assert_eq!(bo.start("login --trial anna").refusal(), "wrong_login");
+    bo.run("login --trial bo");
+    assert!(bo.expires_ms() > month_ms && bot.expires_ms() > month_ms);
+
+    anna.run("chat create us --with @Bo");
+    anna.run("message send @bo hello");
+    assert_eq!(bo.run("contact find @anna")["account"], account);
+    assert_eq!(bo.start("account name --username anna").refusal(), "name_taken");
+    // As if the service had once named another account.
+    let keystore = Keystore::load(&anna.1).unwrap();
+    let signer = Deployment::find(Some(world.dir())).unwrap().signer(&keystore).unwrap();
+    quorate_client::names::pin_username(&signer, "bo", keystore.account, true).unwrap();
+    assert_eq!(anna.start("message send @bo secret").refusal(), "username_moved");
+    assert_eq!(anna.run("contact find @bo --accept")["account"], bo_account);
+    anna.run("message send @bo again");
+
+    let old = text(&bo.run("account logins")["logins"][0], "id").to_owned();
+    assert_eq!(bo.start(&format!("account unlink {old}")).refusal(), "last_login");
+    bo.run("account link --trial bo-new");
+    assert_eq!(bo.run(&format!("account unlink {old}"))["logins"].as_array().unwrap().len(), 1);
+    assert_eq!(new.with_code("login --recover --trial bo", "").refusal(), "no_account");
+    assert!(
+        text(&new.start("login --trial bo-new").next(Some("pairing")), "qr")
+            .contains(bo_account.as_str().unwrap())
+    );
+
+    // Both services rely on the trial login, which is one provider.
+    anna.run(&format!("account add-authority {second} --trial anna"));
+    let lost = Machine::new(&world, "lost");
+    let begin = format!("recover begin --name anna --trial anna --service {first}");
+    assert_eq!(
+        lost.start(&format!("{begin} --service {second}")).refusal(),
+        "statement_not_independent"
+    );
+    let begun = lost.run(&begin);
+    let (request, device) = (text(&begun, "request"), text(&begun, "device"));
+    let staff = world.d.layout.authorities[1].dir.display();
+    lost.run(&format!(
+        "identity enrol {request} --authority {staff} --device {device} --confirm recover_begin"
+    ));
+    lost.run(&format!("login --complete {request}"));
+    assert_eq!(lost.start("recover finish").refusal(), "statement_too_early");
+    let inbox = anna.start("inbox");
+    let changes = [(); 2].map(|()| inbox.next(Some("notice"))["change"].clone());
+    assert_eq!(changes, ["set_authorities", "recover_begin"]);
+    anna.run("recover veto");
+}
