@@ -79,6 +79,7 @@ pub(crate) async fn follow(mut announced: watch::Receiver<u64>, context: &Contex
             read = Box::pin(show_new(context, show)).await.ok().or(read);
         }
         tokio::select! {
+            biased;
             Ok(()) = announced.changed() => pause = FIRST_PAUSE,
             () = tokio::time::sleep(pause) => pause = PAUSE_MAX.min(2 * pause),
         }

@@ -74,6 +74,7 @@ pub async fn run(context: &Context) -> CommandResult {
         notices::follow(announced, context).await
     };
     tokio::select! {
+        biased;
         done = until_reader_leaves(print_changes(&announce, context)) => done,
         never = print_notices => match never {},
     }

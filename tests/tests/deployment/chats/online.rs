@@ -149,19 +149,44 @@ fn serve(world: &World, n: usize) -> (Process, String) {
     (process, format!("http://{address}"))
 }
 
-/// Acts as a browser: fills in the trial login at `url`, and follows the redirect.
-fn browse(url: &str, name: &str) {
-    let (address, state) = url.trim_start_matches("http://").split_once("/trial?").unwrap();
-    let (mut stream, form) = (TcpStream::connect(address).unwrap(), format!("{state}&name={name}"));
+/// Gets `url`, or posts a form to it. Returns the whole response.
+fn fetch(url: &str, form: &str) -> String {
+    let (address, path) = url.trim_start_matches("http://").split_once('/').unwrap();
+    let (method, length) = (if form.is_empty() { "GET" } else { "POST" }, form.len());
     let head = "connection: close\r\ncontent-type: application/x-www-form-urlencoded";
-    let length = form.len();
-    write!(stream, "POST /trial HTTP/1.1\r\nhost: {address}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{form}")
-        .unwrap();
-    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-    let back =
-        lines.find_map(|line| Some(line.strip_prefix("location: http://")?.to_owned())).unwrap();
-    let (address, path) = back.split_at(back.find('/').unwrap());
-    assert_eq!(http_get(address, path).unwrap().0, 200);
+    let request = format!(
+        "{method} /{path} HTTP/1.1\r\nhost: {address}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{form}"
+    );
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    std::io::read_to_string(stream).unwrap()
+}
+
+/// Returns what follows `start` in a response, up to a quote or the end of the line.
+fn after<'a>(response: &'a str, start: &str) -> &'a str {
+    let rest = response.split_once(start).unwrap_or_else(|| panic!("{response}")).1;
+    rest.split(['"', '\r']).next().unwrap()
+}
+
+/// Does in a browser what the event `log_in` asks for.
+fn browse(event: &Value, name: &str) {
+    let fill_in = |url: &str| {
+        let (page, state) = url.split_once('?').unwrap();
+        fetch(page, &format!("{state}&name={name}"))
+    };
+    let url = text(event, "url");
+    let last = match event["code"].as_str() {
+        None => fetch(after(&fill_in(url), "location: "), ""),
+        Some(code) => {
+            let page = fill_in(after(
+                &fetch(&format!("{url}?code={code}&provider=trial"), ""),
+                "location: ",
+            ));
+            let ticket = after(&page, "name=\"ticket\" value=\"");
+            fetch(&url.replace("/code", "/confirm"), &format!("ticket={ticket}"))
+        }
+    };
+    assert!(last.starts_with("HTTP/1.1 200"), "{last}");
 }
 
 #[test]
@@ -171,7 +196,7 @@ fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
     let [laptop, phone, tablet, new] =
         ["laptop", "phone", "tablet", "new"].map(|name| Machine::new(&world, name));
     let login = laptop.start("login --username anna");
-    browse(text(&login.next(Some("log_in")), "url"), "anna");
+    browse(&login.next(Some("log_in")), "anna");
     let anna = login.done();
     assert_eq!((text(&anna, "how"), text(&anna, "username")), ("signed_up", "anna"));
     let code = text(&anna, "recovery_code");
@@ -278,10 +303,12 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     bo.run("account link --trial bo-new");
     assert_eq!(bo.run(&format!("account unlink {old}"))["logins"].as_array().unwrap().len(), 1);
     assert_eq!(new.with_code("login --recover --trial bo", "").refusal(), "no_account");
-    assert!(
-        text(&new.start("login --trial bo-new").next(Some("pairing")), "qr")
-            .contains(bo_account.as_str().unwrap())
-    );
+    let login = new.start("login --no-browser");
+    browse(&login.next(Some("log_in")), "bo-new");
+    let approve = format!("device approve --qr {}", text(&login.next(Some("pairing")), "qr"));
+    assert_eq!(bo.start(&format!("{approve}0")).refusal(), "pairing_ended");
+    bo.run(&approve);
+    assert_eq!(login.done()["account"], bo_account);
 
     // Both services rely on the trial login, which is one provider.
     anna.run(&format!("account add-authority {second} --trial anna"));

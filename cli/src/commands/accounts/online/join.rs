@@ -1,19 +1,20 @@
 //! `quorate login` at a sign-in service: a new account, a second device, or a recovery.
 
 use super::recovery::{read_code, show_new_code};
-use super::{LoginOptions, pairing, tell};
+use super::{LoginOptions, Online, pairing, tell};
 use crate::commands::Context;
-use crate::commands::accounts::session::{Session, unverified};
+use crate::commands::accounts::session::{Sent, Session, show, unverified};
 use crate::commands::accounts::{NewDevice, secrets};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, REVOCATIONS_MAX};
 use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
-use quorate_client::accounts::submission::{Submitter, payload_of};
+use quorate_client::accounts::submission::{Submitter, payload_of, refusal_code};
 use quorate_client::accounts::{Acceptance, Keystore, VerifiedChain, location, now_ms};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::signin::api::{AccountInfo, Call, Name};
 use quorate_client::signin::{SignIn, SignInRecord};
+use quorate_client::small_file;
 use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuthorityId, DeviceId, PublicKey};
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 
 /// The keystore's name in an embedded deployment, if no option gives one.
 const DEFAULT_NAME: &str = "me";
+/// The file in the keystore with a recovery whose outcome is unknown.
+const RECOVERY_FILE: &str = "recovery.json";
 
 /// The options of an online login. Each of them implies `--online`.
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -127,21 +130,28 @@ pub async fn run(
 }
 
 /// Renews the device of a keystore that is logged in, if that is due.
-async fn again(args: &OnlineArgs, mut session: Session<'_>) -> CommandResult {
+async fn again(args: &OnlineArgs, session: Session<'_>) -> CommandResult {
     let Keystore { name, dir, .. } = &session.keystore;
     let record = SignInRecord::load(dir).map(|record| SignInRecord { attempted_ms: 0, ..record });
-    let Some(mut record) = record.filter(|record| !args.recover && record.is_due(now_ms())) else {
+    let Some(record) = record.filter(|record| !args.recover && record.is_due(now_ms())) else {
         let what = format!("{} already has the keystore of {name}", dir.display());
         let next = "use it, or choose another --name or --keystore DIR; if its device was revoked, delete the directory";
         return Err(Failure::new(Exit::Conflict, "already_logged_in", what, next));
     };
+    let mut online = Online::of(session.context, &session.deployment, &session.keystore)?;
+    online.options.no_browser = args.login.no_browser;
     if args.login.provider.is_some() || args.login.trial.is_some() {
-        (record.provider, record.trial) = (args.login.provider.clone(), args.login.trial.clone());
-        record.save(dir)?;
+        online.options = args.login.clone();
     }
     let (device, expires_ms) = (session.keystore.device()?, device_expiry_ms());
+    let (change, submitter) = (AccountChange::Renew { device, expires_ms }, session.submitter()?);
+    let renew =
+        async |service: &SignIn| service.change(&submitter, (&change, &[]), |_| Ok(())).await;
+    let (_, acceptance) = online.with_login(renew).await?;
+    let LoginOptions { provider, trial, .. } = online.options;
+    SignInRecord { provider, trial, expires_ms, ..record }.save(dir)?;
     let text = format!("Renewed device {device} for 30 days");
-    session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
+    show(&Sent::Done { acceptance, bypassed_home: false }, &text, session.context)
 }
 
 impl Joining<'_> {
@@ -177,6 +187,7 @@ impl Joining<'_> {
         if let Some(resumed) = self.resume_sign_up().await? {
             return Ok(resumed);
         }
+        self.repeat_recovery().await?;
         let (card, info) = self.service.read_account().await?;
         let mut keystore = Keystore::from_card(&self.dir, &self.name, &card, self.key());
         let own = keystore.device()?.to_string();
@@ -216,6 +227,19 @@ impl Joining<'_> {
         Ok(Some(Joined { keystore, how: "resumed", acceptance, code: None }))
     }
 
+    /// Settles an interrupted recovery. Otherwise the user could not tell which new code is valid.
+    async fn repeat_recovery(&self) -> Result<(), Failure> {
+        let saved = small_file::read_limited(&self.dir.join(RECOVERY_FILE)).ok();
+        let Some(statement) = saved.and_then(|text| serde_json::from_slice(&text).ok()) else {
+            return Ok(());
+        };
+        let answer = self.submitter.submit(&statement, Instant::now()).await;
+        if refusal_code(&answer).is_none() {
+            self.submitter.confirm(&statement, &answer?)?;
+        }
+        Ok(())
+    }
+
     /// Verifies that an interrupted login has added this device.
     async fn resume(&self, mut keystore: Keystore) -> Result<Joined, Failure> {
         let trusted = self.submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?;
@@ -249,9 +273,8 @@ impl Joining<'_> {
             revoke: others.take(REVOCATIONS_MAX).collect(),
         };
         show_new_code(next, " Keep the old one until this command has succeeded.", self.context);
-        self.service
-            .change(&self.submitter, (&change, &[&code.key(), &next.key()]), |_| Ok(()))
-            .await
+        let save = |signed: &Envelope| small_file::save(&self.dir.join(RECOVERY_FILE), signed);
+        self.service.change(&self.submitter, (&change, &[&code.key(), &next.key()]), save).await
     }
 
     async fn finish(
@@ -263,6 +286,8 @@ impl Joining<'_> {
         let Joined { mut keystore, how, acceptance, code } = joined;
         keystore.enrolled = true;
         self.save(&mut keystore)?;
+        // At worst, a file that stays is submitted again.
+        let _ = std::fs::remove_file(self.dir.join(RECOVERY_FILE));
         self.service.account = Some(keystore.account);
         let (username, display_name) = (args.username.clone(), args.display_name.clone());
         let is_named =
@@ -293,7 +318,7 @@ impl Joining<'_> {
                 "signed_up" => "Created your account",
                 "paired" => "Added this device to your account",
                 "recovered" => "Recovered your account. Only the new recovery code works now",
-                _ => "Finished the interrupted login. If it showed a recovery code, that one is valid",
+                _ => "Finished the interrupted login. If it showed a recovery code, the last one is valid",
             };
             let username = username.as_ref().map_or_else(String::new, |n| format!("username @{n}\n"));
             format!(

@@ -180,6 +180,7 @@ pub(crate) async fn while_renewing(
         Ok(Ok(_)) | Err(_) => {}
     }
     tokio::select! {
+        biased;
         done = command => done,
         never = Box::pin(keep_renewed(&deployment, &keystore, report)) => match never {},
     }
