@@ -189,7 +189,11 @@ impl Exchange {
         let recent = self.service.recent_standing(&account, &device);
         let standing = match recent.filter(|_| only_reads) {
             Some(state) => Some(state),
-            None => self.service.standing(account, Some(device)).await?,
+            None if login.is_some() => self.service.standing(account, Some(device)).await?,
+            None => {
+                let _turn = self.service.turn(&account, &device).await;
+                self.service.standing(account, Some(device)).await?
+            }
         };
         Ok(Caller { device, login, account, standing, now_ms: now_ms() })
     }

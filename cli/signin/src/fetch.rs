@@ -75,3 +75,48 @@ impl AsyncHttpClient<'_> for Fetcher {
         Box::pin(async { sent.await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::extract::Path;
+    use quorate_http::serve::{ServeLimits, spawn};
+    use quorate_net::pki::files::{self, Access};
+    use quorate_net::pki::{CertSource, tls};
+
+    #[tokio::test]
+    async fn a_provider_needs_a_valid_certificate_and_a_short_reply() {
+        let (dir, made) = (tempfile::tempdir().unwrap(), ["localhost".to_owned()]);
+        let made = rcgen::generate_simple_self_signed(made).unwrap();
+        let [cert, key] = ["cert", "key"].map(|name| dir.path().join(name));
+        files::create(&cert, made.cert.pem().as_bytes(), Access::Public).unwrap();
+        files::create(&key, made.signing_key.serialize_pem().as_bytes(), Access::Secret).unwrap();
+        let config =
+            tls::client_plane_server(&CertSource::load_public("test", &cert, &key).unwrap());
+        let bytes = axum::routing::get(async |Path(count): Path<usize>| vec![0u8; count]);
+        let (router, tls) =
+            (axum::Router::new().route("/{count}", bytes), tokio::sync::watch::channel(config).1);
+        let server =
+            spawn("test", ([127, 0, 0, 1], 0).into(), Some(tls), router, ServeLimits::default());
+        let server = server.await.unwrap();
+
+        let mut roots = RootCertStore::empty();
+        roots.add(made.cert.der().clone()).unwrap();
+        let get = async |roots: &RootCertStore, origin: &str, count: usize| {
+            let request =
+                hyper::Request::get(format!("{origin}:{}/{count}", server.address.port()));
+            let reply = Fetcher::new(roots.clone()).call(request.body(Vec::new()).unwrap()).await;
+            reply.map(|reply| reply.body().len()).map_err(|e| e.to_string())
+        };
+        assert_eq!(get(&roots, "https://localhost", REPLY_BYTES_MAX).await, Ok(REPLY_BYTES_MAX));
+        for (roots, origin, count, error) in [
+            (&roots, "https://localhost", REPLY_BYTES_MAX + 1, "limit"),
+            (&roots, "https://127.0.0.1", 1, "certificate"),
+            (&RootCertStore::empty(), "https://localhost", 1, "certificate"),
+            (&roots, "http://login.example", 1, "not an https URL"),
+        ] {
+            let result = get(roots, origin, count).await;
+            assert!(result.as_ref().is_err_and(|e| e.contains(error)), "{origin}: {result:?}");
+        }
+    }
+}

@@ -69,10 +69,19 @@ async fn sweep(service: &Service) {
                 after = account;
             }
             Ok(None) | Err(_) => {
+                purge_names(service).await;
                 sleep_until(started.map_or_else(Instant::now, |at| at + SWEEP_EVERY)).await;
                 (after, started) = (AccountId::default(), Some(Instant::now()));
             }
         }
+    }
+}
+
+async fn purge_names(service: &Service) {
+    let mut next = Some(Vec::new());
+    while let Some(from) = next {
+        let purged = service.write(move |kv| Ok(directory::purge_names(kv, &from, now_ms())?));
+        next = purged.await.ok().flatten();
     }
 }
 

@@ -12,12 +12,12 @@ use quorate_signin::api::{ProviderInfo, ServiceInfo};
 use quorate_signin::logins::{LoginDesk, Recipient};
 use quorate_signin::pairing::Relay;
 use quorate_signin::rate::RateLimit;
-use quorate_signin::standing::{Settlement, Standing, is_live};
+use quorate_signin::standing::{Settlement, Standing, find_device, is_live};
 use quorate_signin::{Refusal, SignInCode, directory};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
 /// The issuer of every trial login. Two services with it count as one provider.
@@ -25,6 +25,8 @@ pub(crate) const TRIAL_ISSUER: &str = "https://trial.invalid";
 /// How long a device that was live may go on reading names and pairings.
 const STANDING_LIFE: Duration = Duration::from_secs(60);
 const STANDINGS_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not zero");
+/// Most questions to the custodians at once for callers that may be anybody.
+const STRANGERS_MAX: usize = 32;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
@@ -52,6 +54,7 @@ pub(crate) struct Service {
     /// Wakes those who wait for pairings, by the first byte of the account.
     pairings_changed: [Notify; 256],
     rates: [Mutex<RateLimit>; 5],
+    strangers: Semaphore,
     started: Instant,
 }
 
@@ -82,6 +85,7 @@ impl Service {
             authority: RwLock::new(authority.into()),
             standings: LruCache::new(STANDINGS_MAX).into(),
             pairings_changed: [const { Notify::const_new() }; 256],
+            strangers: Semaphore::new(STRANGERS_MAX),
             started: Instant::now(),
         }
     }
@@ -167,6 +171,19 @@ impl Service {
         let (_, standing) =
             standings.get(account).filter(|(at, _)| at.elapsed() < STANDING_LIFE)?;
         standing.clone().filter(|state| is_live(state, device, now_ms()))
+    }
+
+    /// Makes a device wait its turn unless it was seen in `account`, so strangers delay only each other.
+    pub async fn turn(
+        &self,
+        account: &AccountId,
+        device: &PublicKey,
+    ) -> Option<SemaphorePermit<'_>> {
+        let last = self.standings.lock().peek(account).and_then(|(_, standing)| standing.clone());
+        match last.is_some_and(|state| find_device(&state, device).is_some()) {
+            true => None,
+            false => self.strangers.acquire().await.ok(),
+        }
     }
 
     /// Returns the name of the provider that a caller has chosen, or of the only one.

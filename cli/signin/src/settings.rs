@@ -35,9 +35,6 @@ pub struct Settings {
     /// Adds a login that believes any name. Only in an embedded deployment, and on loopback.
     #[serde(default)]
     pub trial: bool,
-    /// Allows the trial login and plain HTTP on any address, for a trial in containers.
-    #[serde(default)]
-    pub open_trial: bool,
     pub tls: Option<TlsFiles>,
     #[serde(default)]
     pub provider: Vec<ProviderSettings>,
@@ -158,7 +155,6 @@ impl Settings {
         };
         let text = std::fs::read_to_string(path).map_err(|e| invalid(e.to_string()))?;
         let mut this: Self = toml::from_str(&text).map_err(|e| invalid(e.to_string()))?;
-        this.trial |= this.open_trial;
         let problems = this.problems(is_embedded(authority_dir));
         if !problems.is_empty() {
             return Err(invalid(problems.join("; ")));
@@ -178,23 +174,18 @@ impl Settings {
         let mut require = |condition: bool, advice: &str| {
             problems.extend((!condition).then(|| advice.to_owned()));
         };
-        let is_allowed =
-            |url: &Url| is_protected(url) || (self.open_trial && url.scheme() == "http");
-        let url = plain_url(&self.url).filter(is_allowed);
+        let url = plain_url(&self.url).filter(is_protected);
         let is_origin = url.as_ref().is_some_and(|u| u.origin().ascii_serialization() == self.url);
         require(is_origin, "write url like https://id.example, without a path or a final /");
         let is_local = self.listen.ip().is_loopback();
         let has_tls = self.tls.is_some() || !self.proxies.is_empty();
-        require(
-            has_tls || is_local || self.open_trial,
-            "add [tls] or proxies, or listen on loopback",
-        );
+        require(has_tls || is_local, "add [tls] or proxies, or listen on loopback");
         require(!self.trial || is_embedded, "the trial login needs an embedded deployment");
         let is_private = is_local && url.as_ref().is_none_or(is_loopback);
-        require(!self.trial || is_private || self.open_trial, "the trial login needs loopback");
+        require(!self.trial || is_private, "the trial login needs loopback");
         require(self.trial || !self.provider.is_empty(), "add a [[provider]]");
         for app in &self.apps {
-            let is_valid = plain_url(app).is_some_and(|url| is_allowed(&url));
+            let is_valid = plain_url(app).is_some_and(|url| is_protected(&url));
             require(is_valid, &format!("app {app} must be an https URL without a fragment"));
         }
         let mut names = BTreeSet::from([TRIAL]);
@@ -269,10 +260,7 @@ mod tests {
     #[test]
     fn the_trial_login_needs_an_embedded_deployment() {
         let local = "url = 'http://127.0.0.1:1'\nlisten = '127.0.0.1:1'\ntrial = true\n";
-        let open = local.replace("127.0.0.1", "0.0.0.0") + "open_trial = true";
-        for settings in [parse(local), parse(&open)] {
-            assert_eq!([true, false].map(|embedded| settings.problems(embedded).len()), [0, 1]);
-        }
+        assert_eq!([true, false].map(|embedded| parse(local).problems(embedded).len()), [0, 1]);
     }
 
     #[test]

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub const LOGINS_MAX: usize = 8;
+const PURGE_ROWS: usize = 1_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a freed username is kept for its last owner.
 pub const NAME_HOLD_MS: u64 = 90 * DAY_MS;
@@ -77,6 +78,12 @@ impl AccountRecord {
 struct NameRecord {
     account: AccountId,
     freed_ms: Option<WallMs>,
+}
+
+impl NameRecord {
+    fn is_free(&self, now_ms: WallMs) -> bool {
+        self.freed_ms.is_some_and(|at_ms| at_ms + NAME_HOLD_MS <= now_ms)
+    }
 }
 
 /// One signature of the service, or one change of its records.
@@ -215,9 +222,8 @@ pub(crate) fn set_names(
             return Err(refusal.retry(at_ms + NAME_HOLD_MS - now_ms));
         }
         let skeleton = names::skeleton(new);
-        let is_free = get::<NameRecord>(kv, b'n', skeleton.as_bytes())?.is_none_or(|held| {
-            held.account == account || held.freed_ms.is_some_and(|at| at + NAME_HOLD_MS <= now_ms)
-        });
+        let is_free = get::<NameRecord>(kv, b'n', skeleton.as_bytes())?
+            .is_none_or(|held| held.account == account || held.is_free(now_ms));
         SignInCode::NameTaken.unless(is_free, "this name, or one that looks like it, is taken")?;
         put(kv, b'n', skeleton.as_bytes(), &NameRecord { account, freed_ms: None })?;
     }
@@ -225,6 +231,21 @@ pub(crate) fn set_names(
         (record.username, record.display_name) = (username, display_name);
         record.freed_names_ms = freed_names_ms;
     })?)
+}
+
+/// Forgets the names that are no longer held, in one page. Returns where the next page starts.
+pub fn purge_names(
+    kv: &mut dyn Kv,
+    from: &[u8],
+    now_ms: WallMs,
+) -> Result<Option<Vec<u8>>, KvError> {
+    let page = kv.scan(&key(b'n', from), b"o", PURGE_ROWS, false)?;
+    for (key, value) in &page {
+        if decode::<NameRecord>(value)?.is_free(now_ms) {
+            kv.delete(key)?;
+        }
+    }
+    Ok(page.last().map(|(key, _)| [&key[1..], &[0]].concat()))
 }
 
 /// Finds the account with exactly this username.

@@ -84,6 +84,12 @@ fn a_name_is_found_exactly_and_is_held_after_it_was_freed() {
     assert_eq!(find(&records, "c0co"), None);
     assert_eq!(rename(&mut records, OTHER, "coco", NOW + NAME_HOLD_MS - 1), Err(NameTaken));
     rename(&mut records.clone(), ACCOUNT, "coco", NOW).unwrap();
+    for (now_ms, purged) in [(NOW + NAME_HOLD_MS - 1, 0), (NOW + NAME_HOLD_MS, 1)] {
+        let mut kv = records.0.clone();
+        let next = directory::purge_names(&mut kv, &[], now_ms).unwrap().unwrap();
+        assert_eq!(directory::purge_names(&mut kv, &next, now_ms), Ok(None));
+        assert_eq!(kv.0.len() + purged, records.0.0.len());
+    }
     rename(&mut records, OTHER, "coco", NOW + NAME_HOLD_MS).unwrap();
     assert_eq!(find(&records, "coco"), Some(OTHER));
 }

@@ -10,12 +10,16 @@ use quorate_client::{Deployment, now_ms};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_SIGN_IN};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeploymentId, PublicKey};
+use quorate_net::pki::files::{self, Access};
+use quorate_net::pki::tls;
 use quorate_tests::deployment::{Process, binary, http_get};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 const WAIT: Duration = Duration::from_secs(60);
 
@@ -220,4 +224,53 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     bo.account = eventually(WAIT, created).unwrap();
     assert_eq!(bo.call(json!({"set_name": {"username": "anna"}}))["code"], "name_taken");
     assert_eq!(bo.call(json!({"find": {"username": "anna"}}))["code"], "not_found");
+}
+
+#[test]
+fn the_sign_in_service_reloads_its_certificate_and_limits_each_address() {
+    let world = World::lay_out(&topology(1, [1; 3], ""));
+    let dir = &world.d.layout.authorities[0].dir;
+    let port = world.d.layout.sign_in.as_ref().unwrap().rsplit(':').next().unwrap();
+    let url = format!("https://localhost:{port}");
+    let settings = format!(
+        "url = {url:?}\nlisten = '127.0.0.1:{port}'\ntrial = true\nproxies = ['127.0.0.1']\n\
+         apps = ['https://app.example/']\n[tls]\ncert = 'web.crt'\nkey = 'web.key'\n\
+         [limits]\naddress_per_minute = 1"
+    );
+    std::fs::write(dir.join("sign-in.toml"), settings).unwrap();
+    let certify = || {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let key = made.signing_key.serialize_pem();
+        files::replace(&dir.join("web.key"), key.as_bytes(), Access::Secret).unwrap();
+        files::replace(&dir.join("web.crt"), made.cert.pem().as_bytes(), Access::Public).unwrap();
+        tls::client_plane_client(&made.cert.pem()).unwrap()
+    };
+    let get = |trust: &Arc<ClientConfig>, path: &str, caller: u8| {
+        let connection = ClientConnection::new(trust.clone(), "localhost".try_into()?)?;
+        let mut stream =
+            StreamOwned::new(connection, TcpStream::connect(format!("127.0.0.1:{port}"))?);
+        let head =
+            format!("origin: https://app.example\r\nx-forwarded-for: 10.0.0.1, 192.0.2.{caller}");
+        write!(stream, "GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{head}\r\n\r\n")?;
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply)?;
+        anyhow::Ok(reply)
+    };
+    let first = certify();
+    let mut command = Command::new(binary("quorate").unwrap());
+    command.args(["identity", "serve", "--authority"]).arg(dir);
+    let _service = Process::spawn(&mut command, world.scratch().join("service.log")).unwrap();
+
+    let cors = "access-control-allow-origin: https://app.example";
+    let reply = eventually(WAIT, || get(&first, "/v1/service", 1)).unwrap();
+    assert!(reply.starts_with("HTTP/1.1 200") && reply.contains(cors), "{reply}");
+    let mut replies = (0..3).map(|_| get(&first, "/v1/service", 1).unwrap());
+    assert!(replies.any(|reply| reply.contains("rate_limited") && reply.contains(cors)));
+    let page = get(&first, "/code", 2).unwrap();
+    assert!(page.starts_with("HTTP/1.1 200") && page.contains("default-src 'none'"), "{page}");
+    assert!(!page.contains(cors), "{page}");
+
+    let second = certify();
+    eventually(WAIT, || get(&second, "/v1/service", 3)).unwrap();
+    assert!(get(&first, "/v1/service", 4).is_err());
 }
