@@ -25,9 +25,9 @@ export function makeContext(parts: ContextParts) {
   const { trust, home, account, key, closed } = parts;
   const inbox = new Inbox(home, account, closed);
   const seen = new Map<string, number>();
-  const newestEpoch = (chat: string) => {
-    const row = inbox.rows.get(chat);
-    const epoch = Math.max(seen.get(chat) ?? -1, row?.last_epoch ?? -1, row?.profile_epoch ?? -1);
+  /** Returns the newest epoch that is known to have a message, or `other` if that is newer. */
+  const newestEpoch = (chat: string, other = -1) => {
+    const epoch = Math.max(seen.get(chat) ?? -1, inbox.rows.get(chat)?.last_epoch ?? -1, other);
     return epoch < 0 ? undefined : epoch;
   };
   return {
@@ -45,7 +45,7 @@ export function makeContext(parts: ContextParts) {
     },
     /** A write uses the newest epoch, or opens the next one. */
     writing(chat: string): Access {
-      const from = newestEpoch(chat);
+      const from = newestEpoch(chat, inbox.rows.get(chat)?.profile_epoch);
       return write(chat, from === undefined ? undefined : { from, to: from + 1 });
     },
   };

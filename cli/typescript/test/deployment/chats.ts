@@ -121,7 +121,11 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     await group.rename("coffee");
     assert.equal((await bo.me.chat(group.id).info()).title, "coffee");
     await group.setRole(bo.me.account, "member");
-    // A removal ends the epoch.
+    // A timer begins a new epoch.
+    const admin = await world.commandLine("al");
+    await group.add(admin.me.account, { admin: true });
+    await admin.run("chat", "ttl", group.id, "30d");
+    await group.remove(admin.me.account);
     await group.remove(bo.me.account);
     await assert.rejects(bo.me.chat(group.id).history(), (error: QuorateError) =>
       /forbidden|not_found/.test(error.kind),
@@ -162,7 +166,8 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
       await chat.send({ text: "a" }),
       await chat.send({ text: "b" }),
     ]);
-    assert.deepEqual(writes[0]?.chats, [{ chat: group.id, from: 1, to: 2 }]);
+    // The profile has moved to epoch 2 for the new member.
+    assert.deepEqual(writes[0]?.chats, [{ chat: group.id, from: 2, to: 3 }]);
     assert.equal(new Set(writes.map(({ jti }) => jti)).size, 1);
     const all = [ana, bo].flatMap(({ wire }) => wire.sent.flatMap(({ grant }) => grant ?? []));
     assert.ok(

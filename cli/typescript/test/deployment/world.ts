@@ -123,7 +123,11 @@ export class World {
   /** Makes an account with `quorate login`, and returns its keystore's directory and its commands. */
   async commandLine(name: string) {
     const dir = join(temporaryDirectory(), name);
-    const run = <T = any>(...args: string[]) => this.deployment.json<T>("--keystore", dir, ...args);
+    /** Returns the last line of the output, parsed. */
+    const run = async (...args: string[]) => {
+      const output = await this.deployment.quorate("--json", "--keystore", dir, ...args);
+      return JSON.parse(output.trim().split("\n").at(-1) || "null");
+    };
     await run("login", "--name", name);
     const { me } = await this.signIn(name, {}, await keystore(dir));
     return { dir, run, me };
