@@ -211,7 +211,8 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
       1,
     );
 
-    await shorten(5_000);
+    // On a busy machine, the time can be over before custodians get the statement.
+    await eventually(() => shorten(5_000).then(() => true));
     await eventually(() =>
       assert.rejects(me.devices(), { code: "device_expired" }).then(() => true),
     );
