@@ -1,11 +1,12 @@
 // Two people use the chat app in Chromium, against real processes. Each step needs those before it.
 
-import { CUSTODIANS, HOME, eventually } from "@quorate/harness";
+import { CUSTODIANS, HOME, Process, eventually, program } from "@quorate/harness";
 import {
   type Browser,
   PHONE,
   type Site,
   launch,
+  openProfile,
   screenFaults,
   screenshot,
   startSite,
@@ -13,6 +14,7 @@ import {
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { drawPhoto, storedKeys } from "./in-page.ts";
 import { signUpProgram } from "./program.ts";
@@ -23,7 +25,7 @@ const BO = "Bo Lindqvist";
 
 let site: Site, browser: Browser;
 let anna: User, bo: User, phone: User;
-let bosCode: string;
+let bosCode: string, usedCode: string;
 const users: User[] = [];
 const faults: string[] = [];
 let failedStep: string | undefined;
@@ -154,7 +156,7 @@ describe("the chat app", () => {
     await checkScreen(phone, "phone-inbox");
     await phone.openChat(BO);
     await phone.message("7:41").waitFor();
-    assert.equal(await phone.photoWidth(ANNA), 640);
+    assert.equal(await phone.photoWidth("You"), 640);
     await checkScreen(phone, "phone-chat");
     await anna.page.reload();
   });
@@ -272,13 +274,10 @@ describe("the chat app", () => {
     bo = await open();
     await bo.logIn("bo");
     await bo.press("Use recovery code");
-    await bo.fill("Recovery code", "000G-40R4-0M30-E209-185G-R38E-1W86-YKM8");
-    await bo.press("Recover account");
-    await bo.page.getByRole("alert").filter({ hasText: /code/ }).waitFor();
-    await checkScreen(bo, "recover");
     await bo.fill("Recovery code", bosCode);
+    await bo.get("checkbox", /Keep my other devices/).check();
     await bo.press("Recover account");
-    assert.notEqual(await bo.saveRecoveryCode(), bosCode);
+    [usedCode, bosCode] = [bosCode, await bo.saveRecoveryCode()];
     await bo.openChat(ANNA);
     await bo.message("7:41").waitFor();
     await lost.page
@@ -296,7 +295,23 @@ describe("the chat app", () => {
     assert.equal(await lost.messages.count(), 0);
     await lost.page.close();
     await phone.page.close();
-    await bo.page.reload();
+  });
+
+  step("a recovery code works once, and a recovery revokes the other devices", async () => {
+    const lost = bo;
+    bo = await open();
+    await bo.logIn("bo");
+    await bo.press("Use recovery code");
+    await bo.fill("Recovery code", usedCode);
+    await bo.press("Recover account");
+    await bo.page.getByRole("alert").filter({ hasText: /code/ }).waitFor();
+    await checkScreen(bo, "recover");
+    await bo.fill("Recovery code", bosCode);
+    await bo.press("Recover account");
+    await bo.saveRecoveryCode();
+    await lost.sees("button", "Continue with Example");
+    await lost.page.close();
+    await bo.openChat(ANNA);
     await bo.send("New laptop, same me");
     await anna.message("New laptop, same me").waitFor();
   });
@@ -375,6 +390,43 @@ describe("the chat app", () => {
     assert.notDeepEqual(await screenFaults(anna.page, "control"), []);
     await anna.page.close();
     anna.incidents.length = 0;
+  });
+
+  step("quorate login uses the same provider, with a browser or with a code", async () => {
+    const { deployment } = site;
+    const { page } = await openProfile(browser, site);
+    const person = new User(page);
+    async function logIn(name: string, ...options: string[]) {
+      const login = ["--deployment", deployment.dir, "--json", "login", "--username", name];
+      const log = join(deployment.dir, `${name}.log`);
+      const command = new Process([program("quorate"), ...login, ...options], log, {
+        BROWSER: "true",
+      });
+      const { url, code } = await eventually(() => JSON.parse(command.output().split("\n")[0]!));
+      await page.context().clearCookies();
+      await page.goto(url);
+      if (code) {
+        await checkScreen(person, "enter-code");
+        await person.fill("Code", code);
+        await person.press("Continue with Example");
+      }
+      await person.fill("Name", name);
+      await person.press("Log in");
+      if (code) {
+        await person.sees("button", "Yes, this is my device");
+        await checkScreen(person, "confirm-code");
+        await person.press("Yes, this is my device");
+      }
+      await eventually(() => !command.running);
+      assert.equal(await command.ended, 0, command.output());
+      await deployment.quorate("--identity", name, "chat", "create", "us", "--with", "@bo");
+      await deployment.quorate("--identity", name, "message", "send", "@bo", `Hello from ${name}`);
+      await bo.openChat(`@${name}`);
+      await bo.press("Accept");
+      await bo.message(`Hello from ${name}`).waitFor();
+    }
+    await logIn("cem");
+    await logIn("dara", "--no-browser");
   });
 
   it("every screen is accessible, in light and dark", () => assert.deepEqual(faults, []));

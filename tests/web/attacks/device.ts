@@ -103,7 +103,7 @@ export class Device {
 
   /** Sends a statement about an account to the home. */
   submit(account: string, statement: Signed): Promise<unknown> {
-    return post(`${this.#deployment.homeUrls[0]}/v1/accounts/${account}/statements`, statement);
+    return post(`${this.#deployment.homeUrls[0]}/v1/accounts/${account}/statements`, { statement });
   }
 
   /** Lists the account's chats at the home, which only a device of the account can. */
