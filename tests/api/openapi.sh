@@ -34,9 +34,9 @@ trust=$data/dev/trust.json
 [ "$(python "$api/first_message.py" "$trust")" = "message 1: hello" ]
 echo "first_message.py has sent and read a message."
 made=$(python "$here/generated.py" "$trust")
-read -r ACCOUNT CHAT OBJECT TOKEN <<<"$made"
+read -r CHAT OBJECT TOKEN <<<"$made"
 HOME_URL=$(jq -r '.homes[0].urls[0]' "$trust")
-export ACCOUNT CHAT OBJECT TOKEN HOME_URL
+export CHAT OBJECT TOKEN HOME_URL
 NODE_EXTRA_CA_CERTS=$data/dev/ae/ca.crt node generated.mjs
 echo "Both generated clients have sent a message and read an object's id."
 

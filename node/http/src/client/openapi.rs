@@ -109,6 +109,15 @@ fn simplify(value: &mut Value) {
             fields.insert("items".into(), items[0].clone());
             fields.extend(["minItems", "maxItems"].map(|bound| (bound.into(), items.len().into())));
         }
+        // No integer is signed, but utoipa gives each the format of a signed one.
+        if let Some(format) = fields.get_mut("format") {
+            if format == "int64" {
+                *format = json!("uint64");
+            } else if format == "int32" {
+                *format = json!("uint32");
+                fields.entry("maximum").or_insert(json!(u32::MAX));
+            }
+        }
         if let Some(bytes) = fields.get_mut("application/octet-stream") {
             bytes["schema"] = json!({ "type": "string", "format": "binary" });
         }
