@@ -5,7 +5,11 @@ import { Quorate, fileStore } from "@quorate/sdk";
 /** Signs up with the SDK in Node, which can send what the app would not. */
 export async function signUpProgram({ deployment }: Site, username: string) {
   const store = fileStore(temporaryDirectory());
-  const quorate = await Quorate.connect(deployment.homeUrls, { trust: deployment.trust, store });
+  const quorate = await Quorate.connect(deployment.homeUrls, {
+    trust: deployment.trust,
+    store,
+    fetch,
+  });
   let recoveryCode = "";
   const session = await quorate.signIn({
     openLogin: async (url) => void (await logIn(url, username)),

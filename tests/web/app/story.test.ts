@@ -189,9 +189,10 @@ describe("the chat app", () => {
     await phone.press("Back to chats");
 
     await bo.send("Do not forget sun cream");
-    const unread = (user: User) => user.row("Saturday hike").filter({ hasText: /1\s*unread/ });
+    const unread = (user: User) => user.row("Saturday hike").getByLabel(/unread message/);
     await unread(phone).waitFor();
     await anna.openChat("Saturday hike");
+    await anna.message("sun cream").waitFor();
     await unread(phone).waitFor({ state: "detached" });
   });
 
@@ -266,6 +267,7 @@ describe("the chat app", () => {
     await checkScreen(anna, "frozen");
     await site.deployment.thaw("ch");
     await site.deployment.thaw("is");
+    await anna.row("Saturday hike").waitFor();
     await anna.message("7:41").waitFor();
   });
 

@@ -86,7 +86,7 @@ export class User {
   row(title: string): Locator {
     return this.get("list", "Chats")
       .getByRole("link")
-      .filter({ has: this.page.getByText(title, { exact: true }) });
+      .filter({ has: this.page.locator(".title").getByText(title, { exact: true }) });
   }
 
   async openChat(title: string): Promise<void> {

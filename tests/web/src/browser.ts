@@ -58,6 +58,8 @@ export async function openProfile(
   });
   context.on("weberror", (error) => incidents.push(`error: ${error.error().stack}`));
   context.on("dialog", (dialog) => {
+    // The app asks before a reload if it is still sending.
+    if (dialog.type() === "beforeunload") return void dialog.accept();
     incidents.push(`dialog: ${dialog.message()}`);
     void dialog.dismiss();
   });
