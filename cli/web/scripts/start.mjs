@@ -11,6 +11,7 @@ if (changedMs("node_modules/.package-lock.json") < changedMs("package-lock.json"
   const env = Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^npm_config_.*prefix$/i.test(name)),
   );
-  execSync("npm ci", { cwd: root, env, stdio: "inherit" });
+  // Unlike `npm ci`, this keeps the installed packages if the registry does not answer.
+  execSync("npm install --no-save --prefer-offline", { cwd: root, env, stdio: "inherit" });
 }
 await (await import("./serve.mjs")).main();
