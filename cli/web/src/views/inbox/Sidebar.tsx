@@ -100,7 +100,7 @@ function Row({ chat }: { chat: ChatState }) {
       <small class="when">{chat.lastMs > 0 && recent(chat.lastMs)}</small>
       <span class="preview">
         {chat.request ? (
-          "Wants to chat with you"
+          chat.partner ? "Wants to chat" : "Added you"
         ) : draft ? (
           <>
             <em>Draft:</em> <bdi>{clean(draft)}</bdi>
