@@ -110,7 +110,7 @@ fn the_vectors_of_deletions_are_current() {
         Deletion { range: Some((1, 700)), ..of(DeletionScope::Me, vec![]) },
         of(DeletionScope::Former, vec![4]),
         Deletion { pending: true, ..of(DeletionScope::Clear, vec![]) },
-        of(DeletionScope::Chat, vec![]),
+        Deletion { epochs: Vec::new(), ..of(DeletionScope::Chat, vec![]) },
     ];
     let row = |name: &str, label: &str, signed: &Envelope| {
         let (hash, signature) = (hex::encode(signed.hash()), &signed.signatures[0].signature);
