@@ -111,16 +111,19 @@ impl<'a> Machine<'a> {
     /// Renews the device for so short a time.
     fn shorten_life(&self, life_ms: u64) {
         let deployment = Deployment::find(Some(self.0.dir())).unwrap();
-        let (keystore, record) = (Keystore::load(&self.1).unwrap(), SignInRecord::load(&self.1));
-        let record =
-            SignInRecord { expires_ms: now_ms() + life_ms, attempted_ms: 0, ..record.unwrap() };
-        let (service, submitter) =
-            (record.service(&deployment, &keystore), deployment.submitter(None));
-        let (device, expires_ms) = (keystore.device().unwrap(), record.expires_ms);
-        let change = AccountChange::Renew { device, expires_ms };
-        let (service, submitter) = (service.unwrap(), submitter.unwrap());
-        self.0.wait(service.change(&submitter, (&change, &[]), |_| Ok(()))).unwrap();
-        record.save(&self.1).unwrap();
+        let (keystore, record) =
+            (Keystore::load(&self.1).unwrap(), SignInRecord::load(&self.1).unwrap());
+        let service = record.service(&deployment, &keystore).unwrap();
+        let (submitter, device) = (deployment.submitter(None).unwrap(), keystore.device().unwrap());
+        // On a slow machine, the life can be over before the statement is dated.
+        let renew = || {
+            let expires_ms = now_ms() + life_ms;
+            let change = AccountChange::Renew { device, expires_ms };
+            self.0.wait(service.change(&submitter, (&change, &[]), |_| Ok(())))?;
+            Ok(expires_ms)
+        };
+        let expires_ms = eventually(WAIT, renew).unwrap();
+        SignInRecord { expires_ms, attempted_ms: 0, ..record }.save(&self.1).unwrap();
     }
 }
 
@@ -178,12 +181,12 @@ fn browse(event: &Value, name: &str) {
     let last = match event["code"].as_str() {
         None => fetch(after(&fill_in(url), "location: "), ""),
         Some(code) => {
-            let page = fill_in(after(
-                &fetch(&format!("{url}?code={code}&provider=trial"), ""),
-                "location: ",
-            ));
+            let page = fill_in(after(&fetch(&format!("{url}&code={code}"), ""), "location: "));
             let ticket = after(&page, "name=\"ticket\" value=\"");
-            fetch(&url.replace("/code", "/confirm"), &format!("ticket={ticket}"))
+            fetch(
+                &format!("{}/confirm", url.split_once("/code").unwrap().0),
+                &format!("ticket={ticket}"),
+            )
         }
     };
     assert!(last.starts_with("HTTP/1.1 200"), "{last}");
@@ -277,7 +280,7 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     bo.run("inbox");
     assert!(bo.expires_ms() > month_ms);
     for machine in [&bo, &bot] {
-        machine.shorten_life(5_000);
+        machine.shorten_life(2_000);
     }
     eventually(WAIT, || (now_ms() > bot.expires_ms()).then_some(()).context("live")).unwrap();
     bot.run("inbox");
