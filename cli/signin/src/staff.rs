@@ -94,6 +94,7 @@ impl Task {
         answer.map_err(|(code, detail)| {
             let (exit, next) = match code {
                 SignInCode::Unavailable => (Exit::Failed, "check the file and its disk"),
+                SignInCode::NotFound => (Exit::Conflict, "check the name or id"),
                 _ => (Exit::Conflict, "check the account with `quorate identity lookup`"),
             };
             Failure::new(exit, code.to_string().as_str(), detail, next)
