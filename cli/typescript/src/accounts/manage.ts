@@ -161,7 +161,7 @@ export function manageAccount(d: Deployment, signer: Signer, home: Home) {
       if (await botStore.get(IDENTITY)) throw s.invalid("the bot's store has an account already");
       const [caller, keyName] = [await withLogin(options), "key/bot"];
       const expiresMs = d.clock.now() + DEVICE_LIFE_MS;
-      const genesis = await signGenesis(d, await botStore.createKey(keyName));
+      const genesis = await signGenesis(d, await botStore.createKey(keyName), undefined, []);
       const bot = await enrol(d, caller, genesis, "sign_for_bot");
       await botStore.set(IDENTITY, { account: bot, keyName, expiresMs } satisfies Identity);
       return bot;

@@ -160,7 +160,10 @@ class Enrolment {
     const common = { key, proof, signal: options.signal };
     if (!account) {
       const code = await newRecoveryKey(d, options);
-      return this.#send({ statement: await signGenesis(d, key, code) }, common);
+      return this.#send(
+        { statement: await signGenesis(d, key, code, options.otherAuthorities) },
+        common,
+      );
     }
     const caller = { ...common, account };
     const { state } = await readAccount(d, caller);

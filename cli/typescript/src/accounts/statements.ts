@@ -130,18 +130,19 @@ export async function signGenesis(
   d: Deployment,
   key: DeviceKey,
   code?: DeviceKey,
+  others?: readonly string[],
 ): Promise<Statement> {
   const { trust, clock } = d;
   const { authority } = await d.service.info();
   const own = trust.authorities.find(({ name }) => name === authority);
   if (!own) throw s.invalid(`the trust file does not name the authority ${authority}`, "trust");
   // Without the code, a recovery needs two authorities of entities that run no home.
-  const second =
-    code &&
-    trust.authorities.find(({ entity }) => ![own.entity, trust.home.entity].includes(entity));
+  const second = trust.authorities.find(
+    ({ entity }) => ![own.entity, trust.home.entity].includes(entity),
+  );
   const genesis = {
     deployment: trust.deployment,
-    authorities: [authority, ...(second ? [second.name] : [])].sort(),
+    authorities: [...new Set([authority, ...(others ?? (second ? [second.name] : []))])].sort(),
     device: key.publicKey,
     expires_ms: clock.now() + DEVICE_LIFE_MS,
     secret: null,

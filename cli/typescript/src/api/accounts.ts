@@ -73,6 +73,12 @@ export interface RecoveryCodeOptions extends LoginOptions {
 /** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
 export interface SignInOptions extends RecoveryCodeOptions {
   /**
+   * The authorities that a new account names beside the service's. Each can revoke its devices.
+   *
+   * By default one of another company, because a recovery without the code needs two.
+   */
+  otherAuthorities?: readonly string[];
+  /**
    * The login has an account already. After a wrong code it is called again, with the error.
    *
    * A recovery revokes all other devices, unless `keepDevices` is set.

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { it } from "node:test";
-import { eventually } from "@quorate/harness";
+import { eventually, temporaryDirectory } from "@quorate/harness";
 import { IDENTITY, type Identity, loadIdentity } from "../../src/accounts/deployment.ts";
 import { recoveryCode } from "../../src/core/codes.ts";
 import { ACCOUNT, signStatement, statementHash } from "../../src/core/statement.ts";
@@ -222,6 +223,26 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
       (await renewed.me.devices()).map(({ id, state }) => [id, state]),
       [[me.device, "live"]],
     );
+  });
+
+  it("logs in with a code on another machine, and pairs with the command line", async () => {
+    const { world } = get();
+    const openLogin = async (url: string, code: string | undefined) => {
+      const post = (path: string, fields: Record<string, string>) =>
+        fetch(new URL(path, url), { method: "POST", body: new URLSearchParams(fields) });
+      const state = new URL((await fetch(`${url}&code=${code}`)).url).searchParams.get("state")!;
+      const page = await (await post("/trial", { state, name: "kim" })).text();
+      assert.ok((await post("/confirm", { ticket: /"ticket" value="(.*?)"/.exec(page)![1]! })).ok);
+    };
+    const { me } = await world.signIn("kim", { withCode: true, openLogin });
+    const dir = join(temporaryDirectory(), "kim");
+    const quorate = (...args: string[]) => world.deployment.quorate("--keystore", dir, ...args);
+    const joined = quorate("login", "--trial", "kim");
+    await (await eventually(async () => (await me.deviceRequests())[0])).approve();
+    await joined;
+    const third = await beginPairing(world, "kim");
+    await quorate("device", "approve", "--qr", third.link);
+    assert.equal((await (await third.device).me.devices()).length, 3);
   });
 
   it("links and removes a login", async () => {

@@ -20,6 +20,8 @@ import {
   signStatement,
   statementHash,
 } from "../../src/core/statement.ts";
+import { judgeProof, proofShape } from "../../src/core/proof.ts";
+import { readTrust } from "../../src/core/trust.ts";
 import { signGrant } from "../../src/net/grants.ts";
 
 const load = (name: string) =>
@@ -50,6 +52,16 @@ for (const file of ["statements"]) {
     }
   });
 }
+
+test("proof", async () => {
+  const { trust, proof, level } = load("proof");
+  const verdict = await judgeProof(
+    readTrust(trust),
+    JSON.parse(proof.statement.payload),
+    proofShape(proof, "proof"),
+  );
+  assert.equal(verdict.level, level);
+});
 
 test("recovery-code", async () => {
   const vector = load("recovery-code");
