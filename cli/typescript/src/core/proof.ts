@@ -28,7 +28,7 @@ const keyShape = s.object({
   policy: policyShape,
   other_splits: s.list(s.object({ policy: policyShape, holders: s.list(s.name, 64) }), 32),
 });
-const attestationShape = s.object({
+export const attestationShape = s.object({
   custodian: s.name,
   chat: s.id,
   epoch: keyEpoch,

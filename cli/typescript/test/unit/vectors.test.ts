@@ -19,9 +19,15 @@ import {
   keyFromSeed,
   signStatement,
   statementHash,
+  verify,
 } from "../../src/core/statement.ts";
-import { judgeProof, proofShape } from "../../src/core/proof.ts";
-import { readTrust } from "../../src/core/trust.ts";
+import {
+  attestationBytes,
+  attestationShape,
+  judgeProof,
+  proofShape,
+} from "../../src/core/proof.ts";
+import { readTrust, tipBytes } from "../../src/core/trust.ts";
 import { signGrant } from "../../src/net/grants.ts";
 
 const load = (name: string) =>
@@ -38,7 +44,7 @@ test("grants", async () => {
   for (const { payload, compact } of valid) assert.equal(await signGrant(key, payload), compact);
 });
 
-for (const file of ["statements"]) {
+for (const file of ["statements", "deletions"]) {
   test(file, async () => {
     const { deployment, device, statements } = load(file);
     const key = await keyFromSeed(unhex(device.seed));
@@ -52,6 +58,21 @@ for (const file of ["statements"]) {
     }
   });
 }
+
+test("custodians", async () => {
+  const { deployment, log_key, acks, attestations } = load("custodians");
+  assert.ok(acks.length > 0 && attestations.length > 0);
+  for (const { chain, ack, valid } of acks) {
+    assert.equal(
+      await verify(log_key.public, tipBytes(deployment, chain, ack), ack.signature),
+      valid,
+    );
+  }
+  for (const { attestation, valid } of attestations) {
+    const bytes = attestationBytes(deployment, attestationShape(attestation, "attestation"));
+    assert.equal(await verify(log_key.public, bytes, attestation.signature), valid);
+  }
+});
 
 test("proof", async () => {
   const { trust, proof, level } = load("proof");
