@@ -122,7 +122,7 @@ groups! {
 /// Commands for the people who have an account.
 #[derive(Debug, Subcommand)]
 pub enum ChattingCommand {
-    /// Create a keystore and an account, and enrol the account
+    /// Sign up, add this device to your account, or recover it
     ///
     /// This opens the browser, or prints a code. It then creates your account, or adds this device to it.
     ///

@@ -82,6 +82,9 @@ fn done(keystore: &Keystore, acceptance: Option<&Acceptance>, context: &Context)
             Some(j) => format!("Confirmed by {}", j.confirmed.join(", ")),
             None => "Not verified: no --trust directory was given".to_owned(),
         };
+        if !keystore.enrolled {
+            return format!("Began the recovery of account {account}\n{by}\nAfter the wait, run `quorate recover finish`.");
+        }
         let device = device.map_or_else(String::new, |d| format!("device   {d}\n"));
         format!(
             "Logged in as {name}\naccount  {account}\n{device}keystore {}\n{by}\nThis device has access for 30 days; `quorate device renew` extends it.",
