@@ -93,6 +93,7 @@ export class User {
     const back = this.get("button", "Back to chats");
     if (await back.isVisible()) await back.click();
     await this.row(title).click();
+    await this.sees("heading", title);
   }
 
   get messages(): Locator {
