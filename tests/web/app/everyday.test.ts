@@ -163,7 +163,7 @@ describe("everyday use of the chat app", () => {
       (globalThis.chosen = await (await navigator.storage.getDirectory()).getFileHandle(suggestedName, { create: true }))`);
     await anna.press("Download film.mp4");
     await eventually(() =>
-      anna.page.evaluate("globalThis.chosen?.getFile().then(({ size }) => size)"),
+      anna.page.evaluate("globalThis.chosen?.getFile().then(({ size }) => size > 0)"),
     );
     const saved = await anna.page.evaluate<
       number[]

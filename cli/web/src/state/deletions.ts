@@ -1,5 +1,6 @@
 import { signal } from "@preact/signals";
 import type { Deletion, Message } from "@quorate/sdk";
+import { sleep } from "../lib/errors.ts";
 import { apply } from "./changes.ts";
 
 /** The deletions that were made since the page was loaded, the newest last. */
@@ -26,6 +27,19 @@ export function deleteMessage(message: Message, forMe: boolean): Promise<void> {
     }
     message
       .delete({ forMe, wait: forMe ? "hidden" : "unreadable", onProgress })
-      .then(onProgress, reject);
+      .then((deletion) => {
+        onProgress(deletion);
+        if (!forMe) void collectSignatures(deletion);
+      }, reject);
   });
+}
+
+/** Follows for about a minute the custodians that sign after the deletion is proven. */
+async function collectSignatures(deletion: Deletion): Promise<void> {
+  for (let round = 1; round <= 15; round++) {
+    if (deletion.custodians.every(({ state }) => state !== "waiting")) return;
+    await sleep(500 * round);
+    deletion = await deletion.refresh().catch(() => deletion);
+    updateDeletion(deletion);
+  }
 }

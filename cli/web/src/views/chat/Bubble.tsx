@@ -115,10 +115,11 @@ function Stored({
 /** What tells two people with one display name apart. */
 export function Handle({ account }: { account: string }) {
   const person = personOf(account);
+  const handle = person?.username ? `@${clean(person.username)}` : account.slice(0, 8);
   return (
     <span class="handle">
       {" "}
-      <bdi>{person?.username ? `@${clean(person.username)}` : account.slice(0, 8)}</bdi>
+      {handle !== nameOf(account) && <bdi>{handle}</bdi>}
       {person?.formerAccount && (
         <>
           {" "}

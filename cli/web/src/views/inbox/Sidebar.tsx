@@ -100,7 +100,11 @@ function Row({ chat }: { chat: ChatState }) {
       <small class="when">{chat.lastMs > 0 && recent(chat.lastMs)}</small>
       <span class="preview">
         {chat.request ? (
-          chat.partner ? "Wants to chat" : "Added you"
+          chat.partner ? (
+            "Wants to chat"
+          ) : (
+            "Added you"
+          )
         ) : draft ? (
           <>
             <em>Draft:</em> <bdi>{clean(draft)}</bdi>

@@ -55,8 +55,14 @@ export function DeletionBar({ chat }: { chat: string }) {
       <p class="grow" role="status">
         <b>Message deleted</b>
         <small>
-          {signed(deletion)} of {deletion.custodians.length} custodians have destroyed their part of
-          its key
+          {deletion.adminsUntilMs || deletion.pendingUntilMs ? (
+            describe(deletion)[1]
+          ) : (
+            <>
+              {signed(deletion)} of {deletion.custodians.length} custodians have destroyed their
+              part of its key
+            </>
+          )}
         </small>
       </p>
       <span class="signers">
