@@ -117,12 +117,13 @@ describe("everyday use of the chat app", () => {
     const { shiftPx, most } = await region.evaluate(async (view) => {
       let [shiftPx, most] = [0, 0];
       while (!view.querySelector("[data-id='1']")) {
-        view.scrollTop -= 500;
+        // At first the reader outruns the loading, and waits at the very top.
+        view.scrollTop -= most < 180 ? view.scrollTop : 500;
         const rows = [...view.querySelectorAll("article")];
         const row = rows.find((each) => each.getBoundingClientRect().top > 100)!;
-        const { top } = row.getBoundingClientRect();
+        const { bottom } = row.getBoundingClientRect();
         await new Promise((resolve) => setTimeout(resolve, 40));
-        shiftPx = Math.max(shiftPx, Math.abs(row.getBoundingClientRect().top - top));
+        shiftPx = Math.max(shiftPx, Math.abs(row.getBoundingClientRect().bottom - bottom));
         most = Math.max(most, rows.length);
       }
       return { shiftPx, most };

@@ -33,6 +33,7 @@ export class Scroller extends Component<Props> {
   /** The visible rows, each with its distance from the top of the view. */
   private anchors: [HTMLElement, number][] = [];
   private anchoredAtPx = 0;
+  private anchoredAtFirst = false;
   private following = false;
   private reached: Target | undefined;
 
@@ -64,6 +65,7 @@ export class Scroller extends Component<Props> {
         (row) => row.offsetTop + row.offsetHeight > top && row.offsetTop < top + view.clientHeight,
       )
       .map((row) => [row, row.offsetTop - top]);
+    this.anchoredAtFirst = this.anchors[0]?.[0] === view.querySelector("[data-id]");
   }
 
   private restore() {
@@ -80,7 +82,9 @@ export class Scroller extends Component<Props> {
     } else if (this.following) {
       top = view.scrollHeight;
     } else {
-      const anchor = this.anchors.find(([row]) => row.isConnected);
+      // The second row is steadier than the first, which can lose its sender's name when earlier rows arrive.
+      const kept = this.anchors.filter(([row]) => row.isConnected);
+      const anchor = this.anchoredAtFirst ? (kept[1] ?? kept[0]) : kept[0];
       // Setting the position stops a running scroll, so it is set only if the rows have moved.
       if (anchor && anchor[0].offsetTop - anchor[1] !== this.anchoredAtPx)
         top = anchor[0].offsetTop - anchor[1];

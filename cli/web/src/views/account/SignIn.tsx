@@ -155,8 +155,8 @@ function ChooseAccess({
       <>
         <StepHeading>Enter your recovery code</StepHeading>
         <p class="muted">
-          You saved it when you signed up. Check that your browser shows <b>{location.host}</b>: a
-          page that gets your login and this code gets your account.
+          Enter it only at the address where you signed up. A false page that gets your login and
+          this code gets your account.
         </p>
         <Problem error={error} />
         <Form
