@@ -115,9 +115,10 @@ part_reproducible() (
     other=$(mktemp -d -p /var/tmp)
     trap 'rm -r "$other"' EXIT
     git clone -q . "$other/second"
-    # The crates are copied, so that their paths differ without a download.
+    # The crates and npm packages are copied, so that their paths differ without a download.
     mkdir "$other/cargo"
     for kept in "${CARGO_HOME:-$HOME/.cargo}"/{registry,config.toml}; do [ ! -e "$kept" ] || cp -r "$kept" "$other/cargo"; done
+    cp -r "$(npm config get cache)" "$other/.npm"
     # In a user namespace, the other user can still read root's toolchain.
     unshare --user --map-user=65534 --map-group=65534 \
         env RUSTUP_HOME="${RUSTUP_HOME:-$HOME/.rustup}" HOME="$other" CARGO_HOME="$other/cargo" USER=nobody LOGNAME=nobody TZ=Asia/Tokyo \
