@@ -20,10 +20,18 @@ export function browserStore(database: string): Store {
         resolve(db);
       };
     });
+  const begin = async (mode: IDBTransactionMode) => {
+    const used = (opened ??= open());
+    try {
+      return (await used).transaction(TABLE, mode, { durability: "strict" });
+    } catch (error) {
+      if (opened === used) opened = undefined;
+      throw error;
+    }
+  };
   const run = async (mode: IDBTransactionMode, ask: (table: IDBObjectStore) => IDBRequest) => {
-    const transaction = (await (opened ??= open())).transaction(TABLE, mode, {
-      durability: "strict",
-    });
+    // Safari closes the connection of a tab in the background, and may send no event.
+    const transaction = await begin(mode).catch(() => begin(mode));
     const request = ask(transaction.objectStore(TABLE));
     return new Promise<unknown>((resolve, reject) => {
       transaction.oncomplete = () => resolve(request.result);
