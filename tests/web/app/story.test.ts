@@ -116,7 +116,7 @@ describe("the chat app", () => {
     assert.equal(await anna.message("7:14").count(), 0);
   });
 
-  step("a photo and a file arrive unchanged", async () => {
+  step("a photo arrives, and a file arrives unchanged", async () => {
     const photo = Buffer.from(await anna.page.evaluate(drawPhoto), "base64");
     await anna.sendFile("ridge.png", "image/png", photo, "The view from last time");
     assert.equal(await bo.photoWidth(ANNA), 640);

@@ -4,6 +4,7 @@ import { batch, signal } from "@preact/signals";
 import { newKey } from "@quorate/sdk";
 import { retryDelayMs, sleep } from "../lib/errors.ts";
 import { measurePhoto } from "../lib/files.ts";
+import { withoutMetadata } from "../lib/metadata.ts";
 import { apply } from "./changes.ts";
 import { chats } from "./inbox.ts";
 import { me } from "./session.ts";
@@ -72,10 +73,11 @@ async function drain(chat: string): Promise<void> {
 }
 
 async function attempt(item: Outgoing): Promise<void> {
-  const { key, chat, text, replyTo, file } = item;
+  const { key, chat, text, replyTo } = item;
   update(key, {
     afterId: item.afterId ?? Math.max(sending.get(chat)!, chats.peek()?.get(chat)?.last ?? 0),
   });
+  const file = item.file && (await withoutMetadata(item.file));
   const message = await me()
     .chat(chat)
     .send(
