@@ -163,11 +163,12 @@ impl Provider {
             return Err(LoginError::new("unavailable", "its authorization endpoint is not https"));
         }
         let methods = metadata.token_endpoint_auth_methods_supported();
-        let auth =
-            match methods.is_none_or(|m| m.contains(&CoreClientAuthMethod::ClientSecretBasic)) {
-                true => AuthType::BasicAuth,
-                false => AuthType::RequestBody,
-            };
+        let has_basic =
+            methods.is_none_or(|m| m.contains(&CoreClientAuthMethod::ClientSecretBasic));
+        let auth = match has_basic && !self.settings.client_secret_post {
+            true => AuthType::BasicAuth,
+            false => AuthType::RequestBody,
+        };
         let sends_issuer =
             metadata.additional_metadata().authorization_response_iss_parameter_supported;
         let id = ClientId::new(self.settings.client_id.clone());
@@ -224,6 +225,8 @@ impl Provider {
             reply.id_token().ok_or_else(|| LoginError::new("token", "it sent no ID token"))?;
         let verify = |discovered: &Discovered| {
             let verifier = discovered.client.id_token_verifier().set_allowed_algs(ALGORITHMS);
+            let others = &self.settings.other_audiences;
+            let verifier = verifier.set_other_audience_verifier_fn(|aud| others.contains(aud));
             token.claims(&verifier, &Nonce::new(nonce.clone())).cloned()
         };
         let mut claims = verify(&discovered);
@@ -238,8 +241,9 @@ impl Provider {
     /// Checks the claims that the library leaves to its caller.
     fn identity(&self, claims: &CoreIdTokenClaims, flow: &Flow) -> Result<Identity, LoginError> {
         let ProviderSettings { name, issuer, client_id, max_age_s, .. } = &self.settings;
-        if claims.authorized_party().is_some_and(|party| party.as_str() != client_id) {
-            return Err(LoginError::new("token", "the token was issued to another client"));
+        let is_shared = claims.audiences().iter().any(|audience| audience.as_str() != client_id);
+        if claims.authorized_party().map_or(is_shared, |party| party.as_str() != client_id) {
+            return Err(LoginError::new("token", "the token's azp does not name this client"));
         }
         if !SUBJECT_BYTES.contains(&claims.subject().len()) {
             return Err(LoginError::new("token", "the subject is empty or too long"));
@@ -253,7 +257,11 @@ impl Provider {
             (earliest_s - *max_age_s as i64..=latest_s).contains(&at.timestamp())
         });
         if !is_fresh {
-            return Err(LoginError::new("stale", "auth_time is missing or too old"));
+            let detail = match claims.auth_time() {
+                Some(_) => "auth_time is outside max_age_s",
+                None => "the token has no auth_time; see the setting require_auth_time",
+            };
+            return Err(LoginError::new("stale", detail));
         }
         let id = login_id(issuer, claims.subject());
         let login = Login { id, provider: name.clone(), issuer: issuer.clone(), linked_ms: None };

@@ -66,6 +66,13 @@ pub struct ProviderSettings {
     pub client_id: String,
     /// File with the client secret, mode 0600.
     pub client_secret_file: Option<PathBuf>,
+    /// Whether to send the secret in the request's body, even if the provider also offers
+    /// HTTP Basic. Default: `false`.
+    #[serde(default)]
+    pub client_secret_post: bool,
+    /// What a token's `aud` may list besides `client_id`. Its `azp` must then be `client_id`.
+    #[serde(default)]
+    pub other_audiences: Vec<String>,
     /// PEM file with the provider's CA. Default: the system's CAs.
     pub ca: Option<PathBuf>,
     /// Scopes besides `openid`. With `profile`, the service can suggest names.

@@ -30,6 +30,8 @@ export interface ScriptedProvider extends Provider {
   mint: (claims: Claims) => string;
   /** Every code that its token endpoint was sent. */
   codes: string[];
+  /** The `client_secret` in the body of the last request for a token. */
+  postedSecret?: string | null;
 }
 
 export async function startScriptedProvider(name: string): Promise<ScriptedProvider> {
@@ -69,7 +71,9 @@ export async function startScriptedProvider(name: string): Promise<ScriptedProvi
     }
     response.setHeader("content-type", "application/json");
     if (pathname !== "/token") return response.end(JSON.stringify(documents[pathname] ?? {}));
-    const code = new URLSearchParams(await text(request)).get("code")!;
+    const form = new URLSearchParams(await text(request));
+    const code = form.get("code")!;
+    provider.postedSecret = form.get("client_secret");
     provider.codes.push(code);
     const [login, now] = [logins.get(code), Math.floor(Date.now() / 1000)];
     const id_token = provider.mint({

@@ -91,7 +91,9 @@ describe("the sign-in service", () => {
     const options = { apps: [APP], providers: [real, other, scripted] };
     first = await startService(deployment, { ...options, port: ports[0] });
     const authority = AUTHORITIES[1];
-    second = await startService(deployment, { ...options, port: ports[1], authority });
+    const settings = { other_audiences: ["project"], client_secret_post: true };
+    const providers = [real, other, { ...scripted, settings }];
+    second = await startService(deployment, { ...options, providers, port: ports[1], authority });
   });
 
   after(async () => {
@@ -144,6 +146,36 @@ describe("the sign-in service", () => {
       );
     }
     assert.equal((await logInWith(thief, valid)).account, account);
+  });
+
+  it("accepts the tokens of providers that depart from the standard", async (t) => {
+    async function logInWith(service: SignInService, extra: object) {
+      scripted.mint = (claims) => signToken({ ...claims, ...extra }, scripted.key.privateKey);
+      const [device, start] = [newKey(), { provider: scripted.name, return_to: APP, hint: "odd" }];
+      const { url } = await device.call(service, { start });
+      await device.redeem(service, ticketOf(await logIn(url, "")));
+    }
+    await t.test("a date as text, as from Auth0", () =>
+      logInWith(first, { updated_at: "2026-01-31T12:00:00.000Z" }),
+    );
+    await t.test("a boolean as text, as from Apple and Cognito", () =>
+      logInWith(first, { email_verified: "true" }),
+    );
+    await t.test("a listed audience, as from Zitadel, and the secret in the body", async () => {
+      const shared = { aud: [CLIENT.id, "project"], azp: CLIENT.id };
+      await refused(logInWith(first, shared), "token");
+      assert.equal(scripted.postedSecret, null);
+      await logInWith(second, shared);
+      assert.equal(scripted.postedSecret, CLIENT.secret);
+      for (const change of [
+        { azp: "project" },
+        { azp: undefined },
+        { aud: ["project"] },
+        { aud: [CLIENT.id, "unlisted"] },
+      ]) {
+        await refused(logInWith(second, { ...shared, ...change }), "token");
+      }
+    });
   });
 
   it("tells apart equal subjects of two providers", async () => {

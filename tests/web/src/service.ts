@@ -15,7 +15,7 @@ export interface ServiceOptions {
   /** The addresses to which a login may return. */
   apps?: string[];
   /** The redirect URI of each is `URL/callback/NAME`. Without any, the trial login is on. */
-  providers?: { name: string; title: string; issuer: string }[];
+  providers?: { name: string; title: string; issuer: string; settings?: object }[];
   /** A free one by default. */
   port?: number;
   /** Further settings. They replace the harness's, whose limits no test reaches. */
@@ -42,8 +42,8 @@ export async function startService(
   const dir = join(deployment.dir, authority);
   const [config, secret] = [join(dir, "test.toml"), join(dir, "test.secret")];
   writeFileSync(secret, CLIENT.secret, { mode: 0o600 });
-  const provider = providers.map(({ name, title, issuer }) => {
-    return { name, title, issuer, client_id: CLIENT.id, client_secret_file: secret };
+  const provider = providers.map(({ name, title, issuer, settings }) => {
+    return { name, title, issuer, client_id: CLIENT.id, client_secret_file: secret, ...settings };
   });
   const limits = Object.fromEntries(LIMITS.map((name) => [name, 100_000]));
   const trial = providers.length === 0;
