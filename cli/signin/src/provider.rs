@@ -193,6 +193,8 @@ impl Provider {
             .authorize_url(CoreAuthenticationFlow::AuthorizationCode, state, nonce)
             .add_scopes(self.settings.scopes.iter().cloned().map(Scope::new))
             .set_pkce_challenge(challenge)
+            // A provider would silently repeat a recent login, so nobody could link a second one.
+            .add_prompt(CoreAuthPrompt::Login)
             .set_max_age(Duration::from_secs(self.settings.max_age_s));
         if let Some(hint) = hint {
             request = request.set_login_hint(LoginHint::new(hint));

@@ -53,10 +53,7 @@ export async function logIn(
       startShape,
     );
     // A `javascript:` address would run the authority's script in the app's origin.
-    const url = new URL(secureUrl(begun.url));
-    // A provider would silently repeat a recent login, so that nobody could link a second one there.
-    if (!mayLeave && url.searchParams.has("max_age")) url.searchParams.set("prompt", "login");
-    return { ...begun, url: url.href };
+    return { ...begun, url: new URL(secureUrl(begun.url)).href };
   };
   if (options.withCode) {
     const { url, code, ticket } = await start({});
