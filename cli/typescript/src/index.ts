@@ -4,4 +4,5 @@ export * from "./api/errors.ts";
 export { browserStore } from "./browser/store.ts";
 export { newKey } from "./core/bytes.ts";
 export { memoryStore } from "./core/memory-store.ts";
+export { shortId } from "./core/text.ts";
 export { Quorate } from "./quorate.ts";

@@ -1,5 +1,5 @@
 import { signal, type Signal } from "@preact/signals";
-import type { Person } from "@quorate/sdk";
+import { shortId, type Person } from "@quorate/sdk";
 import { clean } from "../lib/text.ts";
 import { me } from "./session.ts";
 
@@ -31,4 +31,4 @@ export function personOf(account: string): Person | undefined {
 }
 
 export const nameOf = (account: string): string =>
-  clean(personOf(account)?.label ?? "", 64) || account.slice(0, 8);
+  clean(personOf(account)?.label ?? "", 64) || shortId(account);

@@ -1,4 +1,4 @@
-import type { Device } from "@quorate/sdk";
+import { shortId, type Device } from "@quorate/sdk";
 import { dateTime } from "../../lib/format.ts";
 import { notices } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
@@ -19,7 +19,7 @@ export function Devices() {
   function revoke(id: string) {
     const text =
       "It loses access to your chats for ever, and its invite links end. It keeps what it has already shown.";
-    confirmAction(`Revoke device ${id.slice(0, 8)}?`, text, "Revoke", () =>
+    confirmAction(`Revoke device ${shortId(id)}?`, text, "Revoke", () =>
       me().revokeDevice(id).then(devices.reload),
     );
   }
@@ -34,7 +34,7 @@ export function Devices() {
             <li key={id}>
               <Icon name="device" />
               <div class="grow">
-                <b>Device {id.slice(0, 8)}</b> {current && <span class="tag">This device</span>}
+                <b>Device {shortId(id)}</b> {current && <span class="tag">This device</span>}
                 {state === "expired" && <span class="tag">Expired</span>}
                 <small>
                   {ADDED_BY[addedBy]} on {dateTime(addedMs)}
@@ -43,7 +43,7 @@ export function Devices() {
               {!current && (
                 <button
                   class="button quiet danger"
-                  aria-label={`Revoke device ${id.slice(0, 8)}`}
+                  aria-label={`Revoke device ${shortId(id)}`}
                   onClick={() => revoke(id)}
                 >
                   Revoke

@@ -1,4 +1,4 @@
-import type { RecoveryCodeOptions } from "@quorate/sdk";
+import { shortId, type RecoveryCodeOptions } from "@quorate/sdk";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { date, dateTime } from "../../lib/format.ts";
@@ -198,7 +198,7 @@ export function Logins() {
       </div>
       {waiting && (
         <p class="note warning">
-          Device {waiting.device.slice(0, 8)} has announced a new recovery code, and can put it into
+          Device {shortId(waiting.device)} has announced a new recovery code, and can put it into
           effect from {dateTime(waiting.readyMs)}. Revoking that device stops this.
         </p>
       )}

@@ -1,4 +1,4 @@
-import type { Notice } from "@quorate/sdk";
+import { shortId, type Notice } from "@quorate/sdk";
 import { isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
 import { loadNotices, notices, outage } from "../../state/changes.ts";
@@ -28,7 +28,7 @@ export function Notices() {
           <Icon name="warning" />
           <p class="grow">
             <b>{TEXTS[notice.kind]}</b> on {dateTime(notice.atMs)}
-            {notice.device && ` (device ${notice.device.slice(0, 8)})`}. If that was not you,{" "}
+            {notice.device && ` (device ${shortId(notice.device)})`}. If that was not you,{" "}
             {notice.kind === "recovery_begun" ? "stop it now." : "review your devices now."}
             {later.length > 0 && ` ${later.length} more to review.`}
           </p>

@@ -1,3 +1,4 @@
+import { shortId } from "@quorate/sdk";
 import { nameOf, personOf } from "../../state/people.ts";
 import { me, restart } from "../../state/session.ts";
 import { theme } from "../../state/theme.ts";
@@ -33,7 +34,7 @@ function Settings({ close }: { close: () => void }) {
           </b>
           <small>
             {person?.username ? <bdi>@{person.username}</bdi> : "No username"} · account{" "}
-            {account.slice(0, 16)}
+            {shortId(account)}
           </small>
         </div>
         <button class="button" onClick={() => askForName(person)}>

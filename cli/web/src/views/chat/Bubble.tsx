@@ -1,4 +1,4 @@
-import type { Message } from "@quorate/sdk";
+import { shortId, type Message } from "@quorate/sdk";
 import { useMemo, useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { dateTime, day, time } from "../../lib/format.ts";
@@ -115,7 +115,7 @@ function Stored({
 /** What tells two people with one display name apart. */
 export function Handle({ account }: { account: string }) {
   const person = personOf(account);
-  const handle = person?.username ? `@${clean(person.username)}` : account.slice(0, 8);
+  const handle = person?.username ? `@${clean(person.username)}` : shortId(account);
   return (
     <span class="handle">
       {" "}

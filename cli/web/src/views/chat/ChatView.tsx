@@ -1,4 +1,4 @@
-import type { ChatState, Message } from "@quorate/sdk";
+import { shortId, type ChatState, type Message } from "@quorate/sdk";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { explain, isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
@@ -89,7 +89,7 @@ export function ChatView({ chat }: { chat: ChatState }) {
               {partner?.username
                 ? `@${clean(partner.username)}`
                 : chat.partner
-                  ? `Account ${chat.partner.slice(0, 8)}`
+                  ? `Account ${shortId(chat.partner)}`
                   : KINDS[chat.kind]}
             </bdi>
           </small>

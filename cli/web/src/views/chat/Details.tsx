@@ -1,4 +1,4 @@
-import type { Chat, ChatState, Member } from "@quorate/sdk";
+import { shortId, type Chat, type ChatState, type Member } from "@quorate/sdk";
 import { useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { count, date } from "../../lib/format.ts";
@@ -63,7 +63,7 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
           <b>
             <bdi>{title}</bdi>
           </b>
-          <small>{partner ? `Account ${partner.slice(0, 16)}` : `Chat ${id.slice(0, 16)}`}</small>
+          <small>{partner ? `Account ${shortId(partner)}` : `Chat ${id.slice(0, 16)}`}</small>
         </div>
         {manages && (
           <button class="button" onClick={() => askForTitle(chat, title)}>

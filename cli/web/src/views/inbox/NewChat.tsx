@@ -1,4 +1,4 @@
-import { NameChangedError, type Chat } from "@quorate/sdk";
+import { shortId, NameChangedError, type Chat } from "@quorate/sdk";
 import { loadChats } from "../../state/inbox.ts";
 import { reloadPerson } from "../../state/people.ts";
 import { openChat } from "../../state/route.ts";
@@ -19,9 +19,9 @@ export async function withAccount(
     if (!(error instanceof NameChangedError)) throw error;
     const text = (
       <>
-        <bdi>{username}</bdi> was account <b>{error.formerAccount.slice(0, 16)}</b>, and is now{" "}
-        <b>{error.account.slice(0, 16)}</b>. This may be somebody else. Ask them by another way:
-        they see their account in Settings.
+        <bdi>{username}</bdi> was account <b>{shortId(error.formerAccount)}</b>, and is now{" "}
+        <b>{shortId(error.account)}</b>. This may be somebody else. Ask them by another way: they
+        see their account in Settings.
       </>
     );
     confirmAction(
