@@ -1,14 +1,9 @@
 // Reads the account's chain, and believes it only if enough custodians have signed its tip.
 
 import type { Device, Notice } from "../api/accounts.ts";
+import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
-import {
-  type Statement,
-  accountId,
-  deviceId,
-  statementHash,
-  statementShape,
-} from "../core/statement.ts";
+import { accountId, deviceId, statementHash } from "../core/statement.ts";
 import { Queues } from "../core/tasks.ts";
 import { type Tip, type Trust, acksShape, requireSigned, tipFields } from "../core/trust.ts";
 import { type Home, NO_CHAT } from "../net/home.ts";
@@ -20,28 +15,51 @@ const CHARS_MAX = 64 << 20;
 
 const replyShape = s.object({
   ...tipFields,
-  statements: s.list(statementShape, STATEMENTS_MAX),
+  statements: s.list(s.object({ payload: s.text(16 << 10) }), STATEMENTS_MAX),
   acks: acksShape,
 });
 const payloadShape = s.object({
-  genesis: s.optional(s.object({ device: s.id, expires_ms: s.count, created_ms: s.count })),
+  genesis: s.optional(
+    struct({
+      deployment: s.anything,
+      authorities: s.anything,
+      device: spelledId,
+      expires_ms: s.count,
+      secret: s.anything,
+      code: s.anything,
+      created_ms: s.count,
+    }),
+  ),
   statement: s.optional(
-    s.object({
-      account: s.id,
+    struct({
+      account: spelledId,
       number: s.count,
-      previous: s.id,
+      previous: spelledId,
       at_ms: s.count,
-      change: s.anything,
+      change: variant,
     }),
   ),
 });
-const changeShape = s.object({
-  public: s.optional(s.id),
-  device: s.optional(s.id),
-  expires_ms: s.optional(s.count),
-  next_code: s.optional(s.id),
-  revoke: s.optional(s.list(s.id)),
-});
+
+interface ChangeFields {
+  public?: string;
+  device?: string;
+  expires_ms?: number;
+  next_code?: string;
+  revoke?: string[];
+}
+const addition = { public: spelledId, expires_ms: s.count };
+const codes = { code: s.anything, next_code: spelledId };
+const CHANGES = new Map<string, s.Shape<ChangeFields>>([
+  ["add_device", struct(addition)],
+  ["renew", struct({ device: spelledId, expires_ms: s.count })],
+  ["revoke", struct({ device: spelledId })],
+  ["recover_begin", struct({ public: spelledId })],
+  ["recover_finish", struct(addition)],
+  ["recover_with_code", struct({ ...addition, ...codes, revoke: s.list(spelledId) })],
+  ["announce_code", struct({ device: spelledId, ...codes })],
+  ["set_code", struct(codes)],
+]);
 
 const NOTICES = new Map<string, Notice["kind"]>([
   ["add_device", "device_added"],
@@ -70,7 +88,7 @@ export interface Link extends Tip {
   revokes: string[];
 }
 
-function linkOf(account: string, statement: Statement): Link {
+function linkOf(account: string, statement: { payload: string }): Link {
   const { genesis, statement: fields } = s.parse(statement.payload, payloadShape, "statement");
   const common = { hash: statementHash(statement.payload) };
   if (genesis && accountId(statement.payload) === account) {
@@ -78,10 +96,9 @@ function linkOf(account: string, statement: Statement): Link {
     return { ...common, ...about, number: 0, atMs: genesis.created_ms, change: "genesis" };
   }
   if (fields?.account !== account) throw s.malformed("a statement is about another account");
-  const [entry] = s.isRecord(fields.change) ? Object.entries(fields.change) : [];
-  const [change, value] = entry ?? [String(fields.change), {}];
-  const about = changeShape(value, change);
-  const device = about.public && change !== "set_secret" ? deviceId(about.public) : about.device;
+  const [change, value] = fields.change;
+  const about = CHANGES.get(change)?.(value, change) ?? {};
+  const device = about.public ? deviceId(about.public) : about.device;
   const revokes = change === "revoke" && device ? [device] : (about.revoke ?? []);
   const { number, previous, at_ms: atMs } = fields;
   return {

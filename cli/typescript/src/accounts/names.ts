@@ -15,6 +15,8 @@ const FAILURE_CACHED_MS = 10_000;
 /** A slow authority must not hold up the inbox. */
 const LOOKUP_MS_MAX = 5_000;
 
+const normal = (name: string) => name.normalize("NFKC").toLowerCase().normalize("NFKC");
+
 const nameShape = s.object({
   account: s.id,
   username: s.optional(s.matching(/^[\p{L}\p{M}\p{N}_]{1,64}$/u)),
@@ -44,7 +46,9 @@ export class Names {
       this.#lookUp(account),
       this.#contactName(account).catch(() => undefined),
     ]);
-    const displayName = clean(name?.display_name ?? "") || undefined;
+    // Only usernames are stored with their accounts, so a display name must not pass for one.
+    const displayName =
+      clean(name?.display_name ?? "").replace(/^[@＠﹫\s\u200c\u200d\p{M}]+/u, "") || undefined;
     const label =
       contactName || displayName || (name?.username ? `@${name.username}` : shortId(account));
     return {
@@ -59,7 +63,7 @@ export class Names {
 
   /** Returns the account of a username. Throws if that has changed, unless the user accepts it. */
   async find(typed: string, acceptChange = false): Promise<string> {
-    const username = typed.trim().replace(/^@/, "").normalize("NFKC").toLowerCase();
+    const username = normal(typed.trim().replace(/^@/, ""));
     const found = await this.#d.service.call(this.#signer, "find", { username }, nameShape);
     if (found.username !== username) throw s.malformed("it has another username");
     const [name] = await this.#pin([found], acceptChange);
@@ -137,11 +141,11 @@ export class Names {
       const pins = new Map((await store.get(key)) as [string, string][] | undefined);
       let hasChanged = false;
       const pinned = names.map((name): PinnedName => {
-        const known = name.username && pins.get(name.username);
+        const known = name.username && pins.get(normal(name.username));
         if (!name.username || known === name.account) return name;
         if (known && !overwrite) return { ...name, former: known };
         hasChanged = true;
-        pins.set(name.username, name.account);
+        pins.set(normal(name.username), name.account);
         return name;
       });
       if (hasChanged) await store.set(key, [...pins]);

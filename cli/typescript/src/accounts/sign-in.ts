@@ -4,7 +4,7 @@ import type { DeviceKey, SignInOptions } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
 import { type Statement, deviceId } from "../core/statement.ts";
-import { abortable, hasCode, hasKind } from "../core/tasks.ts";
+import { abortable, hasCode, hasKind, ignoring } from "../core/tasks.ts";
 import { isRefusal } from "../net/problem.ts";
 import type { Caller } from "../net/service.ts";
 import { AccountChain } from "./chain.ts";
@@ -203,7 +203,7 @@ class Enrolment {
   async #recover(caller: Caller & Signer, code: DeviceKey, keepDevices = false): Promise<string> {
     const [d, { account, key }] = [this.#d, caller];
     const next = await newRecoveryKey(d, this.#options);
-    return racing(async () => {
+    await racing(async () => {
       const { state } = await readAccount(d, caller);
       // An expired device could be renewed, so it is revoked too.
       const lost = state.devices.filter(
@@ -231,6 +231,22 @@ class Enrolment {
         caller,
       );
     });
+    if (!keepDevices) await this.#revokeOthers(caller);
+    return account;
+  }
+
+  /** Revokes the devices that the verified chain still has. The service may have left one out. */
+  async #revokeOthers({ account, key, signal }: Caller & Signer): Promise<void> {
+    const d = this.#d;
+    const chain = new AccountChain(d.trust, homeOf(d, { account, key }), { account, key });
+    await chain.refresh(signal);
+    for (const { id: device, current, state } of chain.devices(d.clock.now())) {
+      if (current || state === "revoked") continue;
+      await racing(async () => {
+        const tip = await chain.refresh(signal);
+        await submit(d, await signChange(d, account, tip, { revoke: { device } }, [key]), signal);
+      }).catch(ignoring("statement_revoked"));
+    }
   }
 
   /** Saves a statement, so that a later `signIn` can submit the same one, and submits it. */

@@ -146,7 +146,8 @@ export class Feed implements AsyncIterableIterator<Change> {
       if (this.#wasRestored) this.#push({ type: "reset", chat: undefined });
       [this.#isOnline, this.#wasRestored] = [true, false];
     } else if (event.type === "account") {
-      if (event.number !== this.#accountNumber) this.#due.add(ACCOUNT);
+      // A revocation on another branch can have announced the same number before.
+      this.#due.add(ACCOUNT);
       this.#accountNumber = event.number;
     } else if (event.type === "row" && this.#progress) {
       const { chat } = event;

@@ -178,7 +178,8 @@ export class Inbox {
       case "left":
         return this.#remove(s.id(event.chat, "chat"));
       case "account":
-        return this.#emit({ type: "account", number: s.count(event.number, "number") });
+        // The signer of a revocation chooses any 64-bit number.
+        return this.#emit({ type: "account", number: s.isCount(event.number) ? event.number : 0 });
       case "synced":
         [this.isSynced, this.hasMore, this.#failure] = [true, event.more === true, undefined];
         this.#emit({ type: "synced" });

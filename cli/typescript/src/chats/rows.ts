@@ -1,4 +1,5 @@
 import type { ChatKind, ChatState, Role } from "../api/chats.ts";
+import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
 import { chatId } from "../core/statement.ts";
 
@@ -30,7 +31,15 @@ const ROW_CHARS_MAX = 8 << 10;
 /** A row of the sync stream. `json` is the text that the cursor covers. */
 export type Row = s.Of<typeof fields> & { json: string };
 
-const genesisShape = s.object({ genesis: s.object({ creator: s.id, kind: s.anything }) });
+const genesisShape = s.object({
+  genesis: struct({
+    deployment: s.anything,
+    creator: spelledId,
+    device: s.anything,
+    kind: variant,
+  }),
+});
+const dialogueShape = struct({ with: spelledId });
 
 /**
  * The device chooses dialogues and settings chats by kind and partner, so a hostile home must not
@@ -39,9 +48,11 @@ const genesisShape = s.object({ genesis: s.object({ creator: s.id, kind: s.anyth
 function fitsGenesis(row: s.Of<typeof fields>, account: string): boolean {
   if (row.kind !== "settings" && row.kind !== "dialogue") return !row.partner;
   if (!row.genesis || chatId(row.genesis) !== row.chat) return false;
-  const { creator, kind } = s.parse(row.genesis, genesisShape, "genesis").genesis;
-  if (row.kind === "settings") return kind === "settings" && creator === account && !row.partner;
-  const other = s.isRecord(kind) && s.isRecord(kind.dialogue) ? kind.dialogue.with : null;
+  const { genesis } = s.parse(row.genesis, genesisShape, "genesis");
+  const [creator, [kind, content]] = [genesis.creator, genesis.kind];
+  if (kind !== row.kind) return false;
+  if (kind === "settings") return creator === account && !row.partner;
+  const other = dialogueShape(content, kind).with;
   return creator === account ? other === row.partner : other === account && creator === row.partner;
 }
 

@@ -55,6 +55,18 @@ test("a row must fit its genesis to count as a dialogue or as settings", async (
   }
 });
 
+test("an authority cannot avoid the warning about a name by spelling it differently", async () => {
+  const [former, shouted] = [OTHER, CHAT];
+  const names = [
+    { account: former, username: "bo" },
+    { account: shouted, username: "Bo", display_name: "@bo" },
+  ];
+  const { me } = await sessionAt(({ path }) => (path === "/v1/calls" ? { names } : inbox()));
+  assert.equal((await me.person(former)).label, "@bo");
+  const { label, formerAccount } = await me.person(shouted);
+  assert.deepEqual([label, formerAccount], ["bo", former]);
+});
+
 test("endless answers end", async () => {
   const endless = (start: string) =>
     new Response(
