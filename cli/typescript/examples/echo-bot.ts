@@ -12,6 +12,7 @@ const store = fileStore(directory);
 
 if (!(await store.get("bot"))) {
   const owner = await (await Quorate.connect(homes, { trust })).signIn();
+  console.log("Log in again with the same name, to confirm the new bot.");
   await store.set("bot", await owner.createBot(store));
 }
 const bot = await (await Quorate.connect(homes, { trust, store })).signIn();

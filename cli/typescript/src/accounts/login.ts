@@ -25,6 +25,17 @@ export const loginFailed = (code: string) =>
     nextStep: "log in again",
   });
 
+/** The user closed the SDK's own dialog, or the program has no standard input. */
+export const unanswered = (callback: string) =>
+  new QuorateError(
+    "forbidden",
+    "login_cancelled",
+    "the question about the recovery code got no answer",
+    {
+      nextStep: `repeat the call and answer it; without a terminal, pass \`${callback}\``,
+    },
+  );
+
 /** Exchanges the parameters with which the browser came back for the proof of a fresh login. */
 export async function redeem(
   d: Deployment,
@@ -96,10 +107,10 @@ export async function newRecoveryKey(
   options: RecoveryCodeOptions,
 ): Promise<DeviceKey> {
   const code = recoveryCode();
-  const question = `Your recovery code is ${code}\nSave it: you need it if you lose all devices. Then confirm.`;
+  const question = `Your recovery code is ${code}\nSave it: you need it if you lose all devices. Then press Enter.`;
   if (options.showRecoveryCode)
     await abortable(Promise.resolve(options.showRecoveryCode(code)), options.signal);
-  else if ((await d.platform.ask(question)) === undefined) throw loginFailed("cancelled");
+  else if ((await d.platform.ask(question)) === undefined) throw unanswered("showRecoveryCode");
   return recoveryKey(code);
 }
 

@@ -74,7 +74,7 @@ export async function requestPairing(
   await d.service.call(
     caller,
     "pair_request",
-    { commitment: pairingCommitment(key.publicKey, nonce) },
+    { commitment: pairingCommitment(key.publicKey, nonce), label: d.platform.label },
     s.anything,
   );
   show({ link, code: undefined });

@@ -11,6 +11,8 @@ export interface LoginReceiver {
 
 /** What differs between a browser and Node. */
 export interface Platform {
+  /** Describes this device to the one that approves it. */
+  label: string;
   store(deployment: string): Store;
   fetch(trust: Trust): typeof fetch;
   /** With `mayLeave`, a browser may unload the page, and {@link takeReturn} continues the login. */

@@ -20,7 +20,7 @@ import {
 import {
   type FreshLogin,
   logIn,
-  loginFailed,
+  unanswered,
   newRecoveryKey,
   presentRecoveryKey,
   redeem,
@@ -186,7 +186,7 @@ class Enrolment {
     const code = await this.#d.platform.ask(
       mistake ? `Error: ${mistake.message}. ${question}` : question,
     );
-    if (code === undefined) throw loginFailed("cancelled");
+    if (code === undefined) throw unanswered("chooseAccess");
     return code.trim() ? { method: "recover", code } : { method: "pair" };
   }
 

@@ -59,5 +59,6 @@ export const browser: Platform = {
   },
 
   tell: (text) => alert(text),
+  label: "web browser",
   ask: async (question) => prompt(question) ?? undefined,
 };

@@ -48,6 +48,7 @@ export const node: Platform = {
 
   takeReturn: () => undefined,
   tell,
+  label: `Node.js on ${process.platform}`,
   async ask(question) {
     tell(question);
     const lines = createInterface({ input: process.stdin });

@@ -35,7 +35,7 @@ function runExample(t: TestContext, file: string, name: string, args: string[]) 
   createInterface(child.stderr).on("line", (line) => {
     output += `${line}\n`;
     if (line.startsWith("To log in")) void logIn(line.split(" ").pop()!, name);
-    if (line.endsWith("Then confirm.")) child.stdin.write("\n");
+    if (line.endsWith("Then press Enter.")) child.stdin.write("\n");
   });
   const prints = async (pattern: RegExp) => {
     await eventually(() => pattern.test(output) || child.exitCode !== null);
