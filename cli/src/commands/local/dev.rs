@@ -47,6 +47,7 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
     });
     let text = format!(
         "{clusters} clusters with {nodes} nodes run in {dir}\n{TESTS_ONLY}\n{sign_in}\
+             Programs need the trust file {dir}/trust.json\n\
              In another terminal: quorate{option} status, and quorate{option} login --name NAME before the first chat\n\
              Stop it with Ctrl-C; the data is kept."
     );
