@@ -36,8 +36,8 @@ const NOT_ABOUT_A_CHAT: &[&str] = &[
     "deployment",
     "key_releases",
     "open_session",
+    "openapi",
     "renew",
-    "serve",
     "status",
     "unblock",
 ];
