@@ -6,12 +6,11 @@
 //! Each statement names the code that it replaces, so the codes form a chain of their own. A fork
 //! of the account therefore cannot put them in dispute, or bring a used code back.
 
-use super::history::Link;
-use super::{AccountChange, AccountState, AccountStep, AnnouncedCode, IdentityRefusal};
+use super::{AccountChange, AccountState, AccountStep, IdentityRefusal};
 use super::{REVOCATIONS_MAX, check_lifetime, require_signed};
 use quorate_core::refusal::require;
 use quorate_core::types::{DeviceId, PublicKey, WallMs};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 type Decision = Result<(), IdentityRefusal>;
 
@@ -70,31 +69,4 @@ impl AccountStep<'_> {
         let has_signed = self.at_ms < record.expires_ms && self.signers.contains(&record.public.0);
         require_signed(has_signed, "the live device that announces the code")
     }
-}
-
-/// Sets the code and the announcement of a state that has the genesis's code and all its devices.
-///
-/// `links` are in the order of the tree, which does not depend on their arrival.
-pub(super) fn apply(state: &mut AccountState, links: &[&Link]) {
-    let mut successors = BTreeMap::<_, VecDeque<_>>::new();
-    // Only a recovery is certain to have the code's signature, so it comes before a rival.
-    let is_recovery = |link: &&&Link| matches!(link.change, AccountChange::RecoverWithCode { .. });
-    let (recoveries, others): (Vec<&&Link>, Vec<_>) = links.iter().partition(is_recovery);
-    for link in recoveries.into_iter().chain(others) {
-        if let Some((code, next_code)) = link.change.replaced_code() {
-            successors.entry(code).or_default().push_back(next_code);
-        }
-    }
-    while let Some(next_code) = successors.get_mut(&state.code).and_then(VecDeque::pop_front) {
-        state.code = Some(next_code);
-    }
-    state.announced_code = links.iter().rev().find_map(|link| match link.change {
-        AccountChange::AnnounceCode { device, code, next_code }
-            if code == state.code && state.devices.contains_key(&device) =>
-        {
-            let (begun_ms, ready_ms) = (link.accepted_ms, link.ready_ms());
-            Some(AnnouncedCode { device, public: next_code, begun_ms, ready_ms })
-        }
-        _ => None,
-    });
 }

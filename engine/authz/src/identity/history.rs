@@ -19,12 +19,12 @@ use super::state::{
     RevokedDevice, absence_ms,
 };
 use super::statement::{AccountChange, AccountGenesis, device_id};
-use super::{RECOVERY_WAIT_MS_MIN, code};
+use super::{AnnouncedCode, RECOVERY_WAIT_MS_MIN};
 use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
 use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An accepted statement, without its signatures. The genesis counts as adding its device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -436,7 +436,7 @@ impl<'a> Tree<'a> {
                 state.revoked.entry(device).or_insert(RevokedDevice { record, revoked_ms });
             }
         }
-        code::apply(&mut state, &self.links);
+        apply_codes(&mut state, &self.links);
         if let Some(at_ms) = state.closed_ms {
             state.close(at_ms);
         }
@@ -458,4 +458,31 @@ impl<'a> Tree<'a> {
         };
         self.links.iter().enumerate().filter_map(describe).collect()
     }
+}
+
+/// Sets the code and the announcement of a state that has the genesis's code and all its devices.
+///
+/// `links` are in the order of the tree, which does not depend on their arrival.
+fn apply_codes(state: &mut AccountState, links: &[&Link]) {
+    let mut successors = BTreeMap::<_, VecDeque<_>>::new();
+    // Only a recovery is certain to have the code's signature, so it comes before a rival.
+    let is_recovery = |link: &&&Link| matches!(link.change, AccountChange::RecoverWithCode { .. });
+    let (recoveries, others): (Vec<&&Link>, Vec<_>) = links.iter().partition(is_recovery);
+    for link in recoveries.into_iter().chain(others) {
+        if let Some((code, next_code)) = link.change.replaced_code() {
+            successors.entry(code).or_default().push_back(next_code);
+        }
+    }
+    while let Some(next_code) = successors.get_mut(&state.code).and_then(VecDeque::pop_front) {
+        state.code = Some(next_code);
+    }
+    state.announced_code = links.iter().rev().find_map(|link| match link.change {
+        AccountChange::AnnounceCode { device, code, next_code }
+            if code == state.code && state.devices.contains_key(&device) =>
+        {
+            let (begun_ms, ready_ms) = (link.accepted_ms, link.ready_ms());
+            Some(AnnouncedCode { device, public: next_code, begun_ms, ready_ms })
+        }
+        _ => None,
+    });
 }
