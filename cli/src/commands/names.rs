@@ -95,7 +95,10 @@ impl Context {
         match book.dialogues(partner).as_slice() {
             [chat] => Ok((*chat, book)),
             chats => {
-                let what = format!("you have {} accepted dialogues with {name}", chats.len());
+                let what = match chats.len() {
+                    0 => format!("you have no dialogue with {name} yet, or have not accepted it"),
+                    count => format!("you have {count} dialogues with {name}"),
+                };
                 let next = format!(
                     "see `quorate inbox`, or begin one with `quorate chat create TITLE --with {name}`"
                 );

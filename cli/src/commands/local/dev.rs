@@ -42,13 +42,15 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
     let clusters = layout.clusters.len();
     let event = serde_json::json!({"event": "ready", "deployment": dir.to_string_lossy(), "nodes": nodes, "sign_in": layout.sign_in});
     let dir = dir.display();
+    let login =
+        if layout.sign_in.is_some() { "--trial NAME --username NAME" } else { "--name NAME" };
     let sign_in = layout.sign_in.as_ref().map_or_else(String::new, |url| {
         format!("The sign-in service at {url} has a trial login, which believes any name.\n")
     });
     let text = format!(
         "{clusters} clusters with {nodes} nodes run in {dir}\n{TESTS_ONLY}\n{sign_in}\
              Programs need the trust file {dir}/trust.json\n\
-             In another terminal: quorate{option} status, and quorate{option} login --name NAME before the first chat\n\
+             In another terminal: quorate{option} status, and quorate{option} login {login} before the first chat\n\
              Stop it with Ctrl-C; the data is kept."
     );
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;

@@ -54,14 +54,15 @@ pub async fn approve(args: ApproveArgs, context: &Context) -> CommandResult {
         (Some(text), _) => Approval::with_qr(&service, &requests, text)?,
         (None, [request]) => {
             let (approval, code) = Approval::with_code(&service, request).await?;
-            let (device, label) =
-                (approval.device(), clean(request.label.as_deref().unwrap_or("")));
+            let device = approval.device();
+            let label = request.label.as_deref().map(|label| format!(" (\"{}\")", clean(label)));
+            let label = label.unwrap_or_default();
             tell(
                 context,
                 &json!({"event": "pairing_code", "code": code, "device": device}),
                 || {
                     format!(
-                        "Device {} (\"{label}\") asks to read all your chats.\n\
+                        "Device {}{label} asks to read all your chats.\n\
                      Is it in your hands, and does it show the code {code}? [yes/no]",
                         short_id(&device)
                     )
