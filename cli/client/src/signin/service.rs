@@ -5,7 +5,7 @@ use crate::accounts::enrolment::sign_statement_at;
 use crate::accounts::submission::{Submitter, refusal_code};
 use crate::accounts::{Acceptance, AccountCard, TrustedCustodians, now_ms};
 use crate::exit::Failure;
-use quorate_authz::chain::ChainId;
+use quorate_authz::chain::{ChainId, STATEMENT_AHEAD_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, account_id};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
@@ -36,6 +36,13 @@ pub struct SignIn {
 /// Whether the service refused a call with this code.
 pub fn is_refused(failure: &Failure, code: &SignInCode) -> bool {
     failure.code.to_string() == code.to_string()
+}
+
+/// Dates a statement. A thief can date its predecessor ahead, but only as far as custodians allow.
+///
+/// A service that reports a later date must not get a statement that it can keep until then.
+fn date_after(predecessor_ms: u64, now_ms: u64) -> u64 {
+    predecessor_ms.clamp(now_ms, now_ms + 2 * STATEMENT_AHEAD_MS_MAX)
 }
 
 impl SignIn {
@@ -93,8 +100,7 @@ impl SignIn {
         keys: &[&SigningKey],
     ) -> Result<Envelope, Failure> {
         let (card, info) = self.read_account().await?;
-        // A thief can date the predecessor ahead.
-        let at_ms = now_ms().max(info.state.at_ms);
+        let at_ms = date_after(info.state.at_ms, now_ms());
         let keys = [&[&self.key], keys].concat();
         Ok(sign_statement_at((self.deployment, card.account), card.tip(), at_ms, change, &keys))
     }
@@ -159,5 +165,16 @@ impl SignIn {
             let acceptance = submitter.confirm(&statement, &answer?)?;
             return Ok((statement, acceptance));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_cannot_date_a_statement_far_ahead() {
+        let dates = [0, 61_000, u64::MAX].map(|predecessor_ms| date_after(predecessor_ms, 1_000));
+        assert_eq!(dates, [1_000, 61_000, 241_000]);
     }
 }

@@ -107,6 +107,11 @@ async fn add_authority(mut online: Online<'_>, url: &str, options: &LoginOptions
     let mut other = SignIn::new(url, session.keystore.deployment, session.keystore.key()?)?;
     let authority = other.info().await?.authority;
     let mut authorities = online.service.read_account().await?.0.authorities;
+    // Neither answer is signed. A service that is believed alone could add an accomplice.
+    let at_custodians = session.state().await?.authorities;
+    if !authorities.iter().map(ToString::to_string).eq(at_custodians) {
+        return Err(Failure::bad_answer("the service and the home list different authorities"));
+    }
     authorities.insert(authority.clone());
     online.log_in().await?;
     options.log_in(&mut other, context).await?;
