@@ -6,7 +6,7 @@
 //! Each statement names the code that it replaces, so the codes form a chain of their own. A fork
 //! of the account therefore cannot put them in dispute, or bring a used code back.
 
-use super::{AccountChange, AccountState, AccountStep, IdentityRefusal};
+use super::{AccountStep, IdentityRefusal};
 use super::{REVOCATIONS_MAX, check_lifetime, require_signed};
 use quorate_core::refusal::require;
 use quorate_core::types::{DeviceId, PublicKey, WallMs};

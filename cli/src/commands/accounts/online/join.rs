@@ -129,6 +129,21 @@ pub async fn run(
     joining.finish(joined, args, login.name).await
 }
 
+/// Revokes the other devices that custodians still list after a recovery.
+///
+/// The service chose the devices for the recovery itself, and may have left out a thief's.
+async fn revoke_remaining(session: &mut Session<'_>) -> Result<(), Failure> {
+    let own = session.keystore.device()?;
+    let devices = session.state().await?.devices;
+    let unrevoked = devices.iter().filter(|device| device.revoked_ms.is_none());
+    for device in unrevoked.filter_map(|device| device.id.parse::<DeviceId>().ok()) {
+        if device != own {
+            session.send(AccountChange::Revoke { device }, &[]).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Renews the device of a keystore that is logged in, if that is due.
 async fn again(args: &OnlineArgs, session: Session<'_>) -> CommandResult {
     let Keystore { name, dir, .. } = &session.keystore;
@@ -305,6 +320,19 @@ impl Joining<'_> {
                 }
             }
         }
+        let mut session = Session::of(self.context, self.deployment, keystore)?;
+        if args.recover
+            && !args.keep_devices
+            && let Err(e) = Box::pin(revoke_remaining(&mut session)).await
+        {
+            exit = Exit::Partial;
+            let event = json!({"event": "devices_unchecked", "code": e.code, "detail": e.what});
+            tell(self.context, &event, || {
+                let next = "See `quorate device list`";
+                format!("Could not check that the other devices are revoked: {}. {next}.", e.what)
+            });
+        }
+        let keystore = &session.keystore;
         let (account, device) = (keystore.account, keystore.device()?);
         let username = name.and_then(|name| name.username);
         let code = code.map(|code| code.expose_text());
