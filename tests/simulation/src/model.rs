@@ -211,6 +211,8 @@ pub struct DiskImage {
     pub cluster: &'static str,
     pub dir: String,
     pub taken_ms: u64,
+    /// The entries in a custodian's log then. `None` for the home, or without a leader.
+    pub log_size: Option<u64>,
 }
 
 /// A share that the hostile home received, and the log entry that its receipt names.

@@ -7,7 +7,6 @@ use crate::machine::now_ms;
 use crate::model::{DiskImage, Misdeed};
 use crate::violation::Invariant;
 use crate::world::World;
-use quorate_core::types::kv::KvRead;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -109,13 +108,18 @@ pub fn copy_disks(w: &mut World) -> Option<()> {
 }
 
 pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
-    let image = DiskImage { cluster, dir: w.new_name("image"), taken_ms: now_ms() };
+    let log_size = if cluster == HOME { None } else { log_size(w, cluster) };
+    let image = DiskImage { cluster, dir: w.new_name("image"), taken_ms: now_ms(), log_size };
     for (node_dir, copy) in node_dirs(w, &image) {
         replace_dir(&node_dir, &copy);
     }
     w.tell(format!("the disks of {cluster} are copied to {}", image.dir));
     w.model.images.push(image);
     Some(())
+}
+
+fn log_size(w: &World, custodian: &str) -> Option<u64> {
+    w.deployment.custodian_state(custodian, |kv| quorate_log::Log::load(kv).unwrap().size())
 }
 
 /// Pairs the directory of each node with its place in `image`.
@@ -140,13 +144,14 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     (w.model.damaged_custodian.is_none() && w.model.replacement.is_none()).then_some(())?;
     repair(w);
     w.check_releases_are_logged();
+    let cosigned_size = log_size(w, custodian);
+    // Without a loss, officers have nothing to accept. An audit would rightly report their decision.
+    (image.log_size < cosigned_size).then_some(())?;
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a custodian got old disks");
     w.model.expected_findings.extend(["margin_lost", "destroyed_without_successor"]);
     w.model.expected_accusations.extend(ROLLBACK_FINDINGS.map(|code| (code, custodian)));
     w.model.forget_misdeeds_of(custodian);
-    let size_of = |kv: &dyn KvRead| quorate_log::Log::load(kv).unwrap().size();
-    let cosigned_size = w.deployment.custodian_state(custodian, size_of);
     // Witnesses cosign the newest entries meanwhile.
     w.deployment.run_for(MINUTE_MS / 4);
     put_back(w, &image);
