@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 #[tokio::test]
 async fn replies_that_come_after_a_read_has_failed_leave_their_receipts() {
     let w = World::new().await;
-    let chat = w.chat("late").await;
+    let chat = w.chat("a").await;
     w.home().append(caller(), chat, append(&["a"])).await.unwrap();
     let shard = w.home().parts.cx.shard(&chat);
     let receipts = || shard.view(|kv| read::receipts(kv, 1000)).unwrap().len() as u64;
