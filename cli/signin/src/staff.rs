@@ -138,6 +138,6 @@ async fn answer(mut stream: UnixStream, store: Arc<Store>) -> io::Result<()> {
     let mut request = Vec::new();
     (&mut stream).take(REQUEST_BYTES_MAX).read_to_end(&mut request).await?;
     let task: Task = serde_json::from_slice(&request)?;
-    let answer = tokio::task::spawn_blocking(move || task.run(&store)).await?;
+    let answer = quorate_net::platform::spawn_blocking(move || task.run(&store)).await?;
     stream.write_all(&serde_json::to_vec(&answer)?).await
 }
