@@ -316,6 +316,8 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
 /// The request has the home's certificate, so that the entry looks like any other.
 pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     let (chat, custodian) = (pick_honest_chat(w)?, w.pick_custodian()?);
+    // While it answers with false shares, its real nodes are down and release nothing.
+    w.deployment.custodian_state(custodian, |_| ())?;
     let id: ChatId = w.chat_id(chat).parse().unwrap();
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     let mut claims = Grant::parse(&grant_of(&keystore, id)).unwrap().claims().clone();
