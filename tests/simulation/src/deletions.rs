@@ -4,8 +4,8 @@ use crate::deployment::{DAY_MS, HOME, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Misdeed};
 use crate::world::World;
+use quorate_core::types::StatementHash;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{KeyId, StatementHash};
 use quorate_home::deletion::pending::pending_deletion;
 use quorate_home::deletion::status::old_keys;
 use quorate_home::rows::table;
@@ -20,7 +20,7 @@ const OVERDUE_MS: u64 = 5 * DAY_MS + 10 * MINUTE_MS;
 const COMMAND_MS_MAX: u64 = 2 * MINUTE_MS;
 
 /// Lists the deletions that a shard knows, and whose keys can still be opened.
-fn waiting_in(kv: &dyn KvRead, openable: &[KeyId]) -> Vec<StatementHash> {
+fn waiting_in(kv: &dyn KvRead) -> Vec<StatementHash> {
     let mut rows = table::DELETION.all().rows(kv, 100_000).unwrap();
     rows.retain(|((chat, _, hash), row)| match pending_deletion(kv, chat, *hash).unwrap() {
         Some((_, pending)) => pending.cancellation.is_none(),
@@ -29,13 +29,7 @@ fn waiting_in(kv: &dyn KvRead, openable: &[KeyId]) -> Vec<StatementHash> {
             keys.iter().any(|(key, _)| key.level() < DeletionLevel::Unreadable)
         }
     });
-    // A statement's row expires after a year, also if its key is not yet replaced or destroyed.
-    let rekeys = table::REKEY.all().values(kv, 100_000).unwrap().into_iter();
-    let causes = rekeys.filter_map(|row| row.pending).flat_map(|pending| pending.causes);
-    let mut retired = table::RETIRED.all().rows(kv, 100_000).unwrap();
-    retired.retain(|(id, _)| openable.contains(&id.key_id));
-    let causes = causes.chain(retired.into_iter().flat_map(|(_, row)| row.causes));
-    Vec::from_iter(rows.into_iter().map(|((.., hash), _)| hash).chain(causes.map(|id| id.hash)))
+    Vec::from_iter(rows.into_iter().map(|((.., hash), _)| hash))
 }
 
 impl World {
@@ -66,13 +60,12 @@ impl World {
 
     /// Finds out which deletions the audit that follows may report.
     pub fn look_at_deletions(&mut self) {
-        let openable = self.openable_keys(|_, _| true);
         let nodes = self.deployment.nodes.iter().filter(|node| node.cluster == HOME);
         let shards = nodes.filter_map(|node| node.inspect(|node| node.cluster().groups()));
-        let waiting =
-            shards.flatten().filter_map(|shard| shard.view(|kv| waiting_in(kv, &openable)).ok());
+        let waiting = shards.flatten().filter_map(|shard| shard.view(waiting_in).ok());
         self.model.waiting_deletions = waiting.flatten().collect();
         // Logs show keys, not messages. A key that expired or was replaced ends the finding.
+        let openable = self.openable_keys(|_, _| true);
         let undone = &self.model.undone_deletions;
         self.model.misdeeds.retain(|misdeed| {
             undone.get(&misdeed.what).into_iter().flatten().all(|key| openable.contains(key))
