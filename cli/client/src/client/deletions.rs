@@ -9,11 +9,11 @@ use quorate_core::types::{BlobId, ChatId, StatementHash};
 use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
 use quorate_protocol::api::{
     CancelDeletion, Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage,
-    ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
+    EpochRange, ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
     PostStatement, RetryDeletion, StatementAcks, SubmitDeletion, Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
+use quorate_protocol::operation::{Operation, PAGE_ITEMS_MAX, PageLimit};
 
 /// How often a statement is signed again because its plan changed before it arrived.
 const RACES_MAX: usize = 4;
@@ -80,12 +80,31 @@ impl Client {
         let mut races = 0..RACES_MAX;
         loop {
             let statement = self.sign_deletion(chat, target).await?;
+            let epochs = self.epochs_to_replace(chat, &statement).await.map(|epochs| vec![epochs]);
             let body = PostDeletion { statement: (&statement).into(), now };
-            let result = self.call(&SubmitDeletion { chat, body }).await;
+            let submit = SubmitDeletion { chat, body };
+            let result = self.call_for(&submit, submit.access(), epochs).await;
             if !plan_changed(&result) || races.next().is_none() {
                 // Proofs are checked against this id, so it must not come from the home.
                 return Ok(Deletion { id: StatementHash(statement.hash()), ..result? });
             }
+        }
+    }
+
+    /// Returns the epochs whose keys the home fetches with the grant of a deletion.
+    ///
+    /// The home does not ask for them, because it must record a deletion under any grant.
+    async fn epochs_to_replace(&self, chat: ChatId, statement: &Envelope) -> Option<EpochRange> {
+        let mandate = Mandate::read(statement).ok()?;
+        match mandate.deletion().what {
+            DeletionScope::Chat => None,
+            // The profile moves to a new epoch, and this statement releases no key for that.
+            DeletionScope::Clear => {
+                let shown = self.chat(&chat.to_string(), false).await.ok();
+                let from = shown.and_then(|shown| shown.profile_epoch).unwrap_or(0);
+                Some(EpochRange { from, ..EpochRange::ALL })
+            }
+            _ => EpochRange::spanning(mandate.deletion().epochs.iter().copied()),
         }
     }
 
