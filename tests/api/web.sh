@@ -98,7 +98,7 @@ check_imported_date() {
 
 check_public_certificates() {
     serves pkcs1
-    curl -sf --cacert ae/ca.crt "$OWN/v1/openapi.json" | cmp - "${BASH_SOURCE[0]%/*}/../../docs/api/openapi.json"
+    curl -sf --cacert ae/ca.crt "$OWN/v1/openapi.json" | jq . | cmp - <(jq . "${BASH_SOURCE[0]%/*}/../../docs/api/openapi.json")
 
     # `quorate` reaches the same name with the system's CAs, and with the home's own.
     mkdir outside

@@ -74,14 +74,15 @@ impl<H: HomeApi> ClientPlane<H> {
         &self.document
     }
 
-    /// Returns the text that `GET /v1/openapi.json` serves.
+    /// Returns the document that `GET /v1/openapi.json` serves, indented for the repository.
     pub fn published_document(&self) -> String {
         format!("{:#}\n", openapi::publish(&self.document))
     }
 
     pub fn router(self, home: Arc<H>, limits: Limits) -> Router {
         // All replies share one copy, because anybody may ask for it.
-        let document = self.published_document();
+        // With indentation, it would take one of the few places for large replies.
+        let document = openapi::publish(&self.document).to_string();
         let reply = ([(header::CONTENT_TYPE, "application/json")], bytes::Bytes::from(document));
         let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
