@@ -1,5 +1,6 @@
 //! `quorate identity serve` and the commands of staff, through crashes and a new statement key.
 
+use crate::lifecycle::guide::{Shell, script};
 use crate::world::{World, eventually, node, topology};
 use anyhow::Context;
 use quorate_authz::envelope::Envelope;
@@ -215,7 +216,8 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     // Closing frees the login. The name stays reserved.
     anna.log_in("anna");
     submit(&world, &anna.sign(&anna.state(), AccountChange::Close, &[])["statement"]);
-    assert_eq!(bo.log_in("anna")["account"], Value::Null);
+    let redeemed = bo.log_in("anna");
+    assert_eq!(redeemed["account"], Value::Null);
 
     // One custodian of three may be down.
     world.d.kill(&node("ch", 1));
@@ -224,6 +226,25 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     bo.account = eventually(WAIT, created).unwrap();
     assert_eq!(bo.call(json!({"set_name": {"username": "anna"}}))["code"], "name_taken");
     assert_eq!(bo.call(json!({"find": {"username": "anna"}}))["code"], "not_found");
+
+    // The commands of the guide work. This machine has neither the service's user nor its unit.
+    assert_eq!(bo.call(json!({"set_name": {"username": "bo"}}))["username"], "bo");
+    let shell = Shell::of(&world);
+    shell.set("AUTHORITY", dir).set("USERNAME", "bo").set("ACCOUNT", bo.account.as_str().unwrap());
+    shell.set("LOGIN", redeemed["login"]["id"].as_str().unwrap());
+    shell.set("PROVIDER", "company").set("SUBJECT", "bo").set("BOT", "b0".repeat(32));
+    shell.execute(r#"quorate() { command quorate "$@" --authority "$AUTHORITY"; }"#);
+    let set_up = script("sign-in#set-it-up");
+    let check = set_up.lines().next().unwrap().split_once(" -- ").unwrap().1;
+    let ran = shell.execute(&check.replace("/var/lib/quorate-sign-in", "."));
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    shell.run("sign-in#keep-the-records");
+    assert!(world.dir().join("sign-in-2027-01-31.redb").exists());
+    let provider =
+        "name = 'company'\ntitle = 'Company'\nissuer = 'https://id.example'\nclient_id = 'quorate'";
+    std::fs::write(&settings, format!("{text}\n[[provider]]\n{provider}\n")).unwrap();
+    shell.run("sign-in#help-a-person");
+    assert_eq!(bo.call(json!({"find": {"username": "bo"}}))["code"], "not_found");
 }
 
 #[test]
