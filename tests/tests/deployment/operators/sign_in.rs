@@ -232,7 +232,7 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     let shell = Shell::of(&world);
     shell.set("AUTHORITY", dir).set("USERNAME", "bo").set("ACCOUNT", bo.account.as_str().unwrap());
     shell.set("LOGIN", redeemed["login"]["id"].as_str().unwrap());
-    shell.set("PROVIDER", "company").set("SUBJECT", "bo").set("BOT", "b0".repeat(32));
+    shell.set("PROVIDER", "company").set("SUBJECT", "bo").set("BOT", world.person().account());
     shell.execute(r#"quorate() { command quorate "$@" --authority "$AUTHORITY"; }"#);
     let set_up = script("sign-in#set-it-up");
     let check = set_up.lines().next().unwrap().split_once(" -- ").unwrap().1;
