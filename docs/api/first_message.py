@@ -87,6 +87,7 @@ class Device:
         proof = self.log_in(name)
         genesis = {
             "deployment": self.deployment,
+            "home": self.home["name"],
             "authorities": [self.authority["name"]],
             "device": self.public.hex(),
             "expires_ms": now_ms() + 24 * 3600 * 1000,
@@ -125,6 +126,7 @@ class Device:
         """Returns the chat's id, and a token for writing in it."""
         genesis = {
             "deployment": self.deployment,
+            "home": self.home["name"],
             "creator": self.account,
             "device": self.id,
             "public": False,

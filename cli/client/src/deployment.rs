@@ -351,9 +351,14 @@ impl Deployment {
         Ok(Submitter { home: self.client(None), direct, trusted })
     }
 
+    /// Returns the name of the home.
+    pub fn home_id(&self) -> Result<HomeId, Failure> {
+        HomeId::new(&self.file.home).map_err(|e| self.invalid("client.toml", e))
+    }
+
     /// Signs for the keystore's device at this deployment's home. Fails while a login is not finished.
     pub fn signer(&self, keystore: &Keystore) -> Result<Arc<Signer>, Failure> {
-        let home = HomeId::new(&self.file.home).map_err(|e| self.invalid("client.toml", e))?;
+        let home = self.home_id()?;
         let (dir, its, this) = (keystore.dir.display(), keystore.deployment, &self.file.deployment);
         if *this != its.to_string() {
             let what = format!("the keystore in {dir} is for deployment {its}, not \"{this}\"");

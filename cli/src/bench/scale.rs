@@ -152,8 +152,12 @@ impl ScaleBench {
 
     async fn add_account(&self) -> Result<Probe, Failure> {
         let (local, device_seed) = (&self.authorities, rand::random());
-        let mut genesis =
-            sign_genesis(local.trusted.deployment(), local.ids(), &device_key(device_seed))?;
+        let mut genesis = sign_genesis(
+            local.trusted.deployment(),
+            &local.home,
+            local.ids(),
+            &device_key(device_seed),
+        )?;
         local.sign(&mut genesis, &local.ids(), 1)?;
         if local.registry.submit(None, &genesis).await.acks.is_empty() {
             return Err(failed("no custodian registered a new account"));

@@ -168,7 +168,13 @@ fn key() -> SigningKey {
 /// Creates a keystore whose device every in-memory home accepts.
 pub fn keystore(dir: &Path) -> Keystore {
     let authorities = [AuthorityId::new("id-ee").unwrap()].into();
-    let genesis = enrolment::sign_genesis(&DeploymentId([0; 16]), authorities, &key()).unwrap();
+    let genesis = enrolment::sign_genesis(
+        &DeploymentId([0; 16]),
+        &"ae".parse().unwrap(),
+        authorities,
+        &key(),
+    )
+    .unwrap();
     let mut keystore = Keystore::new(dir, "anna", genesis, key()).unwrap();
     keystore.enrolled = true;
     keystore.save().unwrap();

@@ -40,6 +40,7 @@ fn expected() -> Value {
     let authorities = ["bank", "post"].map(|a| AuthorityId::new(a).unwrap());
     let genesis = AccountGenesis {
         deployment: D,
+        home: "ae".parse().unwrap(),
         authorities: authorities.clone().into(),
         device: public(1),
         expires_ms: T + 1000,
@@ -92,6 +93,7 @@ fn expected() -> Value {
     }
     let genesis = ChatGenesis {
         deployment: D,
+        home: "ae".parse().unwrap(),
         creator: account,
         device: device_id(&public(1)),
         kind: ChatKind::Group,

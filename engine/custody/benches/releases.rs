@@ -142,6 +142,7 @@ impl World {
         };
         let genesis = AccountPayload::Genesis(AccountGenesis {
             deployment: DEPLOYMENT,
+            home: "ae".parse().unwrap(),
             authorities: BTreeSet::from([bank]),
             device: public(1),
             expires_ms: T0 + (1 << 30),
@@ -155,6 +156,7 @@ impl World {
         let founder = account_id(&account);
         let genesis = ChatPayload::Genesis(ChatGenesis {
             deployment: DEPLOYMENT,
+            home: "ae".parse().unwrap(),
             creator: founder,
             device: device_id(&public(1)),
             kind: ChatKind::Group,

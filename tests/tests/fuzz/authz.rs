@@ -36,6 +36,7 @@ fn accounts() -> Vec<Vec<u8>> {
     let authorities = ["bank", "post"].map(|a| AuthorityId::new(a).expect("a valid name"));
     let genesis = AccountGenesis {
         deployment: DeploymentId([1; 16]),
+        home: "ae".parse().expect("a valid name"),
         authorities: authorities.clone().into(),
         device: KEY,
         expires_ms: T,
@@ -88,6 +89,7 @@ fn chats() -> Vec<Vec<u8>> {
     let account = AccountId([4; 32]);
     let genesis = ChatGenesis {
         deployment: DeploymentId([1; 16]),
+        home: "ae".parse().expect("a valid name"),
         creator: account,
         device,
         kind: ChatKind::Dialogue { with: AccountId([4; 32]) },

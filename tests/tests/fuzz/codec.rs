@@ -298,6 +298,7 @@ fn chat_statements() -> [ChatStatement; 2] {
     };
     let genesis = signed(ChatPayload::Genesis(ChatGenesis {
         deployment,
+        home: "ae".parse().expect("a valid name"),
         creator: account,
         device: device_id(&device),
         kind: ChatKind::Group,

@@ -59,6 +59,7 @@ fn member(operator: &Operator) -> Member {
     };
     let account = AccountPayload::Genesis(AccountGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().expect("a valid name"),
         authorities: [id].into(),
         device: public(&device),
         expires_ms: START_MS + 1_000_000_000,
@@ -70,6 +71,7 @@ fn member(operator: &Operator) -> Member {
     let account = Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &account, &[&device, &authority]);
     let chat = ChatPayload::Genesis(ChatGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().expect("a valid name"),
         creator: account_id(&account),
         device: device_id(&public(&device)),
         kind: ChatKind::Group,

@@ -17,7 +17,7 @@ use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, AuthorityId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
+    AccountId, AuthorityId, DeploymentId, HomeId, Nonce, PublicKey, Secret, StatementHash,
 };
 use quorate_custody::unlock::Passphrase;
 use quorate_net::layout::Layout;
@@ -41,17 +41,21 @@ pub fn device_expiry_ms() -> u64 {
 }
 
 /// Signs the genesis of an account, whose first device has this key.
+///
+/// `home` is the home of its region.
 pub fn sign_genesis(
     deployment: &DeploymentId,
+    home: &HomeId,
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
 ) -> Result<Envelope, Failure> {
-    sign_genesis_with_code(deployment, authorities, key, None)
+    sign_genesis_with_code(deployment, home, authorities, key, None)
 }
 
 /// Like [`sign_genesis`], for an account that `code` can recover.
 pub fn sign_genesis_with_code(
     deployment: &DeploymentId,
+    home: &HomeId,
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
     code: Option<&RecoveryCode>,
@@ -66,6 +70,7 @@ pub fn sign_genesis_with_code(
     let created_ms = now_ms();
     let genesis = AccountPayload::Genesis(AccountGenesis {
         deployment: *deployment,
+        home: home.clone(),
         authorities,
         device: PublicKey(key.public()),
         expires_ms: created_ms + DEVICE_LIFE_MS_MAX,
@@ -137,6 +142,8 @@ pub struct LocalAuthorities {
     pub registry: RegistryClient,
     /// The custodians' keys and policies.
     pub trusted: TrustedCustodians,
+    /// The home of new accounts: at first, the first home of the deployment.
+    pub home: HomeId,
 }
 
 impl LocalAuthorities {
@@ -152,7 +159,8 @@ impl LocalAuthorities {
             authorities.push((id, Entity::open(&place.dir).map_err(wrong)?));
         }
         let registry = RegistryClient::of_layout(layout, &first.dir)?;
-        Ok(Self { authorities, registry, trusted: TrustedCustodians::of_layout(layout)? })
+        let home = HomeId::new(&layout.home().name).map_err(wrong)?;
+        Ok(Self { authorities, registry, trusted: TrustedCustodians::of_layout(layout)?, home })
     }
 
     /// Their ids, at most as many as an account may have.
@@ -180,7 +188,7 @@ impl LocalAuthorities {
     /// Signs the genesis of a new account with a new device key and one authority.
     pub fn new_account(&self) -> Result<(SigningKey, Envelope), Failure> {
         let key = SigningKey::generate(&mut rand::rng());
-        let mut genesis = sign_genesis(self.trusted.deployment(), self.ids(), &key)?;
+        let mut genesis = sign_genesis(self.trusted.deployment(), &self.home, self.ids(), &key)?;
         self.sign(&mut genesis, &self.ids(), 1)?;
         Ok((key, genesis))
     }
@@ -199,7 +207,7 @@ pub async fn log_in(
         true => unfinished(dir, passphrase)?,
         false => {
             let key = SigningKey::generate(&mut rand::rng());
-            let genesis = sign_genesis(&layout.deployment, local.ids(), &key)?;
+            let genesis = sign_genesis(&layout.deployment, &local.home, local.ids(), &key)?;
             Keystore::new(dir, name, genesis, key)?
         }
     };
@@ -246,7 +254,7 @@ fn refresh(keystore: &mut Keystore) -> Result<(), Failure> {
         return Ok(());
     }
     let key = keystore.key()?;
-    let genesis = sign_genesis(&keystore.deployment, keystore.authorities.clone(), &key)?;
+    let genesis = sign_genesis(&keystore.deployment, &g.home, keystore.authorities.clone(), &key)?;
     *keystore = Keystore::new(&keystore.dir, &keystore.name, genesis, key)?;
     Ok(())
 }
@@ -318,6 +326,10 @@ mod tests {
         SigningKey::from_seed(&Secret::take(&mut [n; 32]))
     }
 
+    fn home() -> HomeId {
+        HomeId::new("ae").unwrap()
+    }
+
     fn authorities() -> BTreeSet<AuthorityId> {
         [AuthorityId::new("id-ee").unwrap()].into()
     }
@@ -326,7 +338,7 @@ mod tests {
     fn a_request_carries_what_was_signed_and_nothing_else() {
         let tmp = tempfile::tempdir().unwrap();
         let path = tmp.path().join("request.json");
-        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, &home(), authorities(), &key(1)).unwrap();
         let mut request = SigningRequest::new("anna", D, None, &genesis);
         request.sign(&key(2));
         request.sign(&key(2));
@@ -346,7 +358,7 @@ mod tests {
     #[test]
     fn a_statement_follows_its_tip_signed_and_in_its_own_account_only() {
         let tmp = tempfile::tempdir().unwrap();
-        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, &home(), authorities(), &key(1)).unwrap();
         let keystore = Keystore::new(tmp.path(), "anna", genesis, key(1)).unwrap();
         let next = |at, by: &[&SigningKey]| {
             sign_statement((D, keystore.account), at, AccountChange::Veto, by)
@@ -371,7 +383,7 @@ mod tests {
     #[test]
     fn a_genesis_that_grew_old_is_signed_anew_with_the_same_key() {
         let tmp = tempfile::tempdir().unwrap();
-        let genesis = sign_genesis(&D, authorities(), &key(1)).unwrap();
+        let genesis = sign_genesis(&D, &home(), authorities(), &key(1)).unwrap();
         let AccountPayload::Genesis(mut g) = genesis.read("account statement").unwrap() else {
             panic!("a genesis")
         };
@@ -389,6 +401,6 @@ mod tests {
         keystore.save().unwrap();
         let e = unfinished(tmp.path(), None).unwrap_err();
         assert_eq!(e.code.to_string(), "already_logged_in");
-        assert!(sign_genesis(&D, BTreeSet::new(), &key(1)).is_err());
+        assert!(sign_genesis(&D, &home(), BTreeSet::new(), &key(1)).is_err());
     }
 }

@@ -15,6 +15,7 @@ fn key() -> SigningKey {
 fn keystore(dir: &Path) -> Keystore {
     let genesis = AccountPayload::Genesis(AccountGenesis {
         deployment: D,
+        home: "ae".parse().unwrap(),
         authorities: [AuthorityId::new("id-ee").unwrap()].into(),
         device: PublicKey(key().public()),
         expires_ms: 1000,

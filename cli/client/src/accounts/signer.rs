@@ -350,6 +350,7 @@ impl Signer {
     fn sign_genesis(&self, kind: ChatKind, public: bool) -> (ChatId, Envelope) {
         let genesis = ChatPayload::Genesis(ChatGenesis {
             deployment: self.deployment,
+            home: self.home.clone(),
             creator: self.account,
             device: self.device,
             kind,

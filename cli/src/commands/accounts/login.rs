@@ -105,8 +105,13 @@ fn request(
         let next = "give --deployment-id HEX, or a deployment directory whose client.toml has it";
         Failure::usage("the deployment's id is not known here", next)
     })?;
+    let home = deployment.map(Deployment::home_id).transpose()?.ok_or_else(|| {
+        let next = "give a deployment directory whose client.toml names it";
+        Failure::usage("the account's home is not known here", next)
+    })?;
     let keystore = args.new.keystore(name, deployment, context, |dir, key| {
-        let genesis = enrolment::sign_genesis(&id, args.authority.iter().cloned().collect(), &key)?;
+        let genesis =
+            enrolment::sign_genesis(&id, &home, args.authority.iter().cloned().collect(), &key)?;
         Keystore::new(dir, name, genesis, key)
     })?;
     let path = args.new.request_path(&keystore);

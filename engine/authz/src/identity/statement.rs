@@ -3,7 +3,7 @@
 use crate::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
-    AccountId, AuthorityId, DeploymentId, DeviceId, Nonce, PublicKey, StatementHash, WallMs,
+    AccountId, AuthorityId, DeploymentId, DeviceId, HomeId, Nonce, PublicKey, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +32,8 @@ pub enum AccountPayload {
 #[serde(deny_unknown_fields)]
 pub struct AccountGenesis {
     pub deployment: DeploymentId,
+    /// The home of the account's region, where its new chats go. It works at every home.
+    pub home: HomeId,
     /// The 1 to 8 authorities that confirm the owner's identity.
     pub authorities: BTreeSet<AuthorityId>,
     pub device: PublicKey,

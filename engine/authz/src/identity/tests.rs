@@ -67,6 +67,7 @@ struct World {
 fn found(secret: Option<u8>, device: u8, by: &[u8]) -> Envelope {
     let g = AccountGenesis {
         deployment: D,
+        home: "ae".parse().unwrap(),
         authorities: ["bank", "post", "bank-two", "gov"].map(name).into(),
         device: public(device),
         expires_ms: T0 + DEVICE_LIFE_MS_MAX,

@@ -5,7 +5,8 @@ use crate::envelope::Envelope;
 use crate::standing::Role;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, Nonce, PublicKey, StatementHash, WallMs,
+    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, HomeId, Nonce, PublicKey, StatementHash,
+    WallMs,
 };
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,8 @@ pub enum ChatPayload {
 #[serde(deny_unknown_fields)]
 pub struct ChatGenesis {
     pub deployment: DeploymentId,
+    /// The only home that stores the chat, and that custodians serve for it.
+    pub home: HomeId,
     pub creator: AccountId,
     pub device: DeviceId,
     #[serde(default, skip_serializing_if = "ChatKind::is_group")]

@@ -96,6 +96,7 @@ impl ChatWorld {
     fn of_kind(kind: ChatKind, public: bool) -> Self {
         let g = ChatGenesis {
             deployment: D,
+            home: "ae".parse().unwrap(),
             creator: account(1),
             device: device_id(&super::tests::public(1)),
             kind,

@@ -48,6 +48,7 @@ pub(super) fn register(record: AuthorityRecord) -> Command {
 pub(super) fn founded(n: u8) -> Envelope {
     let g = AccountGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().unwrap(),
         authorities: ["bank", "post"].map(|a| AuthorityId::new(a).unwrap()).into(),
         device: public(n),
         expires_ms: T0 + 30 * DAY,
@@ -103,6 +104,7 @@ impl World {
     pub(super) fn chat_by(&mut self, by: u8, kind: ChatKind) -> ChatId {
         let g = ChatGenesis {
             deployment: DEPLOYMENT,
+            home: "ae".parse().unwrap(),
             creator: self.accounts[usize::from(by) - 1],
             device: device_id(&public(by)),
             kind,

@@ -135,6 +135,7 @@ pub fn genesis(nonce: &str) -> ChatStatement {
     let hash = blake3::hash(nonce.as_bytes());
     let payload = ChatPayload::Genesis(ChatGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().unwrap(),
         creator: account(1),
         device: device_id(&public(1)),
         kind: ChatKind::Group,

@@ -173,6 +173,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
     let mut shard = Shard::new(MARGINS);
     let payload = ChatPayload::Genesis(ChatGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().unwrap(),
         creator: account(1),
         device: device_id(&public(1)),
         kind: ChatKind::Group,

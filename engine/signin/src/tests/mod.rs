@@ -115,6 +115,7 @@ fn propose(statement: AccountStatement, signers: &[u8]) -> Proposal {
 fn genesis(device: u8, nonce: u8) -> AccountGenesis {
     AccountGenesis {
         deployment: DEPLOYMENT,
+        home: "ae".parse().unwrap(),
         authorities: [authority("bank")].into(),
         device: public(device),
         expires_ms: NOW + 1,

@@ -61,6 +61,7 @@ pub(super) fn founded(device: u8) -> Envelope {
 pub(super) fn founded_at(at_ms: u64, device: u8, life_ms: u64) -> Envelope {
     let g = AccountGenesis {
         deployment: place().deployment,
+        home: "ae".parse().unwrap(),
         authorities: [bank().id].into(),
         device: public(device),
         expires_ms: at_ms + life_ms,
@@ -102,6 +103,7 @@ pub(super) fn chat_of(device: u8) -> Envelope {
 pub(super) fn chat_at(at_ms: u64, device: u8, nonce: u8) -> Envelope {
     let g = ChatGenesis {
         deployment: place().deployment,
+        home: "ae".parse().unwrap(),
         creator: account_id(&founded_at(at_ms, device, 20 * DAY)),
         device: device_id(&public(device)),
         kind: ChatKind::Group,

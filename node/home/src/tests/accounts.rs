@@ -76,6 +76,7 @@ impl Person {
     pub fn account_genesis(self) -> Envelope {
         let genesis = AccountPayload::Genesis(AccountGenesis {
             deployment: DEPLOYMENT,
+            home: "ae".parse().unwrap(),
             authorities: [authority().id].into(),
             device: PublicKey(self.public()),
             expires_ms: began_ms() + DAY_MS,
@@ -103,6 +104,7 @@ impl Person {
         let hash = blake3::hash(name.as_bytes());
         self.signs(&ChatPayload::Genesis(ChatGenesis {
             deployment: DEPLOYMENT,
+            home: "ae".parse().unwrap(),
             creator: self.account(),
             device: self.device(),
             kind: ChatKind::Group,

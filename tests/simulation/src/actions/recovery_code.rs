@@ -40,8 +40,13 @@ fn open() -> Result<(Deployment, LocalAuthorities), Failure> {
 async fn sign_up() -> Result<DormantAccount, Failure> {
     let ((_, local), device) = (open()?, new_key());
     let code = RecoveryCode::generate(&mut rand::rng());
-    let mut genesis =
-        sign_genesis_with_code(local.trusted.deployment(), local.ids(), &device, Some(&code))?;
+    let mut genesis = sign_genesis_with_code(
+        local.trusted.deployment(),
+        &local.home,
+        local.ids(),
+        &device,
+        Some(&code),
+    )?;
     local.sign(&mut genesis, &local.ids(), 1)?;
     let (account, acks) = (account_id(&genesis), local.registry.submit(None, &genesis).await);
     let tip = (0, StatementHash(genesis.hash()));

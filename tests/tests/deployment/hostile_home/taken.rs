@@ -199,6 +199,7 @@ impl<'a> Hostile<'a> {
         let id = |name: &&str| AuthorityId::new(name).unwrap();
         let g = AccountGenesis {
             deployment: self.deployment,
+            home: home(),
             authorities: authorities.iter().map(id).collect(),
             device: public(&device),
             expires_ms: now_ms() + 24 * 60 * 60 * 1000,
@@ -243,6 +244,7 @@ impl<'a> Hostile<'a> {
     ) -> Envelope {
         let g = ChatGenesis {
             deployment: self.deployment,
+            home: home(),
             creator,
             device: device_id(&public(device)),
             kind: ChatKind::Group,

@@ -80,7 +80,7 @@ impl Device {
     fn genesis(&self, authority: &str) -> Value {
         let expires_ms = device_expiry_ms();
         let genesis = json!({"genesis": {
-            "deployment": self.deployment, "authorities": [authority], "device": PublicKey(self.key.public()),
+            "deployment": self.deployment, "home": "ae", "authorities": [authority], "device": PublicKey(self.key.public()),
             "expires_ms": expires_ms, "secret": null, "created_ms": now_ms(), "nonce": "22".repeat(16),
         }});
         json!({"sign": {"statement": Envelope::sign(SIGN_ACCOUNT, &self.deployment, &genesis, &[&self.key])}})

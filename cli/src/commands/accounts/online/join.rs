@@ -188,8 +188,14 @@ impl Joining<'_> {
         let own = self.service.info().await?.authority;
         let authorities = others.iter().cloned().chain([own]).collect();
         let code = RecoveryCode::generate(&mut rand::rng());
-        let genesis =
-            sign_genesis_with_code(trusted.deployment(), authorities, &self.key, Some(&code))?;
+        let home = self.deployment.home_id()?;
+        let genesis = sign_genesis_with_code(
+            trusted.deployment(),
+            &home,
+            authorities,
+            &self.key,
+            Some(&code),
+        )?;
         let mut keystore = Keystore::new(&self.dir, &self.name, genesis.clone(), self.key())?;
         show_new_code(&code, "", self.context);
         self.record.expires_ms = device_expiry_ms();
