@@ -93,11 +93,6 @@ impl DataKeys {
 
     /// Uses a member's grant for the old keys that a deletion could not get in any other way.
     pub fn fetch_for_deletions(&self, chat: ChatId, who: &AuthorizedCaller, reason: Reason) {
-        // A smaller grant, such as that for a title, needs its keys for its own request.
-        const CEILING_MIN: u32 = 16;
-        if who.grant.claims().ceiling < CEILING_MIN {
-            return;
-        }
         for (epoch, key_id) in self.deleters.take_wanted(chat, who) {
             self.prefetch(&who.grant, KeyRef { chat, key_id }, epoch, reason);
         }

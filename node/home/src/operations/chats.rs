@@ -72,6 +72,7 @@ impl LeaderOperation for GetChat {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
+        leader.data_keys.deleters.ask_for_wanted(self.chat, &who)?;
         let mut chat = show(&leader.shard, &self.chat)?;
         if self.query.profile
             && profile_epoch(&leader.shard, &self.chat)?

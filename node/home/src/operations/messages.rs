@@ -64,9 +64,8 @@ impl LeaderOperation for GetMessage {
             |grant: &Arc<Grant>| open_records::prefetch(&leader.data_keys, grant, chat, id, 1);
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
         leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
-        let message = open_records::message(&leader.data_keys, &who, chat, id).await;
-        let deleters = &leader.data_keys.deleters;
-        Ok((leader.index, message.map_err(|e| deleters.ask_for_wanted(chat, &who, e))?))
+        leader.data_keys.deleters.ask_for_wanted(chat, &who)?;
+        Ok((leader.index, open_records::message(&leader.data_keys, &who, chat, id).await?))
     }
 }
 
@@ -89,11 +88,11 @@ impl LeaderOperation for ListMessages {
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
         leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
         let keys = &leader.data_keys;
-        let page = match self.query.before {
+        keys.deleters.ask_for_wanted(chat, &who)?;
+        let mut page = match self.query.before {
             Some(before) => open_records::last_page(keys, &who, chat, from..before, limit).await,
             None => open_records::page(keys, &who, chat, from, limit).await,
-        };
-        let mut page = page.map_err(|e| keys.deleters.ask_for_wanted(chat, &who, e))?;
+        }?;
         let ids = Vec::from_iter(page.messages.iter().map(|message| message.id));
         let views = leader.shard.view(|kv| marks::views(kv, &chat, &ids))?;
         page.messages

@@ -274,3 +274,29 @@ async fn a_subscriber_cannot_take_the_key_that_a_deletion_waits_for() {
         assert_eq!(deleters.take_wanted(chat, &who.unwrap()).len(), taken);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_grant_suffices_is_asked_once_for_the_key_that_a_deletion_waits_for() {
+    let (w, chat) = written().await;
+    let parts = &w.home().parts;
+    let deleters = &parts.data_keys.deleters;
+    let want = || deleters.want(chat, 0, parts.cx.current_key(chat, 0).unwrap().key_id);
+    let show = |from, ceiling| {
+        let mut claims = ANNA.claims(&[chat]);
+        (claims.chats[0].from, claims.ceiling) = (from, ceiling);
+        w.home().chat(ANNA.shows(claims), chat, false)
+    };
+    let asked = |reply| match reply {
+        Ok(_) => None,
+        Err(HomeError::Denied { epochs, .. }) => epochs,
+        Err(e) => panic!("{e}"),
+    };
+    assert_eq!(asked(show(1, 8).await), None, "no key is wanted");
+    want();
+    assert_eq!(asked(show(1, 1).await), None, "this grant has no key to spare");
+    assert_eq!(asked(show(1, 8).await), Some(api::EpochRange::only(0)));
+    assert_eq!(asked(show(1, 8).await), None, "a client with a fixed grant can go on");
+    want();
+    assert_eq!(asked(show(0, 8).await), None);
+    assert_eq!(asked(show(1, 8).await), None, "the wider grant has taken the key");
+}
