@@ -4,8 +4,8 @@ use crate::deployment::{DAY_MS, HOME, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Misdeed};
 use crate::world::World;
-use quorate_core::types::StatementHash;
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::{KeyId, StatementHash};
 use quorate_home::deletion::pending::pending_deletion;
 use quorate_home::deletion::status::old_keys;
 use quorate_home::rows::table;
@@ -19,17 +19,19 @@ const OVERDUE_MS: u64 = 5 * DAY_MS + 10 * MINUTE_MS;
 /// The longest time between a statement's date and the end of its command.
 const COMMAND_MS_MAX: u64 = 2 * MINUTE_MS;
 
-/// Lists the deletions that a shard knows, and whose keys can still be opened.
-fn waiting_in(kv: &dyn KvRead) -> Vec<StatementHash> {
-    let mut rows = table::DELETION.all().rows(kv, 100_000).unwrap();
-    rows.retain(|((chat, _, hash), row)| match pending_deletion(kv, chat, *hash).unwrap() {
-        Some((_, pending)) => pending.cancellation.is_none(),
-        None => {
-            let keys = old_keys(kv, chat, row, now_ms()).unwrap();
-            keys.iter().any(|(key, _)| key.level() < DeletionLevel::Unreadable)
+/// Lists the deletions that a shard knows to be unfinished, each with the keys that still open it.
+fn waiting_in(kv: &dyn KvRead) -> Vec<(StatementHash, Vec<KeyId>)> {
+    let rows = table::DELETION.all().rows(kv, 100_000).unwrap().into_iter();
+    let waiting = rows.filter_map(|((chat, _, hash), row)| {
+        if let Some((_, pending)) = pending_deletion(kv, &chat, hash).unwrap() {
+            return pending.cancellation.is_none().then_some((hash, Vec::new()));
         }
+        let keys = old_keys(kv, &chat, &row, now_ms()).unwrap().into_iter().map(|(key, _)| key);
+        let left = keys.filter(|key| key.level() < DeletionLevel::Unreadable);
+        let left = Vec::from_iter(left.map(|key| key.key_id));
+        (!left.is_empty()).then_some((hash, left))
     });
-    Vec::from_iter(rows.into_iter().map(|((.., hash), _)| hash))
+    waiting.collect()
 }
 
 impl World {
@@ -58,14 +60,17 @@ impl World {
         }
     }
 
-    /// Finds out which deletions the audit that follows may report.
+    /// Finds out which deletions the next audit may report.
     pub fn look_at_deletions(&mut self) {
+        let openable = self.openable_keys(|_, _| true);
+        // The home forgets a deletion after a year, also one whose key the custodians have kept.
+        let waiting = &mut self.model.waiting_deletions;
+        waiting.retain(|_, keys| keys.iter().any(|key| openable.contains(key)));
         let nodes = self.deployment.nodes.iter().filter(|node| node.cluster == HOME);
         let shards = nodes.filter_map(|node| node.inspect(|node| node.cluster().groups()));
         let waiting = shards.flatten().filter_map(|shard| shard.view(waiting_in).ok());
-        self.model.waiting_deletions = waiting.flatten().collect();
+        self.model.waiting_deletions.extend(waiting.flatten());
         // Logs show keys, not messages. A key that expired or was replaced ends the finding.
-        let openable = self.openable_keys(|_, _| true);
         let undone = &self.model.undone_deletions;
         self.model.misdeeds.retain(|misdeed| {
             undone.get(&misdeed.what).into_iter().flatten().all(|key| openable.contains(key))
@@ -76,7 +81,7 @@ impl World {
     ///
     /// Clocks jump by weeks, so an honest home can be late. A hostile one never meant to finish.
     pub fn is_truly_unfinished(&self, finding: &Value) -> bool {
-        let mut known = self.model.waiting_deletions.iter().chain(&self.model.misused_deletions);
+        let mut known = self.model.waiting_deletions.keys().chain(&self.model.misused_deletions);
         let what = finding["what"].as_str().unwrap();
         finding["code"] == UNFINISHED && known.any(|hash| what.contains(&hash.to_string()))
     }

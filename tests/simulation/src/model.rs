@@ -313,8 +313,9 @@ pub struct Model {
     pub expected_findings: BTreeSet<&'static str>,
     /// Like `expected_findings`, but each is explained only if it names this custodian.
     pub expected_accusations: BTreeSet<(&'static str, &'static str)>,
-    /// The deletions that the home had not finished before the latest audit.
-    pub waiting_deletions: BTreeSet<quorate_core::types::StatementHash>,
+    /// The deletions that the home has not finished, each with the keys that still open it.
+    pub waiting_deletions:
+        BTreeMap<quorate_core::types::StatementHash, Vec<quorate_core::types::KeyId>>,
     /// The statements that only the hostile home has used.
     pub misused_deletions: BTreeSet<quorate_core::types::StatementHash>,
     /// For the text of each misdeed that undid a deletion, the keys that its chat had then.

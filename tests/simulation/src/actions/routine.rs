@@ -68,6 +68,7 @@ fn inspect(w: &mut World) -> bool {
     operators::follow_move(w, true);
     w.check_releases_are_logged();
     w.check_workers();
+    w.look_at_deletions();
     w.check_ended_keys() | w.check_deletions()
 }
 
