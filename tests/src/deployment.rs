@@ -164,7 +164,7 @@ impl Deployment {
         Ok(keystore)
     }
 
-    /// Every node's name, home first.
+    /// Every node's name, homes first.
     pub fn names(&self) -> Vec<NodeName> {
         let of = |c: &quorate_node::embedded::layout::ClusterLayout| {
             c.nodes.iter().map(|n| (c.name.clone(), n.id)).collect::<Vec<_>>()

@@ -67,7 +67,7 @@ impl CustodianBench {
             return Err(Failure::usage(what, "give a smaller --batch"));
         }
         let layout = Layout::load(dir).map_err(failed)?;
-        let names: Vec<_> = layout.clusters.iter().skip(1).map(|c| c.name.as_str()).collect();
+        let names: Vec<_> = layout.custodians().map(|c| c.name.as_str()).collect();
         let name = name.or(names.first().copied()).unwrap_or_default();
         let custodian = CustodianId::new(name).map_err(failed)?;
         let home = HomeNode::of(&layout).map_err(failed)?;

@@ -65,7 +65,7 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
     }
     let original = std::fs::read(&file).map_err(|e| Failure::file("read", &file, &e))?;
     say(output, INTRODUCTION)?;
-    let layout = create(None, &dir.join("deployment"))?;
+    let layout = create(None, &[], &dir.join("deployment"))?;
     let deployment = Deployment::find(Some(&layout.dir))?;
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
     let client = deployment.client(None)?.with_options(options);
@@ -366,7 +366,7 @@ impl Demo {
             let nodes = (1..=9).filter_map(|n| self.embedded.node(cluster, n)?.custodian());
             nodes.filter_map(|c| c.status().ok()).map(|s| s.overview.log_size).max().unwrap_or(0)
         };
-        self.embedded.layout.clusters.iter().skip(1).map(|c| size(&c.name)).sum()
+        self.embedded.layout.custodians().map(|c| size(&c.name)).sum()
     }
 
     /// Stops custodians and restarts the home.

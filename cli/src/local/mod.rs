@@ -7,6 +7,7 @@ pub(crate) mod drill;
 use quorate_client::accounts::enrolment;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{Deployment, KeystoreChoice, Signer, location};
+use quorate_core::types::HomeId;
 use quorate_net::topology::Topology;
 use quorate_node::embedded::layout::{Layout, LayoutError, lay_out};
 use quorate_node::embedded::{Embedded, EmbeddedError};
@@ -23,11 +24,21 @@ fn failed(what: impl std::fmt::Display) -> Failure {
 }
 
 /// Creates a deployment's files in `dir`, from the topology in `file` or the built-in one.
-pub fn create(file: Option<&Path>, dir: &Path) -> Result<Layout, Failure> {
+///
+/// Unless `homes` is empty, it replaces the topology's homes.
+pub fn create(file: Option<&Path>, homes: &[HomeId], dir: &Path) -> Result<Layout, Failure> {
     let topology = file.map_or_else(|| Ok(Topology::default_deployment()), Topology::load);
     let next = "correct it; `quorate deploy topology` prints one that works";
-    lay_out(&topology.map_err(|e| Failure::usage(e, next))?, dir).map_err(|e| match e {
+    let mut topology = topology.map_err(|e| Failure::usage(e, next))?;
+    if !homes.is_empty() {
+        topology.set_homes(homes).map_err(|e| Failure::usage(e, "correct --homes"))?;
+    }
+    lay_out(&topology, dir).map_err(|e| match e {
         LayoutError::Exists(_) | LayoutError::Option(_) => Failure::usage(e, "nothing was written"),
+        LayoutError::Charter(_) => {
+            let next = format!("correct the topology or --homes, and remove {}", dir.display());
+            Failure::new(Exit::Failed, "layout", e, next)
+        }
         _ => Failure::new(Exit::Failed, "layout", e, "check the directory and the disk it is on"),
     })
 }

@@ -45,6 +45,13 @@ pub struct ClusterLayout {
     pub nodes: Vec<NodeLayout>,
 }
 
+impl ClusterLayout {
+    /// Returns the client plane of each node. Only a home has them.
+    pub fn client_endpoints(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().filter_map(|n| n.client).collect()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub deployment: DeploymentId,
@@ -52,7 +59,7 @@ pub struct Layout {
     /// The URL of the first authority's sign-in service, which `quorate dev` runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_in: Option<String>,
-    /// Home first, then custodians in the topology's order.
+    /// Homes, then custodians, each in the topology's order. Clusters that join later come last.
     #[serde(rename = "cluster")]
     pub clusters: Vec<ClusterLayout>,
     /// Identity authorities in the topology's order.
@@ -94,6 +101,15 @@ impl Layout {
         self
     }
 
+    pub fn homes(&self) -> impl Iterator<Item = &ClusterLayout> {
+        self.clusters.iter().filter(|c| c.role == ClusterRole::Home)
+    }
+
+    pub fn custodians(&self) -> impl Iterator<Item = &ClusterLayout> {
+        self.clusters.iter().filter(|c| c.role == ClusterRole::Custodian)
+    }
+
+    /// Returns the first home, for tests and demos that need only one.
     pub fn home(&self) -> &ClusterLayout {
         &self.clusters[0]
     }
@@ -102,7 +118,8 @@ impl Layout {
         self.clusters.iter().find(|c| c.name == name)
     }
 
+    /// Returns the client planes of the [first home](Self::home).
     pub fn client_endpoints(&self) -> Vec<SocketAddr> {
-        self.home().nodes.iter().filter_map(|n| n.client).collect()
+        self.home().client_endpoints()
     }
 }

@@ -4,6 +4,7 @@
 //! and accepts the charter with `quorate setup accept`. A topology makes all keys on one
 //! machine, which is what Quorate exists to avoid.
 
+use quorate_authz::officers::HOMES_MAX;
 use quorate_core::types::{AuthorityId, CustodianId, HomeId};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -84,7 +85,8 @@ fn default_authorities() -> Vec<AuthoritySpec> {
 struct File {
     /// The name by which users know the chat service. Transparency reports show it.
     service_name: Option<String>,
-    home: ClusterSpec,
+    /// `[[home]]` for each home, or one `[home]`.
+    home: toml::Value,
     custodian: Vec<ClusterSpec>,
     authority: Option<Vec<AuthoritySpec>>,
     /// The policies, as in a policy file.
@@ -100,7 +102,7 @@ struct File {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// Number of the home's raft groups. Default: 1.
+    /// Number of each home's raft groups. Default: 1.
     pub shards: Option<u32>,
     /// The database for replicated state. Default: `redb`.
     pub store: Option<String>,
@@ -114,7 +116,7 @@ pub struct Options {
     pub lease_ms_max: Option<u64>,
     /// Gives every cluster longer election timeouts, for overloaded machines.
     pub slow_elections: Option<bool>,
-    /// The origins whose pages may call the home.
+    /// The origins whose pages may call the homes.
     #[serde(default)]
     pub origins: Vec<String>,
 }
@@ -122,7 +124,8 @@ pub struct Options {
 #[derive(Clone, Debug)]
 pub struct Topology {
     pub service_name: Option<String>,
-    pub home: ClusterSpec,
+    /// At least one. New accounts default to the first.
+    pub homes: Vec<ClusterSpec>,
     pub custodians: Vec<ClusterSpec>,
     /// Defaults to those of [`DEFAULT_TOPOLOGY`]. With `authority = []`, no user can enrol.
     pub authorities: Vec<AuthoritySpec>,
@@ -151,62 +154,102 @@ impl Topology {
     pub fn parse(path: &str, text: &str) -> Result<Self, TopologyError> {
         let invalid = |reason: String| TopologyError { path: path.to_owned(), reason };
         let file: File = toml::from_str(text).map_err(|e| invalid(e.to_string()))?;
-        HomeId::new(&file.home.name).map_err(|e| invalid(format!("home.name: {e}")))?;
-        let mut names = BTreeSet::from([file.home.name.clone()]);
-        let mut claim = |name: &String| match names.insert(name.clone()) {
-            true => Ok(()),
-            false => Err(invalid(format!("the name {name:?} is used twice; names must be unique"))),
+        let homes = match file.home {
+            toml::Value::Array(all) => all,
+            one => vec![one],
         };
-        let mut nodes = 0;
-        for spec in std::iter::once(&file.home).chain(&file.custodian) {
-            if !(1..=NODES_PER_CLUSTER_MAX).contains(&spec.nodes) {
-                return Err(invalid(format!(
-                    "{}: nodes = {}, must be 1 to {NODES_PER_CLUSTER_MAX}; use 3 to survive the loss of one",
-                    spec.name, spec.nodes
-                )));
-            }
-            if !spec.hosts.is_empty() && spec.hosts.len() != spec.nodes {
-                return Err(invalid(format!(
-                    "{}: {} hosts for {} nodes; give one address for each node, or none",
-                    spec.name,
-                    spec.hosts.len(),
-                    spec.nodes
-                )));
-            }
-            nodes += spec.nodes;
-        }
-        if nodes > NODES_MAX {
-            return Err(invalid(format!("{nodes} nodes in all, the limit is {NODES_MAX}")));
-        }
-        for spec in &file.custodian {
-            CustodianId::new(&spec.name).map_err(|e| invalid(format!("custodian.name: {e}")))?;
-            claim(&spec.name)?;
-        }
-        let authorities = file.authority.unwrap_or_else(default_authorities);
-        if authorities.len() > AUTHORITIES_MAX {
-            return Err(invalid(format!(
-                "{} authorities, the limit is {AUTHORITIES_MAX}",
-                authorities.len()
-            )));
-        }
-        for spec in &authorities {
-            AuthorityId::new(&spec.name).map_err(|e| invalid(format!("authority.name: {e}")))?;
-            claim(&spec.name)?;
-        }
+        let homes: Result<_, _> = homes.into_iter().map(toml::Value::try_into).collect();
         let mut policy = toml::Table::new();
         policy.insert("policy".into(), toml::Value::Table(file.policy));
         if !file.bloc.is_empty() {
             policy.insert("bloc".into(), toml::Value::Table(file.bloc));
         }
-        let policy_toml = toml::to_string(&policy).map_err(|e| invalid(format!("policy: {e}")))?;
-        Ok(Self {
+        let topology = Self {
             service_name: file.service_name,
-            home: file.home,
+            homes: homes.map_err(|e| invalid(format!("home: {e}")))?,
             custodians: file.custodian,
-            authorities,
-            policy_toml,
+            authorities: file.authority.unwrap_or_else(default_authorities),
+            policy_toml: toml::to_string(&policy).map_err(|e| invalid(format!("policy: {e}")))?,
             options: file.options,
-        })
+        };
+        topology.check().map_err(invalid)?;
+        Ok(topology)
+    }
+
+    /// Adds a home that is like the first one, in the jurisdiction `name`.
+    pub fn add_home(&mut self, name: &str) {
+        self.homes.push(self.home_like_first(name));
+    }
+
+    /// Makes these the only homes. Names that are new get a home as from [`Self::add_home`].
+    pub fn set_homes(&mut self, names: &[HomeId]) -> Result<(), TopologyError> {
+        let home = |name: &HomeId| {
+            let known = self.homes.iter().find(|home| home.name == name.as_str());
+            known.cloned().unwrap_or_else(|| self.home_like_first(name.as_str()))
+        };
+        self.homes = names.iter().map(home).collect();
+        self.check().map_err(|reason| TopologyError { path: "the list of homes".into(), reason })
+    }
+
+    fn home_like_first(&self, name: &str) -> ClusterSpec {
+        let (name, jurisdiction) = (name.to_owned(), name.to_owned());
+        let (provider, network) = (format!("dc-{name}"), format!("net-{name}"));
+        ClusterSpec {
+            name,
+            jurisdiction,
+            provider,
+            network,
+            hosts: Vec::new(),
+            ..self.homes[0].clone()
+        }
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if !(1..=HOMES_MAX).contains(&self.homes.len()) {
+            return Err(format!("{} homes, but it needs 1 to {HOMES_MAX}", self.homes.len()));
+        }
+        let mut names = BTreeSet::new();
+        let mut claim = |name: &String| match names.insert(name.clone()) {
+            true => Ok(()),
+            false => Err(format!("the name {name:?} is used twice; names must be unique")),
+        };
+        let mut nodes = 0;
+        for spec in self.homes.iter().chain(&self.custodians) {
+            if !(1..=NODES_PER_CLUSTER_MAX).contains(&spec.nodes) {
+                return Err(format!(
+                    "{}: nodes = {}, must be 1 to {NODES_PER_CLUSTER_MAX}; use 3 to survive the loss of one",
+                    spec.name, spec.nodes
+                ));
+            }
+            if !spec.hosts.is_empty() && spec.hosts.len() != spec.nodes {
+                return Err(format!(
+                    "{}: {} hosts for {} nodes; give one address for each node, or none",
+                    spec.name,
+                    spec.hosts.len(),
+                    spec.nodes
+                ));
+            }
+            nodes += spec.nodes;
+            claim(&spec.name)?;
+        }
+        if nodes > NODES_MAX {
+            return Err(format!("{nodes} nodes in all, the limit is {NODES_MAX}"));
+        }
+        for spec in &self.homes {
+            HomeId::new(&spec.name).map_err(|e| format!("home.name: {e}"))?;
+        }
+        for spec in &self.custodians {
+            CustodianId::new(&spec.name).map_err(|e| format!("custodian.name: {e}"))?;
+        }
+        if self.authorities.len() > AUTHORITIES_MAX {
+            let count = self.authorities.len();
+            return Err(format!("{count} authorities, the limit is {AUTHORITIES_MAX}"));
+        }
+        for spec in &self.authorities {
+            AuthorityId::new(&spec.name).map_err(|e| format!("authority.name: {e}"))?;
+            claim(&spec.name)?;
+        }
+        Ok(())
     }
 }
 
@@ -217,7 +260,7 @@ mod tests {
     #[test]
     fn the_built_in_topology_is_the_one_the_docs_describe() {
         let t = Topology::default_deployment();
-        assert_eq!((t.home.name.as_str(), t.home.nodes), ("ae", 3));
+        assert_eq!((t.homes.len(), t.homes[0].name.as_str(), t.homes[0].nodes), (1, "ae", 3));
         let names: Vec<_> = t.custodians.iter().map(|c| (c.name.as_str(), c.nodes)).collect();
         assert_eq!(names, [("ch", 3), ("is", 3), ("sg", 3), ("br", 3), ("de", 3), ("nl", 3)]);
         assert!(t.policy_toml.contains("threshold = 3") && t.policy_toml.contains("eu"));
@@ -228,10 +271,11 @@ mod tests {
         let t = Topology::default_deployment();
         assert_eq!(t.authorities, default_authorities());
         let mut seen = BTreeSet::new();
-        for (jurisdiction, entity) in
-            t.authorities.iter().map(|a| (&a.jurisdiction, &a.entity)).chain(
-                std::iter::once(&t.home).chain(&t.custodians).map(|c| (&c.jurisdiction, &c.entity)),
-            )
+        for (jurisdiction, entity) in t
+            .authorities
+            .iter()
+            .map(|a| (&a.jurisdiction, &a.entity))
+            .chain(t.homes.iter().chain(&t.custodians).map(|c| (&c.jurisdiction, &c.entity)))
         {
             assert!(seen.insert(jurisdiction.clone()), "{jurisdiction} twice");
             assert!(seen.insert(entity.clone()), "{entity} twice");
@@ -242,6 +286,21 @@ mod tests {
         assert_eq!(t.authorities, default_authorities());
         let none = format!("authority = []\n{silent}{policy}");
         assert!(Topology::parse("t.toml", &none).unwrap().authorities.is_empty());
+    }
+
+    #[test]
+    fn homes_come_from_tables_or_from_a_list() {
+        let names = |t: &Topology| Vec::from_iter(t.homes.iter().map(|home| home.name.clone()));
+        let parse = |text: &str| Topology::parse("t.toml", text).unwrap();
+        assert_eq!(names(&parse(&DEFAULT_TOPOLOGY.replace("\n[[home]]", "\n[home]"))), ["ae"]);
+        let us = "[[home]]\nname = 'us'\njurisdiction = 'us'\nentity = 'US Inc'";
+        let mut t = parse(&format!("{DEFAULT_TOPOLOGY}{us}"));
+        assert_eq!(names(&t), ["ae", "us"]);
+        let ids = |names: [&str; 2]| names.map(|name| HomeId::new(name).unwrap());
+        t.set_homes(&ids(["us", "in"])).unwrap();
+        assert_eq!(names(&t), ["us", "in"]);
+        assert_eq!((&*t.homes[0].entity, &*t.homes[1].jurisdiction), ("US Inc", "in"));
+        assert!(t.set_homes(&ids(["us", "ch"])).unwrap_err().to_string().contains("used twice"));
     }
 
     #[test]

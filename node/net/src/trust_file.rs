@@ -23,7 +23,7 @@ pub struct TrustFile {
     format: u32,
     pub deployment: DeploymentId,
     pub charter: CharterRevision,
-    /// A charter has exactly one.
+    /// Oldest first. New accounts default to the first.
     pub homes: Vec<TrustedHome>,
     pub custodians: Vec<TrustedCustodian>,
     /// The charter's policy, followed by its former ones.
@@ -155,28 +155,32 @@ impl TrustFile {
             identity_key: member.identity_key,
             sign_in_urls: Vec::new(),
         };
-        let home = charter.home();
+        let home = |member: &Descriptor| TrustedHome {
+            company: member.into(),
+            service_name: member.service_name.clone(),
+            urls: urls(member, |ports| ports.client),
+        };
         Self {
             format: FORMAT,
-            deployment: home.deployment,
+            deployment: charter.deployment(),
             charter: CharterRevision { revision: charter.revision, hash: charter.hash() },
-            homes: vec![TrustedHome {
-                company: home.into(),
-                service_name: home.service_name.clone(),
-                urls: urls(home, |ports| ports.client),
-            }],
+            homes: charter.homes().map(home).collect(),
             custodians: charter.members.values().filter_map(custodian).collect(),
             policies: [charter.policy()].into_iter().chain(charter.former()).map(policy).collect(),
             authorities: charter.of_role(ClusterRole::Authority).map(authority).collect(),
         }
     }
 
-    /// Describes a local deployment, by the charter that its home has accepted.
+    /// Describes a local deployment, by the charter that its first home has accepted.
     pub fn of_layout(layout: &Layout) -> Result<Self, FileError> {
         let charter = Charter::in_dir(&layout.home().dir.join("trust"))?;
         let mut file = Self::of(&charter, &[]);
-        let endpoints = layout.client_endpoints();
-        file.homes[0].urls = endpoints.iter().map(|address| format!("https://{address}")).collect();
+        for home in &mut file.homes {
+            if let Some(cluster) = layout.cluster(&home.company.name) {
+                let endpoints = cluster.client_endpoints();
+                home.urls = endpoints.iter().map(|address| format!("https://{address}")).collect();
+            }
+        }
         let first = layout.authorities.first().map(|authority| &authority.name);
         for authority in file.authorities.iter_mut().filter(|a| Some(&a.company.name) == first) {
             authority.sign_in_urls.extend(layout.sign_in.clone());

@@ -152,7 +152,7 @@ impl Deployment {
     /// Creates the deployment in [`DIR`], with a site for each cluster. No node runs yet.
     pub fn lay_out(machines: Machines, mut topology: Topology, transcript: Option<File>) -> Self {
         let mut nodes = Vec::new();
-        let clusters = [&mut topology.home].into_iter().chain(&mut topology.custodians);
+        let clusters = topology.homes.iter_mut().chain(&mut topology.custodians);
         for (site, cluster) in (HOME_SITE..).zip(clusters) {
             let name = &*cluster.name.clone().leak();
             for id in 1..=cluster.nodes as u8 {

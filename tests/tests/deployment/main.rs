@@ -12,6 +12,7 @@ mod chats;
 mod custody;
 mod deletion;
 mod failures;
+mod homes;
 mod hostile_home;
 mod lifecycle;
 mod load;

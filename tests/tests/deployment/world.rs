@@ -4,7 +4,7 @@
 
 use crate::simulated;
 use anyhow::Context;
-use quorate_client::accounts::Signer;
+use quorate_client::accounts::{Keystore, Signer};
 use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_client::deployment::Deployment as Reach;
 use quorate_core::types::kv::KvRead;
@@ -26,8 +26,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// The home's name.
+/// The first home's name.
 pub const HOME: &str = "ae";
+/// The other home in [`crate::homes::topology`].
+pub const SECOND_HOME: &str = "us";
 /// The custodians; any two of them open a key.
 pub const CUSTODIANS: [&str; 3] = ["ch", "is", "sg"];
 /// The default account of test clients and commands.
@@ -234,13 +236,25 @@ impl World {
         self.person.get_or_init(log_in).clone()
     }
 
-    /// A client of the home with connections of its own.
+    /// A client of the first home with connections of its own.
     pub fn client(&self) -> Client {
         let options = ClientOptions { attempt_ms_max: 10_000, ..ClientOptions::default() };
         let https = |a: &std::net::SocketAddr| format!("https://{a}");
         let endpoints: Vec<String> = self.d.layout.client_endpoints().iter().map(https).collect();
         let ca = std::fs::read(&self.d.layout.home().ca).unwrap();
         Client::new(&endpoints, &ca, Some(self.person()), options).unwrap()
+    }
+
+    /// The tester's client of the home `name`.
+    pub fn client_of(&self, name: &str) -> Client {
+        self.person();
+        let keystore = Keystore::load(&self.dir().join("keystores").join(TESTER)).unwrap();
+        let signer = keystore.signer(name.parse().unwrap()).unwrap();
+        let options = ClientOptions { attempt_ms_max: 10_000, ..ClientOptions::default() };
+        let home = self.d.layout.cluster(name).unwrap();
+        let endpoints =
+            Vec::from_iter(home.client_endpoints().iter().map(|a| format!("https://{a}")));
+        Client::new(&endpoints, &std::fs::read(&home.ca).unwrap(), Some(signer), options).unwrap()
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
@@ -319,7 +333,7 @@ impl World {
             let ran = run("quorate", &[&["--json", "officer"], &args[..], &own].concat());
             format!("--signature={}", json_text(&ran, "signature"))
         };
-        let has_officers = company != HOME && self.d.layout.cluster(company).is_some();
+        let has_officers = self.d.layout.custodians().any(|cluster| cluster.name == company);
         let signatures =
             Vec::from_iter(self.officer_keys().iter().filter(|_| has_officers).map(sign));
         args.extend(signatures.iter().map(String::as_str));

@@ -3,7 +3,7 @@
 use super::codec::name;
 use super::mutate::Kind;
 use super::run::Target;
-use quorate_core::policy::{CustodianFacts, Facts, Policy, load};
+use quorate_core::policy::{CustodianFacts, Facts, HomeFacts, Policy, load};
 use quorate_core::types::Structure;
 use quorate_net::config::{Config, example_custodian, example_home};
 use quorate_net::peer::descriptors::DescriptorNews;
@@ -101,11 +101,8 @@ pub(crate) fn policy_file() -> Target {
         };
         (name(c), facts)
     });
-    let facts = Facts {
-        home_jurisdiction: "ae".into(),
-        home_entity: "home".into(),
-        custodians: custodians.collect(),
-    };
+    let facts =
+        Facts { homes: vec![HomeFacts::new("ae", "home")], custodians: custodians.collect() };
     let corpus = POLICY_FILES.iter().map(|t| t.as_bytes().to_vec()).collect();
     target(Kind::Text, corpus, 50_000, move |bytes| {
         let Ok(text) = std::str::from_utf8(bytes) else {

@@ -100,7 +100,7 @@ impl RegistryClient {
         let mut addresses = BTreeMap::new();
         // The layout still lists the custodians that a revision has removed.
         let is_member = |name: &str| authority.join(format!("trust/{name}.json")).exists();
-        for cluster in layout.clusters.iter().skip(1).filter(|c| is_member(&c.name)) {
+        for cluster in layout.custodians().filter(|c| is_member(&c.name)) {
             let custodian = CustodianId::new(&cluster.name).map_err(unusable)?;
             let nodes = cluster.nodes.iter().filter_map(|n| n.registry);
             addresses.insert(custodian, nodes.map(|a| format!("https://{a}")).collect());

@@ -7,6 +7,8 @@
 use super::card::Tip;
 use crate::exit::{Exit, Failure};
 use quorate_authz::chain::ChainId;
+use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_net::config::{ClusterRole, Config};
@@ -29,7 +31,8 @@ const SETS_SHOWN_MAX: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub struct TrustedCustodians {
     deployment: DeploymentId,
-    home: Option<Arc<Descriptor>>,
+    /// By name.
+    homes: BTreeMap<String, Arc<Descriptor>>,
     log_keys: BTreeMap<CustodianId, [u8; 32]>,
     /// The charter's policy, followed by its former ones.
     policies: Vec<Policy>,
@@ -71,6 +74,8 @@ pub(crate) fn trust_of_layout(layout: &Layout) -> Result<(Arc<TrustStore>, PathB
 }
 
 /// Reads the descriptors (`*.json`) in a directory. The user has compared their fingerprints.
+///
+/// [`TrustStore::own`] is any one of the homes. Use [`TrustStore::homes`].
 pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
     let entries = std::fs::read_dir(dir).map_err(|e| Failure::file("read", dir, &e))?;
     let mut all = Vec::new();
@@ -80,11 +85,11 @@ pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
             all.push(Descriptor::load(&path).map_err(unusable)?);
         }
     }
-    let (homes, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|d| d.role == ClusterRole::Home);
-    let what = format!("{} has descriptors of {} homes, not one", dir.display(), homes.len());
-    let [home] = <[_; 1]>::try_from(homes).map_err(|_| unusable(what))?;
-    TrustStore::of(home, others).map_err(unusable)
+    all.sort_by(|a, b| a.id.cmp(&b.id));
+    let home = all.iter().position(|d| d.role == ClusterRole::Home);
+    let missing = || unusable(format!("{} has no descriptor of a home", dir.display()));
+    let home = all.remove(home.ok_or_else(missing)?);
+    TrustStore::of(home, all).map_err(unusable)
 }
 
 /// Makes the trust file of apps from a directory with descriptors (`*.json`) and the charter.
@@ -112,15 +117,22 @@ impl TrustedCustodians {
     }
 
     fn of(trust: &TrustStore, dir: &Path) -> Result<Self, Failure> {
-        let (home, charter) = (trust.own(), charter_of_dir(dir)?);
-        if charter.home().fingerprint() != home.fingerprint() {
-            return Err(unusable(format!("the charter in {} is of another home", dir.display())));
+        let (charter, shown) = (charter_of_dir(dir)?, dir.display());
+        for home in charter.homes() {
+            let missing = || unusable(format!("{shown} has no descriptor of home {}", home.id));
+            if trust.get(&home.id).ok_or_else(missing)?.fingerprint() != home.fingerprint() {
+                return Err(unusable(format!(
+                    "the charter in {shown} is of another home {}",
+                    home.id
+                )));
+            }
         }
+        let homes = trust.of_role(ClusterRole::Home).into_iter();
         let policies = [charter.policy()].into_iter().chain(charter.former());
         let key = |(id, d): (CustodianId, Arc<Descriptor>)| Some((id, d.log_key?.0));
         Ok(Self {
-            deployment: home.deployment,
-            home: Some(home.clone()),
+            deployment: charter.deployment(),
+            homes: homes.map(|home| (home.id.clone(), home)).collect(),
             log_keys: trust.custodians().into_iter().filter_map(key).collect(),
             policies: policies.map(|named| named.policy.clone()).collect(),
             lost: &charter.lost - &charter.policy().policy.custodians(),
@@ -189,7 +201,12 @@ impl TrustedCustodians {
 
     /// Without the home's signature, anybody could attach real attestations to their own statement.
     fn verify_report(&self, proof: &DeletionProof) -> Result<(), String> {
-        let home = self.home.as_ref().ok_or("the home's descriptor is missing")?;
+        // The statement names the only home that may present it. Its signature is checked later.
+        let statement = Mandate::read(&Envelope::from(&proof.statement));
+        let statement = statement.map_err(|_| "its statement is not a deletion")?;
+        let name = &statement.deletion().home;
+        let missing = || format!("the descriptor of home {name} is missing");
+        let home = self.homes.get(name.as_str()).ok_or_else(missing)?;
         let (signed, bytes) = (&proof.home_signature, proof.report_bytes(&self.deployment));
         let [certificate, signature] = [&signed.certificate, &signed.signature]
             .map(|text| hex::decode(text).unwrap_or_default());
@@ -301,7 +318,7 @@ mod tests {
         let log_key = |(n, name): (usize, &&str)| (id(name), key(n as u8).public());
         TrustedCustodians {
             deployment: DeploymentId([1; 16]),
-            home: None,
+            homes: BTreeMap::new(),
             log_keys: NAMES.iter().enumerate().map(log_key).collect(),
             policies: vec![Policy::new(structure, identities.collect()).unwrap()],
             lost: BTreeSet::new(),

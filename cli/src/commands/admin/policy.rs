@@ -8,12 +8,12 @@ use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::policy::{
-    CustodianFacts, Facts, LoadError, PolicyFile, Probability, Report, analyse, load,
+    CustodianFacts, Facts, HomeFacts, LoadError, PolicyFile, Probability, Report, analyse, load,
 };
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
-use quorate_net::pki::charter::Charter;
-use quorate_net::pki::{Descriptor, TrustStore, facts};
+use quorate_net::pki::charter::{Charter, facts};
+use quorate_net::pki::{Descriptor, TrustStore};
 use quorate_net::topology::Topology;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -163,12 +163,9 @@ fn add(facts: &mut Facts, name: &str, identity: [u8; 32], about: [&str; 4]) -> R
     Ok(())
 }
 
-fn of_home(jurisdiction: &str, entity: &str) -> Facts {
-    Facts { home_jurisdiction: jurisdiction.into(), home_entity: entity.into(), ..Facts::default() }
-}
-
 fn from_topology(topology: &Topology) -> Result<Facts, Failure> {
-    let mut facts = of_home(&topology.home.jurisdiction, &topology.home.entity);
+    let homes = topology.homes.iter().map(|home| HomeFacts::new(&home.jurisdiction, &home.entity));
+    let mut facts = Facts { homes: homes.collect(), ..Facts::default() };
     for c in &topology.custodians {
         let identity = blake3::hash(c.name.as_bytes()).into();
         add(&mut facts, &c.name, identity, [&c.jurisdiction, &c.entity, &c.provider, &c.network])?;
@@ -182,7 +179,8 @@ fn assumed(text: &str) -> Facts {
     if let Ok(table) = text.parse::<toml::Table>() {
         table.get("policy").into_iter().for_each(|p| members(p, &mut names));
     }
-    let mut facts = of_home("jurisdiction of the home", "entity of the home");
+    let homes = vec![HomeFacts::new("jurisdiction of the home", "entity of the home")];
+    let mut facts = Facts { homes, ..Facts::default() };
     for name in &names {
         let about = [&format!("jurisdiction of {name}"), &format!("entity of {name}"), "", ""];
         // Loading the policy reports an invalid name.
@@ -206,7 +204,7 @@ fn members(value: &toml::Value, names: &mut BTreeSet<String>) {
 
 fn from_descriptors(path: &Path) -> Result<Facts, Failure> {
     let next =
-        "give a charter, or a directory with valid descriptors of the home and the custodians";
+        "give a charter, or a directory with valid descriptors of the homes and the custodians";
     if path.is_file() {
         return Ok(Charter::load(path).map_err(|e| Failure::usage(e, next))?.facts().clone());
     }
@@ -215,10 +213,10 @@ fn from_descriptors(path: &Path) -> Result<Facts, Failure> {
     all.sort_by_key(|d| d.revision);
     let no_home =
         || Failure::usage(format!("{} has no descriptor of a home", path.display()), next);
-    let home = all.iter().rfind(|d| d.role == ClusterRole::Home).ok_or_else(no_home)?.clone();
-    all.retain(|d| d.role == ClusterRole::Custodian);
+    let home = all.iter().find(|d| d.role == ClusterRole::Home).ok_or_else(no_home)?.clone();
+    all.retain(|d| d.role != ClusterRole::Authority);
     let trust = TrustStore::of(home, all).map_err(|e| Failure::usage(e, next))?;
-    Ok(facts(&trust, trust.own()))
+    Ok(facts(trust.all().iter().map(|member| &**member)))
 }
 
 /// `DIR/*.json` and `DIR/*/descriptor.json`.

@@ -3,6 +3,7 @@
 use crate::commands::Context;
 use crate::local::create;
 use quorate_client::exit::{CommandResult, Exit};
+use quorate_core::types::HomeId;
 use quorate_net::layout::Layout;
 use quorate_net::topology::DEFAULT_TOPOLOGY;
 use std::path::PathBuf;
@@ -16,6 +17,9 @@ pub enum DeployCommand {
         /// The topology [default: a home and six custodians]
         #[arg(long, value_name = "FILE")]
         topology: Option<PathBuf>,
+        /// The names of the homes, such as ae,us. A name that the topology lacks is also that home's jurisdiction
+        #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+        homes: Vec<HomeId>,
         /// Succeed and change nothing if the directory already has a deployment
         #[arg(long)]
         keep_existing: bool,
@@ -25,7 +29,7 @@ pub enum DeployCommand {
 }
 
 pub fn run(command: &DeployCommand, context: &Context) -> CommandResult {
-    let DeployCommand::Init { dir, topology, keep_existing } = command else {
+    let DeployCommand::Init { dir, topology, homes, keep_existing } = command else {
         context.output.line(&DEFAULT_TOPOLOGY.trim_end())?;
         return Ok(Exit::Ok);
     };
@@ -33,7 +37,7 @@ pub fn run(command: &DeployCommand, context: &Context) -> CommandResult {
         let text = || format!("Kept deployment {} in {}", layout.deployment, dir.display());
         return context.done(&layout, text);
     }
-    let layout = create(topology.as_deref(), dir)?;
+    let layout = create(topology.as_deref(), homes, dir)?;
     context.done(&layout, || {
         let nodes = layout.clusters.iter().flat_map(|c| &c.nodes);
         let nodes = nodes.map(|n| format!("\n  quorate-node --config {}", n.config.display()));

@@ -8,6 +8,7 @@ use crate::local::{READY_WAIT, create};
 use crate::output::until_reader_leaves;
 use quorate_client::deployment::default_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_core::types::HomeId;
 use quorate_node::embedded::Embedded;
 use quorate_node::embedded::layout::Layout;
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ fn failed(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "dev", e, "correct it and start again; the data is kept")
 }
 
-pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult {
+pub async fn run(topology: Option<PathBuf>, homes: &[HomeId], context: &Context) -> CommandResult {
     let given = context.global.deployment.clone();
     let option =
         given.as_ref().map_or_else(String::new, |d| format!(" --deployment {}", d.display()));
@@ -28,14 +29,14 @@ pub async fn run(topology: Option<PathBuf>, context: &Context) -> CommandResult 
         Failure::usage("no directory for the deployment", "name one with --deployment DIR")
     })?;
     let exists = dir.join("layout.toml").exists();
-    if exists && topology.is_some() {
+    if exists && (topology.is_some() || !homes.is_empty()) {
         let what = format!("{} already has a deployment", dir.display());
-        let next = "start it without --topology, or choose another directory with --deployment";
+        let next = "start it without --topology and --homes, or choose another directory with --deployment";
         return Err(Failure::usage(what, next));
     }
     let layout = match exists {
         true => Layout::load(&dir).map_err(failed)?,
-        false => create(topology.as_deref(), &dir)?,
+        false => create(topology.as_deref(), homes, &dir)?,
     };
     renew::entities(&layout).map_err(failed)?;
     let nodes: usize = layout.clusters.iter().map(|c| c.nodes.len()).sum();

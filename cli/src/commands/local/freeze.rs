@@ -66,7 +66,7 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     }
     let temporary = temporary_dir("quorate-drill-")?;
     let dir = args.dir.clone().unwrap_or_else(|| temporary.path().join("deployment"));
-    let layout = create(args.topology.as_deref(), &dir)?;
+    let layout = create(args.topology.as_deref(), &[], &dir)?;
     let mut embedded = Embedded::start(layout).await.map_err(failed)?;
     let result = match FreezeDrill::prepare(&embedded).await {
         Ok(drill) => measure(&drill, &args, ThawScope::All, Some(&mut embedded), context).await,

@@ -9,6 +9,7 @@ mod renew;
 use super::{Context, temporary_dir};
 use crate::local::demo;
 use quorate_client::exit::{CommandResult, Exit};
+use quorate_core::types::HomeId;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
@@ -32,6 +33,9 @@ pub enum LocalCommand {
         /// Topology of a new deployment [default: a home and six custodians]
         #[arg(long, value_name = "FILE")]
         topology: Option<PathBuf>,
+        /// The names of the homes, such as ae,us. A name that the topology lacks is also that home's jurisdiction
+        #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+        homes: Vec<HomeId>,
     },
     /// Create a local deployment whose nodes you start yourself, for tests
     #[command(subcommand)]
@@ -48,7 +52,7 @@ pub async fn run(command: LocalCommand, context: &Context) -> CommandResult {
             demo::run(import, dir.as_deref().unwrap_or(temporary.path()), context.output).await?;
             Ok(Exit::Ok)
         }
-        LocalCommand::Dev { topology } => dev::run(topology, context).await,
+        LocalCommand::Dev { topology, homes } => dev::run(topology, &homes, context).await,
         LocalCommand::Deploy(command) => deploy::run(&command, context),
         LocalCommand::Freeze(command) => freeze::run(command, context).await,
     }

@@ -130,12 +130,13 @@ impl Company {
     pub fn check(&self, charter: &Charter) -> Result<(), Failure> {
         let known = self.accepted.charter.as_ref();
         charter.check_for(&self.own, known).map_err(|e| refused(e, DO_NOT_ACCEPT))?;
-        if known.is_none()
-            && self.own.role != ClusterRole::Home
-            && SetupPlan::load(&self.dir)?.invitation != Invitation::of(charter.home()).to_string()
-        {
-            let what = "the charter's home is not the one that invited you";
-            return Err(refused(what, DO_NOT_ACCEPT));
+        if known.is_none() {
+            let invitation = SetupPlan::load(&self.dir)?.invitation;
+            let has_invited = |home: &Descriptor| Invitation::of(home).to_string() == invitation;
+            if !invitation.is_empty() && !charter.homes().any(has_invited) {
+                let what = "the charter's home is not the one that invited you";
+                return Err(refused(what, DO_NOT_ACCEPT));
+            }
         }
         Ok(())
     }
@@ -197,8 +198,9 @@ impl Company {
             false if operator_addresses.is_none() => return Ok(()),
             false => ClientFile { ca: HOME_CA_FILE.into(), ..ClientFile::default() },
         };
-        let newest = trusted.get(&charter.home().id);
-        let home = newest.as_deref().unwrap_or(charter.home());
+        let first = &charter.members[&charter.home_order[0]];
+        let newest = trusted.get(&first.id);
+        let home = newest.as_deref().unwrap_or(first);
         (file.deployment, file.home) = (home.deployment.to_string(), home.id.clone());
         file.endpoints = urls(home.addresses(|ports| ports.client));
         file.trust = Some("trust".into());

@@ -9,7 +9,7 @@ use crate::output::remark;
 use crate::prompt::{Required, parsed};
 use quorate_authz::officers::{Bootstrap, Floor, Officer, Roster};
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_core::policy::{CustodianFacts, Facts, load};
+use quorate_core::policy::{CustodianFacts, Facts, HomeFacts, load};
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_net::config::{ClusterRole, HomeOptions, KeyProvider, RaftOptions, StoreKind};
 use quorate_net::pki::Descriptor;
@@ -221,8 +221,7 @@ fn explain(plan: &SetupPlan, home: &EntitySpec) -> Result<String, Failure> {
         (id, CustodianFacts { jurisdiction, entity, identity, provider: None, network: None })
     };
     let facts = Facts {
-        home_jurisdiction: home.id.clone(),
-        home_entity: home.legal_entity.clone(),
+        homes: vec![HomeFacts::new(&home.id, &home.legal_entity)],
         custodians: plan.custodians().into_iter().map(independent).collect(),
     };
     let wrong = |why: String| Failure::usage(why, "see docs/operations/plan.md");

@@ -76,8 +76,10 @@ impl CharterArgs {
         for path in &self.answers {
             let next = "name the file that `quorate setup join` wrote";
             let answer = Descriptor::load(path).map_err(|e| Failure::usage(e, next))?;
-            let is_member = terms.members.contains_key(&answer.id);
-            let member = terms.members.entry(answer.id.clone()).or_insert_with(|| answer.clone());
+            let Some(member) = terms.members.get_mut(&answer.id) else {
+                terms.insert(answer);
+                continue;
+            };
             if member.fingerprint() != answer.fingerprint() {
                 let what = format!("{}: another key has the name {}", path.display(), answer.id);
                 let next = "ask that company which answer is right; a new member needs a new name";
@@ -85,7 +87,7 @@ impl CharterArgs {
             }
             if answer.revision > member.revision {
                 *member = answer;
-            } else if is_member {
+            } else {
                 remark(format!(
                     "warning: ignored {}, because it has nothing new about {}. After a new CA, ask for its descriptor.json",
                     path.display(),
@@ -256,7 +258,7 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
     terms.lost.extend(args.lost.iter().cloned());
     for name in &args.remove {
         let unknown = || unusable(CharterError::NoMember(name.clone()));
-        if let Some(id) = terms.members.remove(name).ok_or_else(unknown)?.custodian() {
+        if let Some(id) = terms.remove(name).ok_or_else(unknown)?.custodian() {
             require_unneeded(&home.deployment()?.operator(&home.own.id)?, &id).await?;
             terms.lost.remove(&id);
         }

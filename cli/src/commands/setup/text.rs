@@ -141,7 +141,7 @@ fn warnings(charter: &Charter) -> Vec<String> {
 
 /// Describes everything that accepting `charter` approves, and how it differs from `accepted`.
 pub(super) fn describe(charter: &Charter, accepted: Option<&Charter>) -> String {
-    let (deployment, issued) = (charter.home().deployment, time(charter.issued_ms));
+    let (deployment, issued) = (charter.deployment(), time(charter.issued_ms));
     let revision = charter.revision;
     let mut lines = vec![format!(
         "Charter of deployment {deployment}, revision {revision}, written {issued}\n"

@@ -10,6 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const EARLIER_REVISIONS_MAX: usize = 64;
 /// Former policies that a revision lists.
 pub const FORMER_POLICIES_MAX: usize = 16;
+/// Homes that a revision lists.
+pub const HOMES_MAX: usize = 16;
+
+/// The legal entity and CA that officers approve under a home's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApprovedHome {
+    pub entity: String,
+    pub ca: KeyHash,
+}
 
 /// All parties and the policy of a deployment. It cannot change a custodian's officers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,9 +31,8 @@ pub struct CharterRevision {
     pub hash: DocumentHash,
     /// The hashes of up to [`EARLIER_REVISIONS_MAX`] revisions before it, oldest first.
     pub earlier: Vec<DocumentHash>,
-    pub home: HomeId,
-    pub home_entity: String,
-    pub home_ca: KeyHash,
+    /// 1 to [`HOMES_MAX`].
+    pub homes: BTreeMap<HomeId, ApprovedHome>,
     pub authorities: Vec<AuthorityRecord>,
     /// Includes those that the policy does not name.
     pub custodians: BTreeMap<CustodianId, ApprovedCustodian>,
@@ -55,8 +64,9 @@ impl CharterRevision {
 
     /// Returns the actions that the revision consists of, for a custodian that withdrew nothing.
     pub fn parts(&self) -> Vec<Action> {
-        let (home, entity) = (self.home.clone(), self.home_entity.clone());
-        let mut parts = vec![Action::ApproveHome { home, entity, ca: self.home_ca }];
+        let approve =
+            |(home, ApprovedHome { entity, ca })| Action::ApproveHome { home, entity, ca };
+        let mut parts = Vec::from_iter(self.homes.clone().into_iter().map(approve));
         let authorities = self.authorities.iter().cloned();
         parts.extend(authorities.map(|record| Action::ApproveAuthority { record }));
         let policy =

@@ -22,7 +22,9 @@ pub use action::{
     Action, ApprovedCustodian, ChatBranch, ErasureBudget, ErasureScope, ShredKey, ThawScope,
 };
 pub use bootstrap::{Bootstrap, Officer, RosterRecovery, WAIT_MS_MAX, Waits};
-pub use charter::{CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX};
+pub use charter::{
+    ApprovedHome, CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, HOMES_MAX,
+};
 pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
 pub use order::{COOL_OFF_MS_MIN, Order, OrderScope};

@@ -73,6 +73,17 @@ pub fn approve_home(name: &str, entity: &str, ca: [u8; 32]) -> Action {
     let home = quorate_core::types::HomeId::new(name).unwrap();
     Action::ApproveHome { home, entity: entity.into(), ca: KeyHash(ca) }
 }
+/// The homes of a revision. The hash of each one's CA repeats the byte `ca`.
+pub fn homes(
+    names: &[&str],
+    ca: u8,
+) -> std::collections::BTreeMap<quorate_core::types::HomeId, ApprovedHome> {
+    let home = ApprovedHome { entity: "Home LLC".into(), ca: KeyHash([ca; 32]) };
+    names
+        .iter()
+        .map(|name| (quorate_core::types::HomeId::new(name).unwrap(), home.clone()))
+        .collect()
+}
 /// Revision `number` of a charter of home `ae`. Each revision's hash repeats its number.
 pub fn revision(number: u8, policy: &quorate_core::policy::Policy) -> CharterRevision {
     let (Action::ApprovePolicy { canonical, members }, Action::ApproveCustodians { custodians }) =
@@ -85,9 +96,7 @@ pub fn revision(number: u8, policy: &quorate_core::policy::Policy) -> CharterRev
         number: number.into(),
         hash: DocumentHash([number; 32]),
         earlier: earlier.map(|n| DocumentHash([n; 32])).collect(),
-        home: quorate_core::types::HomeId::new("ae").unwrap(),
-        home_entity: "Home LLC".into(),
-        home_ca: KeyHash([0xca; 32]),
+        homes: homes(&["ae"], 0xca),
         authorities: Vec::new(),
         custodians,
         policy: canonical,

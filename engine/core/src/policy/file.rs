@@ -31,11 +31,24 @@ pub struct CustodianFacts {
     pub network: Option<String>,
 }
 
+/// The facts in a home's descriptor.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct HomeFacts {
+    pub jurisdiction: String,
+    pub entity: String,
+}
+
+impl HomeFacts {
+    pub fn new(jurisdiction: &str, entity: &str) -> Self {
+        Self { jurisdiction: jurisdiction.into(), entity: entity.into() }
+    }
+}
+
 /// The facts from all imported descriptors, against which policies are validated.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Facts {
-    pub home_jurisdiction: String,
-    pub home_entity: String,
+    /// Each custodian must be independent of all of them.
+    pub homes: Vec<HomeFacts>,
     pub custodians: BTreeMap<CustodianId, CustodianFacts>,
 }
 
@@ -146,11 +159,13 @@ pub fn load(text: &str, facts: &Facts) -> Result<PolicyFile, LoadError> {
         let count = raw.policy.len();
         return Err(LoadError::Refused(vec![Problem::TooManyPolicies { count }]));
     }
-    for (what, value) in
-        [("jurisdiction", &facts.home_jurisdiction), ("legal entity", &facts.home_entity)]
-    {
-        if normal(value).is_empty() {
-            loader.problems.push(Problem::HomeUnknown { what });
+    let unknown = HomeFacts::default();
+    for home in facts.homes.iter().chain(facts.homes.is_empty().then_some(&unknown)) {
+        for (what, value) in [("jurisdiction", &home.jurisdiction), ("legal entity", &home.entity)]
+        {
+            if normal(value).is_empty() {
+                loader.problems.push(Problem::HomeUnknown { what });
+            }
         }
     }
     for (name, members) in &raw.bloc {
@@ -364,7 +379,8 @@ impl Loader<'_> {
                         });
                     }
                 }
-                if normal(&facts.jurisdiction) == normal(&self.facts.home_jurisdiction) {
+                let (homes, jurisdiction) = (&self.facts.homes, normal(&facts.jurisdiction));
+                if homes.iter().any(|home| normal(&home.jurisdiction) == jurisdiction) {
                     self.problems.push(Problem::HomeJurisdiction {
                         at: at(),
                         custodian: id.clone(),
@@ -372,7 +388,7 @@ impl Loader<'_> {
                     });
                 }
                 let entity = normal(&facts.entity);
-                if entity == normal(&self.facts.home_entity) {
+                if homes.iter().any(|home| normal(&home.entity) == entity) {
                     self.problems.push(Problem::HomeEntity {
                         at: at(),
                         custodian: id.clone(),

@@ -27,8 +27,8 @@ pub use canonical::{
     POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX, POLICY_GATES_DEPTH_MAX, POLICY_SETS_MAX, PolicyError,
 };
 pub use file::{
-    CustodianFacts, Facts, LoadError, NamedPolicy, POLICIES_MAX, POLICY_FILE_BYTES_MAX, PolicyFile,
-    Problem, declared_blocs, load, normal, rename_custodian,
+    CustodianFacts, Facts, HomeFacts, LoadError, NamedPolicy, POLICIES_MAX, POLICY_FILE_BYTES_MAX,
+    PolicyFile, Problem, declared_blocs, load, normal, rename_custodian,
 };
 
 use crate::types::{CustodianId, PolicyId, Structure};

@@ -10,7 +10,7 @@
 mod hostile;
 
 use quorate_core::policy::{
-    CustodianFacts, Facts, NamedPolicy, PolicyFile, Probability, analyse, load,
+    CustodianFacts, Facts, HomeFacts, NamedPolicy, PolicyFile, Probability, analyse, load,
 };
 use quorate_core::types::CustodianId;
 use std::collections::BTreeSet;
@@ -31,8 +31,8 @@ fn world(input: &str) -> Facts {
         let option = |key: &str| tail.clone().find_map(|w| w.strip_prefix(key)).map(str::to_owned);
         let (provider, network) = (option("provider="), option("network="));
         match header.as_slice() {
-            ["home"] => facts.home_entity = entity,
-            ["home", law] => (facts.home_jurisdiction, facts.home_entity) = ((*law).into(), entity),
+            ["home"] => facts.homes.push(HomeFacts::new("", &entity)),
+            ["home", law] => facts.homes.push(HomeFacts::new(law, &entity)),
             ["custodian", name, law] => {
                 let mut identity = [0; 32];
                 identity[..name.len()].copy_from_slice(name.as_bytes());

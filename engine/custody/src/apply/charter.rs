@@ -13,7 +13,8 @@ use crate::state::waiting::{REPLACE_WITNESSES_MS, waiting};
 use crate::state::{tables, view};
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
-    Action, CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, Floor, MOVE_MS, Roster,
+    Action, CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, Floor, HOMES_MAX, MOVE_MS,
+    Roster,
 };
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
@@ -67,6 +68,7 @@ impl Run<'_> {
         floor: &Floor,
     ) -> ActionResult<()> {
         for (what, count, max) in [
+            ("homes", revision.homes.len(), HOMES_MAX),
             ("authorities", revision.authorities.len(), APPROVED_MAX),
             ("former policies", revision.moves_from.len(), FORMER_POLICIES_MAX),
             ("lost custodians", revision.lost.len(), CUSTODIANS_MAX),
@@ -78,7 +80,8 @@ impl Run<'_> {
                 && policy.identities().contains_key(&self.custody.custodian)),
             "this custodian has left, so no policy can name it; join again under another name",
         )?;
-        check_entity(&revision.home_entity)?;
+        require(!revision.homes.is_empty(), "the revision lists no home")?;
+        revision.homes.values().try_for_each(|home| check_entity(&home.entity))?;
         self.check_custodians(&revision.custodians, floor)?;
         floor
             .admits(&policy.custodians(), &revision.members, &|set| policy.satisfied_by(set))
@@ -198,7 +201,8 @@ impl Run<'_> {
 
     /// Returns the actions that withdraw the homes and authorities which `revision` does not list.
     fn withdraw_unlisted(&self, revision: &CharterRevision) -> Result<Vec<Action>, KvError> {
-        let homes = view::home_entities(self.kv)?.into_keys().filter(|id| *id != revision.home);
+        let homes =
+            view::home_entities(self.kv)?.into_keys().filter(|id| !revision.homes.contains_key(id));
         let authorities = view::authorities(self.kv)?
             .into_keys()
             .filter(|id| revision.authorities.iter().all(|listed| listed.id != *id))

@@ -123,7 +123,7 @@ fn a_quorum_of_present_officers_accepts_all_parts_at_once() {
 #[test]
 fn a_hostile_revision_is_refused_and_changes_nothing() {
     type Edit = fn(&mut CharterRevision);
-    let cases: [(&str, Edit); 21] = [
+    let cases: [(&str, Edit); 22] = [
         ("numbered from 1", |r| r.number = 0),
         ("hashes of 64", |r| r.number = u64::MAX),
         ("hashes of 3", |r| r.earlier.clear()),
@@ -143,7 +143,8 @@ fn a_hostile_revision_is_refused_and_changes_nothing() {
         ("does not list br", |r| r.members.values_mut().next().unwrap().entity.push('x')),
         ("name or a key", |r| r.authorities.push(authority("post", "Post", 100))),
         ("name or a key", |r| r.authorities.push(authority("bank", "Post", 110))),
-        ("entity's name", |r| r.home_entity.clear()),
+        ("no home", |r| r.homes.clear()),
+        ("entity's name", |r| r.homes.values_mut().for_each(|home| home.entity.clear())),
         ("17 former", |r| r.moves_from = (0..17).map(|n| PolicyId([n; 32])).collect()),
     ];
     let mut b = founded(revision(2));
@@ -151,7 +152,8 @@ fn a_hostile_revision_is_refused_and_changes_nothing() {
     for (why, edit) in cases {
         let mut hostile = revision(4);
         edit(&mut hostile);
-        (hostile.home_ca, hostile.lost) = (KeyHash([0xee; 32]), ids("is"));
+        hostile.homes.values_mut().for_each(|home| home.ca = KeyHash([0xee; 32]));
+        hostile.lost = ids("is");
         let reason = refused(&accept(&mut b, hostile));
         assert!(reason.contains(why), "{why}: {reason}");
         assert_eq!((in_effect(&b), &approvals(&b)), (2, &before), "{why}");
@@ -177,7 +179,8 @@ fn revisions_wait_for_cosignatures_and_each_number_is_accepted_once() {
 
 #[test]
 fn a_waiting_revision_fails_as_a_whole() {
-    let next = CharterRevision { home_ca: KeyHash([1; 32]), ..moving(2, &any_of(2, "br ch nz")) };
+    let next =
+        CharterRevision { homes: kit::homes(&["ae"], 1), ..moving(2, &any_of(2, "br ch nz")) };
     let next = signed(next, T0, &[1, 2]);
     let subject = Subject::Proposal(ProposalId(next.hash()));
     let removal = Action::RemoveOfficer { officer: kit::id(2) };
@@ -226,7 +229,7 @@ fn a_withdrawal_outlasts_revisions_until_a_later_one_readmits() {
     assert_eq!(b.effect(submit_signed(held_back)), Effect::Done);
     assert_eq!(trusted(&b), "");
     for (next, expected) in [
-        (CharterRevision { home_ca: KeyHash([1; 32]), ..kit::revision(3, &policy()) }, ""),
+        (CharterRevision { homes: kit::homes(&["ae"], 1), ..kit::revision(3, &policy()) }, ""),
         (revision(4), ""),
         (readmitting(5, "ae"), "ae"),
         (readmitting(6, "bank"), "ae bank"),

@@ -6,7 +6,7 @@ use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Finding, Findings, names};
 use crate::input::{KnownPolicy, Party};
 use quorate_core::policy::{
-    CustodianFacts, Facts, GroupKind, Margins, NamedPolicy, Policy, analyse, normal,
+    CustodianFacts, Facts, GroupKind, HomeFacts, Margins, NamedPolicy, Policy, analyse, normal,
 };
 use quorate_core::types::{CustodianId, Structure};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +29,7 @@ fn facts(parties: &[Party]) -> Facts {
     let mut out = Facts::default();
     for p in parties {
         if p.home {
-            out.home_jurisdiction.clone_from(&p.jurisdiction);
-            out.home_entity.clone_from(&p.entity);
+            out.homes.push(HomeFacts::new(&p.jurisdiction, &p.entity));
         } else if let Ok(id) = CustodianId::new(&p.name) {
             let facts = CustodianFacts {
                 jurisdiction: p.jurisdiction.clone(),

@@ -90,7 +90,9 @@ impl RaftWorld {
         let ae = make(ClusterRole::Home, "ae", 4);
         let (is, br) =
             (make(ClusterRole::Custodian, "is", 1), make(ClusterRole::Custodian, "br", 1));
-        let facts = quorate_net::pki::facts(&trust(&ch, &[&ae, &is, &br]), &ae.descriptor);
+        let facts = quorate_net::pki::charter::facts(
+            [&ch, &ae, &is, &br].map(|e| &e.descriptor).into_iter(),
+        );
         let file = quorate_core::policy::load(POLICY, &facts).unwrap();
         let policy = &file.policies["default"].policy;
         let actions = vec![

@@ -104,7 +104,10 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     let officers = LocalOfficers::create(&dir)?;
     let mut entities = Vec::new();
     let mut clusters = Vec::new();
-    let all = std::iter::once((ClusterRole::Home, &topology.home))
+    let all = topology
+        .homes
+        .iter()
+        .map(|home| (ClusterRole::Home, home))
         .chain(topology.custodians.iter().map(|c| (ClusterRole::Custodian, c)));
     for (role, spec) in all {
         let (entity, cluster) =
@@ -126,7 +129,8 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         entity.accept_charter(&charter, &officers.sign(&charter, &entity.descriptor)?)?;
         entity.enrol_local_nodes()?;
     }
-    for node in clusters[0].nodes.iter().filter(|_| !options.origins.is_empty()) {
+    let homes = clusters.iter().filter(|cluster| cluster.role == ClusterRole::Home);
+    for node in homes.flat_map(|home| &home.nodes).filter(|_| !options.origins.is_empty()) {
         let web = format!("\n[web]\norigins = {:?}\n", options.origins);
         let text = [files::read(&node.config)?, web.into_bytes()].concat();
         files::replace(&node.config, &text, files::Access::Public)?;
@@ -342,7 +346,7 @@ mod tests {
     fn nodes_listen_where_the_topology_says() {
         let tmp = tempfile::tempdir().unwrap();
         let mut topology = Topology::default_deployment();
-        topology.home.hosts = vec!["10.9.0.1".into(), "10.9.0.2".into(), "10.9.0.3".into()];
+        topology.homes[0].hosts = vec!["10.9.0.1".into(), "10.9.0.2".into(), "10.9.0.3".into()];
         let layout = lay_out(&topology, &tmp.path().join("d")).unwrap();
         let home: Vec<_> = layout.home().nodes.iter().map(|n| n.peer).collect();
         let wanted = [1, 2, 3].map(|n| SocketAddr::from(([10, 9, 0, n], OWN_HOST_PORT)));
@@ -350,7 +354,7 @@ mod tests {
         let config = Config::load(&layout.home().nodes[2].config).unwrap();
         assert_eq!(config.listen.peer, wanted[2]);
         assert_eq!(layout.clusters[1].nodes[0].peer.ip().to_string(), "127.0.0.1");
-        topology.home.hosts[1] = "nowhere".into();
+        topology.homes[0].hosts[1] = "nowhere".into();
         let e = lay_out(&topology, &tmp.path().join("e")).unwrap_err();
         assert!(e.to_string().contains("\"nowhere\" is not an IP address"), "{e}");
     }

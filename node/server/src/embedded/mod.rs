@@ -164,11 +164,12 @@ impl Embedded {
         self.nodes.get(&(cluster.to_owned(), node))
     }
 
-    /// Stops all nodes, the home first, so that no lease outlives the custodians.
+    /// Stops all nodes, the homes first, so that no lease outlives the custodians.
     pub async fn shutdown(mut self) {
         self.impostors.values().flatten().for_each(|(_, stop)| stop.cancel());
-        let home = self.layout.home().name.clone();
-        self.stop_cluster(&home).await;
+        for home in Vec::from_iter(self.layout.homes().map(|home| home.name.clone())) {
+            self.stop_cluster(&home).await;
+        }
         stop_all(std::mem::take(&mut self.nodes).into_values().collect()).await;
     }
 }

@@ -155,8 +155,8 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let next = charter.revised(charter.next(charter.issued_ms + 1)).unwrap();
     let [_, mut acceptance] = next.statements(&"ch".parse().unwrap()).unwrap();
     let mut proposal: serde_json::Value = serde_json::from_str(&acceptance.payload).unwrap();
-    proposal["act"]["home"] = "zz".into();
-    proposal["act"]["home_ca"] = hex::encode(zz.descriptor.ca_hash()).into();
+    let ca = hex::encode(zz.descriptor.ca_hash());
+    proposal["act"]["homes"] = serde_json::json!({"zz": {"entity": "Home", "ca": ca}});
     acceptance.payload =
         serde_json::to_string(&serde_json::from_value::<Statement>(proposal).unwrap()).unwrap();
     let file = officers.write(&acceptance);

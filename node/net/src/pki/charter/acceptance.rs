@@ -7,8 +7,8 @@ use super::{Charter, CharterError, invalid};
 use crate::pki::descriptor::Descriptor;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
-    Action, ApprovedCustodian, CharterRevision, Dependence, KeyHash, Keyring, OfficerKey,
-    PROPOSAL_LIFE_MS_MAX, Proposal, Statement,
+    Action, ApprovedCustodian, ApprovedHome, CharterRevision, Dependence, KeyHash, Keyring,
+    OfficerKey, PROPOSAL_LIFE_MS_MAX, Proposal, Statement,
 };
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::sign::SigningKey;
@@ -58,7 +58,11 @@ impl Charter {
 
     /// Lists everything that a custodian approves when it accepts this charter.
     pub fn approvals(&self) -> Result<CharterRevision, CharterError> {
-        let (home, policy, facts) = (self.home(), &self.policy().policy, &self.facts().custodians);
+        let (policy, facts) = (&self.policy().policy, &self.facts().custodians);
+        let homes = self.homes().map(|home| {
+            let (entity, ca) = (home.legal_entity.clone(), KeyHash(home.ca_hash()));
+            HomeId::new(&home.id).map(|id| (id, ApprovedHome { entity, ca })).map_err(invalid)
+        });
         let custodians = facts.iter().map(|(id, facts)| {
             let (entity, identity) = (facts.entity.clone(), KeyHash(facts.identity));
             (id.clone(), ApprovedCustodian { entity, identity })
@@ -73,9 +77,7 @@ impl Charter {
             number: self.revision,
             hash: self.hash(),
             earlier: self.earlier.clone(),
-            home: HomeId::new(&home.id).map_err(invalid)?,
-            home_entity: home.legal_entity.clone(),
-            home_ca: KeyHash(home.ca_hash()),
+            homes: homes.collect::<Result<_, _>>()?,
             authorities: self.members.values().filter_map(Descriptor::authority).collect(),
             custodians: custodians.collect(),
             policy: hex::encode(policy.canonical()),
@@ -115,7 +117,7 @@ impl Charter {
         key: &SigningKey,
     ) -> Result<OfficerSignature, CharterError> {
         let signatures = self.statements(custodian)?.map(|mut statement| {
-            statement.add(SIGN_OFFICER, &self.home().deployment, key);
+            statement.add(SIGN_OFFICER, &self.deployment(), key);
             statement.signatures.remove(0).signature
         });
         Ok(OfficerSignature { key: OfficerKey(key.public()), signatures })
@@ -134,7 +136,7 @@ impl Charter {
         for (key, signatures) in by_key {
             for (statement, signature) in statements.iter_mut().zip(signatures.clone()) {
                 statement.signatures.push(Signature { key: key.to_string(), signature });
-                statement.signers(SIGN_OFFICER, &self.home().deployment).map_err(|e| {
+                statement.signers(SIGN_OFFICER, &self.deployment()).map_err(|e| {
                     CharterError::Signature(format!(
                         "the key {key} has not signed this charter for {custodian} ({e})"
                     ))

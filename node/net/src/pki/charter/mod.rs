@@ -1,6 +1,6 @@
 //! The charter: one file with all members of a deployment, their officers, and the policy.
 //!
-//! The home assembles it from signed descriptors, and nobody has to trust the home for that. People
+//! A home assembles it from signed descriptors, and nobody has to trust that home for it. People
 //! compare its hash, and each company accepts it for itself. A revision states everything again, so
 //! a company that has missed some can accept the newest. See `docs/decisions/0032-one-charter.md`.
 
@@ -13,11 +13,15 @@ pub use acceptance::OfficerSignature;
 use super::descriptor::Descriptor;
 use super::files::{self, FileError};
 use crate::config::ClusterRole;
-use quorate_authz::officers::{DocumentHash, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX};
+use quorate_authz::officers::{
+    DocumentHash, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, HOMES_MAX,
+};
 use quorate_core::crypto::labels;
-use quorate_core::policy::{CustodianFacts, Facts, LoadError, NamedPolicy, PolicyFile, load};
+use quorate_core::policy::{
+    CustodianFacts, Facts, HomeFacts, LoadError, NamedPolicy, PolicyFile, Problem, load,
+};
 use quorate_core::refusal::require;
-use quorate_core::types::{CustodianId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -44,6 +48,8 @@ pub enum CharterError {
     Fork(u64),
     #[error("revision {0}, which you accepted last, is too old; accept one in between first")]
     TooFarAhead(u64),
+    #[error("this charter keeps none of the homes of revision {0}, which you have accepted")]
+    OtherHomes(u64),
     #[error("the charter has another identity key for {0} than the one that you know")]
     SwappedKey(String),
     #[error("the charter has a descriptor of {0} that {0} has since replaced")]
@@ -66,6 +72,30 @@ pub struct FormerPolicy {
     pub policy_file: String,
 }
 
+impl FormerPolicy {
+    /// Returns `None` if it no longer applies, because one of its custodians has been removed.
+    fn parse(&self, facts: &Facts) -> Result<Option<NamedPolicy>, CharterError> {
+        let is_about_home = |problem: &Problem| {
+            matches!(problem, Problem::HomeJurisdiction { .. } | Problem::HomeEntity { .. })
+        };
+        match load(&self.policy_file, facts) {
+            Ok(mut file) => Ok(file
+                .policies
+                .remove(DEFAULT_POLICY)
+                .filter(|named| named.policy.id() == self.id)),
+            // Keys can still use this policy, so a new home must not make everybody forget it.
+            Err(LoadError::Refused(problems)) if problems.iter().all(is_about_home) => {
+                Err(invalid(format!(
+                    "a home is not independent of the former policy {}; first finish the move, and remove the former custodian: {}",
+                    self.id,
+                    LoadError::Refused(problems)
+                )))
+            }
+            Err(_) => Ok(None),
+        }
+    }
+}
+
 /// The content of a charter, before it is validated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -77,6 +107,8 @@ pub struct Terms {
     pub earlier: Vec<DocumentHash>,
     pub issued_ms: WallMs,
     pub members: BTreeMap<String, Descriptor>,
+    /// The names of the members that are homes, oldest first. New accounts default to the first.
+    pub home_order: Vec<String>,
     /// TOML with a `[policy.default]`.
     pub policy_file: String,
     /// Oldest first.
@@ -90,12 +122,14 @@ pub struct Terms {
 impl Terms {
     /// Starts the first revision.
     pub fn first(members: &[Descriptor], policy_file: &str, now_ms: WallMs) -> Self {
+        let homes = members.iter().filter(|member| member.role == ClusterRole::Home);
         Self {
             format: FORMAT,
             revision: 1,
             earlier: Vec::new(),
             issued_ms: now_ms,
             members: members.iter().map(|d| (d.id.clone(), d.clone())).collect(),
+            home_order: homes.map(|home| home.id.clone()).collect(),
             policy_file: policy_file.to_owned(),
             former_policies: Vec::new(),
             lost: BTreeSet::new(),
@@ -115,8 +149,30 @@ impl Terms {
         self.members.values().filter(move |member| member.role == role)
     }
 
-    /// Checks everything but the policies, and returns the home.
-    fn check(&self) -> Result<&Descriptor, CharterError> {
+    /// Returns the homes, oldest first.
+    pub fn homes(&self) -> impl Iterator<Item = &Descriptor> {
+        self.home_order.iter().filter_map(|name| self.home(name))
+    }
+
+    pub fn home(&self, name: &str) -> Option<&Descriptor> {
+        self.members.get(name).filter(|member| member.role == ClusterRole::Home)
+    }
+
+    /// Adds a member, or replaces its descriptor.
+    pub fn insert(&mut self, member: Descriptor) {
+        if member.role == ClusterRole::Home && !self.home_order.contains(&member.id) {
+            self.home_order.push(member.id.clone());
+        }
+        self.members.insert(member.id.clone(), member);
+    }
+
+    pub fn remove(&mut self, name: &str) -> Option<Descriptor> {
+        self.home_order.retain(|home| home != name);
+        self.members.remove(name)
+    }
+
+    /// Checks everything but the policies, and returns the deployment.
+    fn check(&self) -> Result<DeploymentId, CharterError> {
         let (format, revision) = (self.format, self.revision);
         require(format == FORMAT, invalid(format!("format {format}, this build reads {FORMAT}")))?;
         let ancestors = revision.checked_sub(1).map(|n| n.min(EARLIER_REVISIONS_MAX as u64));
@@ -128,9 +184,15 @@ impl Terms {
             self.former_policies.len() <= FORMER_POLICIES_MAX,
             invalid(format!("it has more than {FORMER_POLICIES_MAX} former policies")),
         )?;
-        let [home] = self.of_role(ClusterRole::Home).collect::<Vec<_>>()[..] else {
-            return Err(invalid("it must have exactly one home"));
+        let count = self.of_role(ClusterRole::Home).count();
+        let Some(home) = self.homes().next().filter(|_| count <= HOMES_MAX) else {
+            return Err(invalid(format!("it must have 1 to {HOMES_MAX} homes")));
         };
+        let ordered = BTreeSet::from_iter(self.homes().map(|home| &home.id));
+        require(
+            ordered.len() == count && self.home_order.len() == count,
+            invalid("its order of homes does not name each home once"),
+        )?;
         let mut owners = BTreeMap::new();
         for (name, member) in &self.members {
             require(*name == member.id, invalid("a member is listed under another name"))?;
@@ -149,7 +211,7 @@ impl Terms {
         }
         let are_members = self.readmitted.iter().all(|name| self.members.contains_key(name));
         require(are_members, invalid("it readmits somebody who is not a member"))?;
-        Ok(home)
+        Ok(home.deployment)
     }
 }
 
@@ -162,7 +224,7 @@ pub struct Charter(Arc<ValidTerms>);
 struct ValidTerms {
     terms: Terms,
     hash: DocumentHash,
-    home: String,
+    deployment: DeploymentId,
     facts: Facts,
     policies: PolicyFile,
     former: Vec<NamedPolicy>,
@@ -175,24 +237,21 @@ impl TryFrom<Terms> for Charter {
         let json = serde_json::to_vec(&terms).map_err(invalid)?;
         let too_large = invalid(format!("it is larger than {CHARTER_BYTES_MAX} bytes"));
         require(json.len() <= CHARTER_BYTES_MAX, too_large)?;
-        let home = terms.check()?;
-        let facts = facts(home, terms.members.values());
+        let deployment = terms.check()?;
+        let facts = facts(terms.members.values());
         let policies = load(&terms.policy_file, &facts)?;
         let unnamed = invalid(format!("its policy file has no [policy.{DEFAULT_POLICY}]"));
         require(policies.policies.contains_key(DEFAULT_POLICY), unnamed)?;
-        let parse = |former: &FormerPolicy| {
-            let named = load(&former.policy_file, &facts).ok()?.policies.remove(DEFAULT_POLICY)?;
-            (named.policy.id() == former.id).then_some(named)
-        };
-        let former = terms.former_policies.iter().filter_map(parse).collect();
+        let parsed = terms.former_policies.iter().map(|former| former.parse(&facts));
+        let former = parsed.filter_map(Result::transpose).collect::<Result<_, _>>()?;
         let hash = DocumentHash(blake3::derive_key(labels::CHARTER_HASH, &json));
-        let home = home.id.clone();
-        Ok(Self(Arc::new(ValidTerms { terms, hash, home, facts, policies, former })))
+        Ok(Self(Arc::new(ValidTerms { terms, hash, deployment, facts, policies, former })))
     }
 }
 
-/// Collects what `home` and the custodians among `members` declare, for the policy analysis.
-pub fn facts<'a>(home: &Descriptor, members: impl Iterator<Item = &'a Descriptor>) -> Facts {
+/// Collects what the homes and custodians among `members` declare, for the policy analysis.
+pub fn facts<'a>(members: impl Iterator<Item = &'a Descriptor> + Clone) -> Facts {
+    let homes = members.clone().filter(|member| member.role == ClusterRole::Home);
     let custodian = |d: &Descriptor| {
         let facts = CustodianFacts {
             jurisdiction: d.jurisdiction.clone(),
@@ -204,8 +263,7 @@ pub fn facts<'a>(home: &Descriptor, members: impl Iterator<Item = &'a Descriptor
         Some((d.custodian()?, facts))
     };
     Facts {
-        home_jurisdiction: home.jurisdiction.clone(),
-        home_entity: home.legal_entity.clone(),
+        homes: homes.map(|home| HomeFacts::new(&home.jurisdiction, &home.legal_entity)).collect(),
         custodians: members.filter_map(custodian).collect(),
     }
 }
@@ -246,8 +304,8 @@ impl Charter {
         self.0.hash
     }
 
-    pub fn home(&self) -> &Descriptor {
-        &self.members[&self.0.home]
+    pub fn deployment(&self) -> DeploymentId {
+        self.0.deployment
     }
 
     /// Returns the policy under which all keys are to be split.
@@ -299,8 +357,9 @@ impl Charter {
         let ancestor = self.earlier.iter().copied().chain([self.hash()]).nth_back(steps);
         let ancestor = ancestor.ok_or(CharterError::TooFarAhead(known))?;
         require(ancestor == accepted.hash(), CharterError::Fork(known))?;
-        let is_same_home = self.home().fingerprint() == accepted.home().fingerprint();
-        require(is_same_home, CharterError::SwappedKey(accepted.home().id.clone()))?;
+        // The check below compares that home's fingerprint, which includes the deployment.
+        let keeps_a_home = accepted.homes().any(|home| self.home(&home.id).is_some());
+        require(keeps_a_home, CharterError::OtherHomes(known))?;
         accepted.members.values().try_for_each(|known| {
             self.check_agrees_with(known)?;
             let listed = self.members.get(&known.id);

@@ -40,7 +40,7 @@ fn a_charter_is_complete_and_its_members_signed_their_parts() {
     let (_dir, _, _, first) = founded();
     assert_refused(revise(&first, |t| t.revision += 1), "does not name each revision");
     assert_refused(revise(&first, |t| drop(t.members.remove("sg"))), "custodian sg");
-    assert_refused(revise(&first, |t| drop(t.members.remove("ae"))), "exactly one home");
+    assert_refused(revise(&first, |t| drop(t.members.remove("ae"))), "1 to 16 homes");
     assert_refused(revise(&first, |t| t.lost.extend("ae".parse())), "no custodian");
     let json = serde_json::to_string_pretty(&first).unwrap();
     let read = |from: &str, to: &str| Charter::from_json(json.replace(from, to).as_bytes());
@@ -69,6 +69,34 @@ fn a_company_catches_up_but_never_goes_back_or_to_another_branch() {
     assert_refused(ch.accept_charter(&revise(&fork, |_| {}).unwrap(), &[]), "too old");
     assert_eq!(Charter::in_dir(&ch.dir.join("trust")).unwrap().hash(), third.hash());
     assert!(!ch.dir.join("trust/sg.json").exists());
+}
+
+#[test]
+fn homes_join_in_order_and_are_independent_of_every_custodian() {
+    let (dir, ch, _, first) = founded();
+    let home = |name: &str, jurisdiction: &str| {
+        let mut home = entity(&dir.path().join(jurisdiction), ClusterRole::Home, name, 1);
+        let jurisdiction = jurisdiction.into();
+        home.publish(Body { jurisdiction, ..(*home.descriptor).clone() }).unwrap();
+        home.descriptor
+    };
+    let second = revise(&first, |t| t.insert(home("aa", "aa"))).unwrap();
+    assert_eq!(Vec::from_iter(second.homes().map(|home| home.id.as_str())), ["ae", "aa"]);
+    assert_eq!(second.approvals().unwrap().homes.len(), 2);
+    assert_refused(revise(&second, |t| drop(t.home_order.pop())), "each home once");
+    assert_refused(revise(&second, |t| t.home_order[1] = "ae".into()), "each home once");
+    let dependent = home("ab", "sg");
+    assert_refused(revise(&second, |t| t.insert(dependent.clone())), "home's jurisdiction");
+    // Keys stay with `sg` until they have moved, and it has been removed.
+    let moving = revise(&second, |t| t.policy_file = POLICY.replace("sg", "nz")).unwrap();
+    assert_refused(revise(&moving, |t| t.insert(dependent.clone())), "former policy");
+    revise(&revise(&moving, |t| drop(t.remove("sg"))).unwrap(), |t| t.insert(dependent)).unwrap();
+
+    let third = revise(&second, |t| drop(t.remove("ae"))).unwrap();
+    assert_refused(ch.accept_charter(&third, &[]), "keeps none of the homes");
+    for revision in [&second, &third] {
+        ch.accept_charter(revision, &[]).unwrap();
+    }
 }
 
 #[test]
