@@ -275,7 +275,7 @@ fn deployments_that_are_not_there() {
     let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);
     assert_eq!(code, 0, "the second node answers: {err}");
     let toml = format!(
-        "endpoints = [\"https://{closed}\"]\nca = \"ca.pem\"\nhome = \"ae\"\ndeployment = \"{}\"\n",
+        "deployment = \"{}\"\n[[home]]\nname = \"ae\"\nendpoints = [\"https://{closed}\"]\nca = \"ca.pem\"\n",
         "00".repeat(16)
     );
     std::fs::write(dir.path().join("client.toml"), toml).unwrap();
@@ -290,7 +290,7 @@ fn deployments_that_are_not_there() {
     other.deployment(dir.path(), &[]);
     let stranger = s.home.address.to_string();
     let toml = format!(
-        "endpoints = [\"https://{stranger}\"]\nca = \"ca.pem\"\nhome = \"ae\"\ndeployment = \"{}\"\n",
+        "deployment = \"{}\"\n[[home]]\nname = \"ae\"\nendpoints = [\"https://{stranger}\"]\nca = \"ca.pem\"\n",
         "00".repeat(16)
     );
     std::fs::write(dir.path().join("client.toml"), toml).unwrap();

@@ -102,7 +102,7 @@ check_public_certificates() {
 
     # `quorate` reaches the same name with the system's CAs, and with the home's own.
     mkdir outside
-    printf 'deployment = "%s"\nhome = "ae"\nendpoints = ["%s"]\n' "$(jq -r .deployment trust.json)" "$WEB" >outside/client.toml
+    printf 'deployment = "%s"\n[[home]]\nname = "ae"\nendpoints = ["%s"]\n' "$(jq -r .deployment trust.json)" "$WEB" >outside/client.toml
     local get=(quorate --deployment outside --keystore keystores/tester message get "$CHAT" 0)
     SSL_CERT_FILE=public.crt "${get[@]}"
     SSL_CERT_FILE=ch/ca.crt fails "${get[@]}"

@@ -92,7 +92,7 @@ equip_tester() {
     urls() { for name in "${@:2}"; do printf '"https://%s", ' "$(listens "$name" "$1")"; done; }
     {
         grep '^deployment = ' deployment/layout.toml
-        echo "home = 'ae'"$'\n'"trust = 'trust'"$'\n'"ca = '../deployment/ae/ca.crt'"
+        echo "trust = 'trust'"$'\n'"[[home]]"$'\n'"name = 'ae'"$'\n'"ca = '../deployment/ae/ca.crt'"
         echo "endpoints = [$(urls client ae-{1,2,3})]"$'\n'"[audit]"
         for name in ch is sg nz; do echo "$name = [$(urls audit "$name-1")]"; done
         echo "[operator.ae]"$'\n'"endpoints = [$(urls operator ae-{1,2,3})]"

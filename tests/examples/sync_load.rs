@@ -160,7 +160,7 @@ impl Home {
         Ok(Self {
             client: deployment.client(None).map_err(failed)?,
             authorities: LocalAuthorities::of(&layout).map_err(failed)?,
-            tls: connector(&deployment.dir.join(&deployment.file.ca))?,
+            tls: connector(&deployment.dir.join(&deployment.file.homes[0].ca))?,
             deployment,
         })
     }
@@ -169,12 +169,12 @@ impl Home {
         let (key, genesis) = self.authorities.new_account().map_err(failed)?;
         let answers = self.authorities.registry.submit(None, &genesis).await;
         ensure!(!answers.acks.is_empty(), "no custodian registered a new account");
-        let home = HomeId::new(&self.deployment.file.home)?;
+        let home = HomeId::new(&self.deployment.file.homes[0].name)?;
         Ok(Signer::new(account_id(&genesis), key, *self.authorities.trusted.deployment(), home))
     }
 
     async fn connect(&self) -> Result<Connection> {
-        let address = self.deployment.file.endpoints[0].trim_start_matches("https://");
+        let address = self.deployment.file.homes[0].endpoints[0].trim_start_matches("https://");
         encrypt(&self.tls, TcpStream::connect(address).await?).await
     }
 }

@@ -27,7 +27,7 @@ use quorate_net::pki::{Descriptor, TrustStore};
 use quorate_net::trust_file::TrustFile;
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -46,15 +46,7 @@ pub struct ClientFile {
     /// Deployment id, hex.
     #[serde(default)]
     pub deployment: String,
-    /// `https://HOST:PORT` of each home node's client plane.
-    pub endpoints: Vec<String>,
-    /// PEM file with the home's own CA. Without it, the system's CAs are trusted.
-    #[serde(default)]
-    pub ca: PathBuf,
-    /// The home's name; grants are valid there only.
-    #[serde(default)]
-    pub home: String,
-    /// Directory with the descriptors of the home and of every custodian, and the charter.
+    /// Directory with the descriptors of every home and custodian, and the charter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<PathBuf>,
     /// The account that gets reports of messages.
@@ -63,12 +55,28 @@ pub struct ClientFile {
     /// The URL of an identity authority's sign-in service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_in: Option<String>,
+    /// One table for each home. New accounts get the first, unless the user names another.
+    #[serde(rename = "home")]
+    pub homes: Vec<HomeFile>,
     /// `https://HOST:PORT` of each audit plane, by custodian.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub audit: BTreeMap<String, Vec<String>>,
     /// Operator plane of each cluster that this user operates, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operator: BTreeMap<String, OperatorFile>,
+}
+
+/// How to reach a home's client plane.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HomeFile {
+    /// The home's name. Its grants are valid there only.
+    pub name: String,
+    /// `https://HOST:PORT` of each node.
+    pub endpoints: Vec<String>,
+    /// PEM file with the home's own CA. Without it, the system's CAs are trusted.
+    #[serde(default)]
+    pub ca: PathBuf,
 }
 
 /// How to reach one cluster's operator plane.
@@ -102,23 +110,54 @@ impl ClientFile {
             let at: Vec<_> = c.nodes.iter().filter_map(|n| n.audit.as_ref().map(https)).collect();
             (!at.is_empty()).then(|| (c.name.clone(), at))
         };
+        let home = |c: &ClusterLayout| HomeFile {
+            name: c.name.clone(),
+            endpoints: c.nodes.iter().filter_map(|n| n.client.as_ref().map(https)).collect(),
+            ca: c.ca.clone(),
+        };
         Self {
             moderators: None,
             sign_in: layout.sign_in.clone(),
             deployment: layout.deployment.to_string(),
-            endpoints: layout.client_endpoints().iter().map(https).collect(),
-            ca: layout.home().ca.clone(),
-            home: layout.home().name.clone(),
+            homes: layout.homes().map(home).collect(),
             trust: None,
             audit: layout.clusters.iter().filter_map(audit).collect(),
             operator: layout.clusters.iter().map(operator).collect(),
         }
     }
 
+    /// Whether one of the homes has this name.
+    pub fn is_home(&self, name: &str) -> bool {
+        self.homes.iter().any(|home| home.name == name)
+    }
+
+    fn home_names(&self) -> String {
+        Vec::from_iter(self.homes.iter().map(|home| home.name.as_str())).join(", ")
+    }
+
+    fn check_homes(&self) -> Result<(), String> {
+        let mut names = BTreeSet::new();
+        for home in &self.homes {
+            if !names.insert(home.id().map_err(|e| e.what)?) {
+                return Err(format!("it has two homes with the name {}", home.name));
+            }
+        }
+        if names.is_empty() { Err("it has no [[home]]".into()) } else { Ok(()) }
+    }
+
     /// Writes the file to `dir/client.toml`.
     pub fn write(&self, dir: &Path) -> std::io::Result<()> {
         let text = toml::to_string(self).map_err(std::io::Error::other)?;
         std::fs::write(dir.join("client.toml"), text)
+    }
+}
+
+impl HomeFile {
+    /// Parses the home's name.
+    pub fn id(&self) -> Result<HomeId, Failure> {
+        HomeId::new(&self.name).map_err(|e| {
+            Failure::usage(format!("a home's name is invalid: {e}"), "correct it in client.toml")
+        })
     }
 }
 
@@ -131,6 +170,8 @@ pub struct Deployment {
     pub file: ClientFile,
     /// How long grants are valid, in seconds.
     pub grant_life_s: u64,
+    /// The home that the user has named for commands that concern one.
+    pub chosen_home: Option<HomeId>,
 }
 
 /// The directory of `quorate dev`, unless the user names another.
@@ -161,7 +202,12 @@ impl Deployment {
             return Err(Failure::usage(format!("{} has no certificate yet", dir.display()), next));
         }
         let why = format!("at {}: it has neither client.toml nor layout.toml", dir.display());
-        let mut this = Self { dir, file: ClientFile::default(), grant_life_s: GRANT_LIFE_S };
+        let mut this = Self {
+            dir,
+            file: ClientFile::default(),
+            grant_life_s: GRANT_LIFE_S,
+            chosen_home: None,
+        };
         this.file = match read_limited(&path) {
             Ok(bytes) => toml::from_slice(&bytes).map_err(|e| this.invalid("client.toml", e))?,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
@@ -169,7 +215,50 @@ impl Deployment {
             }
             Err(e) => return Err(Failure::file("read", &path, &e)),
         };
+        this.file.check_homes().map_err(|why| this.invalid("client.toml", why))?;
         Ok(this)
+    }
+
+    /// Returns the chosen home, else the only home, else the only one that this user operates.
+    pub fn home(&self) -> Result<&HomeFile, Failure> {
+        let ClientFile { homes, operator, .. } = &self.file;
+        if self.chosen_home.is_some() || homes.len() == 1 {
+            return self.default_home();
+        }
+        match Vec::from_iter(homes.iter().filter(|home| operator.contains_key(&home.name)))[..] {
+            [only] => Ok(only),
+            _ => Err(Failure::usage(
+                format!("this deployment has several homes: {}", self.file.home_names()),
+                "name one with --home NAME or QUORATE_HOME",
+            )),
+        }
+    }
+
+    /// Returns the chosen home, else the first. Operators' changes must use [`Self::home`].
+    pub fn default_home(&self) -> Result<&HomeFile, Failure> {
+        match &self.chosen_home {
+            Some(name) => self.home_named(name.as_str()),
+            None => self.file.homes.first().ok_or_else(|| self.invalid("client.toml", "no home")),
+        }
+    }
+
+    /// Returns the home with this name.
+    pub fn home_named(&self, name: &str) -> Result<&HomeFile, Failure> {
+        self.file.homes.iter().find(|home| home.name == name).ok_or_else(|| {
+            let what = format!("client.toml has no home {name}, only {}", self.file.home_names());
+            let next = "check the name, or ask your operator for that home's [[home]] table";
+            Failure::new(Exit::Usage, "unknown_home", what, next)
+        })
+    }
+
+    /// Returns the same deployment with this home chosen.
+    pub fn at(&self, name: &str) -> Result<Self, Failure> {
+        Ok(Self { chosen_home: Some(self.home_named(name)?.id()?), ..self.clone() })
+    }
+
+    /// Connects to the operator plane of [`Self::home`].
+    pub fn home_operator(&self) -> Result<Client, Failure> {
+        self.operator(&self.home()?.name)
     }
 
     /// Returns the URL of the sign-in service.
@@ -351,14 +440,9 @@ impl Deployment {
         Ok(Submitter { home: self.client(None), direct, trusted })
     }
 
-    /// Returns the name of the home.
-    pub fn home_id(&self) -> Result<HomeId, Failure> {
-        HomeId::new(&self.file.home).map_err(|e| self.invalid("client.toml", e))
-    }
-
-    /// Signs for the keystore's device at this deployment's home. Fails while a login is not finished.
+    /// Signs for the keystore's device at [`Self::default_home`]. Fails while a login is not finished.
     pub fn signer(&self, keystore: &Keystore) -> Result<Arc<Signer>, Failure> {
-        let home = self.home_id()?;
+        let home = self.default_home()?.id()?;
         let (dir, its, this) = (keystore.dir.display(), keystore.deployment, &self.file.deployment);
         if *this != its.to_string() {
             let what = format!("the keystore in {dir} is for deployment {its}, not \"{this}\"");
@@ -379,21 +463,39 @@ impl Deployment {
         account: AccountId,
     ) -> Result<Client, Failure> {
         let (deployment, home) = (file.content.deployment, file.content.home.as_str());
-        if deployment.to_string() != self.file.deployment || home != self.file.home {
+        if deployment.to_string() != self.file.deployment || !self.file.is_home(home) {
             let what = format!("the service credential is for home {home} of {deployment}");
             return Err(Failure::usage(what, "name that deployment with --deployment DIR"));
         }
-        Ok(self.client(None)?.with_service(Arc::new(file.for_account(account))))
+        Ok(self.at(home)?.client(None)?.with_service(Arc::new(file.for_account(account))))
     }
 
-    /// Connects to the home. Without a `signer` the client can only check availability.
+    /// Connects to the signer's home. Without a `signer`, it connects to [`Self::default_home`],
+    /// and can only check availability.
     pub fn client(&self, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
-        let (ClientFile { endpoints, ca, .. }, options) = (&self.file, ClientOptions::default());
+        self.client_at(self.home_of(signer.as_deref())?, signer)
+    }
+
+    /// Like [`Self::client`], for each node of that home separately.
+    pub fn client_of_each(&self, signer: Option<&Arc<Signer>>) -> Result<Vec<Client>, Failure> {
+        let home = self.home_of(signer.map(Arc::as_ref))?;
+        let node = |one: &[String]| HomeFile { endpoints: one.to_vec(), ..home.clone() };
+        home.endpoints.chunks(1).map(|one| self.client_at(&node(one), signer.cloned())).collect()
+    }
+
+    fn home_of(&self, signer: Option<&Signer>) -> Result<&HomeFile, Failure> {
+        signer.map_or_else(|| self.default_home(), |s| self.home_named(s.home().as_str()))
+    }
+
+    fn client_at(&self, home: &HomeFile, signer: Option<Arc<Signer>>) -> Result<Client, Failure> {
+        let (HomeFile { name, endpoints, ca }, options) = (home, ClientOptions::default());
         let client = match ca.as_os_str().is_empty() {
             true => Client::public(endpoints, signer, options),
             false => Client::new(endpoints, &self.read("the CA file", ca)?, signer, options),
         };
-        Ok(self.remembering(client.map_err(|e| self.invalid("client.toml", e))?, "last-node"))
+        let client =
+            client.map_err(|e| self.invalid("client.toml", format!("home {name}: {e}")))?;
+        Ok(self.remembering(client, &format!("last-node.{name}")))
     }
 
     fn remembering(&self, client: Client, file: &str) -> Client {
@@ -444,13 +546,37 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
+    fn home(name: &str) -> HomeFile {
+        let endpoints = vec!["https://127.0.0.1:7000".into()];
+        HomeFile { name: name.into(), endpoints, ca: "ca.pem".into() }
+    }
+
+    #[test]
+    fn a_home_is_never_guessed_among_several() {
+        let dir = tempfile::tempdir().unwrap();
+        let load = |homes: &[&str], operated: &[&str]| {
+            let operator = operated.iter().map(|n| (n.to_string(), OperatorFile::default()));
+            let (homes, operator) = (homes.iter().copied().map(home).collect(), operator.collect());
+            ClientFile { homes, operator, ..ClientFile::default() }.write(dir.path()).unwrap();
+            Deployment::find(Some(dir.path()))
+        };
+        assert_eq!(load(&["ae"], &[]).unwrap().home().unwrap().name, "ae");
+        assert_eq!(load(&["ae", "us"], &["us", "ch"]).unwrap().home().unwrap().name, "us");
+        let both = load(&["ae", "us"], &["ae", "us"]).unwrap();
+        assert!(both.home().unwrap_err().next.contains("--home"));
+        assert_eq!(both.default_home().unwrap().name, "ae");
+        assert_eq!(both.at("us").unwrap().home().unwrap().name, "us");
+        assert!(both.at("eu").is_err());
+        for invalid in [&[][..], &["ae", "ae"], &["AE"]] {
+            assert!(load(invalid, &[]).is_err(), "{invalid:?}");
+        }
+    }
+
     #[test]
     fn a_client_file_round_trips_and_refuses_unknown_keys() {
         let dir = tempfile::tempdir().unwrap();
         let file = ClientFile {
-            endpoints: vec!["https://127.0.0.1:7000".into()],
-            ca: "ca.pem".into(),
-            home: "ae".into(),
+            homes: vec![home("ae"), home("us")],
             operator: [("ch".to_owned(), OperatorFile::default())].into(),
             ..ClientFile::default()
         };
@@ -458,7 +584,7 @@ mod tests {
         assert_eq!(Deployment::find(Some(dir.path())).unwrap().file, file);
         std::fs::write(
             dir.path().join("client.toml"),
-            "endpoints = []\nca = \"x\"\nhome = \"ae\"\ncolour = 1\n",
+            "[[home]]\nname = \"ae\"\nendpoints = []\ncolour = 1\n",
         )
         .unwrap();
         let e = Deployment::find(Some(dir.path())).unwrap_err();
@@ -474,6 +600,7 @@ mod tests {
             grant_life_s: GRANT_LIFE_S,
             dir: dir.path().into(),
             file: ClientFile::default(),
+            chosen_home: None,
         };
         let first = d.secret().unwrap();
         assert_eq!(first.expose(), d.secret().unwrap().expose());

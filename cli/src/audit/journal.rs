@@ -87,7 +87,7 @@ impl Summary {
 impl Journal {
     /// Fetches the whole journal from the home's operator plane.
     pub async fn fetch(deployment: &Deployment) -> Result<Self, Failure> {
-        let home = deployment.operator(&deployment.file.home)?;
+        let home = deployment.home_operator()?;
         let (mut pages, mut entries) = (Vec::new(), None);
         let mut next = Some((0, FIRST_PAGE.to_owned()));
         while let Some((shard, after)) = next {
@@ -142,7 +142,7 @@ fn following(header: PageHeader) -> Option<(u32, String)> {
 
 /// Fetches the whole register from the home's operator plane.
 pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> {
-    let home = deployment.operator(&deployment.file.home)?;
+    let home = deployment.home_operator()?;
     let mut entries = Vec::new();
     loop {
         let mut page = home.call(&GetRegister { after: entries.len() as u64 }).await?;

@@ -30,6 +30,7 @@ use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::HomeId;
 
 use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, person, policy, status, support, trust};
@@ -67,6 +68,10 @@ pub struct Global {
     #[arg(long, global = true, value_name = "DIR")]
     #[arg(env = "QUORATE_DEPLOYMENT", hide_env_values = true)]
     pub deployment: Option<PathBuf>,
+    /// Home for a new account or chat, or to operate; never needed with one home
+    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(env = "QUORATE_HOME", hide_env_values = true)]
+    pub home: Option<HomeId>,
     /// Directory of the keystore to use
     #[arg(long, global = true, value_name = "DIR")]
     #[arg(env = "QUORATE_KEYSTORE", hide_env_values = true)]
@@ -387,7 +392,8 @@ impl Context {
                 crate::output::remark(format!("warning: {warning}"));
             }
         }
-        Ok(Deployment { grant_life_s: self.global.grant_life, ..found })
+        let chosen_home = self.global.home.clone();
+        Ok(Deployment { grant_life_s: self.global.grant_life, chosen_home, ..found })
     }
 
     /// Loads the custodians' keys and policies from `--trust`, or else from the deployment.

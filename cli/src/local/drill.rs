@@ -78,10 +78,9 @@ impl Readers {
     fn start(drill: &FreezeDrill) -> Result<Self, Failure> {
         let mut readers = Self { nodes: Arc::default(), tasks: JoinSet::new() };
         let once = ClientOptions { attempts_max: 1, attempt_ms_max: 10_000, ..Default::default() };
-        for (index, endpoint) in drill.deployment.file.endpoints.iter().enumerate() {
-            let mut one_node = drill.deployment.clone();
-            one_node.file.endpoints = vec![endpoint.clone()];
-            let client = one_node.client(Some(drill.user.clone()))?.with_options(once);
+        let nodes = drill.deployment.client_of_each(Some(&drill.user))?;
+        for (index, client) in nodes.iter().enumerate() {
+            let client = client.with_options(once);
             let (nodes, chat, message) = (readers.nodes.clone(), drill.chat.clone(), drill.message);
             nodes.lock().push(NodeReads::default());
             readers.tasks.spawn(async move {

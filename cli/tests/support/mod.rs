@@ -18,7 +18,7 @@ use quorate_authz::grant::{Grant, GrantAction};
 use quorate_authz::membership::{ChatPayload, chat_id};
 use quorate_client::accounts::keystore::Keystore;
 use quorate_client::accounts::{enrolment, now_ms};
-use quorate_client::deployment::ClientFile;
+use quorate_client::deployment::{ClientFile, HomeFile};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, Outcome, Secret};
@@ -133,9 +133,7 @@ impl FakeHome {
         endpoints.push(format!("https://{}", self.address));
         let file = ClientFile {
             deployment: "00".repeat(16),
-            endpoints,
-            ca: "ca.pem".into(),
-            home: "ae".into(),
+            homes: vec![HomeFile { name: "ae".into(), endpoints, ca: "ca.pem".into() }],
             trust: None,
             moderators: None,
             sign_in: None,

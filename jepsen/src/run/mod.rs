@@ -379,11 +379,11 @@ async fn in_cluster(
     let (at, of, planned) = (dir.to_owned(), spec.clone(), steps.to_vec());
     let (mut cluster, env) =
         tokio::task::spawn_blocking(move || set_up(options, &at, &of, &planned)).await??;
-    let file = Deployment::find(Some(&cluster.dir))?.file;
-    let ca = cluster.dir.join(&file.ca);
+    let home = Deployment::find(Some(&cluster.dir))?.default_home()?.clone();
+    let ca = cluster.dir.join(&home.ca);
     let ca = std::fs::read(&ca).with_context(|| format!("read {}", ca.display()))?;
     let connector = Connector::new(&ca, Duration::from_secs(common.patience_s))?;
-    let nodes = file.endpoints.iter().map(|url| url.trim_start_matches("https://").to_owned());
+    let nodes = home.endpoints.iter().map(|url| url.trim_start_matches("https://").to_owned());
     let nodes = Vec::from_iter(nodes);
     if spec.attach.is_some() {
         attach::check_service(&connector, &nodes, env.accounts.clone()).await?;

@@ -101,11 +101,14 @@ fn render(file: &str, source: &str, fields: Vec<Item>, table: &str) -> String {
     let mut rows = String::from("\n| setting | value | default | meaning |\n|---|---|---|---|\n");
     let mut sections = String::new();
     for Item { code, mut doc, attributes } in fields {
-        assert!(!attributes.contains("rename") && !attributes.contains("flatten"), "{code}");
+        assert!(!attributes.contains("flatten"), "{code}");
         if attributes.contains("(skip)") {
             continue;
         }
         let (key, declared) = code.split_once(": ").expect("one field on each line");
+        let renamed =
+            attributes.split_once("rename = \"").and_then(|(_, rest)| rest.split_once('"'));
+        let key = renamed.map_or(key, |(name, _)| name);
         let rust_type = inside("Option<", declared).unwrap_or(declared);
         let has_default = attributes.contains("default") || doc.contains(" Default: ");
         let is_optional = rust_type != declared || has_default;

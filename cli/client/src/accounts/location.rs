@@ -113,6 +113,7 @@ mod tests {
             grant_life_s: crate::accounts::signer::GRANT_LIFE_S,
             dir: tmp.path().into(),
             file: ClientFile::default(),
+            chosen_home: None,
         };
         let nobody = KeystoreChoice::default();
         let e = find(&nobody, Some(&d)).unwrap_err();

@@ -146,6 +146,10 @@ impl Signer {
     pub fn device(&self) -> DeviceId {
         self.device
     }
+    /// The home at which the grants are valid.
+    pub fn home(&self) -> &HomeId {
+        &self.home
+    }
     /// The deployment in which the signatures are valid.
     pub fn deployment(&self) -> &DeploymentId {
         &self.deployment

@@ -90,7 +90,7 @@ impl Collector<'_> {
             }
             Err(e) if journal_ms.is_none() => {
                 let file = &self.deployment.file;
-                missing.push(match file.operator.contains_key(&file.home) {
+                missing.push(match file.operator.keys().any(|cluster| file.is_home(cluster)) {
                     true => gap(Check::Policies, "home", &e),
                     false => Inconclusive::missing(Check::Policies, "home", "no journal was given"),
                 });

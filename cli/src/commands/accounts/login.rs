@@ -105,8 +105,9 @@ fn request(
         let next = "give --deployment-id HEX, or a deployment directory whose client.toml has it";
         Failure::usage("the deployment's id is not known here", next)
     })?;
-    let home = deployment.map(Deployment::home_id).transpose()?.ok_or_else(|| {
-        let next = "give a deployment directory whose client.toml names it";
+    let listed = deployment.map(|d| d.default_home()?.id()).transpose()?;
+    let home = listed.or(context.global.home.clone()).ok_or_else(|| {
+        let next = "give --home NAME, or a deployment directory whose client.toml names it";
         Failure::usage("the account's home is not known here", next)
     })?;
     let keystore = args.new.keystore(name, deployment, context, |dir, key| {

@@ -62,7 +62,7 @@ pub enum MoveCommand {
 
 fn home(context: &Context) -> Result<Client, Failure> {
     let deployment = context.deployment()?;
-    deployment.operator(&deployment.file.home)
+    deployment.home_operator()
 }
 
 pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {

@@ -5,7 +5,7 @@ use crate::commands::entity::warn_skipped;
 use crate::commands::setup::{deployment_of, lock, push_bundle};
 use crate::output::{remark, table, time};
 use crate::prompt::require_consent;
-use quorate_client::deployment::{ClientFile, OperatorFile};
+use quorate_client::deployment::{ClientFile, HomeFile, OperatorFile};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_net::config::ClusterRole;
@@ -222,15 +222,17 @@ fn install(dir: &Path, path: &Path, context: &Context) -> CommandResult {
         let custodians = members().filter(|member| member.role == ClusterRole::Custodian);
         let client = ClientFile {
             deployment: company.deployment.to_string(),
-            endpoints: urls(home.addresses(|ports| ports.client)),
-            ca: "home-ca.crt".into(),
-            home: home.id.clone(),
+            homes: vec![HomeFile {
+                name: home.id.clone(),
+                endpoints: urls(home.addresses(|ports| ports.client)),
+                ca: "home-ca.crt".into(),
+            }],
             trust: Some("trust".into()),
             audit: custodians.map(|c| (c.id.clone(), urls(c.addresses(|p| p.audit)))).collect(),
             operator: [(company.id.clone(), operator)].into(),
             ..context.deployment().map(|known| known.file).unwrap_or_default()
         };
-        files::replace(&dir.join(&client.ca), home.ca_pem.as_bytes(), Access::Public)?;
+        files::replace(&dir.join(&client.homes[0].ca), home.ca_pem.as_bytes(), Access::Public)?;
         client.write(dir).map_err(|e| Failure::file("write", &dir.join("client.toml"), &e))?;
     }
     let value =

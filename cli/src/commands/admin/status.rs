@@ -42,8 +42,9 @@ enum Source {
 impl Source {
     fn choose(context: &Context) -> Result<Self, Failure> {
         let deployment = context.deployment()?;
-        if deployment.file.operator.contains_key(&deployment.file.home) {
-            return deployment.operator(&deployment.file.home).map(Self::Operator);
+        let home = &deployment.home().or_else(|_| deployment.default_home())?.name;
+        if deployment.file.operator.contains_key(home) {
+            return deployment.operator(home).map(Self::Operator);
         }
         context.client().map(Self::User).or_else(|why| {
             if !context.output.json {
@@ -59,17 +60,11 @@ impl Source {
     /// Returns a source for each node, which asks only once.
     fn of_each_node(&self, context: &Context) -> Result<Vec<Self>, Failure> {
         let deployment = context.deployment()?;
-        let client_planes = |like: &Client| -> Result<Vec<Client>, Failure> {
-            let at = |endpoint: &String| {
-                let mut one = deployment.clone();
-                one.file.endpoints = vec![endpoint.clone()];
-                one.client(like.signer().cloned())
-            };
-            deployment.file.endpoints.iter().map(at).collect()
-        };
+        let client_planes = |like: &Client| deployment.client_of_each(like.signer());
         let (clients, source): (_, fn(Client) -> Self) = match self {
             Self::Operator(_) => {
-                (deployment.operator_of_each(&deployment.file.home)?, Self::Operator)
+                let home = deployment.home().or_else(|_| deployment.default_home())?;
+                (deployment.operator_of_each(&home.name)?, Self::Operator)
             }
             Self::User(client) => (client_planes(client)?, Self::User),
             Self::Anonymous(client) => (client_planes(client)?, Self::Anonymous),

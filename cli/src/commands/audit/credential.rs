@@ -66,7 +66,7 @@ fn named_or_operated(named: &[String], context: &Context) -> Result<Vec<String>,
         return Ok(named.to_vec());
     }
     let file = context.deployment()?.file;
-    let operated = Vec::from_iter(file.operator.into_keys().filter(|c| *c != file.home));
+    let operated = Vec::from_iter(file.operator.keys().filter(|c| !file.is_home(c)).cloned());
     if operated.is_empty() {
         let what = "no operator certificate of a custodian is known here";
         return Err(Failure::usage(what, "ask each custodian's officers to run this command"));

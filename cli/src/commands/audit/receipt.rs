@@ -83,7 +83,7 @@ async fn prove(
     let now = None;
     // If the home has kept the proof, no custodian is needed.
     let get = GetReceipt { custodian: place.custodian.clone(), entry: receipt.entry };
-    let kept = deployment.operator(&deployment.file.home)?.call(&get).await?;
+    let kept = deployment.home_operator()?.call(&get).await?;
     if let Some(text) = kept.proof {
         let proof = ReceiptProof::parse(text.as_bytes()).map_err(wrong)?;
         proof.verify(&policy, now).map_err(wrong)?;

@@ -91,7 +91,7 @@ pub async fn run(command: DisclosureCommand, context: &Context) -> CommandResult
         records,
     };
     entry.check().map_err(|why| Failure::usage(why, "correct the command line"))?;
-    let home = deployment.operator(&deployment.file.home)?;
+    let home = deployment.home_operator()?;
     home.call(&RecordDisclosure { body: entry.clone() }).await?;
     let whole = journal::register(&deployment).await?;
     let entered = disclosures(&whole).into_iter().rfind(|listed| *listed.metadata == entry);

@@ -27,7 +27,7 @@ pub enum ObjectsCommand {
 
 pub async fn run(command: ObjectsCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
-    let home = deployment.operator(&deployment.file.home)?;
+    let home = deployment.home_operator()?;
     let ObjectsCommand::Move { target, skip_lost } = command else {
         let shards = home.call(&GetObjectPlacement {}).await?;
         context

@@ -6,7 +6,7 @@ use crate::output::table;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
-use quorate_core::types::{AccountId, DeploymentId, HomeId, ServiceId};
+use quorate_core::types::{AccountId, DeploymentId, ServiceId};
 use quorate_protocol::api::services::{
     EnrolCredential, EnrolService, ListCredentials, RevokeCredential, ServiceView,
 };
@@ -48,7 +48,7 @@ pub struct Issue {
 }
 
 pub async fn run(command: ServiceCommand, context: &Context) -> CommandResult {
-    let home = context.deployment()?.file.home;
+    let home = context.deployment()?.home()?.name.clone();
     match command {
         ServiceCommand::Issue(args) => issue(args, context).await,
         ServiceCommand::List => {
@@ -71,10 +71,8 @@ async fn issue(args: Issue, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
     let file = &deployment.file;
     let wrong = |e: &dyn std::fmt::Display| Failure::usage(e, "correct client.toml");
-    let place = (
-        file.deployment.parse::<DeploymentId>().map_err(|e| wrong(&e))?,
-        HomeId::new(&file.home).map_err(|e| wrong(&e))?,
-    );
+    let place =
+        (file.deployment.parse::<DeploymentId>().map_err(|e| wrong(&e))?, deployment.home()?.id()?);
     let accounts = (!args.everybody).then(|| args.accounts.iter().copied().collect());
     let expires_ms = now_ms() + args.days * DAY_MS;
     let made = ServiceFile::new(args.name.clone(), place, accounts.clone(), expires_ms);
@@ -86,7 +84,7 @@ async fn issue(args: Issue, context: &Context) -> CommandResult {
         accounts: accounts.map(|all| all.iter().map(ToString::to_string).collect()),
         expires_ms,
     };
-    let done = deployment.operator(&file.home)?.call(&EnrolCredential { body }).await?;
+    let done = deployment.home_operator()?.call(&EnrolCredential { body }).await?;
     let value = json!({"service": made.id(), "file": args.out, "expires_ms": expires_ms});
     context.done(&value, || {
         let (detail, out) = (&done.detail, args.out.display());

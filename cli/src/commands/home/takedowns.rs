@@ -30,7 +30,7 @@ pub enum TakedownCommand {
 
 pub async fn run(command: TakedownCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
-    let home = &deployment.file.home;
+    let home = &deployment.home()?.name;
     match command {
         TakedownCommand::Add { chat, reason } => {
             operate(home, &TakeDownChat { chat, body: PostTakedown { reason } }, context).await

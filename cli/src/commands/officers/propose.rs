@@ -318,7 +318,8 @@ impl ProposalArgs {
                 Action::ReplaceKey { officer: officer_id(view, &officer)?, public }
             }
             Self::CancelErasures { home, chat } => {
-                let scope = home.map(ErasureScope::Home).or(chat.map(ErasureScope::Chat));
+                // Beside --chat, the home can only come from the global option.
+                let scope = chat.map(ErasureScope::Chat).or(home.map(ErasureScope::Home));
                 Action::CancelErasures {
                     scope: scope.ok_or_else(|| wrong("name --home or --chat"))?,
                 }

@@ -47,7 +47,7 @@ pub struct OpenResult {
     key: PathBuf,
     /// The home's descriptor; compare its fingerprint with the home by phone
     #[arg(long, value_name = "FILE")]
-    home: PathBuf,
+    descriptor: PathBuf,
     /// New file for the decrypted records [default: DIR/records.json]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -131,7 +131,7 @@ async fn fetch(
     context: &Context,
 ) -> Result<ResultCounts, Failure> {
     let deployment = context.deployment()?;
-    let client = deployment.operator(&deployment.file.home)?;
+    let client = deployment.home_operator()?;
     let text = serde_json::to_vec_pretty(envelope).map_err(wrong)?;
     private_file::create(&dir.join(ORDER), &text, "write the result to")?;
     let mut kept = ResultCounts::default();
@@ -186,7 +186,7 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         let public = key.public().0;
         (key, public)
     })?;
-    let home = Descriptor::load(&args.home).map_err(wrong)?;
+    let home = Descriptor::load(&args.descriptor).map_err(wrong)?;
     let envelope = load(&args.dir.join(ORDER))?;
     let (id, order, public) = read_order(&envelope, &home.deployment).map_err(altered)?;
     if public != key.public() {

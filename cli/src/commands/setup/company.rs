@@ -2,7 +2,7 @@
 
 use super::invitation::Invitation;
 use crate::commands::Context;
-use quorate_client::deployment::{ClientFile, Deployment, OperatorFile};
+use quorate_client::deployment::{ClientFile, Deployment, HomeFile, OperatorFile};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::{Facts, LoadError, Problem, load};
 use quorate_core::types::CustodianId;
@@ -196,13 +196,16 @@ impl Company {
         let mut file = match path.exists() {
             true => Deployment::find(Some(&self.dir))?.file,
             false if operator_addresses.is_none() => return Ok(()),
-            false => ClientFile { ca: HOME_CA_FILE.into(), ..ClientFile::default() },
+            false => ClientFile::default(),
         };
         let first = &charter.members[&charter.home_order[0]];
         let newest = trusted.get(&first.id);
         let home = newest.as_deref().unwrap_or(first);
-        (file.deployment, file.home) = (home.deployment.to_string(), home.id.clone());
-        file.endpoints = urls(home.addresses(|ports| ports.client));
+        file.deployment = home.deployment.to_string();
+        let known = file.homes.iter().find(|known| known.name == home.id);
+        let ca = known.map_or_else(|| HOME_CA_FILE.into(), |known| known.ca.clone());
+        let endpoints = urls(home.addresses(|ports| ports.client));
+        file.homes = vec![HomeFile { name: home.id.clone(), endpoints, ca }];
         file.trust = Some("trust".into());
         let custodians = trusted.custodians().into_values();
         file.audit = custodians.map(|c| (c.id.clone(), urls(c.addresses(|p| p.audit)))).collect();

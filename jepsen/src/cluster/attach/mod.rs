@@ -39,9 +39,9 @@ const BASELINE_MAX: Duration = Duration::from_secs(20);
 
 /// Groups the inventory's nodes into clusters, the home first.
 fn layout_of(inventory: &Inventory, deployment: &Deployment) -> anyhow::Result<Layout> {
-    let file = &deployment.file;
+    let (file, home) = (&deployment.file, deployment.default_home()?);
     let mut names = BTreeSet::from_iter(inventory.nodes.iter().map(|node| &node.cluster));
-    ensure!(names.remove(&file.home), "the inventory has no node of the home {}", file.home);
+    ensure!(names.remove(&home.name), "the inventory has no node of the home {}", home.name);
     let cluster = |name: &String| {
         let nodes = inventory.nodes.iter().filter(|node| node.cluster == *name);
         let nodes = nodes.map(|node| NodePlace {
@@ -51,12 +51,12 @@ fn layout_of(inventory: &Inventory, deployment: &Deployment) -> anyhow::Result<L
             health: inventory.access(node).health,
             audit: None,
         });
-        let role = if *name == file.home { "home" } else { "custodian" }.into();
+        let role = if *name == home.name { "home" } else { "custodian" }.into();
         // Only a custodian's audit plane would need its own CA.
-        let ca = deployment.dir.join(&file.ca);
+        let ca = deployment.dir.join(&home.ca);
         ClusterPlace { role, name: name.clone(), ca, nodes: nodes.collect() }
     };
-    let clusters = [&file.home].into_iter().chain(names).map(cluster).collect();
+    let clusters = [&home.name].into_iter().chain(names).map(cluster).collect();
     Ok(Layout { deployment: file.deployment.clone(), clusters })
 }
 

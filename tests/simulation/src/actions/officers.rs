@@ -120,7 +120,7 @@ pub fn execute_order(w: &mut World) -> Option<()> {
     let reply = w.quorate(format!("order execute {} --out {dir}", order.file));
     let result = w.tell_result(format!("the home executes {}", order.file), &reply);
     w.model.order_results.extend(result.map(|()| dir.clone()));
-    w.quorate(format!("order open-result {dir} --key court.key --home {DIR}/{HOME}/descriptor.json --out {dir}.json"));
+    w.quorate(format!("order open-result {dir} --key court.key --descriptor {DIR}/{HOME}/descriptor.json --out {dir}.json"));
     let disclosed = std::fs::read_to_string(format!("{dir}.json")).ok()?;
     w.check_deleted_is_hidden("a court", &disclosed, now_ms());
     for chat in (0..w.model.chats.len()).filter(|chat| *chat != order.chat || !is_in_force) {

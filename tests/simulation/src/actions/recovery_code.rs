@@ -78,7 +78,7 @@ fn can_read(w: &mut World, account: AccountId, key: &SigningKey) -> bool {
     let key = copy(key);
     let read = w.deployment.run_process(CLIENT, async move {
         let (deployment, local) = open()?;
-        let home = HomeId::new(&deployment.file.home).unwrap();
+        let home = HomeId::new(&deployment.file.homes[0].name).unwrap();
         let signer = Signer::new(account, key, *local.trusted.deployment(), home);
         Ok::<_, Failure>(deployment.client(Some(signer))?.inbox().await?)
     });

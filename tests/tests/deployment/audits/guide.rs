@@ -122,15 +122,16 @@ impl Drop for Dev {
 /// Makes an auditor's directory with only the files that the page's first table lists.
 fn hand_over(dev: &Path, to: &Path) {
     let deployment = Deployment::find(Some(dev)).unwrap();
-    let (home, ca) = (dev.join(&deployment.file.home), dev.join(&deployment.file.ca));
+    let (home, ca) =
+        (dev.join(&deployment.file.homes[0].name), dev.join(&deployment.file.homes[0].ca));
     fs::create_dir_all(to.join("trust")).unwrap();
     let page = page();
     for name in page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()) {
         match name {
             "client.toml" => {
-                let (ca, trust) = ("home-ca.crt".into(), Some("trust".into()));
-                let file = deployment.file.clone();
-                ClientFile { ca, trust, operator: Default::default(), ..file }.write(to).unwrap();
+                let (mut file, trust) = (deployment.file.clone(), Some("trust".into()));
+                file.homes[0].ca = "home-ca.crt".into();
+                ClientFile { trust, operator: Default::default(), ..file }.write(to).unwrap();
             }
             "home-ca.crt" => drop(fs::copy(&ca, to.join(name)).unwrap()),
             "trust/*.json" => {

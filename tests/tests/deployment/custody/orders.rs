@@ -190,7 +190,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     // The recipient gets only the records within the order's chat and dates.
     let home = world.dir().join(HOME).join("descriptor.json");
     let open = |dir: &Path| {
-        let with = ["--key", text(&key), "--home", text(&home)];
+        let with = ["--key", text(&key), "--descriptor", text(&home)];
         world.quorate(&[&["order", "open-result", text(dir)][..], &with].concat())
     };
     let answer = done(open(&dir));
@@ -250,7 +250,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     };
     change("another-photo", &chunk, "is not the chunk that the object has there");
     let custodian = world.dir().join("ch").join("descriptor.json");
-    let with = ["--key", text(&key), "--home", text(&custodian)];
+    let with = ["--key", text(&key), "--descriptor", text(&custodian)];
     let args = [&["order", "open-result", text(&dir)][..], &with].concat();
     refused(world.quorate(&args), "the result is refused");
 
@@ -392,7 +392,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
 
     let home = world.dir().join(HOME).join("descriptor.json");
     let open = |dir: &Path| {
-        let with = ["--key", text(&key), "--home", text(&home)];
+        let with = ["--key", text(&key), "--descriptor", text(&home)];
         world.quorate(&[&["order", "open-result", text(dir)][..], &with].concat())
     };
     done(open(&dir));

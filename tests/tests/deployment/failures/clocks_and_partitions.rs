@@ -182,7 +182,7 @@ fn a_node_that_is_cut_off_is_not_ready_and_clients_avoid_it() {
     };
     // A slow command probes all nodes, so one quiet command is enough.
     assert!((0..10).any(|_| !asks_first()));
-    std::fs::remove_file(world.dir().join("client/last-node")).unwrap();
+    std::fs::remove_file(world.dir().join(format!("client/last-node.{HOME}"))).unwrap();
     assert!(asks_first(), "control");
     drop(listener);
 

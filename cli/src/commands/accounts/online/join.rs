@@ -188,7 +188,7 @@ impl Joining<'_> {
         let own = self.service.info().await?.authority;
         let authorities = others.iter().cloned().chain([own]).collect();
         let code = RecoveryCode::generate(&mut rand::rng());
-        let home = self.deployment.home_id()?;
+        let home = self.deployment.default_home()?.id()?;
         let genesis = sign_genesis_with_code(
             trusted.deployment(),
             &home,

@@ -151,8 +151,12 @@ pub(crate) async fn create_bot(
     } else {
         let key = SigningKey::generate(&mut rand::rng());
         let authorities = [online.service.info().await?.authority].into();
-        let genesis =
-            sign_genesis(trusted.deployment(), &deployment.home_id()?, authorities, &key)?;
+        let genesis = sign_genesis(
+            trusted.deployment(),
+            &deployment.default_home()?.id()?,
+            authorities,
+            &key,
+        )?;
         let service = Some(online.service.url().to_owned());
         let service = service.filter(|url| deployment.sign_in_url().ok().as_ref() != Some(url));
         SignInRecord { service, expires_ms: device_expiry_ms(), ..SignInRecord::default() }

@@ -5,7 +5,7 @@ use super::target::{Result, Target};
 use crate::commands::{Context, entity};
 use crate::output::{list, time};
 use quorate_client::client::Client;
-use quorate_client::deployment::{ClientFile, OperatorFile};
+use quorate_client::deployment::{ClientFile, HomeFile, OperatorFile};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, MessageId};
 use quorate_net::config::{ClusterRole, Config};
@@ -50,9 +50,11 @@ pub fn create(NewDrillArgs { dir, out, port }: NewDrillArgs, context: &Context) 
     };
     let file = ClientFile {
         deployment: home.descriptor.deployment.to_string(),
-        endpoints: Vec::from_iter(listen.client.map(https)),
-        ca: tls.ca,
-        home: name.clone(),
+        homes: vec![HomeFile {
+            name: name.clone(),
+            endpoints: Vec::from_iter(listen.client.map(https)),
+            ca: tls.ca,
+        }],
         operator: [(name, operator)].into(),
         ..ClientFile::default()
     };

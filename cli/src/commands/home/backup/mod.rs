@@ -77,7 +77,7 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
         }
         (None, None) => {
             let deployment = context.deployment()?;
-            let home = deployment.operator(&deployment.file.home)?;
+            let home = deployment.home_operator()?;
             let done = home.call(&RunBackupStep { body: BackupRequest::Disable }).await?;
             context.done(&done, || "Disabled backups: deletions no longer wait for one.".to_owned())
         }

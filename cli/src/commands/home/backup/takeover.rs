@@ -54,7 +54,7 @@ impl TakeoverArgs {
     /// Reads the key. Fails without it, or without `--yes`.
     pub fn signer(&self, context: &Context) -> Result<TakeoverSigner> {
         let deployment = context.deployment()?;
-        let name = &deployment.file.home;
+        let name = &deployment.home()?.name;
         let (Some(path), true) = (&self.identity_key, self.yes) else {
             return Err(Failure::usage(
                 format!("this takes home {name} over: any other cluster of it stops serving users"),
@@ -63,7 +63,7 @@ impl TakeoverArgs {
         };
         let seed = read_secret32(path)
             .map_err(|e| Failure::usage(e, "name identity.key in the home's entity directory"))?;
-        let next = "correct `deployment` and `home` in client.toml";
+        let next = "correct `deployment` and `[[home]]` in client.toml";
         Ok(TakeoverSigner {
             key: SigningKey::from_seed(&seed),
             deployment: deployment.file.deployment.parse().map_err(|e| Failure::usage(e, next))?,

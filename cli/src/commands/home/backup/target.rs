@@ -32,8 +32,8 @@ impl Target {
     pub fn open(url: &str, context: &Context) -> Result<Self> {
         let deployment = context.deployment()?;
         Ok(Self {
-            files: BackupFiles::open(url, &deployment.file.home, &deployment.file.deployment)?,
-            home: deployment.operator(&deployment.file.home)?,
+            files: BackupFiles::open(url, &deployment.home()?.name, &deployment.file.deployment)?,
+            home: deployment.home_operator()?,
             former: Vec::new(),
         })
     }
