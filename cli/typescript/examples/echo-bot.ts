@@ -20,7 +20,8 @@ await bot.setProfile({ username });
 
 // A stranger's dialogue is a request, whose messages are not read by default.
 for await (const change of bot.changes({ messages: (chat) => chat.kind === "dialogue" })) {
-  if (change.type === "online") console.log(`@${username} is listening`);
+  if (change.type === "online" && change.home === bot.home)
+    console.log(`@${username} is listening`);
   if (change.type !== "message" || change.message.mine || change.message.revision > 0) continue;
   const { chat, id, text } = change.message;
   // One person who has blocked the bot must not stop it.

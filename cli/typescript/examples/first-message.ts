@@ -14,8 +14,12 @@ const me = await q.signIn();
 for (const c of await me.inbox({ limit: 20 })) console.log(c.title, c.unread);
 // Follow the changes first, so that no answer comes too early.
 const changes = me.changes();
-await changes.next();
-const sent = await (await me.dialogue(username)).send({ text: "hello" }, { files });
+const chat = await me.dialogue(username);
+const { home } = await chat.info();
+for (let change; (change = (await changes.next()).value);) {
+  if (change.type === "online" && change.home === home) break;
+}
+const sent = await chat.send({ text: "hello" }, { files });
 console.log("Waiting for an answer");
 for await (const change of changes) {
   if (change.type === "message" && change.chat === sent.chat && !change.message.mine) break;

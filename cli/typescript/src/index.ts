@@ -5,4 +5,4 @@ export { browserStore } from "./browser/store.ts";
 export { newKey } from "./core/bytes.ts";
 export { memoryStore } from "./core/memory-store.ts";
 export { shortId } from "./core/text.ts";
-export { Quorate } from "./quorate.ts";
+export { type Addresses, Quorate } from "./quorate.ts";

@@ -2,14 +2,30 @@ import type { Deployment } from "./accounts/deployment.ts";
 import type { Platform } from "./accounts/platform.ts";
 import { resume, signIn } from "./accounts/sign-in.ts";
 import type { ConnectOptions, Provider, Session, SignInOptions } from "./api/accounts.ts";
+import type { HomeInfo } from "./api/chats.ts";
 import { QuorateError } from "./api/errors.ts";
 import { browser } from "./browser/platform.ts";
 import { invalid } from "./core/shape.ts";
-import { readTrust } from "./core/trust.ts";
+import { type Trust, describeCompany, readTrust } from "./core/trust.ts";
 import { Clock } from "./net/clock.ts";
 import { Nodes } from "./net/nodes.ts";
 import { SignInService } from "./net/service.ts";
 import { openSession } from "./session.ts";
+
+/** The addresses of one home's nodes, or those of several homes by their names. */
+export type Addresses = string | readonly string[] | Readonly<Record<string, readonly string[]>>;
+
+/** Returns the given addresses by the name of their home. */
+function byHome({ homes }: Trust, addresses: Addresses): Map<string, readonly string[]> {
+  if (typeof addresses !== "string" && !Array.isArray(addresses))
+    return new Map(Object.entries(addresses));
+  const given = [addresses].flat().map((url: string) => url.replace(/\/+$/, ""));
+  const listing = homes.find(({ urls }) => given.some((url) => urls?.includes(url)));
+  const home = homes.length === 1 ? homes[0] : listing;
+  if (!home) throw invalid("the trust file has several homes: pass their addresses by name");
+  const others = typeof addresses === "string" ? (listing?.urls ?? []) : [];
+  return new Map([[home.name, [...given, ...others]]]);
+}
 
 /** A deployment. */
 export class Quorate {
@@ -17,15 +33,18 @@ export class Quorate {
 
   /** The name of the chat service, from the trust file. */
   readonly serviceName: string;
+  /** The homes, from the trust file. */
+  readonly homes: readonly HomeInfo[];
   /** Whether this tab only passed a login on to the tab that began it. The user can close it. */
   readonly forwarded: boolean;
   readonly #deployment: Deployment;
   #returned: URLSearchParams | undefined;
 
   protected constructor(deployment: Deployment) {
-    const { home } = deployment.trust;
+    const { homes } = deployment.trust;
     const returned = deployment.platform.takeReturn();
-    this.serviceName = home.service_name ?? home.entity;
+    this.serviceName = homes[0]!.service_name ?? homes[0]!.entity;
+    this.homes = homes.map(describeCompany);
     this.forwarded = returned === "forwarded";
     this.#deployment = deployment;
     this.#returned = returned === "forwarded" ? undefined : returned;
@@ -34,30 +53,32 @@ export class Quorate {
   /**
    * Checks the trust file. It sends no request.
    *
-   * `home` has the address of one node or several. If the trust file lists a single given address,
-   * its other addresses serve for failover.
+   * A home without `addresses` has those of the trust file. If that lists a single given address,
+   * the home's other addresses serve for failover.
    */
-  static async connect(
-    home: string | readonly string[],
-    options: ConnectOptions,
-  ): Promise<Quorate> {
+  static async connect(addresses: Addresses, options: ConnectOptions): Promise<Quorate> {
     const { platform } = this;
     const trust = readTrust(options.trust);
     const [clock, fetcher] = [new Clock(), options.fetch ?? platform.fetch(trust)];
-    const given = [home].flat().map((url) => url.replace(/\/+$/, ""));
-    if (given.length === 0) throw invalid("give the address of a home node");
-    const listed = trust.home.urls ?? [];
-    const urls =
-      typeof home === "string" && listed.includes(given[0] ?? "") ? [...given, ...listed] : given;
+    const given = byHome(trust, addresses);
+    for (const name of given.keys()) {
+      if (!trust.homes.some((home) => home.name === name))
+        throw invalid(`the trust file has no home ${name}`, "unknown_home");
+    }
+    const homes = trust.homes.map(({ name, urls: listed = [] }) => {
+      const [urls, clock] = [given.get(name) ?? listed, new Clock()];
+      if (urls.length === 0) throw invalid(`give the address of a node of home ${name}`);
+      return { name, clock, nodes: new Nodes(urls, fetcher, clock, name) };
+    });
     const signInUrl =
       options.signInUrl ?? trust.authorities.flatMap((each) => each.sign_in_urls ?? [])[0];
-    const serviceNodes = new Nodes(signInUrl ? [signInUrl] : [], "/v1/service", fetcher, clock);
+    const serviceNodes = new Nodes(signInUrl ? [signInUrl] : [], fetcher, clock);
     return new this({
       trust,
       clock,
       platform,
       store: options.store ?? platform.store(trust.deployment),
-      nodes: new Nodes(urls, "/v1/status", fetcher, clock),
+      homes,
       service: new SignInService(serviceNodes, trust.deployment, clock),
     });
   }

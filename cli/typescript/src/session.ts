@@ -1,66 +1,85 @@
-import { type Deployment, type Identity, type Signer, homeOf } from "./accounts/deployment.ts";
+import {
+  type Deployment,
+  type Identity,
+  type Signer,
+  connectHomes,
+} from "./accounts/deployment.ts";
 import { manageAccount } from "./accounts/manage.ts";
 import { Names } from "./accounts/names.ts";
 import { keepRenewed } from "./accounts/renewal.ts";
 import type { Session } from "./api/accounts.ts";
 import { QuorateError } from "./api/errors.ts";
-import { Feed } from "./chats/changes.ts";
+import { followAll } from "./chats/changes.ts";
 import { chatOf } from "./chats/chat.ts";
 import { makeContext } from "./chats/context.ts";
+import { findDialogue } from "./chats/dialogues.ts";
+import { exportAccount } from "./chats/export.ts";
 import { keyHolders } from "./chats/holders.ts";
+import { Homes } from "./chats/homes.ts";
 import { changeChat, createChat, join } from "./chats/members.ts";
-import { latestFirst, stateOf } from "./chats/rows.ts";
+import { stateOf } from "./chats/rows.ts";
 import { search } from "./chats/search.ts";
 import { Settings } from "./chats/settings.ts";
 import { Titles } from "./chats/titles.ts";
 import * as s from "./core/shape.ts";
+import { deviceId } from "./core/statement.ts";
 import { mapLimited } from "./core/tasks.ts";
+import { askAll } from "./net/homes.ts";
 
-const ENTRIES_AT_ONCE = 32;
 const ADD_MANY_MAX = 128;
 
-export function openSession(d: Deployment, identity: Identity & Signer): Session {
+export function openSession(
+  d: Deployment,
+  identity: Identity & Signer & { home: string },
+): Session {
   const signer = { account: identity.account, key: identity.key };
-  const { trust, clock, store } = d;
+  const { trust, store } = d;
   const closing = new AbortController();
-  const home = homeOf(d, signer, keepRenewed(d, identity));
-  const cx = makeContext({ trust, clock, store, home, ...signer, closed: closing.signal });
-  const account = manageAccount(d, signer, home);
-  const settings = new Settings(cx);
+  const connections = connectHomes(d, signer, identity.home, keepRenewed(d, identity));
+  const common = { trust, store, ...signer, closed: closing.signal };
+  const homes = new Homes(
+    connections.map((connection) => makeContext({ ...common, ...connection })),
+    identity.home,
+  );
+  const account = manageAccount(d, signer, identity.home, connections);
+  const settings = new Settings(homes);
   const names = new Names(d, signer, (id) => settings.contactName(id));
-  const titles = new Titles(cx, (id) => names.person(id));
+  const titles = new Titles((id) => names.person(id));
   const chat = (id: string) =>
-    chatOf({ cx, settings, titles, resolve: (who) => names.resolve(who) }, id);
+    chatOf({ homes, settings, titles, resolve: (who) => names.resolve(who) }, id);
   const close = () => closing.abort(new QuorateError("invalid", "closed", "the session is closed"));
 
   return {
-    account: cx.account,
-    device: cx.device,
+    account: signer.account,
+    device: deviceId(signer.key.publicKey),
+    home: identity.home,
     ...account.methods,
 
-    async inbox({ limit = 50, offset = 0, requests, previews, signal } = {}) {
+    async inbox({ limit = 50, offset = 0, requests, previews, home, signal } = {}) {
       const end = s.givenCount(offset, "offset") + s.givenCount(limit, "limit");
-      const all = latestFirst(await cx.inbox.current(signal));
-      const rows = all.filter(
+      const all = await homes.rows({ home, signal });
+      const rows = all.rows.filter(
         (row) => requests === undefined || requests === (row.mark === undefined),
       );
-      return mapLimited(rows.slice(offset, end), ENTRIES_AT_ONCE, (row) =>
-        titles.entry(row, previews, signal),
-      );
+      const page = await titles.page(homes, rows.slice(offset, end), previews, signal);
+      const missingHomes = [...all.missingHomes, ...page.missingHomes];
+      return Object.assign(page.entries, { missingHomes });
     },
-    chats: async ({ signal } = {}) => latestFirst(await cx.inbox.current(signal)).map(stateOf),
+    async chats(options) {
+      const { rows, missingHomes } = await homes.rows(options);
+      return Object.assign(rows.map(stateOf), { missingHomes });
+    },
     chat,
-    async dialogue(who, { acceptChange } = {}) {
+    async dialogue(who, { acceptChange, evenIfMissing } = {}) {
       const partner = await names.resolve(who, acceptChange);
-      return store.lock(`${cx.account}/dialogue`, async () => {
-        const rows = latestFirst(await cx.inbox.current());
-        const known = rows.find((row) => row.partner === partner && !row.partner_left);
-        return chat(known?.chat ?? (await createChat(cx, { dialogue: { with: partner } }, {})));
-      });
+      const find = () => findDialogue(homes, partner, evenIfMissing);
+      return chat(await store.lock(`${signer.account}/dialogue`, find));
     },
-    async createGroup(name, { members = [], kind = "group" } = {}) {
+    async createGroup(name, { members = [], kind = "group", home = identity.home } = {}) {
+      const cx = homes.named(home);
       const accounts = [...new Set(await mapLimited(members, 4, (who) => names.resolve(who)))];
       const id = await createChat(cx, kind, { name });
+      homes.note(id, cx);
       while (accounts.length > 0) {
         await changeChat(cx, id, {
           add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0 },
@@ -68,10 +87,15 @@ export function openSession(d: Deployment, identity: Identity & Signer): Session
       }
       return chat(id);
     },
-    join: async (link) => chat(await join(cx, link)),
-    search: (words, options = {}) => search(cx, words, options),
-    changes: (options = {}) => new Feed(cx, options, account.noticesUpTo),
-    keyHolders: () => keyHolders(cx),
+    join: async (link) => chat(await join(homes, link)),
+    search: (words, options = {}) => search(homes, words, options),
+    changes: (options = {}) => followAll(homes.all, options, account.noticesUpTo),
+    keyHolders() {
+      const answering = homes.all.find((cx) => !cx.inbox.outage) ?? homes.all[0];
+      return keyHolders(answering, undefined, identity.home);
+    },
+    export: (sink, options = {}) =>
+      exportAccount({ homes, settings, titles, readAccount: account.read }, sink, options),
 
     drafts: () => settings.drafts(),
     contacts: () => settings.contacts(),
@@ -82,14 +106,20 @@ export function openSession(d: Deployment, identity: Identity & Signer): Session
     person: (id) => names.person(id),
     async setProfile(change) {
       await names.setOwn(change);
-      return names.person(cx.account);
+      return names.person(signer.account);
     },
     async setBlocked(id, blocked) {
       const [method, path] = [
         blocked ? "PUT" : "DELETE",
         `/v1/blocks/${s.givenId(id, "an account")}`,
       ];
-      await home.call({ method, path, access: { act: "write", chats: [] } }, s.anything);
+      const call = { method, path, access: { act: "write", chats: [] } } as const;
+      const stop = new AbortController();
+      // A late attempt must not undo the user's next choice.
+      const { missingHomes } = await askAll(homes.all, ({ home }) =>
+        home.call({ ...call, signal: stop.signal }, s.anything),
+      ).finally(() => stop.abort());
+      return { missingHomes };
     },
 
     async signOut() {

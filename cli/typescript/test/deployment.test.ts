@@ -11,7 +11,7 @@ import { type Device, World } from "./deployment/world.ts";
 describe("a deployment", { timeout: 10 * WAIT_MS }, () => {
   let shared: { world: World; ana: Device; bo: Device };
   before(async () => {
-    const world = await World.start(3);
+    const world = await World.start({ homeNodes: 3 });
     shared = { world, ana: await world.signUp("ana"), bo: await world.signUp("bo") };
   });
   afterEach(() => void (shared.ana.wire.intercept = undefined));

@@ -89,6 +89,7 @@ export class Device {
   async signUp(service: SignInService, proof: string, code: Device): Promise<string> {
     const genesis = {
       deployment: this.#deployment.id,
+      home: HOME,
       authorities: [service.authority],
       device: this.public,
       expires_ms: inAWeekMs(),

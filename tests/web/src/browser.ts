@@ -50,7 +50,12 @@ export async function openProfile(
   });
   context.setDefaultTimeout(WAIT_MS);
   const incidents: string[] = [];
-  const own = [site.url, site.service.url, site.provider.issuer, ...site.deployment.homeUrls];
+  const own = [
+    site.url,
+    site.service.url,
+    site.provider.issuer,
+    ...Object.values(site.deployment.homes).flat(),
+  ];
   const origins = new Set(own.map((url) => new URL(url).origin));
   context.on("request", (request) => {
     const url = new URL(request.url());

@@ -9,16 +9,25 @@ import { publicCertificate } from "./certificate.ts";
 import { Process, program, temporaryDirectory } from "./process.ts";
 
 export const HOME = "ae";
+export const SECOND_HOME = "us";
 /** Any two of them can open a chat. */
 export const CUSTODIANS = ["ch", "is", "sg"] as const;
 export const AUTHORITIES = ["id-ee", "id-jp"] as const;
 
-const ENTITIES = { ch: "Alpine Keys AG", is: "Lyklar ehf", sg: "Straits Custody Pte" };
+const ENTITIES = {
+  ae: "Gulf Hosting LLC",
+  us: "Prairie Hosting Inc",
+  ch: "Alpine Keys AG",
+  is: "Lyklar ehf",
+  sg: "Straits Custody Pte",
+};
 
 export interface DeploymentOptions {
-  /** 1 by default. With 3, the home survives the loss of one. */
+  /** Adds `SECOND_HOME`. */
+  twoHomes?: boolean;
+  /** 1 by default. With 3, a home survives the loss of one. */
   homeNodes?: number;
-  /** Origins of pages that may call the home. */
+  /** Origins of pages that may call the homes. */
   origins?: string[];
   /** Changes the settings of each node before it starts. */
   configure?: (config: Record<string, any>, cluster: string) => void;
@@ -44,19 +53,24 @@ export class Deployment {
   readonly dir: string;
   /** The deployment's id, in hex. */
   readonly id: string;
-  /** The home's nodes, under a name that their public certificate has. */
+  /** The nodes of each home, under a name that their public certificate has. */
+  readonly homes: Record<string, string[]>;
+  /** Those of `HOME`. */
   readonly homeUrls: string[];
-  /** Has the addresses of the home, and of each sign-in service that was started. */
+  /** Has the addresses of the homes, and of each sign-in service that was started. */
   readonly trustFile: string;
   readonly #layout: Layout;
   readonly #processes = new Map<string, Process>();
   readonly #signInUrls = new Map<string, string>();
 
-  private constructor(dir: string) {
+  private constructor(dir: string, homes: readonly string[]) {
     this.dir = dir;
     this.#layout = parse(readFileSync(join(dir, "layout.toml"), "utf8")) as unknown as Layout;
     this.id = this.#layout.deployment;
-    this.homeUrls = this.#nodes(HOME).map((n) => `https://localhost:${n.client?.split(":")[1]}`);
+    const urls = (home: string) =>
+      this.#nodes(home).map((n) => `https://localhost:${n.client?.split(":")[1]}`);
+    this.homes = Object.fromEntries(homes.map((home) => [home, urls(home)]));
+    this.homeUrls = urls(HOME);
     this.trustFile = join(dir, "web-trust.json");
   }
 
@@ -67,22 +81,23 @@ export class Deployment {
     const cluster = (name: string, entity: string, nodes: number) => {
       return { name, jurisdiction: name, entity, nodes };
     };
+    const homes = options.twoHomes ? ([HOME, SECOND_HOME] as const) : ([HOME] as const);
     writeFileSync(
       topology,
       stringify({
-        home: cluster(HOME, "Gulf Hosting LLC", options.homeNodes ?? 1),
+        home: homes.map((name) => cluster(name, ENTITIES[name], options.homeNodes ?? 1)),
         custodian: CUSTODIANS.map((name) => cluster(name, ENTITIES[name], 1)),
         policy: { default: { threshold: 2, members: CUSTODIANS, write_margin: 1 } },
         options: { slow_elections: true },
       }),
     );
     await quorate(["deploy", "init", dir, "--topology", topology]);
-    const deployment = new Deployment(dir);
+    const deployment = new Deployment(dir, homes);
     const { chainFile, keyFile } = publicCertificate();
     const all = deployment.#layout.cluster.flatMap((c) => c.nodes.map((n) => [c.name, n] as const));
     for (const [name, node] of all) {
       editToml(join(dir, node.config), (config) => {
-        if (name === HOME) {
+        if (name in deployment.homes) {
           config.web = { origins: options.origins ?? [], cert: chainFile, key: keyFile };
         }
         options.configure?.(config, name);
@@ -154,7 +169,9 @@ export class Deployment {
   }
 
   async #exportTrust(): Promise<void> {
-    const homes = this.homeUrls.flatMap((url) => ["--home-url", url]);
+    const homes = Object.entries(this.homes).flatMap(([name, urls]) =>
+      urls.flatMap((url) => ["--home-url", `${name}=${url}`]),
+    );
     const services = [...this.#signInUrls].flatMap(([name, url]) => [
       "--sign-in",
       `${name}=${url}`,

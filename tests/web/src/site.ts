@@ -1,4 +1,4 @@
-// Everything that a browser talks to: the app's files, a home, a sign-in service and a provider.
+// Everything that a browser talks to: the app's files, the homes, a sign-in service and a provider.
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";

@@ -5,9 +5,10 @@ import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
 import { accountId, deviceId, statementHash } from "../core/statement.ts";
 import { Queues } from "../core/tasks.ts";
-import { type Tip, type Trust, acksShape, requireSigned, tipFields } from "../core/trust.ts";
-import { type Home, NO_CHAT } from "../net/home.ts";
-import type { Signer } from "./deployment.ts";
+import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts";
+import { NO_CHAT } from "../net/home.ts";
+import { askAny } from "../net/homes.ts";
+import type { Connection, Deployment, Signer } from "./deployment.ts";
 
 /** More than the limits of `docs/identity.md` allow. */
 const STATEMENTS_MAX = 24_000;
@@ -17,11 +18,14 @@ const replyShape = s.object({
   ...tipFields,
   statements: s.list(s.object({ payload: s.text(16 << 10) }), STATEMENTS_MAX),
   acks: acksShape,
+  custodians: s.optional(s.record),
 });
+const viewShape = s.object({ homes: s.optional(s.list(s.name, 64)) });
 const payloadShape = s.object({
   genesis: s.optional(
     struct({
       deployment: s.anything,
+      home: s.name,
       authorities: s.anything,
       device: spelledId,
       expires_ms: s.count,
@@ -79,6 +83,8 @@ const ADDITIONS = new Map<string, Device["addedBy"]>([
 
 export interface Link extends Tip {
   previous?: string;
+  /** The account's home, in the genesis. */
+  home?: string;
   atMs: number;
   change: string;
   /** The device that it is about. */
@@ -93,7 +99,8 @@ function linkOf(account: string, statement: { payload: string }): Link {
   const common = { hash: statementHash(statement.payload) };
   if (genesis && accountId(statement.payload) === account) {
     const about = { device: deviceId(genesis.device), expiresMs: genesis.expires_ms, revokes: [] };
-    return { ...common, ...about, number: 0, atMs: genesis.created_ms, change: "genesis" };
+    const { home, created_ms: atMs } = genesis;
+    return { ...common, ...about, home, number: 0, atMs, change: "genesis" };
   }
   if (fields?.account !== account) throw s.malformed("a statement is about another account");
   const [change, value] = fields.change;
@@ -117,32 +124,41 @@ function linkOf(account: string, statement: { payload: string }): Link {
 export class AccountChain {
   /** Verified, from the genesis on. */
   links: readonly Link[] = [];
-  readonly #trust: Trust;
-  readonly #home: Home;
+  /** The homes that custodians serve. It is not signed, so it can only add to the trust file's. */
+  servedHomes: string[] = [];
+  readonly #d: Deployment;
+  readonly #homes: readonly Connection[];
   readonly #signer: Signer;
   readonly #queue = new Queues();
 
-  constructor(trust: Trust, home: Home, signer: Signer) {
-    this.#trust = trust;
-    this.#home = home;
+  constructor(d: Deployment, homes: readonly Connection[], signer: Signer) {
+    this.#d = d;
+    this.#homes = homes;
     this.#signer = signer;
   }
 
-  /** Brings the chain up to date, and returns its last statement. */
+  /** Brings the chain up to date through any home, and returns its last statement. */
   refresh(signal?: AbortSignal): Promise<Link> {
     return this.#queue.run("", async () => {
-      // After a fork, the tip can be on another branch than the known statements.
-      const links =
-        (await this.#extend([...this.links], signal)) ?? (await this.#extend([], signal));
-      const tip = links?.at(-1);
-      if (!links || !tip) throw s.malformed("the account's statements do not form a chain");
+      const read = async (at: Connection, signal: AbortSignal) => {
+        // After a fork, the tip can be on another branch than the known statements.
+        const found =
+          (await this.#extend(at, [...this.links], signal)) ?? (await this.#extend(at, [], signal));
+        const tip = found?.links.at(-1);
+        if (!found || !tip) throw s.malformed("the account's statements do not form a chain");
+        return { ...found, tip, clock: at.clock };
+      };
+      const own = this.#homes.find(({ isOwn }) => isOwn)?.name;
+      const { links, served, tip, clock } = await askAny(this.#homes, own, read, signal);
+      this.#d.clock.observe(clock.now());
+      this.servedHomes = served;
       // An old answer must not undo what this device has seen.
       if (this.links[tip.number]?.hash !== tip.hash) this.links = links;
       return this.links.at(-1) ?? tip;
     });
   }
 
-  async #extend(links: Link[], signal: AbortSignal | undefined): Promise<Link[] | undefined> {
+  async #extend({ home }: Connection, links: Link[], signal: AbortSignal) {
     const { account } = this.#signer;
     for (let chars = 0; ;) {
       const call = {
@@ -151,7 +167,7 @@ export class AccountChain {
         access: NO_CHAT,
         signal,
       };
-      const reply = await this.#home.call(call, replyShape);
+      const reply = await home.call(call, replyShape);
       for (const statement of reply.statements) {
         const link = linkOf(account, statement);
         if (link.number !== links.length || link.previous !== links.at(-1)?.hash) return undefined;
@@ -159,8 +175,10 @@ export class AccountChain {
         if (links.push(link) > STATEMENTS_MAX || chars > CHARS_MAX) return undefined;
       }
       if (links[reply.number]?.hash === reply.hash) {
-        await requireSigned(this.#trust, { account }, reply, reply.acks, false);
-        return links.slice(0, reply.number + 1);
+        await requireSigned(this.#d.trust, { account }, reply, reply.acks, false);
+        const views = Object.values(reply.custodians ?? {}).slice(0, 64);
+        const served = new Set(views.flatMap((view) => viewShape(view, "custodians").homes ?? []));
+        return { links: links.slice(0, reply.number + 1), served: [...served] };
       }
       if (reply.statements.length === 0) return undefined;
     }

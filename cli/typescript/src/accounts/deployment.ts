@@ -1,18 +1,27 @@
 import type { DeviceKey, Store } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
+import { hasKind } from "../core/tasks.ts";
 import type { Trust } from "../core/trust.ts";
 import type { Clock } from "../net/clock.ts";
 import { Grants } from "../net/grants.ts";
 import { Home } from "../net/home.ts";
-import type { Nodes } from "../net/nodes.ts";
+import type { HomeNodes } from "../net/homes.ts";
 import type { SignInService } from "../net/service.ts";
 import type { Platform } from "./platform.ts";
+
+/** Each home has its own clock, so that a wrong one spoils no grant for another. */
+export interface DeployedHome extends HomeNodes {
+  clock: Clock;
+}
 
 /** What a device has before it is signed in. */
 export interface Deployment {
   trust: Trust;
+  /** For statements about the account. */
   clock: Clock;
   store: Store;
-  nodes: Nodes;
+  /** In the order of the trust file. */
+  homes: readonly DeployedHome[];
   service: SignInService;
   platform: Platform;
 }
@@ -20,10 +29,12 @@ export interface Deployment {
 /** The account that the store's device belongs to. */
 export interface Identity {
   account: string;
+  /** The home in the account's genesis. Undefined until this device has read that. */
+  home?: string | undefined;
   /** The name of the device's key in the store. */
   keyName: string;
   expiresMs: number;
-  /** The home has refused the device. That is not signed, so the key stays. */
+  /** The account's home has refused the device. That is not signed, so the key stays. */
   isRefused?: boolean;
 }
 export const IDENTITY = "identity";
@@ -64,11 +75,31 @@ export function dismiss(store: Store, account: string, hashes: string[]): Promis
   );
 }
 
-export function homeOf(
-  { trust, clock, nodes }: Deployment,
+/** A home, as one device calls it. */
+export interface Connection extends DeployedHome {
+  home: Home;
+  /** Whether it is the account's home. */
+  isOwn: boolean;
+}
+
+/** Gives the device its own grants for each home. `own` is the account's home, if that is known. */
+export function connectHomes(
+  { trust, homes }: Deployment,
   { account, key }: Signer,
-  onSettled: (error?: unknown) => Promise<boolean> = async () => false,
-): Home {
-  const issuer = { iss: account, dep: trust.deployment, home: trust.home.name };
-  return new Home(nodes, new Grants(key, issuer, clock), onSettled);
+  own: string | undefined,
+  onSettled: (isOwn: boolean, error?: unknown) => Promise<boolean> = async () => false,
+): Connection[] {
+  const knowsOwn = homes.some(({ name }) => name === own);
+  return homes.map(({ name, nodes, clock }) => {
+    const isOwn = name === own;
+    const grants = new Grants(key, { iss: account, dep: trust.deployment, home: name }, clock);
+    const home = new Home(nodes, grants, async (error) => {
+      if (await onSettled(isOwn || !knowsOwn, error)) return true;
+      if (isOwn || !knowsOwn || !hasKind(error, "signed_out")) return false;
+      // The refusal is not signed, so another home must not sign the device out everywhere.
+      const { code, message } = error as QuorateError;
+      throw new QuorateError("forbidden", code, message, { home: name, cause: error });
+    });
+    return { name, nodes, clock, home, isOwn };
+  });
 }

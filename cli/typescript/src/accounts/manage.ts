@@ -4,11 +4,11 @@ import type { DeviceKey, LoginOptions, Notice, Session } from "../api/accounts.t
 import * as s from "../core/shape.ts";
 import { type Statement, deviceId } from "../core/statement.ts";
 import { hasCode, hasKind, sleep } from "../core/tasks.ts";
-import type { Home } from "../net/home.ts";
 import { isRefusal } from "../net/problem.ts";
 import type { Caller } from "../net/service.ts";
 import { AccountChain } from "./chain.ts";
 import {
+  type Connection,
   type Deployment,
   IDENTITY,
   type Identity,
@@ -33,10 +33,15 @@ import {
 /** The home announces a statement before custodians have it, and they may refuse it. */
 const ANNOUNCED_MS_MAX = 30_000;
 
-export function manageAccount(d: Deployment, signer: Signer, home: Home) {
+export function manageAccount(
+  d: Deployment,
+  signer: Signer,
+  home: string,
+  homes: readonly Connection[],
+) {
   const { account, key } = signer;
   const [{ store }, own] = [d, deviceId(key.publicKey)];
-  const chain = new AccountChain(d.trust, home, signer);
+  const chain = new AccountChain(d, homes, signer);
   const approver = new Approver(d, signer, chain);
   const unseen = async () => chain.notices(await dismissed(store, account));
   const notices = async (): Promise<Notice[]> =>
@@ -63,11 +68,12 @@ export function manageAccount(d: Deployment, signer: Signer, home: Home) {
         (await signChange(d, account, await chain.refresh(), { revoke: { device } }, [key]));
       // A full disk must not stop a revocation.
       await store.set(name, statement).catch(() => {});
-      await submit(d, statement).catch(async (error: unknown) => {
+      const result = await submit(d, statement).catch(async (error: unknown) => {
         if (isRefusal(error)) await store.set(name, undefined);
         throw error;
       });
       await store.set(name, undefined);
+      return result;
     });
   };
 
@@ -93,9 +99,9 @@ export function manageAccount(d: Deployment, signer: Signer, home: Home) {
       );
     },
     vetoRecovery: () =>
-      racing(async () =>
-        submit(d, await signChange(d, account, await chain.refresh(), "veto", [key])),
-      ),
+      racing(async () => {
+        await submit(d, await signChange(d, account, await chain.refresh(), "veto", [key]));
+      }),
 
     async replaceRecoveryCode(typed, options = {}) {
       const code = await presentRecoveryKey(typed, await presentCode());
@@ -161,16 +167,20 @@ export function manageAccount(d: Deployment, signer: Signer, home: Home) {
       if (await botStore.get(IDENTITY)) throw s.invalid("the bot's store has an account already");
       const [caller, keyName] = [await withLogin(options), "key/bot"];
       const expiresMs = d.clock.now() + DEVICE_LIFE_MS;
-      const genesis = await signGenesis(d, await botStore.createKey(keyName), undefined, []);
+      const genesis = await signGenesis(d, await botStore.createKey(keyName), home, undefined, []);
       const bot = await enrol(d, caller, genesis, "sign_for_bot");
-      await botStore.set(IDENTITY, { account: bot, keyName, expiresMs } satisfies Identity);
+      await botStore.set(IDENTITY, { account: bot, home, keyName, expiresMs } satisfies Identity);
       return bot;
     },
   } satisfies Partial<Session>;
 
   return {
     methods,
-    /** Returns the notices once the chain has reached the number that the home announced. */
+    async read(signal: AbortSignal | undefined) {
+      await chain.refresh(signal);
+      return { devices: chain.devices(d.clock.now()), homes: chain.servedHomes };
+    },
+    /** Returns the notices once the chain has reached the number that a home announced. */
     async noticesUpTo(number: number, signal: AbortSignal): Promise<Notice[]> {
       const deadline = Date.now() + ANNOUNCED_MS_MAX;
       while ((await chain.refresh(signal)).number < number && Date.now() < deadline)

@@ -55,19 +55,20 @@ export function renew(
   });
 }
 
-/** Returns the observer of the home's answers that renews a device while it is in use. */
+/** Returns the observer of the homes' answers that renews a device while it is in use. */
 export function keepRenewed(d: Deployment, given: Identity & Signer) {
   const identity = { ...given };
   let latest = { beganMs: 0, succeeded: Promise.resolve(false) };
-  return async (error?: unknown): Promise<boolean> => {
+  return async (isOwn: boolean, error?: unknown): Promise<boolean> => {
     const hasExpired = hasCode(error, "device_expired");
-    const isDue = hasExpired || (!error && identity.expiresMs - d.clock.now() < RENEW_BEFORE_MS);
+    const isNear = identity.expiresMs - d.clock.now() < RENEW_BEFORE_MS;
+    const isDue = hasExpired ? isOwn || isNear : !error && isNear;
     if (isDue && d.service.exists && Date.now() - latest.beganMs > PAUSE_MS) {
       const renewed = renew(d, identity).then((expiresMs) => (identity.expiresMs = expiresMs));
       latest = { beganMs: Date.now(), succeeded: renewed.then(Boolean, () => false) };
     }
     if (hasExpired && (await latest.succeeded)) return true;
-    if (hasKind(error, "signed_out"))
+    if (isOwn && hasKind(error, "signed_out"))
       await updateIdentity(d.store, identity.keyName, { isRefused: true });
     return false;
   };

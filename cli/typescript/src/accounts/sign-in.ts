@@ -3,8 +3,10 @@
 import type { DeviceKey, SignInOptions } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
+import { invalid } from "../core/shape.ts";
 import { type Statement, deviceId } from "../core/statement.ts";
 import { abortable, hasCode, hasKind, ignoring } from "../core/tasks.ts";
+import { describeCompany } from "../core/trust.ts";
 import { isRefusal } from "../net/problem.ts";
 import type { Caller } from "../net/service.ts";
 import { AccountChain } from "./chain.ts";
@@ -13,7 +15,7 @@ import {
   IDENTITY,
   type Identity,
   type Signer,
-  homeOf,
+  connectHomes,
   loadIdentity,
   updateIdentity,
 } from "./deployment.ts";
@@ -50,10 +52,10 @@ interface Candidate {
 }
 
 /** Returns the stored identity if nothing speaks against it. */
-export async function resume(d: Deployment): Promise<(Identity & Signer) | undefined> {
+export async function resume(d: Deployment) {
   const identity = await loadIdentity(d.store);
-  return identity && !identity.isRefused && identity.expiresMs > d.clock.now()
-    ? identity
+  return identity?.home && !identity.isRefused && identity.expiresMs > d.clock.now()
+    ? { ...identity, home: identity.home }
     : undefined;
 }
 
@@ -83,23 +85,27 @@ export async function signIn(
   );
   const enrolment = new Enrolment(d, keyName, key, options);
   const account = (await enrolment.finishSent(sent)) ?? (await enrolment.run(await login(key)));
-  const own = await readOwnDevice(d, { account, key }, options.signal).catch(
+  const { home, expiresMs } = await readOwnDevice(d, { account, key }, options.signal).catch(
     async (error: unknown) => {
       // The next attempt must not take this key for enrolled again.
       if (hasKind(error, "signed_out")) await store.set(CANDIDATE, undefined);
       throw error;
     },
   );
-  await store.set(IDENTITY, { account, keyName, expiresMs: own.expiresMs } satisfies Identity);
+  await store.set(IDENTITY, { account, home, keyName, expiresMs } satisfies Identity);
   await store.set(CANDIDATE, undefined);
   if (former) await store.set(former.keyName, undefined);
 }
 
-async function readOwnDevice(d: Deployment, signer: Signer, signal: AbortSignal | undefined) {
-  const chain = new AccountChain(d.trust, homeOf(d, signer), signer);
+async function readOwnDevice(
+  d: Deployment,
+  signer: Signer & Pick<Identity, "home">,
+  signal: AbortSignal | undefined,
+) {
+  const chain = new AccountChain(d, connectHomes(d, signer, signer.home), signer);
   await chain.refresh(signal);
   const own = chain.devices(d.clock.now()).find((device) => device.current);
-  if (own) return own;
+  if (own) return { ...own, home: chain.links[0]?.home };
   throw new QuorateError(
     "unverified",
     "device_missing",
@@ -115,19 +121,25 @@ async function revive(
   signal: AbortSignal | undefined,
 ): Promise<boolean> {
   try {
-    const { state, expiresMs } = await readOwnDevice(d, identity, signal);
+    const { state, home, expiresMs } = await readOwnDevice(d, identity, signal);
     if (state === "live")
-      await updateIdentity(d.store, identity.keyName, { expiresMs, isRefused: false });
+      await updateIdentity(d.store, identity.keyName, { home, expiresMs, isRefused: false });
     if (state !== "expired") return state === "live";
   } catch (error) {
-    if (!hasKind(error, "signed_out")) throw error;
-    if (!hasCode(error, "device_expired")) return false;
+    if (!hasCode(error, "device_expired")) {
+      if (hasKind(error, "signed_out")) return false;
+      throw error;
+    }
   }
   // A bot needs no login.
   await renew(d, identity, { signal }).catch(async (error: unknown) => {
     if (!hasCode(error, "login_required")) throw error;
     await renew(d, identity, { signal, proof: (await login(identity.key)).proof });
   });
+  if (!identity.home) {
+    const { home } = await readOwnDevice(d, identity, signal);
+    await updateIdentity(d.store, identity.keyName, { home });
+  }
   return true;
 }
 
@@ -159,9 +171,10 @@ class Enrolment {
     const [d, key, options] = [this.#d, this.#key, this.#options];
     const common = { key, proof, signal: options.signal };
     if (!account) {
+      const home = await abortable(this.#chooseHome(), options.signal);
       const code = await newRecoveryKey(d, options);
       return this.#send(
-        { statement: await signGenesis(d, key, code, options.otherAuthorities) },
+        { statement: await signGenesis(d, key, home, code, options.otherAuthorities) },
         common,
       );
     }
@@ -176,6 +189,14 @@ class Enrolment {
       );
       if (code) return this.#recover(caller, code, choice.keepDevices);
     }
+  }
+
+  async #chooseHome(): Promise<string> {
+    const homes = this.#d.trust.homes.map(describeCompany);
+    const { chooseHome } = this.#options;
+    const name = homes.length > 1 && chooseHome ? await chooseHome(homes) : homes[0]!.name;
+    if (homes.some((home) => home.name === name)) return name;
+    throw invalid(`the trust file has no home ${name}`, "unknown_home");
   }
 
   async #choose(
@@ -238,7 +259,10 @@ class Enrolment {
   /** Revokes the devices that the verified chain still has. The service may have left one out. */
   async #revokeOthers({ account, key, signal }: Caller & Signer): Promise<void> {
     const d = this.#d;
-    const chain = new AccountChain(d.trust, homeOf(d, { account, key }), { account, key });
+    const chain = new AccountChain(d, connectHomes(d, { account, key }, undefined), {
+      account,
+      key,
+    });
     await chain.refresh(signal);
     for (const { id: device, current, state } of chain.devices(d.clock.now())) {
       if (current || state === "revoked") continue;

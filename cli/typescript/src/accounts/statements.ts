@@ -1,6 +1,7 @@
 // Signs and submits statements about the account (`docs/identity.md`).
 
 import type { DeviceKey } from "../api/accounts.ts";
+import type { FromHomes } from "../api/chats.ts";
 import { hex, random } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import {
@@ -11,11 +12,12 @@ import {
   statementHash,
   statementShape,
 } from "../core/statement.ts";
-import { backoffMs, hasCode, sleep } from "../core/tasks.ts";
+import { backoffMs, hasCode, hasKind, sleep } from "../core/tasks.ts";
 import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts";
+import { type HomeNodes, askAll, askAny } from "../net/homes.ts";
 import { readJson } from "../net/nodes.ts";
 import type { Caller } from "../net/service.ts";
-import { type Deployment, dismiss } from "./deployment.ts";
+import { type Deployment, IDENTITY, type Identity, dismiss } from "./deployment.ts";
 
 /** Just under the 30 days that custodians allow, because clocks differ. */
 export const DEVICE_LIFE_MS = 30 * 24 * 3_600_000 - 10 * 60_000;
@@ -82,34 +84,52 @@ export async function countersign(
   return reply;
 }
 
-/** Submits a statement to the home, and verifies that it is in force. It is safe to repeat. */
+/**
+ * Submits a statement through any home, and verifies that it is in force. It is safe to repeat.
+ *
+ * Some changes pass only the account's home. A revocation then goes to all others, too, so that
+ * they end the device's streams at once.
+ */
 export async function submit(
   d: Deployment,
   statement: Statement,
   signal?: AbortSignal,
-): Promise<void> {
+): Promise<FromHomes> {
   const { account, number, change } = JSON.parse(statement.payload).statement as {
     account: string;
     number: number;
     change: AccountChange;
   };
-  const { acks } = await d.nodes.send({
-    method: "POST",
-    path: `/v1/accounts/${account}/statements`,
-    headers: async () => ({ "content-type": "application/json" }),
-    body: JSON.stringify({ statement }),
-    writes: true,
-    signal,
-    read: (response) => readJson(response, s.object({ acks: acksShape })),
-  });
+  const tip = { number, hash: statementHash(statement.payload) };
   const restricts = change === "veto" || "revoke" in change;
-  await requireSigned(
-    d.trust,
-    { account },
-    { number, hash: statementHash(statement.payload) },
-    acks,
-    !restricts,
-  );
+  const send = async (home: HomeNodes, signal: AbortSignal | undefined) => {
+    const { acks } = await home.nodes.send({
+      method: "POST",
+      path: `/v1/accounts/${account}/statements`,
+      headers: async () => ({ "content-type": "application/json" }),
+      body: JSON.stringify({ statement }),
+      writes: true,
+      signal,
+      read: (response) => readJson(response, s.object({ acks: acksShape })),
+    });
+    await requireSigned(d.trust, { account }, tip, acks, !restricts);
+    return home;
+  };
+  const identity = (await d.store.get(IDENTITY)) as Identity | undefined;
+  const own = identity?.account === account ? identity.home : undefined;
+  const first = await askAny(d.homes, own, send, signal);
+  if (change === "veto" || !("revoke" in change || "recover_with_code" in change))
+    return { missingHomes: [] };
+  const stop = new AbortController();
+  const repeat = async (home: HomeNodes) => {
+    if (home === first) return;
+    await send(home, stop.signal).catch((error: unknown) => {
+      // The statement is in force, so no answer of another home may fail the call.
+      if (!hasKind(error, "signed_out")) throw error;
+    });
+  };
+  const { missingHomes } = await askAll(d.homes, repeat, { signal }).finally(() => stop.abort());
+  return { missingHomes };
 }
 
 /** Repeats `attempt`, which reads the tip and signs, while another statement takes its place. */
@@ -129,6 +149,7 @@ export async function racing<T>(attempt: () => Promise<T>): Promise<T> {
 export async function signGenesis(
   d: Deployment,
   key: DeviceKey,
+  home: string,
   code?: DeviceKey,
   others?: readonly string[],
 ): Promise<Statement> {
@@ -137,11 +158,11 @@ export async function signGenesis(
   const own = trust.authorities.find(({ name }) => name === authority);
   if (!own) throw s.invalid(`the trust file does not name the authority ${authority}`, "trust");
   // Without the code, a recovery needs two authorities of entities that run no home.
-  const second = trust.authorities.find(
-    ({ entity }) => ![own.entity, trust.home.entity].includes(entity),
-  );
+  const taken = [own, ...trust.homes].map(({ entity }) => entity);
+  const second = trust.authorities.find(({ entity }) => !taken.includes(entity));
   const genesis = {
     deployment: trust.deployment,
+    home,
     authorities: [...new Set([authority, ...(others ?? (second ? [second.name] : []))])].sort(),
     device: key.publicKey,
     expires_ms: clock.now() + DEVICE_LIFE_MS,

@@ -2,6 +2,9 @@ import type {
   Abortable,
   Chat,
   ChatState,
+  ChatsOptions,
+  FromHomes,
+  HomeInfo,
   InboxEntry,
   InboxOptions,
   KeyHolders,
@@ -73,6 +76,12 @@ export interface RecoveryCodeOptions extends LoginOptions {
 /** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
 export interface SignInOptions extends RecoveryCodeOptions {
   /**
+   * Chooses the home of a new account, for ever: its new chats, drafts and contacts go there.
+   *
+   * It is called only if there are several. Without it, the account gets the trust file's first.
+   */
+  chooseHome?: (homes: readonly HomeInfo[]) => string | Promise<string>;
+  /**
    * The authorities that a new account names beside the service's. Each can revoke its devices.
    *
    * By default one of another company, because a recovery without the code needs two.
@@ -139,9 +148,10 @@ export interface Contact {
 
 /** An event of {@link Session.changes}. */
 export type Change =
-  /** Every later change will be reported. It comes first, and again after `offline`. */
-  | { type: "online" }
-  | { type: "offline"; error: Error }
+  /** Every later change at this home will be reported. It comes first, and again after `offline`. */
+  | { type: "online"; home: string }
+  /** This home does not answer, and is tried again. The other homes' changes go on. */
+  | { type: "offline"; home: string; error: Error }
   /** A chat is new in the inbox, or its state, title or members have changed. */
   | { type: "chat"; chat: string; state: ChatState }
   | { type: "left"; chat: string }
@@ -149,8 +159,8 @@ export type Change =
   | { type: "message"; chat: string; message: Message }
   /** Remove your copies of these messages. Each range has its first and its last id. */
   | { type: "deleted"; chat: string; ranges: [number, number][] }
-  /** Drop your copies of this chat, or of all if `chat` is undefined, and read them again. */
-  | { type: "reset"; chat: string | undefined }
+  /** Drop your copies of this chat, or of all at `home` if `chat` is undefined, and read them again. */
+  | { type: "reset"; chat: string | undefined; home?: string }
   /** Drafts or contacts have changed. */
   | { type: "settings" }
   | { type: "notice"; notice: Notice };
@@ -164,39 +174,72 @@ export interface ChangesOptions extends Abortable {
   messages?: (chat: ChatState) => boolean;
 }
 
+export interface ExportOptions extends Abortable {
+  /** `waitsUntilMs` is set while the export waits for the account's release budget. */
+  onProgress?: (progress: {
+    chatsDone: number;
+    chats: number;
+    bytes: number;
+    waitsUntilMs: number | undefined;
+  }) => void;
+}
+
+/** What an export has. The archive's `export.json` says the same. */
+export interface ExportResult extends FromHomes {
+  /** Whether no home is missing, and nothing was skipped. */
+  complete: boolean;
+  chats: number;
+  /** What is missing or cut short, in words, with the code of the reason. */
+  skipped: { home: string | undefined; item: string; code: string }[];
+}
+
 /** An account on this device. */
 export interface Session {
   readonly account: string;
   readonly device: string;
+  /** The account's home, from its genesis. New chats, drafts and contacts go there. */
+  readonly home: string;
 
   /** Gets a page of chats with their titles, the latest first. */
-  inbox(options?: InboxOptions): Promise<InboxEntry[]>;
+  inbox(options?: InboxOptions): Promise<InboxEntry[] & FromHomes>;
   /** Gets the state of all chats, the latest first. It needs no key. */
-  chats(options?: Abortable): Promise<ChatState[]>;
-  /** Returns a handle without asking the home. */
+  chats(options?: ChatsOptions): Promise<ChatState[] & FromHomes>;
+  /** Returns a handle without a request. Its first call finds the chat's home. */
   chat(id: string): Chat;
   /**
    * Finds or creates the dialogue with an account or `@username`.
    *
+   * It looks at all homes first. If one does not answer and no other has the dialogue, it fails with
+   * the code `home_missing`, unless `evenIfMissing` is set.
+   *
    * @throws NameChangedError if the name belonged to another account before.
    */
-  dialogue(who: string, options?: { acceptChange?: boolean }): Promise<Chat>;
-  /** Creates a group, or another `kind` of chat. `members` are accounts or `@username`s. */
+  dialogue(
+    who: string,
+    options?: { acceptChange?: boolean; evenIfMissing?: boolean },
+  ): Promise<Chat>;
+  /**
+   * Creates a group, or another `kind` of chat. `members` are accounts or `@username`s.
+   *
+   * It stays at `home` for ever, by default the account's.
+   */
   createGroup(
     title: string,
-    options?: { members?: readonly string[]; kind?: "group" | "channel" | "own" },
+    options?: { members?: readonly string[]; kind?: "group" | "channel" | "own"; home?: string },
   ): Promise<Chat>;
   /** Joins with an invite link, or with a text that ends in one, such as a page's address. */
   join(link: string): Promise<Chat>;
   /** Finds messages with all the words. Do not call it while the user types: it opens the chats. */
   search(words: string, options?: SearchOptions): Promise<SearchResult>;
   /**
-   * Follows all chats and the account. All iterators share one connection, which resumes by itself.
+   * Follows all chats and the account. All iterators share one connection to each home, which resumes by itself.
    *
    * It ends with the signal or `close`, and throws `signed_out` if the device is revoked.
    */
   changes(options?: ChangesOptions): AsyncIterableIterator<Change>;
   keyHolders(): Promise<KeyHolders>;
+  /** Writes the chats of all homes with their files as a ZIP archive, and closes `sink`. */
+  export(sink: WritableStream<Uint8Array>, options?: ExportOptions): Promise<ExportResult>;
 
   /** Gets all drafts by chat id. */
   drafts(): Promise<Map<string, string>>;
@@ -209,15 +252,20 @@ export interface Session {
   person(account: string): Promise<Person>;
   /** Sets this account's names. `null` removes one. Read them with `person(account)`. */
   setProfile(names: { username?: string | null; displayName?: string | null }): Promise<Person>;
-  /** Blocks or unblocks an account: it cannot write to this one, or add it to a chat. */
-  setBlocked(account: string, blocked: boolean): Promise<void>;
+  /**
+   * Blocks or unblocks an account: it cannot write to this one, or add it to a chat.
+   *
+   * Each home keeps its own list, so repeat the call when a missing home is back.
+   */
+  setBlocked(account: string, blocked: boolean): Promise<FromHomes>;
 
   devices(): Promise<Device[]>;
   /** Answers the new devices, which then show their code. Call it only when the user asks for that. */
   deviceRequests(options?: Abortable): Promise<DeviceRequest[]>;
   /** Approves the device that shows this QR link or, after `deviceRequests`, this code. */
   approveDevice(codeOrLink: string): Promise<void>;
-  revokeDevice(device: string): Promise<void>;
+  /** Revokes a device through any home. A missing home learns of it from the custodians. */
+  revokeDevice(device: string): Promise<FromHomes>;
   /** Gets the notices that were not dismissed on this device, the oldest first. */
   notices(): Promise<Notice[]>;
   /** Dismisses the notices up to this number. */
@@ -237,7 +285,7 @@ export interface Session {
   linkLogin(options?: LoginOptions & { newProvider?: string }): Promise<void>;
   /** Removes a login, after a fresh one of the account. */
   removeLogin(id: string, options?: LoginOptions): Promise<void>;
-  /** Creates a bot in an empty store, after a fresh login. It signs in there without a login. */
+  /** Creates a bot at this account's home, after a fresh login. It signs in from the empty `store`. */
   createBot(store: Store, options?: LoginOptions): Promise<string>;
 
   /** Revokes this device, and deletes its key and state. */

@@ -8,6 +8,21 @@ export interface Abortable {
   signal?: AbortSignal | undefined;
 }
 
+/** A home, as the trust file describes it. Its jurisdiction is the region of its chats. */
+export type HomeInfo = Custodian;
+
+/** A home whose part of a result is missing, because it is down or its answer was refused. */
+export interface MissingHome {
+  home: string;
+  error: QuorateError;
+}
+
+/** Part of the result of each call that asks all homes. Such a call fails only if none answers. */
+export interface FromHomes {
+  /** Tell the user of these. */
+  missingHomes: MissingHome[];
+}
+
 export type ChatKind = "own" | "dialogue" | "group" | "channel";
 export type Role = "creator" | "admin" | "member" | "subscriber";
 
@@ -32,6 +47,8 @@ export interface Person {
 /** The state of a chat in the inbox. It has no content, and needs no key. */
 export interface ChatState {
   id: string;
+  /** The home that stores the chat, from the chat's genesis. */
+  home: string;
   kind: ChatKind;
   role: Role;
   /** The other account of a dialogue, checked against the chat's genesis. */
@@ -63,7 +80,12 @@ export interface InboxEntry extends ChatState {
   error: QuorateError | undefined;
 }
 
-export interface InboxOptions extends Abortable {
+export interface ChatsOptions extends Abortable {
+  /** Ask only this home. */
+  home?: string;
+}
+
+export interface InboxOptions extends ChatsOptions {
   /** 50 by default. Each title can need a key, so ask only for the rows on the screen. */
   limit?: number;
   /** Skip this many of the latest chats. */
@@ -209,7 +231,7 @@ export interface Custodian {
 /** Who can open a chat. Everything but `available`, `state` and `cause` is from the trust file. */
 export interface KeyHolders {
   /** Stores the encrypted messages, and has no key. */
-  home: Custodian;
+  home: HomeInfo;
   /** In words, such as `any 2 of ch, is, sg`. */
   policy: string;
   /** The fewest custodians that can open a key. */
@@ -247,7 +269,7 @@ export interface SearchHit {
   excerpt: { text: string; match: boolean }[];
 }
 
-export interface SearchResult {
+export interface SearchResult extends FromHomes {
   /** The newest first. */
   hits: SearchHit[];
   /** Whether no other message of these chats matches. */

@@ -40,6 +40,7 @@ export interface ErrorDetails {
   nextStep?: string | undefined;
   retryMs?: number | undefined;
   quorum?: QuorumProblem | undefined;
+  home?: string | undefined;
   cause?: unknown;
 }
 
@@ -53,6 +54,8 @@ export class QuorateError extends Error {
   /** If set, the same call may succeed after this many milliseconds. */
   readonly retryMs: number | undefined;
   readonly quorum: QuorumProblem | undefined;
+  /** The home that refused the call, or did not answer. */
+  home: string | undefined;
 
   constructor(kind: ErrorKind, code: string, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? {} : { cause: details.cause });
@@ -61,6 +64,7 @@ export class QuorateError extends Error {
     this.nextStep = details.nextStep;
     this.retryMs = details.retryMs;
     this.quorum = details.quorum;
+    this.home = details.home;
   }
 }
 

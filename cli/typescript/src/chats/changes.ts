@@ -1,4 +1,4 @@
-// Turns changes of the inbox's rows into changes of messages.
+// Turns changes of the inboxes' rows into changes of messages. Each home has a feed of its own.
 //
 // A feed remembers how far it has come in each chat, and reads only while its consumer keeps up.
 // So a slow consumer or a broken connection costs no memory, and loses nothing.
@@ -53,12 +53,51 @@ const progressOf = (row: Row, last = row.last): Progress => ({
   isSettings: row.kind === "settings",
 });
 
-export class Feed implements AsyncIterableIterator<Change> {
+/** Follows all homes. They take turns, so that neither a silent nor a busy one holds up another. */
+export function followAll(
+  homes: readonly Context[],
+  options: ChangesOptions,
+  readNotices: ReadNotices,
+): AsyncIterableIterator<Change> {
+  const shared = {
+    stop: new AbortController(),
+    changed: new Notifier(),
+    noticed: new Set<string>(),
+  };
+  const { signal } = shared.stop;
+  const feeds = homes.map((cx) => new Feed(cx, options, readNotices, shared));
+  return {
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+    async next() {
+      while (!signal.aborted) {
+        for (const _ of homes) {
+          feeds.push(feeds.shift()!);
+          const value = feeds.at(-1)!.take();
+          if (value) return { done: false, value };
+        }
+        await shared.changed.next();
+      }
+      const [error] = feeds.flatMap((feed) => feed.errors.splice(0));
+      if (error) throw error;
+      return { done: true, value: undefined };
+    },
+    async return() {
+      shared.stop.abort();
+      return { done: true, value: undefined };
+    },
+  };
+}
+
+class Feed {
+  /** Why it has stopped all feeds. */
+  readonly errors: unknown[] = [];
   readonly #cx: Context;
   readonly #wants: NonNullable<ChangesOptions["messages"]>;
   readonly #readNotices: ReadNotices;
-  readonly #stop = new AbortController();
-  readonly #changed = new Notifier();
+  readonly #stop: AbortController;
+  readonly #changed: Notifier;
   readonly #queue: Change[] = [];
   /** Undefined until the first `synced`, and after a restore. */
   #progress: Map<string, Progress> | undefined;
@@ -67,14 +106,21 @@ export class Feed implements AsyncIterableIterator<Change> {
   readonly #due = new Set<string>();
   readonly #busy = new Set<string>();
   readonly #failures = new Map<string, number>();
-  readonly #noticed = new Set<string>();
+  readonly #noticed: Set<string>;
   #accountNumber = 0;
   #isOnline: boolean | undefined;
   #wasRestored = false;
-  #error: unknown;
 
-  constructor(cx: Context, options: ChangesOptions, readNotices: ReadNotices) {
+  constructor(
+    cx: Context,
+    options: ChangesOptions,
+    readNotices: ReadNotices,
+    shared: { stop: AbortController; changed: Notifier; noticed: Set<string> },
+  ) {
     this.#cx = cx;
+    this.#stop = shared.stop;
+    this.#changed = shared.changed;
+    this.#noticed = shared.noticed;
     this.#wants = options.messages ?? ((chat) => !chat.request);
     this.#readNotices = readNotices;
     const stop = () => this.#stop.abort();
@@ -87,32 +133,22 @@ export class Feed implements AsyncIterableIterator<Change> {
     ];
     onAbort(this.#stop.signal, () => releases.forEach((release) => release()));
     if (cx.inbox.isSynced) this.#receive({ type: "synced" });
+    else if (
+      cx.inbox.outage &&
+      cx.trust.homes.length > 1 &&
+      !hasKind(cx.inbox.outage, "signed_out")
+    )
+      this.#receive({ type: "failed", error: cx.inbox.outage });
   }
 
-  [Symbol.asyncIterator](): this {
-    return this;
-  }
-
-  async next(): Promise<IteratorResult<Change>> {
-    while (!this.#stop.signal.aborted) {
-      const value = this.#queue.shift() ?? this.#takeRow();
-      this.#work();
-      if (value) return { done: false, value };
-      await this.#changed.next();
-    }
-    const error = this.#error;
-    this.#error = undefined;
-    if (error) throw error;
-    return this.return();
-  }
-
-  async return(): Promise<IteratorResult<Change>> {
-    this.#stop.abort();
-    return { done: true, value: undefined };
+  take(): Change | undefined {
+    const change = this.#queue.shift() ?? this.#takeRow();
+    this.#work();
+    return change;
   }
 
   #fail(error: unknown): void {
-    this.#error = error;
+    this.errors.push(error);
     this.#stop.abort();
   }
 
@@ -132,18 +168,18 @@ export class Feed implements AsyncIterableIterator<Change> {
   }
 
   #receive(event: InboxEvent): void {
-    const { rows } = this.#cx.inbox;
+    const [{ rows }, home] = [this.#cx.inbox, this.#cx.name];
     if (event.type === "failed") {
       if (hasKind(event.error, "signed_out")) return this.#fail(event.error);
-      if (this.#isOnline !== false) this.#push({ type: "offline", error: event.error });
+      if (this.#isOnline !== false) this.#push({ type: "offline", home, error: event.error });
       this.#isOnline = false;
     } else if (event.type === "restored") {
       [this.#progress, this.#wasRestored] = [undefined, true];
     } else if (event.type === "synced") {
       if (!this.#progress) this.#due.add(ACCOUNT);
       this.#progress ??= new Map([...rows].map(([chat, row]) => [chat, progressOf(row)]));
-      if (!this.#isOnline) this.#push({ type: "online" });
-      if (this.#wasRestored) this.#push({ type: "reset", chat: undefined });
+      if (!this.#isOnline) this.#push({ type: "online", home });
+      if (this.#wasRestored) this.#push({ type: "reset", chat: undefined, home });
       [this.#isOnline, this.#wasRestored] = [true, false];
     } else if (event.type === "account") {
       // A revocation on another branch can have announced the same number before.

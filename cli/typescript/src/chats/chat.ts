@@ -14,7 +14,15 @@ import { type Context, pathOf, read } from "./context.ts";
 import { cancelDeletion, pendingDeletions } from "./deletions.ts";
 import { upload } from "./files.ts";
 import { keyHolders } from "./holders.ts";
-import { changeChat, createInvite, firstEpoch, listMembers, resealProfile } from "./members.ts";
+import type { Homes } from "./homes.ts";
+import {
+  type ChatChange,
+  changeChat,
+  createInvite,
+  firstEpoch,
+  listMembers,
+  resealProfile,
+} from "./members.ts";
 import { append, messageOf, readPage, readStored, replace, textFields } from "./messages.ts";
 import type { Settings } from "./settings.ts";
 import type { Titles } from "./titles.ts";
@@ -34,7 +42,7 @@ const invitesShape = s.object({
 });
 
 export interface ChatParts {
-  cx: Context;
+  homes: Homes;
   settings: Settings;
   titles: Titles;
   /** Returns the account of an id or `@username`. */
@@ -90,77 +98,87 @@ async function send(cx: Context, chat: string, message: NewMessage, options: Sen
   return messageOf(cx, chat, await append(cx, chat, messages, signal));
 }
 
-export function chatOf({ cx, settings, titles, resolve }: ChatParts, id: string): Chat {
+export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: string): Chat {
   s.givenId(id, "a chat");
   const missing = () =>
     new QuorateError("not_found", "not_found", "the chat is not in this account's inbox");
-  const rowOf = async (signal?: AbortSignal) => {
+  const home = (signal?: AbortSignal) => homes.of(id, signal);
+  /** Also notes that the user reads or writes in the chat. */
+  const focused = async (signal?: AbortSignal) => {
+    const cx = await home(signal);
+    cx.focus.touch(id);
+    return cx;
+  };
+  const change = async (what: ChatChange) => changeChat(await home(), id, what);
+  const rowOf = async (cx: Context, signal?: AbortSignal) => {
     const row = (await cx.inbox.current(signal)).get(id);
     if (!row || row.kind === "settings") throw missing();
     return row;
   };
-  const mark = async (last: number) => {
+  const mark = async (cx: Context, last: number) => {
     const call = { method: "PUT", path: pathOf(id, "/mark"), json: { id: last }, access: read(id) };
     await cx.home.call(call, s.anything);
     cx.inbox.expect(id, (row) => (row?.mark ?? -1) >= last);
   };
   return {
     id,
-    info: async ({ previews, signal } = {}) => titles.entry(await rowOf(signal), previews, signal),
-    history(options = {}) {
-      cx.focus.touch(id);
-      return history(cx, id, options);
+    async info({ previews, signal } = {}) {
+      const cx = await home(signal);
+      return titles.entry(cx, await rowOf(cx, signal), previews, signal);
     },
+    history: async (options = {}) => history(await focused(options.signal), id, options),
     async message(number, { signal } = {}) {
-      const stored = await readStored(
-        cx,
-        id,
-        s.givenCount(number, "a message's id", 1),
-        undefined,
-        signal,
-      );
+      s.givenCount(number, "a message's id", 1);
+      const cx = await home(signal);
+      const stored = await readStored(cx, id, number, undefined, signal);
       return stored && messageOf(cx, id, stored);
     },
-    send(message, options = {}) {
-      cx.focus.touch(id);
-      return send(cx, id, message, options);
-    },
+    send: async (message, options = {}) =>
+      send(await focused(options.signal), id, message, options),
     async markRead(last) {
-      cx.focus.touch(id);
-      await mark(s.givenCount(last ?? (await rowOf()).last, "a message's id"));
+      const cx = await focused();
+      await mark(cx, s.givenCount(last ?? (await rowOf(cx)).last, "a message's id"));
     },
-    accept: () => mark(0),
+    accept: async () => mark(await home(), 0),
     draft: async () => (await settings.drafts()).get(id) ?? "",
     saveDraft: (text) => settings.saveDraft(id, text),
     async rename(name) {
+      const cx = await home();
       const profile = await readStored(cx, id, 0, cx.inbox.rows.get(id)?.profile_epoch);
       if (!profile) throw missing();
       await replace(cx, id, profile, { name });
     },
     async members({ after } = {}) {
-      const { members, next } = await listMembers(cx, id, 256, after && s.givenId(after, "after"));
+      const { members, next } = await listMembers(
+        await home(),
+        id,
+        256,
+        after && s.givenId(after, "after"),
+      );
       return { members: members.map(({ account, role, bot }) => ({ account, role, bot })), next };
     },
     async add(who, { admin, history } = {}) {
+      const cx = await home();
       const [account, from_epoch] = await Promise.all([resolve(who), firstEpoch(cx, id, history)]);
       await changeChat(cx, id, { add: { account, role: admin ? "admin" : "member", from_epoch } });
       await resealProfile(cx, id, from_epoch);
     },
-    remove: async (account) =>
-      changeChat(cx, id, { remove: { account: s.givenId(account, "an account") } }),
+    remove: async (account) => change({ remove: { account: s.givenId(account, "an account") } }),
     setRole: async (account, role) =>
-      changeChat(cx, id, { set_role: { account: s.givenId(account, "an account"), role } }),
+      change({ set_role: { account: s.givenId(account, "an account"), role } }),
     leave: () =>
-      changeChat(cx, id, "leave").catch(async (error: unknown) => {
+      change("leave").catch(async (error: unknown) => {
         if (!hasCode(error, "subscriber")) throw error;
+        const cx = await home();
         await cx.home.call(
           { method: "DELETE", path: pathOf(id, "/mark"), access: read(id) },
           s.anything,
         );
         cx.inbox.expect(id);
       }),
-    invite: (options = {}) => createInvite(cx, id, options),
+    invite: async (options = {}) => createInvite(await home(), id, options),
     async invites() {
+      const cx = await home();
       const { invites } = await cx.home.call(
         { path: pathOf(id, "/invites"), access: read(id) },
         invitesShape,
@@ -176,9 +194,9 @@ export function chatOf({ cx, settings, titles, resolve }: ChatParts, id: string)
       }));
     },
     revokeInvite: async (key) =>
-      changeChat(cx, id, { revoke_invite: { key: s.givenId(key, "an invite's key") } }),
-    pendingDeletions: () => pendingDeletions(cx, id),
-    cancelDeletion: (deletion) => cancelDeletion(cx, id, deletion),
-    keyHolders: () => keyHolders(cx, id),
+      change({ revoke_invite: { key: s.givenId(key, "an invite's key") } }),
+    pendingDeletions: async () => pendingDeletions(await home(), id),
+    cancelDeletion: async (deletion) => cancelDeletion(await home(), id, deletion),
+    keyHolders: async () => keyHolders(await home(), id),
   };
 }

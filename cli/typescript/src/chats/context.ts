@@ -1,29 +1,26 @@
+import type { Connection } from "../accounts/deployment.ts";
 import type { DeviceKey, Store } from "../api/accounts.ts";
 import { count, object } from "../core/shape.ts";
 import { type Statement, deviceId, signStatement } from "../core/statement.ts";
 import { remember } from "../core/tasks.ts";
 import type { Trust } from "../core/trust.ts";
-import type { Clock } from "../net/clock.ts";
 import type { Access, Epochs } from "../net/grants.ts";
-import type { Home } from "../net/home.ts";
 import { Focus } from "./focus.ts";
 import { Inbox } from "./inbox.ts";
 
-export interface ContextParts {
+export interface ContextParts extends Connection {
   trust: Trust;
-  clock: Clock;
   store: Store;
-  home: Home;
   account: string;
   key: DeviceKey;
   /** Aborts when the session is closed. */
   closed: AbortSignal;
 }
 
-/** What all operations on chats share. */
+/** What all operations on the chats of one home share. */
 export function makeContext(parts: ContextParts) {
-  const { trust, home, account, key, closed } = parts;
-  const inbox = new Inbox(home, account, closed);
+  const { trust, home, key, closed } = parts;
+  const inbox = new Inbox(home, parts, closed, trust.homes.length > 1);
   const seen = new Map<string, number>();
   /** Returns the newest epoch that is known to have a message, or `other` if that is newer. */
   const newestEpoch = (chat: string, other = -1) => {

@@ -53,7 +53,7 @@ export async function withDeletion<T>(
     const what = target.what === "anyone" && !is_admin ? "own" : target.what;
     const signed = {
       deployment: cx.trust.deployment,
-      home: cx.trust.home.name,
+      home: cx.name,
       chat,
       account: cx.account,
       device: cx.device,
@@ -224,7 +224,7 @@ export async function cancelDeletion(cx: Context, chat: string, id: string): Pro
   const signedMs = (await pendingDeletions(cx, chat)).find((each) => each.id === id)?.signedMs ?? 0;
   const statement = await cx.sign(CANCELLATION, {
     deployment: cx.trust.deployment,
-    home: cx.trust.home.name,
+    home: cx.name,
     chat,
     account: cx.account,
     device: cx.device,

@@ -106,7 +106,7 @@ export function describeObject(cx: Context, { chat, id, epoch }: FileRef, signal
   return cx.home.call(call, objectShape);
 }
 
-async function* download(
+export async function* download(
   cx: Context,
   file: FileRef,
   offset: number,

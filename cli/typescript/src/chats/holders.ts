@@ -19,7 +19,11 @@ function unknown(error: unknown): undefined {
 }
 
 /** Describes the custodians of a chat's newest key, or those of new keys. */
-export async function keyHolders(cx: Context, chat?: string): Promise<KeyHolders> {
+export async function keyHolders(
+  cx: Context,
+  chat?: string,
+  storedAt = cx.name,
+): Promise<KeyHolders> {
   const { trust, home } = cx;
   const epochs = chat && { path: pathOf(chat, "/epochs"), query: { limit: 1 }, access: read(chat) };
   const [status, newest] = await Promise.all([
@@ -31,10 +35,12 @@ export async function keyHolders(cx: Context, chat?: string): Promise<KeyHolders
     ? trust.namedPolicies.find(({ canonical }) => canonical.id === id)
     : trust.policy;
   if (!policy) throw s.malformed("the chat's key has a policy that the trust file lacks");
+  const stored = trust.homes.find(({ name }) => name === storedAt);
+  if (!stored) throw s.invalid(`the trust file has no home ${storedAt}`, "unknown_home");
   const holders = trust.custodians.filter(({ name }) => policy.canonical.custodians.includes(name));
   const available = status?.policy.available ?? [];
   return {
-    home: describeCompany(trust.home),
+    home: describeCompany(stored),
     policy: policy.text,
     needed: policy.canonical.needed,
     available: policy.canonical.opens(available),

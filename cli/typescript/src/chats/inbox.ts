@@ -1,11 +1,13 @@
-// This device's copy of the inbox, and the sync stream that keeps it current.
+// This device's copy of one home's inbox, and the sync stream that keeps it current.
 
 import { blake3 } from "@noble/hashes/blake3.js";
-import { QuorateError } from "../api/errors.ts";
+import type { QuorateError } from "../api/errors.ts";
 import { base64url, concat, utf8 } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { Notifier, abortable, backoffMs, hasKind, onAbort, sleep } from "../core/tasks.ts";
 import { type Home, NO_CHAT } from "../net/home.ts";
+import { silent } from "../net/homes.ts";
+import type { Reader } from "./genesis.ts";
 import { type Row, rowShape } from "./rows.ts";
 
 /** While slices arrive, the copy has new rows beside old ones. */
@@ -16,10 +18,12 @@ const STEADY_MS = 5_000;
 /** Streams in a row that end before `synced`, after which the device counts as offline. */
 const BROKEN_MAX = 3;
 const AWAITED_MAX = 64;
+/** Among several homes, one has an outage if its inbox pauses this long, or is late by `LATE_MS`. */
+const PAUSE_MS = 3_000;
+const LATE_MS = 10_000;
 
 const sliceOf = (chat: string) => parseInt(chat.slice(0, 2), 16) >> 2;
 const tag = (bytes: Uint8Array) => blake3(bytes).slice(0, 16);
-const notArriving = () => new QuorateError("offline", "offline", "the inbox does not arrive");
 
 export function cursorOf(rows: Iterable<Pick<Row, "chat" | "json">>): string {
   const slices = Array.from({ length: 64 }, (): Uint8Array[] => []);
@@ -34,7 +38,7 @@ export type InboxEvent =
   | { type: "row"; chat: string }
   | { type: "account"; number: number }
   | { type: "synced" | "restored" }
-  | { type: "failed"; error: Error };
+  | { type: "failed"; error: QuorateError };
 
 export class Inbox {
   readonly rows = new Map<string, Row>();
@@ -44,7 +48,11 @@ export class Inbox {
   hasMore = false;
   /** Changes when the home is restored, after which ids and revisions may be used again. */
   restoredMs: number | undefined;
+  /** Why the rows did not arrive. It stays until they do, also while no stream is open. */
+  outage: QuorateError | undefined;
   readonly #home: Home;
+  readonly #name: string;
+  readonly #hasPeers: boolean;
   readonly #row: s.Shape<Row>;
   readonly #closed: AbortSignal;
   readonly #listeners = new Set<(event: InboxEvent) => void>();
@@ -52,11 +60,14 @@ export class Inbox {
   /** Writes of this device that the rows may not show yet. */
   #awaited: (() => boolean)[] = [];
   #failure: Error | undefined;
+  #lateTimer: ReturnType<typeof setTimeout> | undefined;
   #running: AbortController | undefined;
 
-  constructor(home: Home, account: string, closed: AbortSignal) {
+  constructor(home: Home, reader: Reader, closed: AbortSignal, hasPeers: boolean) {
     this.#home = home;
-    this.#row = rowShape(account);
+    this.#name = reader.name;
+    this.#hasPeers = hasPeers;
+    this.#row = rowShape(reader);
     this.#closed = closed;
     onAbort(closed, () => {
       this.#stop();
@@ -101,7 +112,29 @@ export class Inbox {
     }
   }
 
+  /** Resolves as soon as there is an outage. */
+  async nextOutage(signal: AbortSignal): Promise<QuorateError> {
+    while (!this.outage) await abortable(this.#settled.next(), signal);
+    return this.outage;
+  }
+
+  #noteOutage(error: QuorateError): void {
+    error.home ??= this.#name;
+    this.outage = error;
+    this.#settled.notify();
+    this.#emit({ type: "failed", error });
+  }
+
+  /** Notes an outage unless the stream goes on in time. The attempt itself continues. */
+  #expectProgress(beganMs: number): void {
+    clearTimeout(this.#lateTimer);
+    if (!this.#hasPeers || this.isSynced || this.outage) return;
+    const waitMs = Math.min(PAUSE_MS, beganMs + LATE_MS - Date.now());
+    this.#lateTimer = setTimeout(() => this.#noteOutage(silent(this.#name)), waitMs);
+  }
+
   #stop(): void {
+    clearTimeout(this.#lateTimer);
     this.#running?.abort();
     this.#running = this.#failure = undefined;
     this.#awaited = [];
@@ -123,12 +156,12 @@ export class Inbox {
         await this.#follow(signal);
         signal.throwIfAborted();
         broken = this.isSynced ? 0 : broken + 1;
-        if (broken >= BROKEN_MAX) throw notArriving();
+        if (broken >= BROKEN_MAX) throw silent(this.#name);
       } catch (error) {
         signal.throwIfAborted();
-        this.#failure = error as Error;
-        this.#settled.notify();
-        this.#emit({ type: "failed", error: this.#failure });
+        clearTimeout(this.#lateTimer);
+        this.isSynced = false;
+        this.#noteOutage((this.#failure = error as QuorateError));
       }
       if (this.isSynced && Date.now() - began > STEADY_MS) failures = 0;
       this.isSynced = false;
@@ -141,7 +174,9 @@ export class Inbox {
     const query = { cursor: this.rows.size > 0 ? cursorOf(this.rows.values()) : undefined };
     const stream = new AbortController();
     const unlink = onAbort(signal, () => stream.abort());
-    const late = setTimeout(() => stream.abort(notArriving()), SYNC_MS_MAX);
+    const late = setTimeout(() => stream.abort(silent(this.#name)), SYNC_MS_MAX);
+    const beganMs = Date.now();
+    this.#expectProgress(beganMs);
     try {
       const call = { path: "/v1/sync", query, access: NO_CHAT, signal: stream.signal };
       for await (const event of await this.#home.events(call)) {
@@ -149,6 +184,7 @@ export class Inbox {
         if (event.event === "end" || signal.aborted) return;
         if (event.event === "synced") clearTimeout(late);
         this.#apply(event);
+        this.#expectProgress(beganMs);
       }
     } finally {
       clearTimeout(late);
@@ -182,6 +218,7 @@ export class Inbox {
         return this.#emit({ type: "account", number: s.isCount(event.number) ? event.number : 0 });
       case "synced":
         [this.isSynced, this.hasMore, this.#failure] = [true, event.more === true, undefined];
+        this.outage = undefined;
         this.#emit({ type: "synced" });
         this.#settled.notify();
     }

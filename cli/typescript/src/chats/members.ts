@@ -17,6 +17,7 @@ import { only } from "../net/grants.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { isRefusal } from "../net/problem.ts";
 import { type Context, pathOf, presentEpoch, read, write } from "./context.ts";
+import type { Homes } from "./homes.ts";
 
 /** How long a change is signed again while other changes win. */
 const RACE_MS_MAX = 60_000;
@@ -25,7 +26,7 @@ const STALLS_MAX = 3;
 /** The home refuses a new statement that is older. */
 const SAVED_MS_MAX = 30 * 60_000;
 const DAY_MS = 24 * 3_600_000;
-const LINK = /quorate-join:([0-9a-f]{64}):(\d{1,10}):([0-9a-f]{64})$/;
+const LINK = /quorate-join:([a-z][a-z0-9-]{0,31}):([0-9a-f]{64}):(\d{1,10}):([0-9a-f]{64})$/;
 
 type Role = "admin" | "member";
 export type ChatChange =
@@ -180,20 +181,25 @@ export async function createInvite(
   const expires_ms = cx.clock.now() + days * DAY_MS;
   await changeChat(cx, chat, { invite: { key, invite: { from_epoch, expires_ms, uses } } });
   await resealProfile(cx, chat, from_epoch);
-  const link = `quorate-join:${chat}:${from_epoch}:${hex(seed)}`;
+  const link = `quorate-join:${cx.name}:${chat}:${from_epoch}:${hex(seed)}`;
   return { link, key, issuer: cx.account, expiresMs: expires_ms, uses };
 }
 
 /** Joins with an invite link, and returns the chat's id. */
-export async function join(cx: Context, link: string): Promise<string> {
-  const [, chat, epoch, seed] = LINK.exec(link.trim().replace(/%3A/gi, ":")) ?? [];
-  if (!chat || !seed) throw s.invalid("the invite link is incomplete", "invite_link");
+export async function join(homes: Homes, link: string): Promise<string> {
+  const [, home, chat, epoch, seed] = LINK.exec(link.trim().replace(/%3A/gi, ":")) ?? [];
+  if (!home || !chat || !seed) throw s.invalid("the invite link is incomplete", "invite_link");
   const key = await keyFromSeed(unhex(seed));
   const change = { join: { invite: key.publicKey, from_epoch: Number(epoch) } };
-  await changeChat(cx, chat, change, key).catch(async (error: unknown) => {
-    // A member who opens the link again wants the chat, also if the invite is used up.
-    if (!isRefusal(error) || !(await cx.inbox.current()).has(chat)) throw error;
-  });
+  const cx = homes.named(home);
+  // A link can name any home, so the chat's genesis decides.
+  const confirmed = homes.confirm(cx, chat, key.publicKey);
+  await confirmed
+    .then(() => changeChat(cx, chat, change, key))
+    .catch(async (error: unknown) => {
+      // A member who opens the link again wants the chat, also if the invite is used up.
+      if (!isRefusal(error) || !(await cx.inbox.current()).has(chat)) throw error;
+    });
   return chat;
 }
 
@@ -206,6 +212,7 @@ export async function createChat(cx: Context, kind: Kind, profile: Content): Pro
   cx.geneses.delete(request);
   const fields = {
     deployment: cx.trust.deployment,
+    home: cx.name,
     creator: cx.account,
     device: cx.device,
     ...(kind !== "group" && { kind }),

@@ -1,7 +1,6 @@
 import type { ChatKind, ChatState, Role } from "../api/chats.ts";
-import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
-import { chatId } from "../core/statement.ts";
+import { type Reader, genesisText, readGenesis } from "./genesis.ts";
 
 /** `MESSAGES.EDITS.NUMBER.HASH`, as in `docs/format.md`. */
 export const positionShape = s.matching(/^\d{1,15}\.\d{1,15}\.\d{1,15}\.[0-9a-f]{8}$/);
@@ -24,52 +23,31 @@ const fields = s.object({
   last_ms: s.count,
   last_epoch: s.optional(s.count),
   profile_epoch: s.optional(s.count),
-  genesis: s.optional(s.text(1024)),
+  genesis: genesisText,
 });
 const ROW_CHARS_MAX = 8 << 10;
 
 /** A row of the sync stream. `json` is the text that the cursor covers. */
-export type Row = s.Of<typeof fields> & { json: string };
+export type Row = s.Of<typeof fields> & { home: string; json: string };
 
-const genesisShape = s.object({
-  genesis: struct({
-    deployment: s.anything,
-    creator: spelledId,
-    device: s.anything,
-    kind: variant,
-  }),
-});
-const dialogueShape = struct({ with: spelledId });
-
-/**
- * The device chooses dialogues and settings chats by kind and partner, so a hostile home must not
- * forge those. A chat's id is the hash of its genesis, so the check needs no signature.
- */
-function fitsGenesis(row: s.Of<typeof fields>, account: string): boolean {
-  if (row.kind !== "settings" && row.kind !== "dialogue") return !row.partner;
-  if (!row.genesis || chatId(row.genesis) !== row.chat) return false;
-  const { genesis } = s.parse(row.genesis, genesisShape, "genesis");
-  const [creator, [kind, content]] = [genesis.creator, genesis.kind];
-  if (kind !== row.kind) return false;
-  if (kind === "settings") return creator === account && !row.partner;
-  const other = dialogueShape(content, kind).with;
-  return creator === account ? other === row.partner : other === account && creator === row.partner;
-}
-
+/** The device chooses homes, dialogues and settings chats by rows, so a home must not forge those. */
 export const rowShape =
-  (account: string): s.Shape<Row> =>
+  (reader: Reader): s.Shape<Row> =>
   (value, path) => {
     const [row, json] = [fields(value, path), JSON.stringify(value)];
-    if (json.length > ROW_CHARS_MAX || !fitsGenesis(row, account)) {
+    const { kind, partner } = readGenesis(reader, row.chat, row.genesis);
+    const isChosen = [kind, row.kind].some((each) => each === "dialogue" || each === "settings");
+    if (json.length > ROW_CHARS_MAX || row.partner !== partner || (isChosen && row.kind !== kind)) {
       throw s.malformed(`the row of chat ${row.chat} is too long, or does not fit its genesis`);
     }
-    return { ...row, json };
+    return { ...row, home: reader.name, json };
   };
 
 export function stateOf(row: Row): ChatState {
   const mark = row.mark ?? 0;
   return {
     id: row.chat,
+    home: row.home,
     kind: row.kind as ChatKind,
     role: row.role as Role,
     partner: row.partner,
@@ -87,5 +65,5 @@ export function stateOf(row: Row): ChatState {
 }
 
 /** Returns the chats that a user sees, the latest first. */
-export const latestFirst = (rows: ReadonlyMap<string, Row>) =>
-  [...rows.values()].filter((row) => row.kind !== "settings").sort((a, b) => b.last_ms - a.last_ms);
+export const latestFirst = (rows: readonly Row[]) =>
+  rows.filter((row) => row.kind !== "settings").sort((a, b) => b.last_ms - a.last_ms);

@@ -1,11 +1,12 @@
 import type { SearchOptions, SearchResult } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import * as s from "../core/shape.ts";
-import { hasKind, mapLimited } from "../core/tasks.ts";
+import { hasKind, mapLimited, onAbort } from "../core/tasks.ts";
 import { excerpt } from "../core/text.ts";
 import { type Context, pathOf, presentEpoch } from "./context.ts";
+import type { Homes } from "./homes.ts";
 import { messageOf, readStored } from "./messages.ts";
-import { latestFirst } from "./rows.ts";
+import type { Row } from "./rows.ts";
 
 /** All chats go back together, so that recent hits need no old keys. Each round doubles it. */
 const FIRST_SPAN_MS = 90 * 24 * 3_600_000;
@@ -34,21 +35,82 @@ interface Cursor {
   reachedMs: number;
 }
 
+type Hit = s.Of<typeof stepShape>["hits"][0] & { chat: string; home: string };
+
+/** What the searches at all homes share. */
+interface Query {
+  words: string;
+  limit: number;
+  keysMax: number;
+  signal: AbortSignal;
+  /** The code of the reason by chat. */
+  skipped: Map<string, string>;
+}
+
+/** Notes why a chat is not searched. An error that concerns the whole home is thrown. */
+function leaveOut({ skipped }: Query, chat: string, error: unknown): undefined {
+  if (!(error instanceof QuorateError) || hasKind(error, "invalid", "offline", "signed_out"))
+    throw error;
+  skipped.set(chat, error.code);
+}
+
 export async function search(
-  cx: Context,
+  homes: Homes,
   words: string,
   options: SearchOptions,
 ): Promise<SearchResult> {
-  const { signal, chats } = options;
+  const { chats } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 1000);
-  const rows = await cx.inbox.current(signal);
-  const skipped = new Map(chats?.filter((id) => !rows.has(id)).map((id) => [id, "not_member"]));
-  const hits: (s.Of<typeof stepShape>["hits"][0] & { chat: string })[] = [];
+  const listed = await homes.rows({ signal: options.signal });
+  const absent = chats?.filter((id) => !listed.rows.some((row) => row.chat === id));
+  // A home that has none of the named chats is not missed.
+  const missingHomes = absent?.length === 0 ? [] : listed.missingHomes;
+  const reason = missingHomes.length > 0 ? "home_missing" : "not_member";
+  const skipped = new Map(absent?.map((id) => [id, reason]));
+  // Anybody can add an account to a chat, so requests are searched only if they are named.
+  const rows = listed.rows.filter(
+    (row) => row.last > 0 && (chats ? chats.includes(row.chat) : row.mark !== undefined),
+  );
+  const at = <T extends { home: string }>(cx: Context, all: T[]) =>
+    all.filter(({ home }) => home === cx.name);
+  const having = (all: { home: string }[]) => homes.all.filter((cx) => at(cx, all).length > 0);
+
+  // A home that is left out must not go on opening chats.
+  const stop = new AbortController();
+  const unlink = onAbort(options.signal, () => stop.abort(options.signal?.reason));
+  const { signal } = stop;
+  const query = { words, limit, keysMax: KEYS_MAX / having(rows).length, signal, skipped };
+  try {
+    const searched = await homes.ask(having(rows), (cx) => find(cx, at(cx, rows), query), signal);
+    const all = searched.answers.flatMap(({ value }) => value.hits);
+    const newest = all.toSorted((a, b) => b.stored_ms - a.stored_ms || b.id - a.id).slice(0, limit);
+    const read = await homes.ask(having(newest), (cx) => show(cx, at(cx, newest), query), signal);
+    const shown = new Map(read.answers.flatMap(({ value }) => value));
+    missingHomes.push(...searched.missingHomes, ...read.missingHomes);
+    const isExhausted =
+      searched.answers.every(({ value }) => value.isExhausted) &&
+      (!!chats || !homes.all.some((cx) => cx.inbox.hasMore));
+    return {
+      hits: newest.flatMap((hit) => shown.get(hit) ?? []),
+      complete: isExhausted && all.length <= limit && skipped.size + missingHomes.length === 0,
+      skipped: [...skipped].map(([chat, code]) => ({ chat, code })),
+      missingHomes,
+    };
+  } finally {
+    unlink();
+    stop.abort();
+  }
+}
+
+/** Searches the chats of one home. */
+async function find(cx: Context, rows: Row[], query: Query) {
+  const { words, limit, keysMax, signal, skipped } = query;
+  const hits: Hit[] = [];
   let keys = 0;
 
   const advance = async (cursor: Cursor, horizon_ms: number | undefined) => {
     const { chat } = cursor;
-    while (cursor.reachedMs > (horizon_ms ?? 0) && cursor.hits < limit && keys < KEYS_MAX) {
+    while (cursor.reachedMs > (horizon_ms ?? 0) && cursor.hits < limit && keys < keysMax) {
       const { after } = cursor;
       // A search skips the epochs that its grant lacks.
       const to = after ? parseInt(after) : await presentEpoch(cx, chat, signal);
@@ -58,7 +120,7 @@ export async function search(
         { path: pathOf(chat, "/search"), json, access, signal },
         stepShape,
       );
-      hits.push(...step.hits.map((hit) => ({ ...hit, chat })));
+      hits.push(...step.hits.map((hit) => ({ ...hit, chat, home: cx.name })));
       keys += step.keys_fetched;
       cursor.hits += step.hits.length;
       cursor.after = step.next;
@@ -71,52 +133,37 @@ export async function search(
       if (step.next === after) return;
     }
   };
-  const leaveOut = (chat: string, error: unknown): undefined => {
-    if (!(error instanceof QuorateError) || hasKind(error, "invalid", "offline", "signed_out"))
-      throw error;
-    skipped.set(chat, error.code);
-  };
 
-  // Anybody can add an account to a chat, so requests are searched only if they are named.
-  const cursors = latestFirst(rows)
-    .filter((row) => row.last > 0 && (chats ? chats.includes(row.chat) : row.mark !== undefined))
-    .map(({ chat, last_ms }): Cursor => ({
-      chat,
-      after: undefined,
-      hits: 0,
-      steps: 0,
-      reachedMs: last_ms + 1,
-    }));
-  for (
-    let spanMs = FIRST_SPAN_MS, horizon = Infinity;
-    horizon > 0 && keys < KEYS_MAX;
-    spanMs *= 2
-  ) {
+  const cursors = rows.map(({ chat, last_ms }): Cursor => ({
+    chat,
+    after: undefined,
+    hits: 0,
+    steps: 0,
+    reachedMs: last_ms + 1,
+  }));
+  for (let spanMs = FIRST_SPAN_MS, horizon = Infinity; horizon > 0 && keys < keysMax; spanMs *= 2) {
     horizon = Math.max(0, cx.clock.now() - spanMs);
     await mapLimited(cursors, CHATS_AT_ONCE, (cursor) =>
       advance(cursor, horizon || undefined).catch((error: unknown) => {
-        leaveOut(cursor.chat, error);
+        leaveOut(query, cursor.chat, error);
         cursor.reachedMs = 0;
       }),
     );
     if (hits.filter((hit) => hit.stored_ms >= horizon).length >= limit) break;
   }
+  return { hits, isExhausted: cursors.every((cursor) => cursor.reachedMs === 0) };
+}
 
-  const newest = hits.sort((a, b) => b.stored_ms - a.stored_ms || b.id - a.id).slice(0, limit);
-  const found = await mapLimited(newest, 2 * CHATS_AT_ONCE, async ({ chat, id, epoch }) => {
-    const stored = await readStored(cx, chat, id, epoch, signal).catch((error) =>
-      leaveOut(chat, error),
+/** Reads the message of each hit. */
+function show(cx: Context, hits: Hit[], query: Query) {
+  return mapLimited(hits, 2 * CHATS_AT_ONCE, async (hit) => {
+    const { chat, id, epoch } = hit;
+    const stored = await readStored(cx, chat, id, epoch, query.signal).catch((error) =>
+      leaveOut(query, chat, error),
     );
-    if (!stored) return [];
+    if (!stored) return [hit, undefined] as const;
     const message = messageOf(cx, chat, stored);
     const text = [message.text, ...message.files.map((file) => file.name)].join(" ").trim();
-    return [{ message, excerpt: excerpt(text, words) }];
+    return [hit, { message, excerpt: excerpt(text, query.words) }] as const;
   });
-  const isExhausted =
-    cursors.every((cursor) => cursor.reachedMs === 0) && (!!chats || !cx.inbox.hasMore);
-  return {
-    hits: found.flat(),
-    complete: isExhausted && hits.length <= limit && skipped.size === 0,
-    skipped: [...skipped].map(([chat, code]) => ({ chat, code })),
-  };
 }

@@ -1,4 +1,4 @@
-// Drafts and contacts: messages in the account's settings chats (`docs/inbox.md`).
+// Drafts and contacts: messages in the account's settings chats, at its own home (`docs/inbox.md`).
 //
 // No message there is edited. A device appends the new value, and then deletes the values that it
 // has read, so it never destroys what another device wrote meanwhile.
@@ -11,6 +11,7 @@ import { Queues, ignoring } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
 import type { Context } from "./context.ts";
 import { deleteTarget } from "./deletions.ts";
+import type { Homes } from "./homes.ts";
 import { createChat } from "./members.ts";
 import { append, plainText, readPage, textFields } from "./messages.ts";
 
@@ -39,12 +40,17 @@ function ifValid<T>(shape: s.Shape<T>, value: unknown): T | undefined {
 }
 
 export class Settings {
-  readonly #cx: Context;
+  readonly #homes: Homes;
   readonly #queue = new Queues();
   #cached: { version: string; entries: Promise<Entry[]> } | undefined;
+  #lastRead: Entry[] = [];
 
-  constructor(cx: Context) {
-    this.#cx = cx;
+  constructor(homes: Homes) {
+    this.#homes = homes;
+  }
+
+  get #cx(): Context {
+    return this.#homes.own;
   }
 
   async contacts(): Promise<Contact[]> {
@@ -53,9 +59,17 @@ export class Settings {
     return newest.sort((a, b) => a.name.localeCompare(b.name));
   }
 
-  /** It runs for each name on a screen, so it uses the rows that the device has. */
+  /**
+   * It runs for each name on a screen, so it uses the rows that the device has.
+   *
+   * Names appear in the chats of all homes. If the own one is down, the last known contacts serve.
+   */
   async contactName(account: string): Promise<string | undefined> {
-    const entries = await (this.#cx.inbox.rows.size > 0 ? this.#entries() : this.#current());
+    const own = this.#cx;
+    const read = async (cx: Context) =>
+      cx === own && (cx.inbox.rows.size > 0 ? this.#entries() : this.#current());
+    const { answers } = await this.#homes.ask(this.#homes.all, read);
+    const entries = answers[0]?.value || this.#lastRead;
     return entries.findLast(({ contact }) => contact?.account === account)?.contact?.name;
   }
 
@@ -126,7 +140,10 @@ export class Settings {
     if (this.#cached?.version === version) return this.#cached.entries;
     const entries = this.#read(rows.filter((row) => row.last > 0).map((row) => row.chat));
     this.#cached = { version, entries };
-    entries.catch(() => (this.#cached = undefined));
+    entries.then(
+      (read) => (this.#lastRead = read),
+      () => (this.#cached = undefined),
+    );
     return entries;
   }
 

@@ -2,11 +2,14 @@
 
 import type { InboxEntry, Person } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
-import { abortable, hasKind, remember } from "../core/tasks.ts";
+import { abortable, hasKind, mapLimited, remember } from "../core/tasks.ts";
 import { clean, shortId } from "../core/text.ts";
 import type { Context } from "./context.ts";
+import type { Homes } from "./homes.ts";
 import { type Stored, messageOf, readStored } from "./messages.ts";
 import { type Row, stateOf } from "./rows.ts";
+
+const ENTRIES_AT_ONCE = 32;
 
 /** Keeps one version of a value for each chat, and no failure. */
 class Cache<T> {
@@ -27,18 +30,34 @@ class Cache<T> {
 }
 
 export class Titles {
-  readonly #cx: Context;
   readonly #person: (account: string) => Promise<Person>;
   readonly #titles = new Cache<string>(16_384);
   readonly #previews = new Cache<Stored | undefined>(128);
 
-  constructor(cx: Context, person: (account: string) => Promise<Person>) {
-    this.#cx = cx;
+  constructor(person: (account: string) => Promise<Person>) {
     this.#person = person;
   }
 
-  async entry(row: Row, previews = false, signal?: AbortSignal): Promise<InboxEntry> {
-    const [cx, { chat }] = [this.#cx, row];
+  /** Returns an entry for each row. Those of a home that stops answering have only its error. */
+  async page(homes: Homes, rows: readonly Row[], previews?: boolean, signal?: AbortSignal) {
+    const rowsOf = (cx: Context) => rows.filter((row) => row.home === cx.name);
+    const { answers, missingHomes } = await homes.ask(
+      homes.all.filter((cx) => rowsOf(cx).length > 0),
+      (cx) =>
+        mapLimited(rowsOf(cx), ENTRIES_AT_ONCE, (row) => this.entry(cx, row, previews, signal)),
+      signal,
+    );
+    const read = new Map(answers.flatMap(({ value }) => value.map((entry) => [entry.id, entry])));
+    const entries = rows.map((row): InboxEntry => {
+      const error = missingHomes.find(({ home }) => home === row.home)?.error;
+      const title = shortId(row.chat);
+      return read.get(row.chat) ?? { ...stateOf(row), title, preview: undefined, error };
+    });
+    return { entries, missingHomes };
+  }
+
+  async entry(cx: Context, row: Row, previews = false, signal?: AbortSignal): Promise<InboxEntry> {
+    const { chat } = row;
     const { restoredMs } = cx.inbox;
     let error: QuorateError | undefined;
     const note = (cause: unknown): undefined => {

@@ -14,7 +14,10 @@ const pem = s.optional(s.text(64 << 10));
 const trustShape = s.object({
   format: s.count,
   deployment: s.hexOf(16),
-  homes: s.list(s.object({ ...company, service_name: s.optional(s.text()), urls, ca_pem: pem })),
+  homes: s.list(
+    s.object({ ...company, service_name: s.optional(s.text()), urls, ca_pem: pem }),
+    16,
+  ),
   custodians: s.list(s.object({ ...company, log_key: s.id, lost: s.optional(s.flag) })),
   policies: s.list(s.object({ canonical: policyShape, text: s.text() })),
   authorities: s.list(s.object({ ...company, sign_in_urls: urls, ca_pem: pem })),
@@ -25,11 +28,11 @@ export function readTrust(given: string | object) {
   try {
     const json = typeof given === "string" ? given : JSON.stringify(given);
     const file = s.parse(json, trustShape, "trust");
-    const [home, policy] = [file.homes[0], file.policies[0]];
-    if (file.format !== 1 || !home || !policy)
+    const policy = file.policies[0];
+    if (file.format !== 1 || file.homes.length === 0 || !policy)
       throw new Error("it needs format 1, home and policy");
     const policies = file.policies.map((each) => each.canonical);
-    return { ...file, home, policy, policies, namedPolicies: file.policies };
+    return { ...file, policy, policies, namedPolicies: file.policies };
   } catch (cause) {
     throw new QuorateError("invalid", "trust", "the trust file is invalid", {
       nextStep: "pass the content of the file that `quorate trust export` writes",
@@ -77,6 +80,35 @@ export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signa
   );
 }
 
+/** Returns the custodians whose valid signature is among `acks`. */
+async function signersOf(trust: Trust, chain: Chain, acks: readonly Ack[]): Promise<string[]> {
+  const signed: string[] = [];
+  for (const { name, log_key } of trust.custodians) {
+    const ack = acks.find(({ custodian }) => custodian === name);
+    if (ack && (await verify(log_key, tipBytes(trust.deployment, chain, ack), ack.signature)))
+      signed.push(name);
+  }
+  return signed;
+}
+
+/** Whether the other custodians can open no key. */
+function isBlocking(trust: Trust, signed: readonly string[]): boolean {
+  const lost = trust.custodians.filter((each) => each.lost).map((each) => each.name);
+  const absent = [...signed, ...without(lost, trust.policy.canonical.custodians)];
+  return trust.policies.every((each) => !each.opens(without(each.custodians, absent)));
+}
+
+/** Throws unless a blocking set or a quorum has signed any tip of a chat, and so has checked its genesis. */
+export async function requireKnown(trust: Trust, chat: string, acks: readonly Ack[], home: string) {
+  const signed = await signersOf(trust, { chat }, acks);
+  if (isBlocking(trust, signed) || trust.policies.some((each) => each.opens(signed))) return;
+  const what = `too few custodians confirm that this chat of home ${home} exists`;
+  throw new QuorateError("unverified", "chat_unconfirmed", what, {
+    nextStep: "try again; if it persists, do not write there, and tell the operator of your home",
+    home,
+  });
+}
+
 /**
  * Throws unless a blocking set of every policy has signed this tip.
  *
@@ -89,16 +121,9 @@ export async function requireSigned(
   acks: readonly Ack[],
   givesAccess: boolean,
 ): Promise<void> {
-  const signed: string[] = [];
-  for (const { name, log_key } of trust.custodians) {
-    const ack = acks.find(({ custodian }) => custodian === name);
-    if (ack?.number !== tip.number || ack.hash !== tip.hash) continue;
-    if (await verify(log_key, tipBytes(trust.deployment, chain, ack), ack.signature))
-      signed.push(name);
-  }
-  const lost = trust.custodians.filter((each) => each.lost).map((each) => each.name);
-  const absent = [...signed, ...without(lost, trust.policy.canonical.custodians)];
-  const isBlocked = trust.policies.every((each) => !each.opens(without(each.custodians, absent)));
+  const ofTip = acks.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
+  const signed = await signersOf(trust, chain, ofTip);
+  const isBlocked = isBlocking(trust, signed);
   if (isBlocked && (!givesAccess || trust.policies.some((each) => each.opens(signed)))) return;
   const who = signed.length > 0 ? `only ${signed.join(", ")}` : "no custodian";
   throw new QuorateError(

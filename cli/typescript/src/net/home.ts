@@ -1,4 +1,4 @@
-// Calls the home as one device, under the narrowest grant that works.
+// Calls one home as one device, under the narrowest grant that works.
 
 import { type Bytes, hex, random } from "../core/bytes.ts";
 import { type Shape, malformed } from "../core/shape.ts";
@@ -37,7 +37,7 @@ export class Home {
   readonly #grants: Grants;
   readonly #onSettled: (error?: unknown) => Promise<boolean>;
 
-  /** `onSettled` sees the end of each call, and returns whether to repeat a failed one. */
+  /** `onSettled` sees the end of each call. It returns whether to repeat a failed one, or throws. */
   constructor(nodes: Nodes, grants: Grants, onSettled: (error?: unknown) => Promise<boolean>) {
     this.#nodes = nodes;
     this.#grants = grants;

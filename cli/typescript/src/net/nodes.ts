@@ -17,7 +17,7 @@ const RETRY_MS_MAX = 15_000;
 /** Rounds of all nodes without any answer, after which the device is probably offline. */
 const SILENT_ROUNDS_MAX = 4;
 /** How long a node may be silent before it is probed. */
-const PROBE_AFTER_MS = 1_500;
+export const PROBE_AFTER_MS = 1_500;
 
 export interface Request<T> {
   method: string;
@@ -61,6 +61,9 @@ export function secureUrl(url: string): string {
 
 export class Nodes {
   readonly urls: readonly string[];
+  /** Whether a caller has stopped waiting for these servers since their last answer. */
+  isSilent = false;
+  readonly #home: string | undefined;
   readonly #fetch: typeof fetch;
   readonly #clock: Clock;
   readonly #probePath: string;
@@ -68,15 +71,36 @@ export class Nodes {
   /** Concurrent requests share one probe. */
   #probe: Promise<void> | undefined;
 
-  constructor(urls: readonly string[], probePath: string, fetcher: typeof fetch, clock: Clock) {
+  /** Without `home`, the servers are a sign-in service. */
+  constructor(urls: readonly string[], fetcher: typeof fetch, clock: Clock, home?: string) {
     this.urls = [...new Set(urls.map((url) => secureUrl(url).replace(/\/+$/, "")))];
-    this.#probePath = probePath;
+    this.#home = home;
+    this.#probePath = home ? "/v1/status" : "/v1/service";
     // A browser's `fetch` refuses to be called as a method of another object.
     this.#fetch = (url, init) => fetcher(url, { ...init, redirect: "error", credentials: "omit" });
     this.#clock = clock;
   }
 
-  async send<T>(request: Request<T>): Promise<T> {
+  send<T>(request: Request<T>): Promise<T> {
+    return this.#send(request).catch((error: unknown) => {
+      if (error instanceof QuorateError && !request.signal?.aborted) error.home ??= this.#home;
+      throw error;
+    });
+  }
+
+  /** Whether any node passes a probe. */
+  async answers(): Promise<boolean> {
+    const probes = this.urls.map(async (url) => (await this.#answers(url)) || Promise.reject());
+    return Promise.any(probes).catch(() => false);
+  }
+
+  #answers(url: string | undefined): Promise<boolean> {
+    const signal = AbortSignal.timeout(PROBE_AFTER_MS);
+    const probe = this.#fetch(url + this.#probePath, { signal }).then(readBytes);
+    return probe.then(Boolean, () => false);
+  }
+
+  async #send<T>(request: Request<T>): Promise<T> {
     let deadline: number | undefined;
     let wasSent = false;
     let refusal: ProblemError | undefined;
@@ -104,10 +128,8 @@ export class Nodes {
         if (refusal && refusal.isOutcomeUnknown === wasSent) throw refusal;
         const kind = wasSent ? "unknown_outcome" : "offline";
         const nextStep = "check the connection, and repeat the call";
-        throw new QuorateError(kind, kind, `no answer from ${this.urls.join(", ")}`, {
-          nextStep,
-          cause,
-        });
+        const who = `${this.#home ? `home ${this.#home} at ` : ""}${this.urls.join(", ")}`;
+        throw new QuorateError(kind, kind, `no answer from ${who}`, { nextStep, cause });
       }
       if (this.#preferred === node) this.#preferred = (node + 1) % this.urls.length;
       const askedMs = cause === refusal ? (refusal?.retryMs ?? 0) : 0;
@@ -131,6 +153,7 @@ export class Nodes {
     try {
       const init = { method, headers, body, signal: attempt.signal };
       const response = await this.#fetch(this.urls[node] + path, init);
+      this.isSilent = false;
       this.#clock.observe(Date.parse(response.headers.get("date") ?? ""));
       if (response.ok) return await request.read(response);
       const problem = await readJson(response, problemShape).catch((error: unknown) => {
@@ -149,13 +172,10 @@ export class Nodes {
   /** A slow request is no reason to leave a node. Failing a probe that another node passes is. */
   async #leaveIfDead(node: number): Promise<void> {
     if (this.urls.length < 2 || this.#preferred !== node) return;
-    const answers = async (url: string | undefined) => {
-      const signal = AbortSignal.timeout(PROBE_AFTER_MS);
-      const probe = this.#fetch(url + this.#probePath, { signal }).then(readBytes);
-      return probe.then(Boolean, () => false);
-    };
-    if (await answers(this.urls[node])) return;
-    const other = (await Promise.all(this.urls.map(answers))).findIndex(Boolean);
+    if (await this.#answers(this.urls[node])) return;
+    const other = (await Promise.all(this.urls.map((url) => this.#answers(url)))).findIndex(
+      Boolean,
+    );
     if (other >= 0 && this.#preferred === node) this.#preferred = other;
   }
 }

@@ -47,11 +47,11 @@ function send(url: URL, init: RequestInit, agent: https.Agent | undefined): Prom
 }
 
 /** Trusts the system's CAs, and each company's own CA for the addresses that the trust file lists for it. */
-export function fetchTrusting({ home, authorities }: Trust): typeof fetch {
+export function fetchTrusting({ homes, authorities }: Trust): typeof fetch {
   const system = new https.Agent({ keepAlive: true });
   const own = new Map<string, https.Agent>();
   for (const { urls, ca_pem: ca } of [
-    home,
+    ...homes,
     ...authorities.map((each) => ({ ...each, urls: each.sign_in_urls })),
   ]) {
     if (!ca) continue;

@@ -115,7 +115,7 @@ export async function keystore(directory: string): Promise<Store> {
   const [store, key] = [fileStore(join(directory, "sdk")), await keyFromSeed(unhex(seed))];
   const keyName = `keystore/${key.publicKey}`;
   if (((await store.get(IDENTITY)) as Identity | undefined)?.keyName !== keyName) {
-    // The first `signIn` reads the true expiry from the account's chain.
+    // The first `signIn` reads the home and the true expiry from the account's chain.
     await store.set(IDENTITY, { account: file.account, keyName, expiresMs: 0 } satisfies Identity);
   }
   return { ...store, getKey: async (name) => (name === keyName ? key : store.getKey(name)) };

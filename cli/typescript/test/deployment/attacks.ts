@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { eventually } from "@quorate/harness";
+import { HOME, eventually } from "@quorate/harness";
 import { loadIdentity } from "../../src/accounts/deployment.ts";
 import { hex, random } from "../../src/core/bytes.ts";
 import { ACCOUNT, MEMBERSHIP, chatId, signStatement } from "../../src/core/statement.ts";
@@ -43,7 +43,16 @@ export function attacks(get: () => { world: World }): void {
     const { call, sign } = await hijack(world, stranger);
     const [creator, { device }] = [stranger.me.account.toUpperCase(), stranger.me];
     const kind = { dialogue: [victim.me.account.toUpperCase()] };
-    const fields = [world.deployment.id, creator, device, kind, false, Date.now(), hex(random(16))];
+    const fields = [
+      world.deployment.id,
+      HOME,
+      creator,
+      device,
+      kind,
+      false,
+      Date.now(),
+      hex(random(16)),
+    ];
     const genesis = await sign(MEMBERSHIP, { genesis: fields });
     const chat = chatId(genesis.payload);
     await call("/v1/chats", { idempotency_key: chat, profile: {}, genesis }, [chat]);

@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import {
   Deployment,
+  type DeploymentOptions,
   type SignInService,
   logIn,
   startService,
@@ -21,12 +22,14 @@ import {
 } from "../../src/node/index.ts";
 
 export interface Claims {
+  home: string;
   act: string[];
   chats: { chat: string; from: number; to?: number }[];
   jti: string;
 }
 
 export interface Sent {
+  origin: string;
   method: string;
   path: string;
   body: unknown;
@@ -42,6 +45,7 @@ export class Wire {
   readonly fetch: typeof fetch = (url, init = {}) => {
     const claims = new Headers(init.headers).get("authorization")?.split(".")[1];
     const request = {
+      origin: new URL(String(url)).origin,
       method: init.method ?? "GET",
       path: new URL(String(url)).pathname,
       body: typeof init.body === "string" ? JSON.parse(init.body) : undefined,
@@ -88,8 +92,8 @@ export class World {
     this.service = service;
   }
 
-  static async start(homeNodes = 1): Promise<World> {
-    const deployment = await Deployment.start({ homeNodes });
+  static async start(options: DeploymentOptions): Promise<World> {
+    const deployment = await Deployment.start(options);
     return new World(deployment, await startService(deployment));
   }
 
@@ -114,21 +118,21 @@ export class World {
     return { me, wire, store, code };
   }
 
-  async signUp(username: string): Promise<Device> {
-    const device = await this.signIn(username);
+  async signUp(username: string, options: SignInOptions = {}): Promise<Device> {
+    const device = await this.signIn(username, options);
     await device.me.setProfile({ username });
     return device;
   }
 
   /** Makes an account with `quorate login`, and returns its keystore's directory and its commands. */
-  async commandLine(name: string) {
+  async commandLine(name: string, ...flags: string[]) {
     const dir = join(temporaryDirectory(), name);
     /** Returns the last line of the output, parsed. */
     const run = async (...args: string[]) => {
       const output = await this.deployment.quorate("--json", "--keystore", dir, ...args);
       return JSON.parse(output.trim().split("\n").at(-1) || "null");
     };
-    await run("login", "--name", name);
+    await run(...flags, "login", "--name", name);
     const { me } = await this.signIn(name, {}, await keystore(dir));
     return { dir, run, me };
   }
@@ -140,8 +144,8 @@ export class World {
   }
 }
 
-/** Follows a session, and returns once it is online. */
-export async function follow(me: Session, options?: ChangesOptions) {
+/** Follows a session, and returns once it is online at each of its `homes`. */
+export async function follow(me: Session, options?: ChangesOptions, homes = 1) {
   const changes = me.changes(options);
   const seen: Change[] = [];
   /** Returns the next change of this type that fits. */
@@ -157,6 +161,6 @@ export async function follow(me: Session, options?: ChangesOptions) {
         return value as Change & { type: T };
     }
   };
-  await next("online");
+  for (const online = new Set(); online.size < homes;) online.add((await next("online")).home);
   return { next, seen, stop: () => changes.return?.() };
 }

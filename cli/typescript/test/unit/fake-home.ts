@@ -2,16 +2,20 @@
 
 import { IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
 import { hex, utf8 } from "../../src/core/bytes.ts";
-import { keyFromSeed } from "../../src/core/statement.ts";
+import { chatId, keyFromSeed } from "../../src/core/statement.ts";
+import { abortable } from "../../src/core/tasks.ts";
 import { type Chain, type Tip, readTrust, tipBytes } from "../../src/core/trust.ts";
 import { Quorate, memoryStore } from "../../src/index.ts";
 
 export const DEPLOYMENT = "de".repeat(16);
-export const [ACCOUNT, CHAT, OTHER] = ["ac", "c1", "0e"].map((byte) => byte.repeat(32)) as [
-  string,
-  string,
-  string,
-];
+export const [ACCOUNT, OTHER] = ["ac".repeat(32), "0e".repeat(32)];
+
+/** Returns the fields of a row that follow from a chat's genesis. */
+export function chatAt(home: string, kind?: unknown, creator = ACCOUNT) {
+  const genesis = JSON.stringify({ genesis: { home, creator, kind } });
+  return { chat: chatId(genesis), genesis };
+}
+export const CHAT = chatAt("ae").chat;
 export const NAMES = ["ch", "is", "sg"];
 
 export const canonical = (threshold: number, names: string[]) =>
@@ -31,6 +35,14 @@ export const trustFile = {
   ),
   policies: [{ canonical: canonical(2, NAMES), text: "any 2 of ch, is, sg" }],
   authorities: [{ ...company("id-ee"), sign_in_urls: ["https://id.test"] }],
+};
+/** The account's home `ae`, and `us` at the host `us.test`. */
+export const twoHomes = {
+  ...trustFile,
+  homes: [
+    { ...company("ae"), urls: ["https://one.test"] },
+    { ...company("us"), urls: ["https://us.test"] },
+  ],
 };
 export const trust = readTrust(trustFile);
 
@@ -52,7 +64,7 @@ export const events = (...all: object[]) =>
   new Response(all.map((event) => `data: ${JSON.stringify(event)}\n\n`).join(""));
 
 export const row = (fields = {}) => ({
-  chat: CHAT,
+  ...chatAt("ae"),
   kind: "group",
   partner_left: false,
   role: "member",
@@ -93,11 +105,13 @@ export async function sessionAt(
   answer: (request: Asked) => unknown,
   account = ACCOUNT,
   store = memoryStore(),
+  trust: object = trustFile,
 ) {
   const asked: Asked[] = [];
   if (!(await store.getKey("key"))) await store.createKey("key");
   await store.set(IDENTITY, {
     account,
+    home: "ae",
     keyName: "key",
     expiresMs: Date.now() + 2 ** 31,
   } satisfies Identity);
@@ -113,9 +127,9 @@ export async function sessionAt(
       body: typeof init?.body === "string" && JSON.parse(init.body),
     };
     asked.push(request);
-    const reply = await answer(request);
+    const reply = await abortable(Promise.resolve(answer(request)), init?.signal ?? undefined);
     return reply instanceof Response ? reply : Response.json(reply);
   };
-  const q = await Quorate.connect("https://one.test", { trust: trustFile, store, fetch });
+  const q = await Quorate.connect("https://one.test", { trust, store, fetch });
   return { me: (await q.resume())!, asked };
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { accountId, chatId, deviceId, statementHash } from "../../src/core/statement.ts";
+import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
 import { type Change, Quorate, memoryStore } from "../../src/index.ts";
 import { Quorate as NodeQuorate } from "../../src/node/index.ts";
 import {
@@ -11,6 +11,7 @@ import {
   OPENED,
   OTHER,
   acks,
+  chatAt,
   events,
   inbox,
   problem,
@@ -28,10 +29,8 @@ const tipOf = ({ payload }: { payload: string }) => ({
 });
 
 test("a row must fit its genesis to count as a dialogue or as settings", async () => {
-  const withGenesis = (creator: string, kind: unknown, fields: object) => {
-    const genesis = JSON.stringify({ genesis: { creator, kind } });
-    return row({ chat: chatId(genesis), genesis, ...fields });
-  };
+  const withGenesis = (creator: string, kind: unknown, fields: object) =>
+    row({ ...chatAt("ae", kind, creator), ...fields });
   const dialogue = withGenesis(
     OTHER,
     { dialogue: { with: ACCOUNT } },
@@ -39,7 +38,7 @@ test("a row must fit its genesis to count as a dialogue or as settings", async (
   );
   const chatsOf = async (row: object) => (await sessionAt(() => inbox(row))).me.chats();
   assert.equal((await chatsOf(dialogue))[0]?.partner, OTHER);
-  assert.deepEqual(await chatsOf(withGenesis(ACCOUNT, "settings", { kind: "settings" })), []);
+  assert.equal((await chatsOf(withGenesis(ACCOUNT, "settings", { kind: "settings" }))).length, 0);
   for (const forged of [
     { ...dialogue, partner: CHAT },
     { ...dialogue, chat: CHAT },
@@ -47,7 +46,10 @@ test("a row must fit its genesis to count as a dialogue or as settings", async (
     withGenesis(OTHER, { dialogue: { with: CHAT } }, { kind: "dialogue", partner: OTHER }),
     withGenesis(OTHER, "settings", { kind: "settings" }),
     withGenesis(ACCOUNT, "group", { kind: "settings" }),
+    withGenesis(ACCOUNT, "settings", { kind: "group" }),
     row({ partner: OTHER }),
+    row({ genesis: undefined }),
+    row(chatAt("us")),
     row({ chat: "../blocks" }),
     row({ last: 2 ** 63 }),
   ]) {
@@ -169,7 +171,9 @@ test("a home cannot hide a device from the chain that custodians signed", async 
   const store = memoryStore();
   const { publicKey } = await store.createKey("key");
   const expires_ms = Date.now() + 2 ** 31;
-  const genesis = JSON.stringify({ genesis: { device: publicKey, expires_ms, created_ms: 1 } });
+  const genesis = JSON.stringify({
+    genesis: { home: "ae", device: publicKey, expires_ms, created_ms: 1 },
+  });
   const account = accountId(genesis);
   const next = (change: object) =>
     JSON.stringify({

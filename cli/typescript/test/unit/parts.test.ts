@@ -64,7 +64,7 @@ test("a file store keeps keys private, and takes over the lock of a dead process
   assert.deepEqual(readdirSync(dir), ["notes.txt"]);
 });
 
-test("the SDK bundles for a browser into 40 kB", async (t) => {
+test("the SDK bundles for a browser into 45 kB", async (t) => {
   const entryPoints = [join(import.meta.dirname, "../../src/index.ts")];
   const { outputFiles } = await build({
     entryPoints,
@@ -75,5 +75,5 @@ test("the SDK bundles for a browser into 40 kB", async (t) => {
   });
   const { length } = gzipSync(outputFiles[0]!.contents);
   t.diagnostic(`${length} bytes with gzip`);
-  assert.ok(length <= 40_000);
+  assert.ok(length <= 45_000);
 });
