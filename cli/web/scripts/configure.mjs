@@ -6,7 +6,28 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { headers, signInUrls } from "./policy.mjs";
 
-const USAGE = "usage: configure.mjs --trust FILE --out DIR [--home URL]... [--app BUILT_DIR]";
+const USAGE =
+  "usage: configure.mjs --trust FILE --out DIR [--home [NAME=]URL]... [--app BUILT_DIR]";
+
+/** Returns the addresses of each home: the given ones, or else those of the trust file. */
+function addressesOf({ homes }, given = []) {
+  const named = given.map((text) => {
+    const [, name = homes.length === 1 && homes[0].name, url] = /^(?:([a-z0-9-]+)=)?(.*)$/s.exec(
+      text,
+    );
+    if (homes.some((home) => home.name === name)) return { name, url };
+    throw new Error(
+      `--home ${text} must begin with one of ${homes.map((home) => `${home.name}=`).join(", ")}`,
+    );
+  });
+  const entries = homes.map(({ name, urls }) => {
+    const own = named.filter((each) => each.name === name).map(({ url }) => url);
+    if (!own.length && !urls?.length)
+      throw new Error(`home ${name} has no address; add --home ${name}=URL`);
+    return [name, own.length ? own : urls];
+  });
+  return Object.fromEntries(entries);
+}
 
 try {
   const { values } = parseArgs({
@@ -25,12 +46,12 @@ try {
       `${values.trust} names no sign-in service; export it with --sign-in AUTHORITY=URL`,
     );
   }
-  const home = values.home ?? trust.homes[0].urls;
-  const lines = Object.entries(headers(trust, home));
+  const homes = addressesOf(trust, values.home);
+  const lines = Object.entries(headers(trust, homes));
   await cp(values.app, values.out, { recursive: true });
   const write = (name, contents) => writeFile(join(values.out, name), contents);
   await write("trust.json", text);
-  await write("config.json", `${JSON.stringify({ home })}\n`);
+  await write("config.json", `${JSON.stringify({ homes })}\n`);
   await write("_headers", `/*\n${lines.map(([name, value]) => `  ${name}: ${value}\n`).join("")}`);
   await write(
     "nginx.conf",

@@ -31,9 +31,9 @@ function originOf(url) {
 export const signInUrls = (trust) =>
   trust.authorities.flatMap((authority) => authority.sign_in_urls ?? []);
 
-/** Returns the headers for every file. The app can reach only `home` and the sign-in services in `trust`. */
-export function headers(trust, home) {
-  const origins = new Set([...home, ...signInUrls(trust)].map(originOf));
+/** Returns the headers for every file. The app can reach only the addresses in `homes`, and the sign-in services in `trust`. */
+export function headers(trust, homes) {
+  const origins = new Set([...Object.values(homes).flat(), ...signInUrls(trust)].map(originOf));
   return {
     "Content-Security-Policy": [
       ...RULES,

@@ -1,6 +1,6 @@
 // Serves the app for a trial on this machine.
 //
-// Browsers do not know the private CA of `quorate dev`. So each node of the home gets a port here that passes requests
+// Browsers do not know the private CA of `quorate dev`. So each node of each home gets a port here that passes requests
 // on to it. These ports are other origins than the app's, so nothing that a home sends can run as the app.
 
 import { once } from "node:events";
@@ -87,7 +87,7 @@ async function appFiles(folder) {
   return new Map(await Promise.all((await readdir(folder)).map(read)));
 }
 
-/** Serves the app. `trust` is the path of a trust file, and `ca` replaces the home's CA in it (PEM). */
+/** Serves the app. `trust` is the path of a trust file, and `ca` replaces the homes' CAs in it (PEM). */
 export async function serve({ trust: path, ca, built, port = 5173 }) {
   const text = await readFile(path);
   const trust = JSON.parse(text);
@@ -100,24 +100,27 @@ export async function serve({ trust: path, ca, built, port = 5173 }) {
       .writeHead(200, { ...common, "Content-Type": TYPES[extname(name)] ?? "text/plain" })
       .end(files.get(name));
   });
-  const agent = new https.Agent({ ca: ca ?? trust.homes[0].ca_pem, keepAlive: true });
-  const nodes = await Promise.all(
-    trust.homes[0].urls.map((node) =>
+  const [agents, nodes, homes] = [[], [], {}];
+  for (const { name, urls, ca_pem } of trust.homes) {
+    const agent = new https.Agent({ ca: ca ?? ca_pem, keepAlive: true });
+    const relay = (node) =>
       listen(
         "127.0.0.1",
         0,
         proxy(node, agent, () => app.url),
-      ),
-    ),
-  );
-  const home = nodes.map(({ url }) => url);
-  files.set("config.json", JSON.stringify({ home }));
-  common = headers(trust, home);
+      );
+    const relays = await Promise.all(urls.map(relay));
+    agents.push(agent);
+    nodes.push(...relays);
+    homes[name] = relays.map(({ url }) => url);
+  }
+  files.set("config.json", JSON.stringify({ homes }));
+  common = headers(trust, homes);
   return {
     url: `${app.url}/`,
     close() {
       for (const server of [app, ...nodes]) server.close();
-      agent.destroy();
+      for (const agent of agents) agent.destroy();
     },
   };
 }

@@ -12,12 +12,10 @@ const dir = mkdtempSync(join(tmpdir(), "quorate-web-"));
 after(() => rmSync(dir, { recursive: true }));
 const script = (name: string) => join(import.meta.dirname, "../scripts", name);
 
-function trustFile(home: string): string {
+function trustFile(...urls: string[]): string {
+  const homes = urls.map((url, index) => ({ name: ["ae", "us"][index], urls: [url] }));
   const authorities = [{ sign_in_urls: ["https://id.example/path"] }];
-  writeFileSync(
-    join(dir, "trust.json"),
-    JSON.stringify({ homes: [{ urls: [home] }], authorities }),
-  );
+  writeFileSync(join(dir, "trust.json"), JSON.stringify({ homes, authorities }));
   return join(dir, "trust.json");
 }
 
@@ -44,11 +42,32 @@ test("the headers allow only the home and the sign-in service", async () => {
   }
 });
 
+test("the headers and the settings have every home", async () => {
+  const configure = (...more: string[]) =>
+    promisify(execFile)(process.execPath, [
+      script("configure.mjs"),
+      ...["--trust", trustFile("https://ae.example", "https://us.example")],
+      ...["--app", join(import.meta.dirname, "../public"), "--out", join(dir, "both"), ...more],
+    ]);
+  await configure("--home", "us=https://cdn.example");
+  const read = (name: string) => readFileSync(join(dir, "both", name), "utf8");
+  assert.match(
+    read("_headers"),
+    /connect-src 'self' https:..ae.example https:..cdn.example https:..id.example;/,
+  );
+  assert.deepEqual(JSON.parse(read("config.json")).homes, {
+    ae: ["https://ae.example"],
+    us: ["https://cdn.example"],
+  });
+  for (const home of ["https://cdn.example", "eu=https://cdn.example"])
+    await assert.rejects(configure("--home", home), /must begin with one of ae=, us=/);
+});
+
 test("the trial server answers only its own name, and relays only for the app", async (t) => {
   const server = spawn(process.execPath, [
     script("serve.mjs"),
     "--trust",
-    trustFile("https://127.0.0.1:1"),
+    trustFile("https://127.0.0.1:1", "https://127.0.0.1:2"),
     "--port",
     "0",
   ]);
@@ -62,8 +81,13 @@ test("the trial server answers only its own name, and relays only for the app", 
   assert.equal(await status(`http://127.0.0.1:${port}/`, { host: `localhost:${port}` }), 200);
   assert.equal(await status(`http://127.0.0.1:${port}/`, { host: `evil.example:${port}` }), 421);
 
-  const { home } = (await (await fetch(`${origin}/config.json`)).json()) as { home: string[] };
-  assert.equal(await status(`${home[0]}/v1/status`, { origin: "https://evil.example" }), 403);
-  // Nothing listens at the home's address, so a request that is passed on fails.
-  await assert.rejects(status(`${home[0]}/v1/status`, { origin }), /socket hang up/);
+  const config = await fetch(`${origin}/config.json`);
+  const { homes } = (await config.json()) as { homes: Record<string, string[]> };
+  assert.deepEqual(Object.keys(homes), ["ae", "us"]);
+  for (const relay of Object.values(homes).flat()) {
+    assert.ok(config.headers.get("content-security-policy")?.includes(relay));
+    assert.equal(await status(`${relay}/v1/status`, { origin: "https://evil.example" }), 403);
+    // Nothing listens at the home's address, so a request that is passed on fails.
+    await assert.rejects(status(`${relay}/v1/status`, { origin }), /socket hang up/);
+  }
 });

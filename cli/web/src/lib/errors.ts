@@ -1,4 +1,5 @@
 import { QuorateError, type ErrorKind } from "@quorate/sdk";
+import { homes, regionOf } from "./regions.ts";
 
 export const isKind = (error: unknown, ...kinds: ErrorKind[]): error is QuorateError =>
   error instanceof QuorateError && kinds.includes(error.kind);
@@ -18,6 +19,8 @@ function sentence(text: string): string {
 
 /** Says what failed and what to do next. */
 export function explain(error: unknown): string {
+  if (isKind(error, "offline", "unknown_outcome") && error.home && homes.length > 1)
+    return `The server of the region ${regionOf(error.home)} does not answer. Try again later.`;
   if (isKind(error, "offline")) return "The server does not answer. Check your connection.";
   if (isKind(error, "quorum")) return "Too few custodians answer. Try again later.";
   const what = sentence(error instanceof Error ? error.message : String(error));

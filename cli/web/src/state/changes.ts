@@ -1,16 +1,27 @@
 // Follows the account's changes, and passes each to the state that it concerns.
 
-import { batch, signal } from "@preact/signals";
+import { batch, computed, signal } from "@preact/signals";
 import type { Change, Notice } from "@quorate/sdk";
 import { isKind, sleep } from "../lib/errors.ts";
+import { homes } from "../lib/regions.ts";
 import { loadDrafts, saveDrafts } from "./drafts.ts";
-import { chats, dropPreviews, expireSummary, loadChats, setChat } from "./inbox.ts";
+import { chats, dropPreviews, expireSummary, loadChats, loadedHomes, setChat } from "./inbox.ts";
 import { reloadPeople } from "./people.ts";
 import { route } from "./route.ts";
 import { me, restart } from "./session.ts";
 
-/** Why changes do not arrive. Undefined while they do. */
-export const outage = signal<unknown>(undefined);
+/** Why the changes of a home do not arrive, by its name. */
+export const outages = signal<ReadonlyMap<string, unknown>>(new Map());
+/** Why no changes arrive at all. Undefined while any home works. */
+export const outage = computed(() =>
+  outages.value.size < homes.length
+    ? undefined
+    : (outages.value.get(me().home) ?? [...outages.value.values()][0]),
+);
+/** Whether a home has neither sent its chats nor failed yet. */
+export const isLoading = computed(() =>
+  homes.some(({ name }) => !loadedHomes.value.has(name) && !outages.value.has(name)),
+);
 export const notices = signal<Notice[]>([]);
 
 const SIGNED_OUT =
@@ -33,12 +44,15 @@ export function apply(change: Change): void {
   batch(() => {
     switch (change.type) {
       case "online":
-        outage.value = undefined;
-        saveDrafts();
-        Promise.all([loadChats(), loadDrafts(), loadNotices()]).catch(console.warn);
+        outages.value = new Map([...outages.value].filter(([home]) => home !== change.home));
+        Promise.all([loadChats(change.home), loadNotices()]).catch(console.warn);
+        if (change.home === me().home) {
+          saveDrafts();
+          loadDrafts().then(reloadPeople, console.warn);
+        }
         break;
       case "offline":
-        outage.value = change.error;
+        outages.value = new Map(outages.value).set(change.home, change.error);
         break;
       case "chat":
         setChat(change.chat, change.state);
@@ -52,8 +66,10 @@ export function apply(change: Change): void {
         if (change.message.revision > 0) expireSummary(change.chat);
         break;
       case "deleted":
-      case "reset":
         dropPreviews(change.chat);
+        break;
+      case "reset":
+        dropPreviews(change.chat, change.home);
         break;
       case "settings":
         loadDrafts().then(reloadPeople, console.warn);
@@ -74,7 +90,7 @@ export async function followChanges(): Promise<void> {
         apply(change);
     } catch (error) {
       if (isKind(error, "signed_out")) return restart(SIGNED_OUT);
-      outage.value = error;
+      outages.value = new Map(homes.map(({ name }) => [name, error]));
     }
     await sleep(3_000);
     if (chats.peek()) apply({ type: "reset", chat: undefined });

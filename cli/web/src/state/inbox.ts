@@ -1,23 +1,35 @@
 // The inbox has the state of all chats, which needs no key. Titles and previews need one, so they are read only for the
 // rows on the screen.
 
-import { computed, signal, type Signal } from "@preact/signals";
+import { batch, computed, signal, type Signal } from "@preact/signals";
 import type { ChatState, Message } from "@quorate/sdk";
 import { useEffect } from "preact/hooks";
 import { retryDelayMs, sleep } from "../lib/errors.ts";
+import { homes } from "../lib/regions.ts";
 import { clean } from "../lib/text.ts";
 import { nameOf } from "./people.ts";
 import { me } from "./session.ts";
 
-/** Undefined until the home has answered. */
+/** Undefined until a home has answered. */
 export const chats = signal<ReadonlyMap<string, ChatState> | undefined>(undefined);
 
 export const latestFirst = computed(() =>
   [...(chats.value?.values() ?? [])].sort((a, b) => b.lastMs - a.lastMs),
 );
 
-export async function loadChats(): Promise<void> {
-  chats.value = new Map((await me().chats()).map((chat) => [chat.id, chat]));
+/** The homes whose chats have arrived. */
+export const loadedHomes = signal<ReadonlySet<string>>(new Set());
+
+/** Reads the chats of one home, or of all. Those of a home that does not answer stay. */
+export async function loadChats(home?: string): Promise<void> {
+  const read = await me().chats({ home });
+  const asked = home ? [home] : homes.map(({ name }) => name);
+  const loaded = asked.filter((name) => !read.missingHomes.some((each) => each.home === name));
+  const kept = [...(chats.peek()?.values() ?? [])].filter((chat) => !loaded.includes(chat.home));
+  batch(() => {
+    chats.value = new Map([...kept, ...read].map((chat) => [chat.id, chat]));
+    loadedHomes.value = new Set([...loadedHomes.peek(), ...loaded]);
+  });
 }
 
 export function setChat(id: string, state: ChatState | undefined): void {
@@ -97,9 +109,11 @@ function entryOf(id: string): Entry {
 
 export const expireSummary = (id: string): void => entries.get(id)?.expire();
 
-/** Forgets the preview of a chat, or of all. */
-export function dropPreviews(id: string | undefined): void {
-  for (const entry of id ? [entries.get(id)] : entries.values()) entry?.dropPreview();
+/** Forgets the preview of a chat, of a home's chats, or of all. */
+export function dropPreviews(id: string | undefined, home?: string): void {
+  for (const chat of id ? [id] : entries.keys()) {
+    if (!home || (chats.peek()?.get(chat)?.home ?? home) === home) entries.get(chat)?.dropPreview();
+  }
 }
 
 let scrolledMs = -Infinity;

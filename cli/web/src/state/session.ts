@@ -1,5 +1,6 @@
 import { signal } from "@preact/signals";
 import { Quorate, type Session } from "@quorate/sdk";
+import { homes } from "../lib/regions.ts";
 
 export const session = signal<Session | undefined>(undefined);
 
@@ -23,8 +24,10 @@ export async function connect(): Promise<Quorate> {
     fetchBeside("trust.json"),
     fetchBeside("config.json"),
   ]);
-  const { home } = JSON.parse(config) as { home: string[] };
-  return (connected = await Quorate.connect(home, { trust }));
+  const addresses = (JSON.parse(config) as { homes: Record<string, string[]> }).homes;
+  connected = await Quorate.connect(addresses, { trust });
+  homes.push(...connected.homes);
+  return connected;
 }
 
 const SIGNED_OUT = "quorate-signed-out";

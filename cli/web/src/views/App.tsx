@@ -1,6 +1,7 @@
 import { useEffect, useLayoutEffect } from "preact/hooks";
 import { isKind } from "../lib/errors.ts";
-import { followChanges, outage } from "../state/changes.ts";
+import { regionsOf } from "../lib/regions.ts";
+import { followChanges, isLoading, outage, outages } from "../state/changes.ts";
 import { hasUnsavedDraft, saveDrafts } from "../state/drafts.ts";
 import { chats, latestFirst } from "../state/inbox.ts";
 import { outbox } from "../state/outbox.ts";
@@ -70,7 +71,11 @@ function Messenger() {
       <Notices />
       <Sidebar />
       <div class="pane">
-        {chat ? <ChatView key={id} chat={chat} /> : chats.value && <NoChat missing={!!id} />}
+        {chat ? (
+          <ChatView key={id} chat={chat} />
+        ) : (
+          chats.value && !(id && isLoading.value) && <NoChat missing={!!id} />
+        )}
       </div>
       {link?.kind === "join" && <JoinDialog link={link.secret} close={forgetLink} />}
       {link?.kind === "pair" && <ApproveLinkDialog link={link.secret} close={forgetLink} />}
@@ -79,6 +84,18 @@ function Messenger() {
 }
 
 function NoChat({ missing }: { missing: boolean }) {
+  const down = [...outages.value.keys()].map((home) => ({ home }));
+  if (missing && down.length > 0) {
+    return (
+      <div class="empty">
+        <h2>This chat is not available</h2>
+        <p>If it is stored in {regionsOf(down)}, it opens as soon as the server answers.</p>
+        <a class="button" href="#/">
+          Back to chats
+        </a>
+      </div>
+    );
+  }
   return (
     <div class="empty">
       <img src="icon.svg" alt="" width={56} height={56} />

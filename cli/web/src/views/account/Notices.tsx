@@ -1,7 +1,8 @@
 import { shortId, type Notice } from "@quorate/sdk";
 import { isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
-import { loadNotices, notices, outage } from "../../state/changes.ts";
+import { regionOf } from "../../lib/regions.ts";
+import { loadNotices, notices, outage, outages } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
 import { ActionButton } from "../../ui/forms.tsx";
 import { Icon } from "../../ui/Icon.tsx";
@@ -17,7 +18,15 @@ const TEXTS: Record<Notice["kind"], string> = {
   account_changed: "Another device changed your account's security settings",
 };
 
-/** Shows the oldest change of the account that the user has not dismissed, and whether the home answers. */
+function whyDown(error: unknown): string {
+  if (isKind(error, "quorum")) return "Too few custodians answer its server.";
+  if (isKind(error, "unverified")) return "Its server sent an answer that failed a check.";
+  return isKind(error, "offline")
+    ? "Its server does not answer."
+    : "Its server refuses this device.";
+}
+
+/** Shows the oldest change of the account that the user has not dismissed, and which homes do not answer. */
 export function Notices() {
   const [notice, ...later] = notices.value;
   const dismiss = () => me().dismissNotices(notice!.number).then(loadNotices);
@@ -53,6 +62,17 @@ export function Notices() {
             Trying again…
           </p>
         )}
+        {!outage.value &&
+          [...outages.value].map(([home, error]) => (
+            <p key={home} class="banner warning">
+              <Icon name="warning" />
+              <span class="grow">
+                <b>Chats in the region {regionOf(home)} are not available.</b> {whyDown(error)}{" "}
+                {home === me().home && "New chats, drafts and contacts have to wait, too. "}
+                Your other chats work. Trying again…
+              </span>
+            </p>
+          ))}
       </div>
     </div>
   );

@@ -6,8 +6,10 @@ import { Avatar } from "../../ui/Avatar.tsx";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
 import { confirmAction } from "../../ui/forms.tsx";
 import { Devices } from "./Devices.tsx";
+import { Export } from "./Export.tsx";
 import { Logins } from "./Logins.tsx";
 import { askForName } from "./Profile.tsx";
+import { Region } from "./Region.tsx";
 
 export const openSettings = (): void => openDialog((close) => <Settings close={close} />);
 
@@ -57,6 +59,11 @@ function Settings({ close }: { close: () => void }) {
       </fieldset>
       <Devices />
       <Logins />
+      <Region
+        home={me().home}
+        text="The chats that you start, your drafts and your contacts are stored here."
+      />
+      <Export />
       <section>
         <button class="button danger" onClick={signOut}>
           Sign out

@@ -9,6 +9,7 @@ import { Problem, StepHeading, useLoad } from "../../ui/hooks.tsx";
 import { Qr } from "../../ui/Qr.tsx";
 import { askForName } from "./Profile.tsx";
 import { RecoveryCode } from "./RecoveryCode.tsx";
+import { ChooseRegion } from "./Region.tsx";
 
 type Access = Awaited<ReturnType<NonNullable<SignInOptions["chooseAccess"]>>>;
 
@@ -35,6 +36,8 @@ export function SignIn() {
       session.value = await q.signIn({
         provider,
         signal: stop.signal,
+        chooseHome: (homes) =>
+          new Promise<string>((choose) => setStep(<ChooseRegion homes={homes} choose={choose} />)),
         showRecoveryCode: (code) => {
           madeCode = true;
           const replaces = access?.method === "recover";

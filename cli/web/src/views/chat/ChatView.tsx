@@ -41,6 +41,7 @@ export function ChatView({ chat }: { chat: ChatState }) {
     if (document.activeElement?.tagName !== "TEXTAREA") heading.current!.focus();
     const stop = onChange((change) => {
       if (!("chat" in change) || (change.chat ?? id) !== id) return;
+      if (change.type === "reset" && (change.home ?? chat.home) !== chat.home) return;
       history.apply(change);
       if (change.type === "message" && !change.message.mine && !change.message.revision)
         speak(change.message);
@@ -171,7 +172,15 @@ function Request({ chat }: { chat: ChatState }) {
         {partner ? "This person wants to chat with you." : "Somebody added you to this chat."}
       </p>
       <div class="buttons">
-        <ActionButton class="primary" action={() => me().chat(id).accept().then(loadChats)}>
+        <ActionButton
+          class="primary"
+          action={() =>
+            me()
+              .chat(id)
+              .accept()
+              .then(() => loadChats(chat.home))
+          }
+        >
           Accept
         </ActionButton>
         <ActionButton action={() => leave(id)}>Decline</ActionButton>

@@ -2,6 +2,7 @@ import { shortId, type Chat, type ChatState, type Member } from "@quorate/sdk";
 import { useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { count, date } from "../../lib/format.ts";
+import { regionsOf } from "../../lib/regions.ts";
 import { isolate } from "../../lib/text.ts";
 import { chats, expireSummary, setChat, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
@@ -15,6 +16,7 @@ import { Icon } from "../../ui/Icon.tsx";
 import { openMenu } from "../../ui/Menu.tsx";
 import { Qr } from "../../ui/Qr.tsx";
 import { toast } from "../../ui/Toasts.tsx";
+import { Region } from "../account/Region.tsx";
 import { withAccount } from "../inbox/NewChat.tsx";
 import { RecentDeletions } from "../keys/Deletions.tsx";
 import { Handle } from "./Bubble.tsx";
@@ -30,7 +32,14 @@ export async function leave(chat: string): Promise<void> {
 export function block(chat: string, account: string): void {
   const text = "You leave this chat, and they cannot write to you or add you to another.";
   confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block and leave", async () => {
-    await me().setBlocked(account, true);
+    const { missingHomes } = await me().setBlocked(account, true);
+    // After leaving, the user could not repeat the block.
+    if (missingHomes.length > 0) {
+      const regions = regionsOf(missingHomes);
+      throw new Error(
+        `They are blocked, except in ${regions}, which did not answer. Repeat this later`,
+      );
+    }
     await leave(chat);
   });
 }
@@ -73,6 +82,7 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
       </div>
       <Members chat={chat} state={state} manages={manages} />
       {manages && <Invites chat={chat} />}
+      <Region home={state.home} text="The messages and files of this chat are stored here." />
       <RecentDeletions chat={id} />
       {kind !== "own" && (
         <section>

@@ -1,4 +1,6 @@
 import { shortId, NameChangedError, type Chat } from "@quorate/sdk";
+import { isKind } from "../../lib/errors.ts";
+import { regionOf } from "../../lib/regions.ts";
 import { loadChats } from "../../state/inbox.ts";
 import { reloadPerson } from "../../state/people.ts";
 import { openChat } from "../../state/route.ts";
@@ -46,15 +48,23 @@ async function enter(opening: Promise<Chat>, close: () => void): Promise<void> {
   openChat(id);
 }
 
+async function enterDialogue(account: string, close: () => void): Promise<void> {
+  await enter(me().dialogue(account), close).catch((error: unknown) => {
+    if (!isKind(error, "offline") || error.code !== "home_missing") throw error;
+    const text = `The region ${regionOf(error.home ?? "")} does not answer. If you have a chat with this person there, you will have two.`;
+    confirmAction("Start a new chat?", text, "Start it anyway", () =>
+      enter(me().dialogue(account, { evenIfMissing: true }), close),
+    );
+  });
+}
+
 export function openNewChat(): void {
   openDialog((close) => (
     <Dialog title="New chat" onClose={close}>
       <Form
         inline
         submit="Start chat"
-        action={(field) =>
-          withAccount(field("who"), (account) => enter(me().dialogue(account), close))
-        }
+        action={(field) => withAccount(field("who"), (account) => enterDialogue(account, close))}
       >
         <Field label="Username" name="who" placeholder="@name" verbatim required autofocus />
       </Form>

@@ -1,6 +1,7 @@
 import type { ChatState, SearchHit } from "@quorate/sdk";
 import { useEffect, useState } from "preact/hooks";
 import { count, recent } from "../../lib/format.ts";
+import { regionsOf } from "../../lib/regions.ts";
 import { onChange } from "../../state/changes.ts";
 import { chats, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
@@ -67,6 +68,8 @@ export function SearchResults({
           {result && !result.complete && " There may be more."}
           {!!result?.skipped.length &&
             ` ${count(result.skipped.length, "chat")} could not be searched.`}
+          {!!result?.missingHomes.length &&
+            ` Chats in ${regionsOf(result.missingHomes)} could not be searched.`}
         </p>
         {result?.hits.length === limit && limit < MAX_HITS && (
           <button class="button quiet" onClick={() => setQuery({ ...query, limit: limit * 4 })}>

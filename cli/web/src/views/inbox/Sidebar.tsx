@@ -2,7 +2,9 @@ import type { ChatState, Message } from "@quorate/sdk";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { isKind } from "../../lib/errors.ts";
 import { count, recent } from "../../lib/format.ts";
+import { homes } from "../../lib/regions.ts";
 import { clean, gist } from "../../lib/text.ts";
+import { isLoading, outage, outages } from "../../state/changes.ts";
 import { draftOf } from "../../state/drafts.ts";
 import { chats, latestFirst, noteScrolling, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
@@ -68,12 +70,17 @@ export function Sidebar() {
 }
 
 function Inbox() {
-  if (!chats.value) return <p class="empty waiting">Loading your chats…</p>;
   const all = latestFirst.value;
+  if (!chats.value || (!all.length && isLoading.value))
+    return <p class="empty waiting">Loading your chats…</p>;
   if (!all.length) {
     return (
       <div class="empty">
-        <p>You have no chats yet.</p>
+        <p>
+          {homes.length > 1 && outages.value.size
+            ? "You have no chats in the regions that answer."
+            : "You have no chats yet."}
+        </p>
         <button class="button primary" onClick={openNewChat}>
           Write to somebody
         </button>
@@ -99,7 +106,11 @@ function Row({ chat }: { chat: ChatState }) {
       </b>
       <small class="when">{chat.lastMs > 0 && recent(chat.lastMs)}</small>
       <span class="preview">
-        {chat.request ? (
+        {!outage.value && outages.value.has(chat.home) ? (
+          <>
+            <Icon name="warning" /> Region not available
+          </>
+        ) : chat.request ? (
           chat.partner ? (
             "Wants to chat"
           ) : (
