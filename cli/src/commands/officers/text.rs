@@ -284,7 +284,7 @@ fn revision(revision: &CharterRevision) -> Result<String, Failure> {
             other => action(&other, &ToString::to_string)?,
         });
     }
-    lines.push("stop trusting every other home, identity authority and custodian".into());
+    lines.push("stop trusting every other identity authority and custodian".into());
     lines.extend(
         readmitted
             .iter()

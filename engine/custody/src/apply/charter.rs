@@ -82,6 +82,15 @@ impl Run<'_> {
         )?;
         require(!revision.homes.is_empty(), "the revision lists no home")?;
         revision.homes.values().try_for_each(|home| check_entity(&home.entity))?;
+        // Any home can write a revision, and must not be able to end another one's chats with it.
+        for home in view::home_entities(self.kv)?.into_keys() {
+            require(
+                revision.homes.contains_key(&home),
+                format!(
+                    "the revision removes home {home}, whose chats nobody could read any more; if you mean that, first decide `withdraw-home {home}`, then accept a fresh revision"
+                ),
+            )?;
+        }
         self.check_custodians(&revision.custodians, floor)?;
         floor
             .admits(&policy.custodians(), &revision.members, &|set| policy.satisfied_by(set))
@@ -199,15 +208,13 @@ impl Run<'_> {
         Ok(tables::CHARTER.put(self.kv, (), &row)?)
     }
 
-    /// Returns the actions that withdraw the homes and authorities which `revision` does not list.
+    /// Returns the actions that withdraw the authorities which `revision` does not list.
     fn withdraw_unlisted(&self, revision: &CharterRevision) -> Result<Vec<Action>, KvError> {
-        let homes =
-            view::home_entities(self.kv)?.into_keys().filter(|id| !revision.homes.contains_key(id));
         let authorities = view::authorities(self.kv)?
             .into_keys()
             .filter(|id| revision.authorities.iter().all(|listed| listed.id != *id))
             .map(|authority| Action::WithdrawAuthority { authority });
-        Ok(homes.map(|home| Action::WithdrawHome { home }).chain(authorities).collect())
+        Ok(authorities.collect())
     }
 
     /// Remembers a restriction that later revisions must not undo.

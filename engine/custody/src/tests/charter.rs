@@ -199,6 +199,20 @@ fn a_waiting_revision_fails_as_a_whole() {
 }
 
 #[test]
+fn a_revision_adds_a_home_but_only_officers_remove_one() {
+    let with =
+        |number, names| CharterRevision { homes: kit::homes(names, 0xca), ..revision(number) };
+    let mut b = founded(revision(1));
+    assert_eq!(accept(&mut b, with(2, &["ae", "us"])), Effect::Done);
+    assert_eq!(trusted(&b), "ae us bank");
+    assert!(refused(&accept(&mut b, with(3, &["us"]))).contains("withdraw-home ae"));
+    assert_eq!((in_effect(&b), trusted(&b).as_str()), (2, "ae us bank"));
+    assert_eq!(b.effect(by_quorum(Action::WithdrawHome { home: home("ae") })), Effect::Done);
+    assert_eq!(accept(&mut b, with(4, &["us"])), Effect::Done);
+    assert_eq!(trusted(&b), "us bank");
+}
+
+#[test]
 fn a_revision_withdraws_unlisted_parties_and_keeps_rotated_keys() {
     let mut b = founded(revision(1));
     assert_eq!(trusted(&b), "ae bank");

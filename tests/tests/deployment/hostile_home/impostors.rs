@@ -150,13 +150,13 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let own = || Dealt::meet(&real, "ch").store(&real, chat, &[(own_key, 0, share(&own_key))]);
     assert_eq!(own(), [StoreOutcome::Stored]);
 
-    // Control: a quorum of officers signs a revision with that home. No command writes such a one.
+    // Control: a quorum of officers signs a revision with that home.
     let charter = Charter::in_dir(&ch.dir.join("trust")).unwrap();
     let next = charter.revised(charter.next(charter.issued_ms + 1)).unwrap();
     let [_, mut acceptance] = next.statements(&"ch".parse().unwrap()).unwrap();
     let mut proposal: serde_json::Value = serde_json::from_str(&acceptance.payload).unwrap();
     let ca = hex::encode(zz.descriptor.ca_hash());
-    proposal["act"]["homes"] = serde_json::json!({"zz": {"entity": "Home", "ca": ca}});
+    proposal["act"]["homes"]["zz"] = serde_json::json!({"entity": "Olga Ltd", "ca": ca});
     acceptance.payload =
         serde_json::to_string(&serde_json::from_value::<Statement>(proposal).unwrap()).unwrap();
     let file = officers.write(&acceptance);
@@ -167,5 +167,5 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     assert_eq!(dealt.store(&olga, chat, &item), [StoreOutcome::Stored]);
     let opened = dealt.release(&olga, &grant(), chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
-    assert_eq!(own(), not_stored);
+    assert_eq!(own(), [StoreOutcome::Stored], "the first home stays approved");
 }
