@@ -1,5 +1,6 @@
 //! The parts of a deployment's `layout.toml` that the harness needs.
 
+use super::topology::ONE_HOME;
 use anyhow::Context;
 use serde::Deserialize;
 use std::net::SocketAddr;
@@ -41,6 +42,8 @@ impl Layout {
             std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         let mut layout: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         anyhow::ensure!(!layout.clusters.is_empty(), "{}: no cluster", path.display());
+        let homes = layout.clusters.iter().filter(|cluster| cluster.role == "home").count();
+        anyhow::ensure!(homes == 1, "{} has {homes} homes: {ONE_HOME}", path.display());
         // The file's paths are relative to its directory.
         let dir = dir.canonicalize()?;
         for cluster in &mut layout.clusters {

@@ -16,6 +16,9 @@ pub const BUILT_IN: &[(&str, &str)] = &[
 const OPTIONS: &str = "[options]\nshards = 2\nsnapshot_entries = 200\n";
 pub const SHORT_LEASES: &str = "lease_ms_max = 5000\n";
 
+/// Why a deployment with several homes is refused.
+pub const ONE_HOME: &str = "the chaos harness can test only one, because its checkers would leave the others out; the simulation tests several (docs/simulation.md)";
+
 /// The clients' address at the switch.
 pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
@@ -115,7 +118,12 @@ pub fn with_addresses(text: &str) -> anyhow::Result<String> {
         entity.entry("network").or_insert(format!("as{}", 64_512 + cluster).into());
         Ok(())
     };
-    give(table.get_mut("home").context("the topology has no [home]")?, 1)?;
+    let home = table.get_mut("home").context("the topology has no [home]")?;
+    if let Some(all) = home.as_array_mut() {
+        ensure!(all.len() == 1, "the topology has {} homes: {ONE_HOME}", all.len());
+        *home = all.remove(0);
+    }
+    give(home, 1)?;
     let custodians = table.get_mut("custodian").and_then(toml::Value::as_array_mut);
     let custodians = custodians.context("the topology has no [[custodian]]")?;
     ensure!(custodians.len() < 200, "too many custodians: {}", custodians.len());
@@ -166,6 +174,10 @@ mod tests {
         assert!(find("medium").unwrap_err().to_string().contains("tiny, small"));
         let e = with_addresses("[home]\nname = \"ae\"\n").unwrap_err();
         assert!(e.to_string().contains("[[custodian]]"), "{e}");
+        let listed = find("tiny").unwrap().replace("[home]", "[[home]]");
+        assert_eq!(node_names(&listed).unwrap()[0], "ae/1");
+        let e = with_addresses(&(listed + "[[home]]\nname = \"us\"\n")).unwrap_err();
+        assert!(e.to_string().contains("2 homes"), "{e}");
         let own =
             find("tiny").unwrap().replacen("nodes = 3", "nodes = 1\nhosts = [\"1.2.3.4\"]", 1);
         assert!(with_addresses(&own).unwrap_err().to_string().contains("hosts"));
