@@ -19,7 +19,7 @@
 #   chaos         sixteen runs of up to five minutes with mixed faults
 #   hosts         faults through ssh, against a running deployment in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
-#   speed         a short comparison with rivals, and a tenth of the growth test; fails on a regression
+#   speed         a short comparison with rivals, and a tenth of the growth and homes tests; fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
 #   package       the release programs and their packages
 #   reproducible  a second release build, elsewhere and by another user, must give the same bytes
@@ -96,6 +96,7 @@ part_speed() (
     { tests/bench/compare.sh "$data/compare" 3 2 && tests/bench/scale.sh "$data/scale" 100000; } | mark_regressions
     tests/bench/search.sh "$data/search" 3 | mark_regressions
     tests/bench/sync.sh "$data/sync" 1 | mark_regressions
+    tests/bench/homes.sh "$data/homes" 100000 | mark_regressions
     rm -r "$data"
 )
 part_web() {

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # Shared by the benchmarks: starts Quorate and its rivals on loopback, and prints ratios beside targets.
 # Needs root, because PostgreSQL changes to its own user, and etcd-server, postgresql-15, openssl, jq and curl.
-# Programs come from $BIN (default: target/release).
+# Programs come from $QUORATE_BIN or $BIN (default: target/release).
 set -euo pipefail
 shopt -s inherit_errexit nullglob
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-bin=${BIN:-$here/../../target/release}
+bin=${QUORATE_BIN:-${BIN:-$here/../../target/release}}
 pgbin=/usr/lib/postgresql/15/bin
 export LC_ALL=C QUORATE_LOG=${QUORATE_LOG:-warn} PGHOST=127.0.0.1 PGPORT=15430 PGUSER=postgres
 

@@ -15,6 +15,8 @@ pub struct MessageBench {
     load: Load,
     chats: Vec<String>,
     next_cold: AtomicUsize,
+    /// Messages that may still be written.
+    pub writes_left: AtomicUsize,
 }
 
 pub(super) fn messages(count: usize, size: usize) -> Vec<NewMessage> {
@@ -38,7 +40,13 @@ impl MessageBench {
             }
             chats.push(chat);
         }
-        Ok(Arc::new(Self { client, load, chats, next_cold: AtomicUsize::new(0) }))
+        Ok(Arc::new(Self {
+            client,
+            load,
+            chats,
+            next_cold: AtomicUsize::new(0),
+            writes_left: AtomicUsize::new(usize::MAX),
+        }))
     }
 
     pub fn chat(&self, n: usize) -> &str {
@@ -46,7 +54,12 @@ impl MessageBench {
     }
 
     pub async fn write(self: Arc<Self>, client: usize, _n: usize) -> Handled {
-        let batch = messages(self.load.batch, self.load.size);
+        let take = |left: usize| (left > 0).then(|| left.saturating_sub(self.load.batch));
+        let Ok(left) = self.writes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+        else {
+            return Ok(None);
+        };
+        let batch = messages(self.load.batch.min(left), self.load.size);
         Ok(Some(self.client.append(self.chat(client), batch).await?.messages.len()))
     }
 

@@ -11,6 +11,7 @@ use clap::builder::RangedU64ValueParser;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, MESSAGES_PER_CALL_MAX};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Largest object. The benchmark holds it in memory.
@@ -43,6 +44,9 @@ pub struct BenchArgs {
     /// Seconds for each measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     time: u64,
+    /// End `writes` after this many messages, unless `--time` ends it first
+    #[arg(long, value_name = "N")]
+    total: Option<usize>,
     /// Number of chats
     #[arg(long, default_value_t = 16, value_parser = up_to(10_000))]
     chats: usize,
@@ -133,7 +137,9 @@ async fn measure(
     let prepare = async |load, filled| MessageBench::prepare(context.client()?, load, filled).await;
     let result = match kind {
         BenchCase::Writes => {
-            bench::run("message writes", load, prepare(load, 0).await?, MessageBench::write).await
+            let state = prepare(load, 0).await?;
+            state.writes_left.store(args.total.unwrap_or(usize::MAX), Ordering::Relaxed);
+            bench::run("message writes", load, state, MessageBench::write).await
         }
         BenchCase::Reads => {
             let state = prepare(load, FILLED).await?;
