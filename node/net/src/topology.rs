@@ -85,8 +85,8 @@ fn default_authorities() -> Vec<AuthoritySpec> {
 struct File {
     /// The name by which users know the chat service. Transparency reports show it.
     service_name: Option<String>,
-    /// `[[home]]` for each home, or one `[home]`.
-    home: toml::Value,
+    #[serde(deserialize_with = "one_or_more")]
+    home: Vec<ClusterSpec>,
     custodian: Vec<ClusterSpec>,
     authority: Option<Vec<AuthoritySpec>>,
     /// The policies, as in a policy file.
@@ -96,6 +96,15 @@ struct File {
     bloc: toml::Table,
     #[serde(default)]
     options: Options,
+}
+
+/// Reads `[[home]]` tables, or a single `[home]`.
+fn one_or_more<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<ClusterSpec>, D::Error> {
+    let all = match toml::Value::deserialize(from)? {
+        toml::Value::Array(all) => all,
+        one => vec![one],
+    };
+    all.into_iter().map(|home| home.try_into().map_err(serde::de::Error::custom)).collect()
 }
 
 /// Settings that go into every node's configuration.
@@ -154,11 +163,6 @@ impl Topology {
     pub fn parse(path: &str, text: &str) -> Result<Self, TopologyError> {
         let invalid = |reason: String| TopologyError { path: path.to_owned(), reason };
         let file: File = toml::from_str(text).map_err(|e| invalid(e.to_string()))?;
-        let homes = match file.home {
-            toml::Value::Array(all) => all,
-            one => vec![one],
-        };
-        let homes: Result<_, _> = homes.into_iter().map(toml::Value::try_into).collect();
         let mut policy = toml::Table::new();
         policy.insert("policy".into(), toml::Value::Table(file.policy));
         if !file.bloc.is_empty() {
@@ -166,7 +170,7 @@ impl Topology {
         }
         let topology = Self {
             service_name: file.service_name,
-            homes: homes.map_err(|e| invalid(format!("home: {e}")))?,
+            homes: file.home,
             custodians: file.custodian,
             authorities: file.authority.unwrap_or_else(default_authorities),
             policy_toml: toml::to_string(&policy).map_err(|e| invalid(format!("policy: {e}")))?,

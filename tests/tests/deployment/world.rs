@@ -11,6 +11,7 @@ use quorate_core::types::kv::KvRead;
 use quorate_net::config::{ClusterRole, Config};
 use quorate_net::layout::{ClusterLayout, NodeLayout};
 use quorate_net::pki::approvals::LOCAL_OFFICERS;
+use quorate_net::pki::entity::NodeSpec;
 use quorate_net::pki::{Descriptor, enrolment};
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server;
@@ -350,39 +351,47 @@ impl World {
     ///
     /// Once it has accepted a revision with that answer, call [`Self::start_joined`].
     pub fn join_custodian(&mut self, name: &str) -> PathBuf {
-        let nodes = self.d.layout.clusters.iter().flat_map(|cluster| &cluster.nodes);
-        let last = nodes.filter_map(|node| node.audit).max().unwrap();
-        let [peer, operator, health, registry, audit] =
-            [1, 2, 3, 4, 5].map(|n| std::net::SocketAddr::new(last.ip(), last.port() + n));
-        let dir = self.dir().join(name);
-        let request = enrolment::prepare(&dir.join("node-1"), &peer.to_string()).unwrap();
+        let mut options = vec!["--keys=key-file".to_owned()];
+        for (officer, file) in LOCAL_OFFICERS.iter().zip(self.officer_keys()) {
+            let key: serde_json::Value =
+                serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+            options.push(format!("--officer={officer}={}", key["public"].as_str().unwrap()));
+        }
+        let request = self.prepare_cluster(ClusterRole::Custodian, name);
         let invitation = json_text(&self.setup(HOME, &["invite"]), "invitation");
         let mut args = vec!["join".into(), invitation, name.into(), format!("--nodes={request}")];
         args.extend(
             ["entity", "jurisdiction", "provider", "network"].map(|f| format!("--{f}={name}")),
         );
-        args.push("--keys=key-file".into());
-        for (officer, file) in LOCAL_OFFICERS.iter().zip(self.officer_keys()) {
-            let key: serde_json::Value =
-                serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
-            args.push(format!("--officer={officer}={}", key["public"].as_str().unwrap()));
-        }
+        args.extend(options);
         let joined = self.setup(name, &Vec::from_iter(args.iter().map(String::as_str)));
-        let (config, registry, audit) =
-            (dir.join("node-1/config.toml"), Some(registry), Some(audit));
+        json_text(&joined, "answer").into()
+    }
+
+    /// Adds a cluster with one prepared node to the layout, and returns that node's request.
+    pub fn prepare_cluster(&mut self, role: ClusterRole, name: &str) -> String {
+        let nodes = self.d.layout.clusters.iter().flat_map(|cluster| &cluster.nodes);
+        let last = nodes.filter_map(|node| node.audit.or(node.client)).max().unwrap();
+        let peer = std::net::SocketAddr::new(last.ip(), last.port() + 1);
+        let dir = self.dir().join(name);
+        let request = enrolment::prepare(&dir.join("node-1"), &peer.to_string()).unwrap();
+        let text = request.to_string();
+        let listen = NodeSpec::of_request(role, 1, request).listen;
+        let at =
+            |listener: std::net::SocketAddr| std::net::SocketAddr::new(peer.ip(), listener.port());
         let nodes = vec![NodeLayout {
             id: 1,
-            config,
+            config: dir.join("node-1/config.toml"),
             peer,
-            operator,
-            health,
-            client: None,
-            registry,
-            audit,
+            operator: at(listen.operator),
+            health: at(listen.health),
+            client: listen.client.map(at),
+            registry: listen.registry.map(at),
+            audit: listen.audit.map(at),
         }];
         let [ca, operator_cert, operator_key] =
             ["ca.crt", "operator.crt", "operator.key"].map(|f| dir.join(f));
-        let (role, name) = (ClusterRole::Custodian, name.to_owned());
+        let name = name.to_owned();
         self.d.layout.clusters.push(ClusterLayout {
             role,
             name,
@@ -392,7 +401,7 @@ impl World {
             operator_key,
             nodes,
         });
-        json_text(&joined, "answer").into()
+        text
     }
 
     /// Enrols and starts the node of [`Self::join_custodian`], and adds it to `layout.toml`.

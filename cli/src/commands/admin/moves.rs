@@ -61,8 +61,7 @@ pub enum MoveCommand {
 }
 
 fn home(context: &Context) -> Result<Client, Failure> {
-    let deployment = context.deployment()?;
-    deployment.home_operator()
+    context.deployment()?.home_operator()
 }
 
 pub async fn run(command: MoveCommand, context: &Context) -> CommandResult {

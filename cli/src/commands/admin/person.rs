@@ -2,10 +2,10 @@
 
 use crate::commands::Context;
 use crate::commands::entity::warn_skipped;
-use crate::commands::setup::{deployment_of, lock, push_bundle};
+use crate::commands::setup::{deployment_of, lock, push_bundle, write_home};
 use crate::output::{remark, table, time};
 use crate::prompt::require_consent;
-use quorate_client::deployment::{ClientFile, HomeFile, OperatorFile};
+use quorate_client::deployment::{ClientFile, OperatorFile};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_net::config::ClusterRole;
@@ -205,8 +205,8 @@ fn install(dir: &Path, path: &Path, context: &Context) -> CommandResult {
     let file: PersonFile = serde_json::from_slice(&files::read(path)?).map_err(|e| invalid(&e))?;
     let bundle = Bundle::from_json(file.bundle.to_string().as_bytes()).map_err(|e| invalid(&e))?;
     let members = || bundle.members.values().map(|member| &member.descriptor);
-    let home = members().find(|member| member.role == ClusterRole::Home);
-    let home = home.ok_or_else(|| invalid(&"its company had not run `quorate setup accept`"))?;
+    let unfounded = || invalid(&"its company had not run `quorate setup accept`");
+    let charter = bundle.charter.as_ref().ok_or_else(unfounded)?;
     let company = &bundle.members[&bundle.issuer].descriptor;
     let person = people::install(dir, &file.certificate, &bundle).map_err(failure)?;
     // In the company's own directory, `quorate setup` maintains these files.
@@ -220,19 +220,20 @@ fn install(dir: &Path, path: &Path, context: &Context) -> CommandResult {
         };
         files::replace(&dir.join(&operator.ca), company.ca_pem.as_bytes(), Access::Public)?;
         let custodians = members().filter(|member| member.role == ClusterRole::Custodian);
+        let homes = charter.homes().map(|listed| {
+            write_home(
+                dir,
+                bundle.members.get(&listed.id).map_or(listed, |newest| &newest.descriptor),
+            )
+        });
         let client = ClientFile {
             deployment: company.deployment.to_string(),
-            homes: vec![HomeFile {
-                name: home.id.clone(),
-                endpoints: urls(home.addresses(|ports| ports.client)),
-                ca: "home-ca.crt".into(),
-            }],
+            homes: homes.collect::<Result<_, _>>()?,
             trust: Some("trust".into()),
             audit: custodians.map(|c| (c.id.clone(), urls(c.addresses(|p| p.audit)))).collect(),
             operator: [(company.id.clone(), operator)].into(),
             ..context.deployment().map(|known| known.file).unwrap_or_default()
         };
-        files::replace(&dir.join(&client.homes[0].ca), home.ca_pem.as_bytes(), Access::Public)?;
         client.write(dir).map_err(|e| Failure::file("write", &dir.join("client.toml"), &e))?;
     }
     let value =

@@ -6,6 +6,7 @@ use crate::commands::Context;
 use crate::output::{remark, table, until_reader_leaves};
 use futures::future::join_all;
 use quorate_client::client::{Client, ClientError, ClientOptions};
+use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_protocol::api::operator::GetHomeStatus;
@@ -40,31 +41,50 @@ enum Source {
 }
 
 impl Source {
-    fn choose(context: &Context) -> Result<Self, Failure> {
+    /// Returns the chosen home, else those that the user operates, else all.
+    ///
+    /// Each comes with a deployment in which it is the chosen one.
+    fn choose(context: &Context) -> Result<Vec<(Deployment, Self)>, Failure> {
         let deployment = context.deployment()?;
-        let home = &deployment.home().or_else(|_| deployment.default_home())?.name;
-        if deployment.file.operator.contains_key(home) {
-            return deployment.operator(home).map(Self::Operator);
-        }
-        context.client().map(Self::User).or_else(|why| {
-            if !context.output.json {
-                remark(format!(
+        let mut names = match deployment.chosen_home {
+            Some(_) => vec![deployment.home()?.name.as_str()],
+            None => deployment.file.homes.iter().map(|home| home.name.as_str()).collect(),
+        };
+        let is_operated = |name: &&str| deployment.file.operator.contains_key(*name);
+        let mut user = None;
+        if names.iter().any(is_operated) {
+            names.retain(is_operated);
+        } else {
+            match context.client() {
+                Ok(client) => user = Some(client),
+                Err(_) if context.output.json => {}
+                Err(why) => remark(format!(
                     "Details need a login or the home's operator certificate: {}",
                     why.what
-                ));
+                )),
             }
-            deployment.client(None).map(Self::Anonymous)
-        })
+        }
+        let source = |name: &&str| -> Result<_, Failure> {
+            let at = deployment.at(name)?;
+            let is_own = |user: &&Client| {
+                user.signer().map_or(names.len() == 1, |signer| signer.home().as_str() == *name)
+            };
+            let source = match user.as_ref().filter(is_own) {
+                Some(user) => Self::User(user.clone()),
+                None if is_operated(name) => Self::Operator(at.home_operator()?),
+                None => Self::Anonymous(at.client(None)?),
+            };
+            Ok((at, source))
+        };
+        names.iter().map(source).collect()
     }
 
     /// Returns a source for each node, which asks only once.
-    fn of_each_node(&self, context: &Context) -> Result<Vec<Self>, Failure> {
-        let deployment = context.deployment()?;
+    fn of_each_node(&self, deployment: &Deployment) -> Result<Vec<Self>, Failure> {
         let client_planes = |like: &Client| deployment.client_of_each(like.signer());
         let (clients, source): (_, fn(Client) -> Self) = match self {
             Self::Operator(_) => {
-                let home = deployment.home().or_else(|_| deployment.default_home())?;
-                (deployment.operator_of_each(&home.name)?, Self::Operator)
+                (deployment.operator_of_each(&deployment.home()?.name)?, Self::Operator)
             }
             Self::User(client) => (client_planes(client)?, Self::User),
             Self::Anonymous(client) => (client_planes(client)?, Self::Anonymous),
@@ -78,12 +98,13 @@ impl Source {
     }
 
     /// Fetches a working node's report, because the first may be removed, cut off or catching up.
-    async fn fetch_best(&self, context: &Context) -> Result<Report, ClientError> {
+    async fn fetch_best(&self, deployment: &Deployment) -> Result<Report, ClientError> {
         let first = self.fetch().await?;
         if first.outages() == 0 {
             return Ok(first);
         }
-        let nodes = self.of_each_node(context).ok().filter(|all| all.len() > 1).unwrap_or_default();
+        let nodes =
+            self.of_each_node(deployment).ok().filter(|all| all.len() > 1).unwrap_or_default();
         let reports = join_all(nodes.iter().map(Self::fetch)).await.into_iter().flatten();
         let better = reports.filter(|report| report.outages() < first.outages());
         let Some(mut best) = better.min_by_key(Report::outages) else { return Ok(first) };
@@ -114,6 +135,13 @@ impl Source {
 enum Report {
     Full(Box<Status>),
     Public(Availability),
+}
+
+#[derive(serde::Serialize)]
+struct HomeReport<'a> {
+    home: &'a str,
+    #[serde(flatten)]
+    report: &'a Report,
 }
 
 impl Report {
@@ -147,21 +175,40 @@ pub async fn run(args: StatusArgs, context: &Context) -> CommandResult {
 }
 
 async fn print(args: StatusArgs, context: &Context) -> CommandResult {
-    let source = Source::choose(context)?;
+    let homes = Source::choose(context)?;
     loop {
-        match source.fetch_best(context).await {
-            Ok(status) => {
-                if args.watch && !context.output.json {
-                    context.output.line(&"\x1b[2J\x1b[H")?;
+        let reports = join_all(homes.iter().map(|(at, source)| source.fetch_best(at))).await;
+        if args.watch && !context.output.json && reports.iter().any(Result::is_ok) {
+            context.output.line(&"\x1b[2J\x1b[H")?;
+        }
+        let (mut exit, mut failures) = (Exit::Ok, Vec::new());
+        for ((at, _), report) in homes.iter().zip(reports) {
+            let (home, is_one_of_several) = (&at.home()?.name, at.file.homes.len() > 1);
+            match report {
+                Ok(report) => {
+                    let text = || match is_one_of_several {
+                        true => format!("Home {home}\n{}\n", report.text(args.workers)),
+                        false => report.text(args.workers),
+                    };
+                    context.show(&HomeReport { home, report: &report }, text)?;
+                    if !report.is_available() {
+                        exit = Exit::NoQuorum;
+                    }
                 }
-                context.show(&status, || status.text(args.workers))?;
-                if !args.watch {
-                    return Ok(if status.is_available() { Exit::Ok } else { Exit::NoQuorum });
+                Err(e) => {
+                    let e = Failure::from(e);
+                    let name =
+                        if is_one_of_several { format!("home {home}: ") } else { String::new() };
+                    failures.push(Failure { what: name + &e.what, ..e });
                 }
             }
-            Err(e) if !args.watch => return Err(e.into()),
-            Err(e) => remark(e),
         }
+        if !args.watch {
+            let all =
+                |a: Failure, b: Failure| Failure { what: format!("{}\n{}", a.what, b.what), ..a };
+            return failures.into_iter().reduce(all).map_or(Ok(exit), Err);
+        }
+        failures.into_iter().for_each(|e| remark(e.what));
         tokio::time::sleep(Duration::from_secs(args.interval)).await;
     }
 }

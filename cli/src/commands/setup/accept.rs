@@ -4,6 +4,7 @@ use super::company::{
     Company, DO_NOT_ACCEPT, SetupPlan, directory, failed, load_charter, lock, refused,
     write_client_file,
 };
+use super::homes::{RivalArgs, removed_custodians, require_moved};
 use super::push::{install_bundle, submit};
 use super::roster::KnownRoster;
 use super::text::{describe, listed};
@@ -13,7 +14,7 @@ use crate::output::{remark, time};
 use crate::prompt::{Required, confirm, parsed};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{DocumentHash, OFFICERS_MIN, OfficerKey};
-use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::CustodianId;
 use quorate_net::config::ClusterRole;
@@ -103,9 +104,11 @@ pub struct AcceptArgs {
     /// Accept signatures although the officers or their quorum differ from those that this directory knows
     #[arg(long, requires = "no_push")]
     officers_changed: bool,
+    #[command(flatten)]
+    rivals: RivalArgs,
 }
 
-pub(super) fn show(file: Option<&Path>, context: &Context) -> CommandResult {
+pub(super) async fn show(file: Option<&Path>, context: &Context) -> CommandResult {
     let charter = match file {
         Some(path) => load_charter(path)?,
         None => Charter::in_dir(&directory(context)?.join("trust"))?,
@@ -113,6 +116,9 @@ pub(super) fn show(file: Option<&Path>, context: &Context) -> CommandResult {
     let dir = directory(context).ok().filter(|dir| file.is_some() && Company::is_in(dir));
     let company = dir.map(Company::load_for_viewing).transpose()?;
     company.iter().try_for_each(|company| company.check(&charter))?;
+    if let Some(company) = &company {
+        check_moved(company, &charter, true).await?;
+    }
     let checked_for = company.as_ref().map(|company| &company.own.id);
     let note = match checked_for {
         Some(name) => format!("\nChecked: it has the true keys of {name}."),
@@ -122,6 +128,24 @@ pub(super) fn show(file: Option<&Path>, context: &Context) -> CommandResult {
     let known = company.as_ref().and_then(|company| company.accepted.charter.as_ref());
     let value = json!({"hash": charter.hash(), "checked_for": checked_for, "charter": charter});
     context.done(&value, || describe(&charter, known) + &note)
+}
+
+/// Keeps a home from agreeing to the removal of a custodian that its keys still depend on.
+async fn check_moved(
+    company: &Company,
+    charter: &Charter,
+    may_be_offline: bool,
+) -> Result<(), Failure> {
+    for id in removed_custodians(company, charter) {
+        match require_moved(company, &company.own.id, &id).await {
+            Err(e) if may_be_offline && e.exit != Exit::Conflict => remark(format!(
+                "warning: this removes {id}, and your nodes could not be asked whether keys still depend on it. Before you read out the hash, run `quorate setup show CHARTER` on a connected machine. {}",
+                e.what
+            )),
+            checked => checked?,
+        }
+    }
+    Ok(())
 }
 
 fn require_current(charter: &Charter) -> Result<(), Failure> {
@@ -177,7 +201,7 @@ pub(crate) fn as_officer(args: OfficerAcceptArgs, context: &Context) -> CommandR
     require_current(&charter)?;
     let signature = charter.sign(&custodian, &key).map_err(|e| refused(e, DO_NOT_ACCEPT))?;
     let mut text = format!(
-        "{}\n\nAs an officer of {custodian}, you approve that it stores and releases shares for this home under this policy,\n\
+        "{}\n\nAs an officer of {custodian}, you approve that it stores and releases shares for the listed homes under this policy,\n\
          works with exactly these custodians, and accepts the accounts that these authorities confirm.",
         describe(&charter, known.as_ref())
     );
@@ -242,9 +266,22 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
     company.check(&charter)?;
     let (known, own) = (company.accepted.charter.as_ref(), &company.own);
     let is_founding = company.is_founding(&charter);
+    check_moved(&company, &charter, args.no_push).await?;
+    if !args.no_push {
+        args.rivals.check(&company, &charter, false).await?;
+    }
     let mut text = describe(&charter, known);
     if !charter.members[&own.id].has_revocations_of(own) {
         text += "\nWarning: it lacks your latest revocations. A new member learns of them only when its nodes reach the others.";
+    }
+    if let Some(own) = company.proposed()?
+        && charter.hash_of(own.revision) != Some(own.hash())
+        && own.hash_of(charter.revision) != Some(charter.hash())
+    {
+        text += &format!(
+            "\nWarning: it competes with the revision {} that you wrote. Tell everybody to discard yours, and write it again afterwards.",
+            own.revision
+        );
     }
     args.compared.confirm(&charter, &text, context)?;
     let signed = own.custodian().map(|id| statements(&charter, &company, &id, args.signatures));

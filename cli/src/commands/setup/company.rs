@@ -21,16 +21,15 @@ pub(super) const PLAN_FILE: &str = "setup.json";
 pub(super) const PROPOSED_FILE: &str = "proposed.charter";
 pub(super) const DO_NOT_ACCEPT: &str =
     "nothing was accepted; tell the other companies, and ask the home for a correct charter";
-const HOME_CA_FILE: &str = "home-ca.crt";
 
 /// The choices of `setup new` or `setup join`. Nodes never read them.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct SetupPlan {
     /// Tells a repeated command from a different one.
     pub options_hash: String,
-    /// Empty at the home.
+    /// Empty at the first home.
     pub invitation: String,
-    /// Empty except at the home.
+    /// Empty except at the first home.
     pub policy_file: String,
     /// The revision with which the company became a member, or 0.
     pub first_revision: u64,
@@ -150,8 +149,8 @@ impl Company {
     pub fn home(context: &Context) -> Result<Self, Failure> {
         let company = Self::load(directory(context)?)?;
         if company.own.role != ClusterRole::Home {
-            let what = format!("{} is not the home", company.own.id);
-            return Err(Failure::usage(what, "ask the home's operator to run this command"));
+            let what = format!("{} is not a home", company.own.id);
+            return Err(Failure::usage(what, "ask a home's operator to run this command"));
         }
         Ok(company)
     }
@@ -163,11 +162,17 @@ impl Company {
     }
 
     /// Returns the revision that this home has written and not yet accepted.
+    ///
+    /// It no longer counts once the company has accepted a competing one from another home.
     pub fn proposed(&self) -> Result<Option<Charter>, Failure> {
         let path = self.dir.join(PROPOSED_FILE);
-        let accepted = self.accepted.charter.as_ref().map_or(0, |charter| charter.revision);
+        let is_ahead_of = |charter: &Charter, accepted: &Charter| {
+            charter.revision > accepted.revision
+                && charter.hash_of(accepted.revision).is_none_or(|hash| hash == accepted.hash())
+        };
+        let accepted = self.accepted.charter.as_ref();
         let proposed = path.exists().then(|| Charter::load(&path)).transpose()?;
-        Ok(proposed.filter(|charter| charter.revision > accepted))
+        Ok(proposed.filter(|charter| accepted.is_none_or(|known| is_ahead_of(charter, known))))
     }
 
     /// Loads the newest descriptor that this directory has of each member.
@@ -198,14 +203,16 @@ impl Company {
             false if operator_addresses.is_none() => return Ok(()),
             false => ClientFile::default(),
         };
-        let first = &charter.members[&charter.home_order[0]];
-        let newest = trusted.get(&first.id);
-        let home = newest.as_deref().unwrap_or(first);
-        file.deployment = home.deployment.to_string();
-        let known = file.homes.iter().find(|known| known.name == home.id);
-        let ca = known.map_or_else(|| HOME_CA_FILE.into(), |known| known.ca.clone());
-        let endpoints = urls(home.addresses(|ports| ports.client));
-        file.homes = vec![HomeFile { name: home.id.clone(), endpoints, ca }];
+        file.deployment = charter.deployment().to_string();
+        let known = std::mem::take(&mut file.homes);
+        for listed in charter.homes() {
+            let mut home =
+                write_home(&self.dir, trusted.get(&listed.id).as_deref().unwrap_or(listed))?;
+            if let Some(known) = known.iter().find(|known| known.name == home.name) {
+                home.ca.clone_from(&known.ca);
+            }
+            file.homes.push(home);
+        }
         file.trust = Some("trust".into());
         let custodians = trusted.custodians().into_values();
         file.audit = custodians.map(|c| (c.id.clone(), urls(c.addresses(|p| p.audit)))).collect();
@@ -219,10 +226,18 @@ impl Company {
             let own = file.operator.entry(self.own.id.clone()).or_insert_with(first);
             own.endpoints = urls(addresses);
         }
-        files::replace(&self.dir.join(HOME_CA_FILE), home.ca_pem.as_bytes(), Access::Public)?;
         let text = toml::to_string(&file).map_err(Failure::internal)?;
         Ok(files::replace(&path, text.as_bytes(), Access::Public)?)
     }
+}
+
+/// Writes a home's CA into `dir`, and returns its table for `client.toml`.
+pub(crate) fn write_home(dir: &Path, home: &Descriptor) -> Result<HomeFile, Failure> {
+    let ca = PathBuf::from(format!("home-{}.crt", home.id));
+    files::replace(&dir.join(&ca), home.ca_pem.as_bytes(), Access::Public)?;
+    let addresses = home.addresses(|ports| ports.client);
+    let endpoints = addresses.iter().map(|at| format!("https://{at}")).collect();
+    Ok(HomeFile { name: home.id.clone(), endpoints, ca })
 }
 
 /// Updates `client.toml` in the directory of `entity`, after its nodes or its charter changed.

@@ -94,6 +94,12 @@ pub struct JoinArgs {
     /// Join as an identity authority, which has neither nodes nor officers
     #[arg(long, conflicts_with_all = ["nodes", "officers", "quorum", "floor", "keys", "cool_off_hours", "recovery_days"])]
     authority: bool,
+    /// Join as a further home, which stores the chats of its region. See docs/operations/homes.md
+    #[arg(long, conflicts_with_all = ["authority", "officers", "quorum", "floor", "keys", "cool_off_hours", "recovery_days"])]
+    as_home: bool,
+    /// As a home: the name by which users know your chat service
+    #[arg(long, value_name = "TEXT", requires = "as_home")]
+    service_name: Option<String>,
     /// An officer, with the public key from `officer init-key`; repeat for each. Three are recommended
     #[arg(long = "officer", value_name = "NAME=KEY", value_parser = officer)]
     officers: Vec<Officer>,
@@ -263,7 +269,7 @@ pub(super) fn invite(home: &Descriptor, context: &Context) -> CommandResult {
     let next = if is_founded { "revise" } else { "charter" };
     context.done(&json!({"invitation": invitation, "deployment": home.deployment}), || {
         format!(
-            "Send this line to each custodian and identity authority, for `quorate setup join`:\n\
+            "Send this line to each custodian, identity authority and further home, for `quorate setup join`:\n\
              {invitation}\n\
              With their answers, run: quorate setup {next} *.answer"
         )
@@ -276,14 +282,19 @@ pub(super) fn join(mut args: JoinArgs, context: &Context) -> CommandResult {
     if custodian.as_str() == args.invitation.home {
         return Err(Failure::usage(format!("{custodian} is the home's name"), "give your own"));
     }
-    let role = if args.authority { ClusterRole::Authority } else { ClusterRole::Custodian };
+    let role = match (args.authority, args.as_home) {
+        (true, _) => ClusterRole::Authority,
+        (_, true) => ClusterRole::Home,
+        _ => ClusterRole::Custodian,
+    };
     let mut spec = args.company.into_spec(role, args.invitation.deployment)?;
+    spec.service_name = args.service_name;
     spec.key_provider = match args.keys {
         UnlockMethod::KeyFile => KeyProvider::KeyFile,
         UnlockMethod::Passphrase => KeyProvider::Passphrase,
         UnlockMethod::Shares => KeyProvider::Shares,
     };
-    if !args.authority {
+    if role == ClusterRole::Custodian {
         let (officers, waits) = (OFFICERS.many(args.officers)?, args.waits.waits());
         for (position, officer) in officers.iter().enumerate() {
             if let Some(other) = officers[..position].iter().find(|o| o.public == officer.public) {
@@ -304,7 +315,7 @@ pub(super) fn join(mut args: JoinArgs, context: &Context) -> CommandResult {
     own.save(&answer).map_err(failed)?;
     context.done(&json!({"answer": answer, "fingerprint": own.fingerprint()}), || {
         format!(
-            "{}\nSend {} to the home. It is public and signed, so email will do.\n\
+            "{}\nSend {} to the home that invited you. It is public and signed, so email will do.\n\
              When the charter arrives, run: quorate setup accept CHARTER",
             created(&own, dir),
             answer.display()

@@ -1,10 +1,10 @@
-//! `setup charter` and `setup revise`: the home writes a charter. That alone changes nothing.
+//! `setup charter` and `setup revise`: a home writes a charter. That alone changes nothing.
 
-use super::company::{Company, PROPOSED_FILE, SetupPlan, lock, refused};
+use super::company::{Company, PROPOSED_FILE, SetupPlan, load_charter, lock, refused};
 use super::create::{read_policy, threshold_policy};
+use super::homes::{RivalArgs, require_moved};
 use super::text::{describe, fault_tolerance, listed};
 use crate::commands::Context;
-use crate::commands::admin::moves::require_unneeded;
 use crate::commands::args::pair;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Failure};
@@ -58,6 +58,17 @@ pub struct ReviseArgs {
     /// End a company's membership. A custodian's keys must have moved first
     #[arg(long, value_name = "NAME")]
     remove: Vec<String>,
+    /// With --remove of a custodian: this other home's operator has confirmed that its keys have moved; repeat for each
+    #[arg(long, value_name = "HOME", requires = "remove")]
+    confirmed_by: Vec<String>,
+    /// With --remove of a home: accept that nobody can read its chats any more
+    #[arg(long, requires = "remove")]
+    abandon_chats: bool,
+    /// Replace this revision of another home, which some officers have already signed
+    #[arg(long, value_name = "CHARTER")]
+    after: Option<PathBuf>,
+    #[command(flatten)]
+    rivals: RivalArgs,
     /// Bring back a member that officers have withdrawn, or that was declared lost
     #[arg(long, value_name = "NAME")]
     readmit: Vec<String>,
@@ -99,11 +110,19 @@ impl CharterArgs {
     }
 
     /// Numbers the charter, stores it, and shows it.
-    fn issue(&self, home: &Company, mut charter: Charter, context: &Context) -> CommandResult {
+    ///
+    /// `last` is the proposal that it replaces.
+    fn issue(
+        &self,
+        home: &Company,
+        mut charter: Charter,
+        last: Option<Charter>,
+        context: &Context,
+    ) -> CommandResult {
         let accepted = home.accepted.charter.as_ref();
         check_members(&charter, accepted)?;
         // Somebody may have signed the last proposal, and nobody signs one number twice.
-        if let Some(last) = home.proposed()? {
+        if let Some(last) = last {
             let (revision, earlier, issued_ms) =
                 (last.revision, last.earlier.clone(), last.issued_ms);
             let is_repeat = *last == Terms { revision, earlier, issued_ms, ..(*charter).clone() };
@@ -169,10 +188,14 @@ pub(super) fn charter(args: &CharterArgs, context: &Context) -> CommandResult {
         return Err(refused("you have already accepted a charter", next));
     }
     let plan = SetupPlan::load(&home.dir)?;
+    if !plan.invitation.is_empty() {
+        let next = "send your answer to that home, and accept its charter";
+        return Err(refused("the home that invited you writes the first charter", next));
+    }
     let mut terms = Terms::first(std::slice::from_ref(&home.own), &plan.policy_file, now_ms());
     args.add_to(&mut terms)?;
     require_answers(&terms, plan.custodians())?;
-    args.issue(&home, terms.try_into().map_err(unusable)?, context)
+    args.issue(&home, terms.try_into().map_err(unusable)?, home.proposed()?, context)
 }
 
 fn require_answers(terms: &Terms, mut custodians: BTreeSet<CustodianId>) -> Result<(), Failure> {
@@ -185,6 +208,58 @@ fn require_answers(terms: &Terms, mut custodians: BTreeSet<CustodianId>) -> Resu
 }
 
 impl ReviseArgs {
+    /// Returns the newest proposal that officers may have signed.
+    fn last_proposal(
+        &self,
+        home: &Company,
+        accepted: &Charter,
+    ) -> Result<Option<Charter>, Failure> {
+        let own = home.proposed()?;
+        let Some(path) = &self.after else { return Ok(own) };
+        let other = load_charter(path)?;
+        other.check_follows(accepted).map_err(unusable)?;
+        if other.revision == accepted.revision {
+            return Err(refused("you have already accepted that revision", "leave out --after"));
+        }
+        Ok(own.filter(|own| own.hash_of(other.revision) == Some(other.hash())).or(Some(other)))
+    }
+
+    /// Fails if removing `member` can make chats unreadable by mistake.
+    async fn check_removal(&self, home: &Company, member: &Descriptor) -> Result<(), Failure> {
+        let name = &member.id;
+        if *name == home.own.id {
+            return Err(refused(
+                "a home cannot remove itself",
+                "ask another home to write that revision",
+            ));
+        }
+        if member.role == ClusterRole::Home && !self.abandon_chats {
+            return Err(refused(
+                format!("chats never move, so nobody could read the chats of home {name} any more"),
+                "let its users export them, then add --abandon-chats; see docs/operations/homes.md",
+            ));
+        }
+        let Some(custodian) = member.custodian() else { return Ok(()) };
+        let operated = home.deployment()?.file.operator;
+        let accepted = home.accepted.charter.iter().flat_map(|charter| charter.homes());
+        for other in accepted.map(|other| &other.id) {
+            let is_exempt = self.confirmed_by.contains(other) || self.remove.contains(other);
+            if *other != home.own.id && is_exempt {
+                continue;
+            }
+            if *other != home.own.id && !operated.contains_key(other) {
+                return Err(refused(
+                    format!("keys of home {other} may still depend on {name}"),
+                    format!(
+                        "when `quorate setup status` at {other} says that it uses a policy without {name}, add --confirmed-by {other}"
+                    ),
+                ));
+            }
+            require_moved(home, other, &custodian).await?;
+        }
+        Ok(())
+    }
+
     fn policy_file(&self, accepted: &Charter) -> Result<String, Failure> {
         if let Some(path) = &self.policy {
             return read_policy(path);
@@ -258,8 +333,9 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
     terms.lost.extend(args.lost.iter().cloned());
     for name in &args.remove {
         let unknown = || unusable(CharterError::NoMember(name.clone()));
-        if let Some(id) = terms.remove(name).ok_or_else(unknown)?.custodian() {
-            require_unneeded(&home.deployment()?.operator(&home.own.id)?, &id).await?;
+        let member = terms.remove(name).ok_or_else(unknown)?;
+        args.check_removal(&home, &member).await?;
+        if let Some(id) = member.custodian() {
             terms.lost.remove(&id);
         }
     }
@@ -272,7 +348,9 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
     }
     let named = charter.policy().policy.custodians();
     let replaced = &(&accepted.policy().policy.custodians() - &named) - &charter.lost;
-    let exit = args.files.issue(&home, charter, context)?;
+    let last = args.last_proposal(&home, accepted)?;
+    args.rivals.check(&home, last.as_ref().unwrap_or(accepted), true).await?;
+    let exit = args.files.issue(&home, charter, last, context)?;
     for name in args.lost.iter().filter(|name| named.contains(*name)) {
         remark(format!(
             "warning: {name} is declared lost, but stays in the policy. Check the name, or add --replace {name}=NEW"

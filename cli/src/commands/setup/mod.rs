@@ -9,6 +9,7 @@ mod accept;
 mod company;
 mod create;
 mod draft;
+mod homes;
 mod invitation;
 mod push;
 mod roster;
@@ -17,7 +18,7 @@ mod text;
 
 pub(crate) use accept::{OfficerAcceptArgs, as_officer};
 pub(crate) use company::write_client_file;
-pub(crate) use company::{deployment_of, lock, refresh_client_file};
+pub(crate) use company::{deployment_of, lock, refresh_client_file, write_home};
 pub(crate) use push::push_bundle;
 
 use crate::commands::Context;
@@ -26,15 +27,15 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum SetupCommand {
-    /// As the home: create your keys, and print the invitation for the other companies
+    /// As the first home: create your keys, and print the invitation for the other companies
     New(create::NewArgs),
-    /// As the home: print the invitation again, also for a company that joins later
+    /// As a home: print the invitation again, also for a company that joins later
     Invite,
-    /// As a custodian or an identity authority: create your keys, and write your answer to an invitation
+    /// As a custodian, an identity authority or a further home: create your keys, and write your answer to an invitation
     Join(create::JoinArgs),
-    /// As the home: write the charter from the answers of all companies
+    /// As the first home: write the charter from the answers of all companies
     Charter(draft::CharterArgs),
-    /// As the home: write the charter's next revision, to change members or the policy
+    /// As any home: write the charter's next revision, to change members or the policy
     ///
     /// Nothing changes until the companies accept it. Without options, the revision changes nothing, and gives officers
     /// who have missed the last one another 29 days to sign.
@@ -66,7 +67,7 @@ pub async fn run(command: SetupCommand, context: &Context) -> CommandResult {
         SetupCommand::Join(args) => create::join(args, context),
         SetupCommand::Charter(args) => draft::charter(&args, context),
         SetupCommand::Revise(args) => draft::revise(&args, context).await,
-        SetupCommand::Show { charter } => accept::show(charter.as_deref(), context),
+        SetupCommand::Show { charter } => accept::show(charter.as_deref(), context).await,
         SetupCommand::Accept(args) => accept::as_operator(args, context).await,
         SetupCommand::Push => push::run(context).await,
         SetupCommand::Status(args) => status::run(&args, context).await,

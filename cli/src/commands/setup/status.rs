@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const POLL: Duration = Duration::from_secs(2);
 /// Each node is asked once: `--wait` repeats the whole round.
-const ONE_ATTEMPT: ClientOptions =
+pub(super) const ONE_ATTEMPT: ClientOptions =
     ClientOptions { attempt_ms_max: 5_000, connect_ms_max: 3_000, attempts_max: 1 };
 const ENROL: &str = "`quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
 const NEW_CA: &str = "if it has a new CA, it enrols all its nodes again, the home runs `quorate setup revise` with its descriptor.json, and everybody accepts that. Otherwise find out who answers at this address";
@@ -117,7 +117,9 @@ async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {
     let members: Vec<_> = charter.members.keys().filter_map(|name| trusted.get(name)).collect();
     let answers = join_all(members.iter().map(|member| ask(member, charter))).await;
     if has_nodes {
-        let are_others_done = answers.iter().all(|it| it.name == own.id || it.next.is_none());
+        // Homes move their keys independently of each other.
+        let is_done = |it: &Standing| charter.home(&it.name).is_some() || it.next.is_none();
+        let are_others_done = answers.iter().all(is_done);
         let tasks = match fetched {
             Ok(()) => own_tasks(company, charter, are_others_done).await,
             Err(e) => Err(e),
@@ -132,7 +134,7 @@ async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {
 
 fn before_charter(company: &Company) -> Result<Vec<Standing>, Failure> {
     let name = &company.own.id;
-    if company.own.role != ClusterRole::Home {
+    if !SetupPlan::load(&company.dir)?.invitation.is_empty() {
         let next = format!(
             "send {name}.answer to the home; with its charter, run `quorate setup accept CHARTER`"
         );
@@ -185,7 +187,9 @@ async fn own_tasks(
     } else {
         let members = charter.members.values().filter_map(Descriptor::custodian);
         tasks.extend(members.filter(|id| !policy.custodians().contains(id)).map(|id| {
-            let next = format!("to end its membership, run `quorate setup revise --remove {id}`");
+            let when = if charter.homes().count() > 1 { " once all homes say so" } else { "" };
+            let next =
+                format!("to end its membership{when}, run `quorate setup revise --remove {id}`");
             Standing::done(name, format!("uses a policy without {id}; {next}"))
         }));
     }
@@ -269,7 +273,7 @@ async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<S
     } else if known.number > charter.revision {
         Standing::your_turn(name, state, BEHIND)
     } else if known.number == charter.revision {
-        let next = "the home has given out two charters with one number: call all companies";
+        let next = "there are two charters with one number: call all companies";
         Standing::your_turn(name, format!("{state}, but ANOTHER one than you"), next)
     } else if answer.is_waiting {
         Standing::waits(name, format!("{state}; a later one waits for cosignatures"), details)

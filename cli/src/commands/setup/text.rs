@@ -87,6 +87,16 @@ fn changes(new: &Charter, old: &Charter) -> Vec<String> {
     }
     let removed = old.members.values().filter(|member| !new.members.contains_key(&member.id));
     all.extend(removed.map(|member| format!("REMOVED: {}", title(member))));
+    if let Some(first) = new.home_order.first().filter(|it| old.home_order.first() != Some(*it)) {
+        all.push(format!("CHANGED: new accounts go to home {first} unless they choose another"));
+    }
+    let gone = old.homes().filter(|home| new.home(&home.id).is_none());
+    all.extend(gone.map(|home| {
+        format!(
+            "UNREADABLE: all chats of home {0}. Officers must first decide `withdraw-home {0}`",
+            home.id
+        )
+    }));
     if new.policy().policy != old.policy().policy {
         let [from, to] = [old, new].map(|charter| charter.policy().in_words());
         all.push(format!("POLICY: from {from} to {to}"));

@@ -130,10 +130,10 @@ fn hand_over(dev: &Path, to: &Path) {
         match name {
             "client.toml" => {
                 let (mut file, trust) = (deployment.file.clone(), Some("trust".into()));
-                file.homes[0].ca = "home-ca.crt".into();
+                file.homes[0].ca = "home-NAME.crt".into();
                 ClientFile { trust, operator: Default::default(), ..file }.write(to).unwrap();
             }
-            "home-ca.crt" => drop(fs::copy(&ca, to.join(name)).unwrap()),
+            "home-NAME.crt" => drop(fs::copy(&ca, to.join(name)).unwrap()),
             "trust/*.json" => {
                 let all = fs::read_dir(home.join("trust")).unwrap().map(|file| file.unwrap());
                 for file in all.filter(|file| text(&file.path()).ends_with(".json")) {

@@ -1,5 +1,7 @@
 //! Deployments with several homes over the same custodians.
 
+mod setup;
+
 use crate::world::{self, SECOND_HOME};
 use quorate_node::embedded::topology::Topology;
 

@@ -137,9 +137,10 @@ fn home_descriptor(args: &VerifyArgs, context: &Context) -> Result<Descriptor> {
     let next = "name the home's descriptor.json with --descriptor";
     let deployment = context.deployment().map_err(|e| Failure { next: next.into(), ..e })?;
     let trust = deployment.trust(context.global.trust.as_deref())?;
-    let trust =
-        trust.ok_or_else(|| Failure::usage("the home's descriptor is not known here", next))?;
-    Ok(Descriptor::clone(trust.own()))
+    let name = &deployment.home()?.name;
+    let unknown =
+        || Failure::usage(format!("the descriptor of home {name} is not known here"), next);
+    Ok(Descriptor::clone(&*trust.and_then(|trust| trust.get(name)).ok_or_else(unknown)?))
 }
 
 pub async fn verify(args: &VerifyArgs, context: &Context) -> CommandResult {

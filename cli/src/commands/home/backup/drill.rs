@@ -70,7 +70,7 @@ pub fn create(NewDrillArgs { dir, out, port }: NewDrillArgs, context: &Context) 
 
 /// Returns the client of the logged-in account. Without one, a drill would prove no key.
 pub(super) fn reader(context: &Context) -> Result<Client> {
-    context.client().map_err(|e| Failure {
+    super::member(context).map_err(|e| Failure {
         what: format!("a drill needs a login to decrypt messages: {}", e.what),
         ..e
     })

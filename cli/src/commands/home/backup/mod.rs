@@ -16,6 +16,7 @@ mod target;
 mod writer;
 
 use crate::commands::Context;
+use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::backup::{BackupRequest, RunBackupStep};
 use target::Target;
@@ -82,4 +83,11 @@ pub async fn run(args: BackupArgs, context: &Context) -> CommandResult {
             context.done(&done, || "Disabled backups: deletions no longer wait for one.".to_owned())
         }
     }
+}
+
+/// Returns the logged-in account's client of the operated home, which need not be the account's own.
+fn member(context: &Context) -> Result<Client, Failure> {
+    let deployment = context.deployment()?;
+    let deployment = deployment.at(&deployment.home()?.name)?;
+    deployment.client(Some(deployment.signer(&context.keystore(&deployment)?)?))
 }

@@ -102,7 +102,7 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     }
     let sample = match args.verify {
         Some(count) => {
-            let member = context.client().ok();
+            let member = super::member(context).ok();
             Some(sample::read_back(target, &manifest, count, member.as_ref()).await?)
         }
         None => None,

@@ -304,6 +304,12 @@ impl Charter {
         self.0.hash
     }
 
+    /// Returns the hash of this revision or of an earlier one, if this charter lists it.
+    pub fn hash_of(&self, revision: u64) -> Option<DocumentHash> {
+        let steps = usize::try_from(self.revision.checked_sub(revision)?).ok()?;
+        self.earlier.iter().copied().chain([self.hash()]).nth_back(steps)
+    }
+
     pub fn deployment(&self) -> DeploymentId {
         self.0.deployment
     }
@@ -352,10 +358,8 @@ impl Charter {
     /// Checks that somebody who has accepted `accepted` can accept this charter. A repeat is valid.
     pub fn check_follows(&self, accepted: &Self) -> Result<(), CharterError> {
         let (got, known) = (self.revision, accepted.revision);
-        let outdated = CharterError::Outdated { got, accepted: known };
-        let steps = usize::try_from(got.checked_sub(known).ok_or(outdated)?).unwrap_or(usize::MAX);
-        let ancestor = self.earlier.iter().copied().chain([self.hash()]).nth_back(steps);
-        let ancestor = ancestor.ok_or(CharterError::TooFarAhead(known))?;
+        require(got >= known, CharterError::Outdated { got, accepted: known })?;
+        let ancestor = self.hash_of(known).ok_or(CharterError::TooFarAhead(known))?;
         require(ancestor == accepted.hash(), CharterError::Fork(known))?;
         // The check below compares that home's fingerprint, which includes the deployment.
         let keeps_a_home = accepted.homes().any(|home| self.home(&home.id).is_some());
