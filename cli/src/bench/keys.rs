@@ -81,6 +81,7 @@ async fn open_epochs(
         let (last, previous) = shard.chat(&chat).map_err(failed)?.last.unzip();
         let epoch = last.map_or(0, |epoch| epoch + 1);
         let target = EpochTarget {
+            home: home.home.tag(),
             deployment,
             chat,
             epoch: KeyEpoch::Content(epoch),

@@ -36,6 +36,8 @@ pub enum Fault {
     FlushNotAwaited,
     /// A custodian ignores freezes when it releases shares.
     FreezeUnchecked,
+    /// A custodian serves every approved home for every chat, key id and account.
+    HomeUnchecked,
     /// A restarted node forgets the results stored under idempotency keys.
     IdempotencyForgotten,
     /// Neither a freeze nor its age ends a lease.

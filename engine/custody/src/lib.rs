@@ -42,9 +42,9 @@ pub use state::view::{authorities, home_entities as homes};
 pub use state::{
     accounts::*, audits::*, budget::*, chains::*, charter::*, erasure::budget::*,
     erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*,
-    erasure::*, inventory::*, key_access::*, losses::*, memberships::*, moves::held_retirements::*,
-    moves::inherited_freezes::*, moves::*, standings::*, takeovers::*, view::*, waiting::*,
-    witness::*,
+    erasure::*, homes::*, inventory::*, key_access::*, losses::*, memberships::*,
+    moves::held_retirements::*, moves::inherited_freezes::*, moves::*, standings::*, view::*,
+    waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

@@ -59,6 +59,8 @@ quorate_core::open_enum! {
         WrongKind = "wrong_kind",
         OtherAccount = "other_account",
         UnknownAuthority = "unknown_authority",
+        UnknownHome = "unknown_home",
+        OtherHome = "other_home",
         ThroughHome = "through_home",
         AuthorityNotApproved = "authority_not_approved",
         CustodianNotApproved = "custodian_not_approved",

@@ -501,6 +501,8 @@ pub struct ChainRequest {
 pub struct ChainReply {
     pub tip: SignedTip,
     pub state: Box<AccountState>,
+    /// The homes that the custodian serves, at each of which the account may have data.
+    pub homes: Vec<HomeId>,
     /// The statements starting at `from`, as many as fit into one message.
     pub statements: Vec<Envelope>,
 }

@@ -290,7 +290,8 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
             tracing::warn!(%custodian, "invalid signature on the tip of an account chain");
             continue;
         }
-        custodians.insert(custodian.to_string(), Account::from(&*reply.state));
+        let homes = reply.homes.iter().map(ToString::to_string).collect();
+        custodians.insert(custodian.to_string(), Account { homes, ..Account::from(&*reply.state) });
         chains.insert((reply.tip.number, reply.tip.hash), reply.statements);
         replies.acks.insert(custodian, reply.tip);
         if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.current_policy()) {

@@ -22,7 +22,9 @@ use super::statement::{AccountChange, AccountGenesis, device_id};
 use super::{AnnouncedCode, RECOVERY_WAIT_MS_MIN};
 use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
 use quorate_core::refusal::require;
-use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
+use quorate_core::types::{
+    AccountId, AuthorityId, DeviceId, HomeId, PublicKey, StatementHash, WallMs,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -71,6 +73,7 @@ impl Link {
 /// What the genesis sets, besides its device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct InitialSettings {
+    home: HomeId,
     authorities: BTreeSet<AuthorityId>,
     secret: Option<PublicKey>,
     code: Option<PublicKey>,
@@ -113,8 +116,8 @@ impl AccountHistory {
         now_ms: WallMs,
     ) -> Self {
         let AccountGenesis { device: public, expires_ms, created_ms, .. } = genesis;
-        let AccountGenesis { authorities, secret, code, .. } = genesis;
-        let genesis = InitialSettings { authorities, secret, code };
+        let AccountGenesis { home, authorities, secret, code, .. } = genesis;
+        let genesis = InitialSettings { home, authorities, secret, code };
         let links = vec![Link {
             tip: Tip { number: 0, hash, at_ms: created_ms },
             previous: None,
@@ -134,6 +137,11 @@ impl AccountHistory {
             state.close(at_ms);
         }
         Self { genesis: self.genesis.clone(), links, final_ms: self.final_ms, state }
+    }
+
+    /// Returns the home that the genesis names.
+    pub fn home(&self) -> &HomeId {
+        &self.genesis.home
     }
 
     /// Returns the account closed for good.

@@ -43,7 +43,8 @@ use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::policy::Policy;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
+    AccountId, AuthorityId, CustodianId, DeploymentId, DeviceId, HomeId, PublicKey, StatementHash,
+    WallMs,
 };
 use state::DAY_MS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +105,12 @@ pub enum IdentityRefusal {
     OtherAccount(AccountId),
     #[error("no device and no authority of the account signed the statement")]
     Stranger,
+    #[error("home {0} is not approved here; sign up at a home of this deployment")]
+    UnknownHome(HomeId),
+    #[error(
+        "only home {0} takes this change of the account; submit it there, or wait until it is back"
+    )]
+    OtherHome(HomeId),
     #[error("the statement also needs the signature of {0}")]
     Unsigned(&'static str),
     #[error("authority {0} is not registered here; ask this custodian's officers to approve it")]

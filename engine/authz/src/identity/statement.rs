@@ -171,6 +171,15 @@ impl AccountChange {
         self.removes_rights() || self.is_about_code() || matches!(self, AccountChange::Renew { .. })
     }
 
+    /// Whether only the account's own home may give the change its number.
+    ///
+    /// Two such changes with one number would dispute or override each other. The others keep an
+    /// account usable and safe while its home is down, so every home takes them.
+    pub fn needs_own_home(&self) -> bool {
+        use AccountChange::{Close, RecoverWithCode, Renew, Revoke, Veto};
+        !matches!(self, Close | RecoverWithCode { .. } | Renew { .. } | Revoke { .. } | Veto)
+    }
+
     pub fn removes_rights(&self) -> bool {
         self.restricts() || *self == AccountChange::Close || !self.revoked().is_empty()
     }

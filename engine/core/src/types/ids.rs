@@ -127,7 +127,34 @@ fn time_ordered<R: CryptoRng + ?Sized>(now_ms: u64, rng: &mut R) -> [u8; 16] {
     id
 }
 
+/// The bytes at the end of a key id that say which home made it.
+///
+/// All homes share one space of key ids at a custodian. The tag keeps a home from occupying or
+/// forbidding the id of another home's key before its share arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HomeTag([u8; 3]);
+
+impl HomeId {
+    /// Returns the first bytes of the hash of the name.
+    pub fn tag(&self) -> HomeTag {
+        let [a, b, c, ..] = *blake3::hash(self.0.as_bytes()).as_bytes();
+        HomeTag([a, b, c])
+    }
+}
+
 impl KeyId {
+    pub fn tag(&self) -> HomeTag {
+        let [.., a, b, c] = self.0;
+        HomeTag([a, b, c])
+    }
+
+    /// Returns the id with its last bytes replaced by `tag`.
+    #[must_use]
+    pub fn tagged(mut self, tag: HomeTag) -> Self {
+        self.0[Self::LEN - tag.0.len()..].copy_from_slice(&tag.0);
+        self
+    }
+
     /// Returns when the key was made, by its home's clock.
     pub fn made_ms(&self) -> u64 {
         (u128::from_be_bytes(self.0) >> 80) as u64

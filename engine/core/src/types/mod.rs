@@ -15,9 +15,9 @@ pub mod table;
 pub use checkpoint::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
-    EPOCHS_MAX, EpochNo, GrantId, GrantSecretHash, HomeId, IdError, KeyId, LogRoot, MessageId,
-    NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId,
-    SessionId, StatementHash, write_hex,
+    EPOCHS_MAX, EpochNo, GrantId, GrantSecretHash, HomeId, HomeTag, IdError, KeyId, LogRoot,
+    MessageId, NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision,
+    ServiceId, SessionId, StatementHash, write_hex,
 };
 pub use kv::{Kv, KvError, KvRead};
 pub use purpose::{KeyEpoch, KeyPurpose};

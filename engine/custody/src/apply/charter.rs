@@ -7,7 +7,9 @@ use super::trust::{APPROVED_MAX, check_entity, require, shares_a_key};
 use super::{Draft, Run};
 use crate::command::trust::CUSTODIANS_MAX;
 use crate::state::charter::charter;
+use crate::state::homes::key_counts;
 use crate::state::losses::declared_lost;
+use crate::state::moves::homes_that_left;
 use crate::state::rows::{CharterRow, MoveApproval, Withdrawals};
 use crate::state::waiting::{REPLACE_WITNESSES_MS, waiting};
 use crate::state::{tables, view};
@@ -20,6 +22,7 @@ use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
+use std::collections::BTreeSet;
 
 impl Run<'_> {
     /// Checks that `revision` descends from the one in effect, and from those decided before `entry`.
@@ -92,6 +95,12 @@ impl Run<'_> {
             )?;
         }
         self.check_custodians(&revision.custodians, floor)?;
+        let tags = BTreeSet::from_iter(revision.homes.keys().map(|home| home.tag()));
+        require(
+            tags.len() == revision.homes.len(),
+            "two homes would give their keys the same tag; give the new home another name",
+        )?;
+        self.check_removals(revision)?;
         floor
             .admits(&policy.custodians(), &revision.members, &|set| policy.satisfied_by(set))
             .map_err(impossible)?;
@@ -119,6 +128,32 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Refuses to remove a custodian before every home has moved its keys away, unless it is lost.
+    ///
+    /// The home that wrote the revision knows only its own keys. A move that has begun may leave
+    /// old shares, for example under a hold; they count only if they need the removed custodians.
+    fn check_removals(&self, revision: &CharterRevision) -> ActionResult<()> {
+        let peers = tables::CUSTODIANS.get(self.kv, ())?.map(|row| row.others).unwrap_or_default();
+        let lost = &declared_lost(self.kv, 0)? | &revision.lost;
+        let is_removed = |id: &_| !revision.custodians.contains_key(id) && !lost.contains(id);
+        let removed = BTreeSet::from_iter(peers.into_keys().filter(is_removed));
+        for ((home, id), keys) in key_counts(self.kv)? {
+            let Some(row) = view::approved_policy(self.kv, &id)? else { continue };
+            let policy = Policy::from_canonical(&row.canonical).map_err(impossible)?;
+            let all = policy.custodians();
+            let Some(needed) = all.intersection(&removed).next() else { continue };
+            let is_spare = homes_that_left(self.kv, &id)?.contains(&home)
+                && policy.satisfied_by(&(&all - &removed));
+            require(
+                is_spare || !tables::HOME.contains(self.kv, &home)?,
+                format!(
+                    "home {home} still has {keys} keys with shares at {needed}; wait until its move has finished (`quorate --home {home} move status`), or declare {needed} lost"
+                ),
+            )?;
+        }
+        Ok(())
+    }
+
     /// Checks that no key depends on this custodian any more.
     pub(super) fn check_leaving(&self) -> ActionResult<()> {
         let policy = charter(self.kv)?.and_then(|row| Policy::from_canonical(&row.policy).ok());
@@ -126,9 +161,13 @@ impl Run<'_> {
             policy.is_some_and(|policy| !policy.identities().contains_key(&self.custody.custodian)),
             "the policy in effect still names this custodian; first accept a revision that replaces it",
         )?;
+        let homes = BTreeSet::from_iter(key_counts(self.kv)?.into_keys().map(|(home, _)| home));
+        let homes = Vec::from_iter(homes.iter().map(|home| home.as_str())).join(", ");
         require(
             !tables::SHARE.all().any(self.kv)?,
-            "this custodian still holds shares; wait until the move and all pending deletions have finished",
+            format!(
+                "this custodian still holds shares of {homes}; wait until the move and all pending deletions of each home have finished"
+            ),
         )
     }
 

@@ -41,7 +41,7 @@ use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, PolicyId, WallMs};
 use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, Event, HexBytes, KeyLine,
     KeyOutcome, Log, OfficersStatement, Subject,
@@ -144,8 +144,8 @@ struct Run<'a> {
     clock_ms: WallMs,
     /// Changes in the number of live shares by wrapping version.
     live: BTreeMap<u32, i64>,
-    /// Changes in the number of keys by home.
-    keys_of_homes: BTreeMap<HomeId, i64>,
+    /// Changes in the number of keys by home, and by the policy of their oldest share.
+    keys_of_homes: BTreeMap<HomeId, BTreeMap<PolicyId, i64>>,
     /// The entries that follow the current command's own: the event, and why it was refused.
     ended_waits: Vec<(Event, Option<String>)>,
 }
@@ -254,7 +254,10 @@ impl Run<'_> {
             self.draft(&stamped.randomness, self.log.size(), time_ms, Event::Invalid {});
         let mut effect = match command.within_limits() {
             Err(reason) => draft.refuse(format!("over a limit: {reason}")),
-            Ok(()) => self.decide(&mut draft, command)?,
+            Ok(()) => match self.refuse_other_home(&mut draft, stamped)? {
+                Some(refused) => refused,
+                None => self.decide(&mut draft, command)?,
+            },
         };
         debug_assert!(draft.entry.event != Event::Invalid {} || !draft.entry.is_done());
         if !self.admit_entry(&mut draft, command, &effect)? {
@@ -327,7 +330,7 @@ impl Run<'_> {
             tables::SHARE.delete(self.kv, key_id)?;
             self.unschedule(key_id, row)?;
             tables::ACCEPTED_ERASURE.delete(self.kv, key_id)?;
-            *self.keys_of_homes.entry(row.home.clone()).or_default() -= 1;
+            self.count_key(&row.home, row.policy, -1);
             if cause == TombstoneCause::Erased {
                 record_erasure(self.kv, (&row.home, &row.chat, row.epoch), key_id, row.stored_ms)?;
             }
@@ -348,10 +351,22 @@ impl Run<'_> {
         tables::TOMBSTONE.put(self.kv, key_id, &stone)
     }
 
+    fn count_key(&mut self, home: &HomeId, policy: PolicyId, change: i64) {
+        *self.keys_of_homes.entry(home.clone()).or_default().entry(policy).or_default() += change;
+    }
+
     fn flush_live(&mut self) -> Result<(), KvError> {
         let now_ms = self.log.time_for(self.clock_ms);
-        for (home, change) in std::mem::take(&mut self.keys_of_homes) {
-            HomeErasures::update(self.kv, &home, |budget| budget.count_keys(change, now_ms))?;
+        for (home, changes) in std::mem::take(&mut self.keys_of_homes) {
+            let sum = changes.values().sum();
+            HomeErasures::update(self.kv, &home, |budget| budget.count_keys(sum, now_ms))?;
+            for (policy, change) in changes {
+                let before = tables::HOME_KEYS.get(self.kv, (&home, policy))?.unwrap_or(0);
+                match before.saturating_add_signed(change) {
+                    0 => tables::HOME_KEYS.delete(self.kv, (&home, policy))?,
+                    after => tables::HOME_KEYS.put(self.kv, (&home, policy), &after)?,
+                }
+            }
         }
         for (version, change) in std::mem::take(&mut self.live) {
             let before = tables::LIVE.get(self.kv, version)?.unwrap_or(0);
@@ -364,13 +379,16 @@ impl Run<'_> {
     }
 
     /// Takes `n` tokens from `budget`. Returns the refusal if it has too few.
+    ///
+    /// If the entry names a home, its own bucket pays, so that no home can stop another.
     fn spend(
         &mut self,
         draft: &mut Draft<'_>,
         budget: Budget,
         n: u64,
     ) -> Result<Option<Effect>, KvError> {
-        Ok(budget.spend(self.kv, draft.time_ms(), n)?.err().map(|retry_ms| {
+        let spender = draft.entry.home.clone().map_or(rows::Spender::Anybody, rows::Spender::Home);
+        Ok(budget.spend_for(self.kv, &spender, draft.time_ms(), n)?.err().map(|retry_ms| {
             draft.refuse(format!("the {} budget is exhausted", budget.name));
             Effect::OverBudget { retry_ms }
         }))

@@ -232,7 +232,7 @@ impl Run<'_> {
                 (line.epoch, line.due_ms, line.stored_ms) =
                     (Some(epoch), expires_ms, Some(stored_ms));
                 self.admit_key(&home, key, &held)?;
-                *self.keys_of_homes.entry(home.clone()).or_default() += 1;
+                self.count_key(&home, policy, 1);
                 indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
                 let (released, newer) = (true, Vec::new());
                 let dealt_into = match &held {
@@ -348,6 +348,8 @@ impl Run<'_> {
         let dealt_into = route.unfinished(self.kv, row, batch.generation)?;
         if let Some(oldest) = new.into_iter().next() {
             old.iter().for_each(|share| *self.live.entry(share.version).or_default() -= 1);
+            self.count_key(&row.home, row.policy, -1);
+            self.count_key(&row.home, oldest.policy, 1);
             let row = ShareRow { newer: row.newer[old.len()..].to_vec(), dealt_into, ..oldest };
             tables::SHARE.put(self.kv, key.key_id, &row)?;
         } else {

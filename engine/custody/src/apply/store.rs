@@ -160,7 +160,7 @@ impl Run<'_> {
             tables::EXPIRY.insert(self.kv, (at, item.key_id))?;
         }
         *self.live.entry(c.version).or_default() += 1;
-        *self.keys_of_homes.entry(row.home).or_default() += 1;
+        self.count_key(&row.home, row.policy, 1);
         Ok(StoreOutcome::Stored)
     }
 }

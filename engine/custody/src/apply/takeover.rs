@@ -3,8 +3,8 @@
 use super::{Draft, Run};
 use crate::command::HomeCluster;
 use crate::command::reply::Effect;
+use crate::state::homes::takeovers;
 use crate::state::tables;
-use crate::state::takeovers::takeovers;
 use quorate_core::types::kv::KvError;
 use quorate_log::Event;
 use quorate_protocol::takeover::SignedTakeover;

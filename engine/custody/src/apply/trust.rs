@@ -1,17 +1,23 @@
 //! Rules for the homes, identity authorities and other custodians that officers approve.
 //!
 //! Without an approval, a home stores and gets no share, an authority confirms no account, and
-//! statements relayed by another custodian are refused.
+//! statements relayed by another custodian are refused. An approved home is served only for its own
+//! chats and key ids.
 
 use super::decisions::{ActionResult, impossible};
 use super::{Draft, Run};
-use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::command::trust::{CUSTODIANS_MAX, Party, Unapproved};
+use crate::command::{Chained, Command, Stamped};
+use crate::state::accounts::other_home;
+use crate::state::homes::{first_foreign_key, is_foreign_chat};
+use crate::state::moves::held_retirements::take_held;
 use crate::state::{tables, view};
 use quorate_authz::chain::Source;
 use quorate_authz::identity::{AuthorityRecord, ENTITY_BYTES_MAX};
+use quorate_authz::membership::ChatPayload;
 use quorate_authz::officers::{ApprovedCustodian, Bootstrap, Dependence, Floor};
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, HomeId, PublicKey};
 use quorate_log::Event;
@@ -103,6 +109,56 @@ impl Run<'_> {
         let (id, row) = (&appointment.custodian, crate::state::chains::custodians(self.kv)?);
         let approved = row.is_some_and(|row| row.others.contains_key(id));
         require(approved, format!("{id} is not one of the other custodians approved here"))
+    }
+
+    /// Refuses a whole command in which a home names what belongs to another one.
+    ///
+    /// An honest home never does, so it loses nothing by the other keys in the command.
+    pub(super) fn refuse_other_home(
+        &mut self,
+        draft: &mut Draft<'_>,
+        Stamped { command, caller, .. }: &Stamped,
+    ) -> Result<Option<Effect>, KvError> {
+        if let Some((home, keys)) = command.named_keys() {
+            let Some(key) = first_foreign_key(self.kv, home, &keys)? else { return Ok(None) };
+            // The command itself refuses a home that is not approved.
+            if !tables::HOME.contains(self.kv, home)? {
+                return Ok(None);
+            }
+            if let Command::Move(c) = command {
+                take_held(self.kv, &c.batch)?;
+            }
+            draft.entry.home = Some(home.clone());
+            draft.chat(&key.chat);
+            let why = format!("other_home: key {} or its chat is another home's", key.key_id);
+            return Ok(Some(draft.refuse(why)));
+        }
+        let Some(home) = caller.as_ref().map(|caller| &caller.home) else { return Ok(None) };
+        let code = StatementCode::OtherHome;
+        let refused = match command {
+            Command::AccountStatement(c) => {
+                other_home(self.kv, home, &c.envelope)?.map(|why| draft.refuse_statement(code, why))
+            }
+            Command::ChatStatement(c) => match c.envelope.read("chat statement") {
+                Ok(ChatPayload::Genesis(g))
+                    if g.home != *home && !planted(Fault::HomeUnchecked) =>
+                {
+                    Some(draft.refuse_statement(code, format!("the genesis names home {}", g.home)))
+                }
+                Ok(ChatPayload::Statement(s)) if is_foreign_chat(self.kv, home, &s.chat)? => {
+                    draft.chat(&s.chat);
+                    draft.refuse_statement(code, "the chat is another home's");
+                    // An unknown chat gets the same answer.
+                    Some(Effect::Behind { have: None, got: s.number })
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        if refused.is_some() {
+            draft.entry.home = Some(home.clone());
+        }
+        Ok(refused)
     }
 
     /// Refuses the entry and returns `true` unless the officers approved `home` with this CA.

@@ -25,7 +25,7 @@ use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{EntryRandomness, HexBytes, OperatorMark};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 use quorate_protocol::erasure::EraseCause;
-use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX};
+use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
 use quorate_protocol::takeover::{ClusterId, SignedTakeover};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
@@ -278,6 +278,25 @@ impl Command {
                 | Command::KeepDeletions(_)
                 | Command::ForgetDeletions
         )
+    }
+
+    /// Returns the home that asks about shares, and all keys that it names.
+    pub(crate) fn named_keys(&self) -> Option<(&HomeId, Vec<KeyRef>)> {
+        let key = |chat, key_id| KeyRef { chat, key_id };
+        Some(match self {
+            Command::Release(Release { home, keys, .. })
+            | Command::OrderRelease(OrderRelease { home, keys, .. })
+            | Command::MandateRelease(MandateRelease { home, keys, .. })
+            | Command::Abandon(Abandon { home, keys, .. }) => (home, keys.clone()),
+            Command::StoreShares(c) => {
+                (&c.home, c.items.iter().map(|i| key(i.chat, i.key_id)).collect())
+            }
+            Command::Erase(c) => (&c.home, c.named_keys()),
+            Command::Move(c) => {
+                (&c.batch.home, c.batch.keys.iter().map(|k| key(k.chat, k.key_id)).collect())
+            }
+            _ => return None,
+        })
     }
 
     /// Checks the size limits. The error describes the first violation.

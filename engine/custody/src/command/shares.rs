@@ -85,6 +85,12 @@ pub struct Erase {
     pub keys: Vec<EraseKey>,
 }
 
+impl Erase {
+    pub(crate) fn named_keys(&self) -> Vec<KeyRef> {
+        self.keys.iter().map(|key| KeyRef { chat: self.chat, key_id: key.key_id }).collect()
+    }
+}
+
 /// Destroys expired shares, and those whose erasure had to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireShares {

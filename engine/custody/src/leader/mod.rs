@@ -11,6 +11,7 @@ use crate::command::{
     StoreShares, Wrapped,
 };
 use crate::state::erasure::{ErasePlan, EraseStep};
+use crate::state::homes::first_foreign_key;
 use crate::state::rows::ShareRow;
 use crate::state::standings::Rows;
 use quorate_authz::AuthorisedPeer;
@@ -366,6 +367,10 @@ pub fn answer_erase(
     command: &Erase,
     now_ms: WallMs,
 ) -> Result<Option<Vec<EraseOutcome>>, KvError> {
+    // `apply` refuses it, and logs that.
+    if first_foreign_key(kv, &command.home, &command.named_keys())?.is_some() {
+        return Ok(None);
+    }
     let mut plan =
         ErasePlan::new((&place.custodian, Some(&place.deployment)), &Rows, command, now_ms);
     let answer = |key| match plan.step(kv, key)? {

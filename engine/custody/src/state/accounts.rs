@@ -2,6 +2,7 @@
 
 use crate::state::audits::fields_kept_from;
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
+use crate::state::homes::required_home;
 use crate::state::retention::{Age, Dated};
 use crate::state::rows::{ClosingKey, LinkRow};
 use crate::state::{tables, view};
@@ -41,7 +42,16 @@ pub fn check_account_statement(
             Ok(AccountPayload::Genesis(_)) => match account_history(kv, &account_id(statement))? {
                 // The id is the hash of the genesis statement, so this is a repetition.
                 Some(_) => Err(SequenceError::AlreadyApplied { number: 0 }.into()),
-                None => identity::genesis(statement, ctx).map(|(_, history)| history),
+                None => match identity::genesis(statement, ctx) {
+                    // Peers may have accepted it before the home was withdrawn here.
+                    Ok((_, new))
+                        if source == Source::Client
+                            && !tables::HOME.contains(kv, new.home())? =>
+                    {
+                        Err(IdentityRefusal::UnknownHome(new.home().clone()))
+                    }
+                    checked => checked.map(|(_, history)| history),
+                },
             },
             Ok(AccountPayload::Statement(s)) => match account_history(kv, &s.account)? {
                 Some(history) => identity::advance(&history, statement, ctx),
@@ -53,18 +63,41 @@ pub fn check_account_statement(
 }
 
 /// Checks a client's statement whose signatures the home has verified and removed.
+///
+/// `home` is `None` if the statement bypasses all homes.
 pub fn check_unsigned_account_statement(
     kv: &dyn KvRead,
     deployment: &DeploymentId,
     now_ms: WallMs,
-    account: &AccountId,
+    (account, home): (&AccountId, Option<&HomeId>),
     statement: &Envelope,
 ) -> Result<Result<(), IdentityRefusal>, KvError> {
     let Some(history) = account_history(kv, account)? else {
         return Ok(Err(IdentityRefusal::Stranger));
     };
     let check = |ctx: &IdentityContext<'_>| Ok(identity::check_unsigned(&history, statement, ctx));
-    with_context(kv, deployment, now_ms, Source::Client, check)
+    // The home passes the answer on, so only the account's signers may learn its home.
+    Ok(match (with_context(kv, deployment, now_ms, Source::Client, check)?, home) {
+        (Ok(()), Some(home)) => other_home(kv, home, statement)?.map_or(Ok(()), Err),
+        (checked, _) => checked,
+    })
+}
+
+/// Returns the refusal of a new account statement that must come through another home.
+pub(crate) fn other_home(
+    kv: &dyn KvRead,
+    caller: &HomeId,
+    statement: &Envelope,
+) -> Result<Option<IdentityRefusal>, KvError> {
+    let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
+        return Ok(None);
+    };
+    let Some(history) = account_history(kv, &s.account)? else { return Ok(None) };
+    let hash = StatementHash(statement.hash());
+    if history.hashes().any(|known| known == hash) {
+        return Ok(None);
+    }
+    Ok(required_home(kv, caller, (&history, &s.change))?.map(IdentityRefusal::OtherHome))
 }
 
 fn with_context<T>(

@@ -14,7 +14,7 @@ pub struct Budget {
     id: u8,
 }
 
-/// Abandoned keys. A busy home that loses its leader abandons a few hundred at once.
+/// Keys that one home abandons. A busy home that loses its leader abandons a few hundred at once.
 pub const ABANDON_BUDGET: Budget =
     Budget { name: "abandon", capacity: 8192, per_hour: 8192, id: 1 };
 /// Log entries for one home's requests to erase shares that changed nothing.
@@ -31,7 +31,7 @@ pub const KEPT_DELETION_BUDGET: Budget =
 /// That is about 4,000 ordinary deletions at once, and then 1,000 an hour.
 pub const LOGGED_DELETION_BUDGET: Budget =
     Budget { name: "logged deletions", capacity: 16_384, per_hour: 4096, id: 0x66 };
-/// Steps of moves. Up to 256 keys take three, so this allows 22 million keys an hour.
+/// Steps of one home's moves. Up to 256 keys take three, so this allows 22 million keys an hour.
 pub const MOVE_BUDGET: Budget =
     Budget { name: "moves", capacity: 1 << 16, per_hour: 1 << 18, id: 0x80 };
 /// Shredded keys.
@@ -43,7 +43,7 @@ pub const ORDER_BUDGET: Budget = Budget { name: "orders", capacity: 64, per_hour
 pub const POSSESSION_BUDGET: Budget =
     Budget { name: "possession", capacity: 16_384, per_hour: 16_384, id: 0x50 };
 
-/// Entries of the homes' registers, limited so that they cannot fill the log.
+/// Entries of one home's register, limited so that they cannot fill the log.
 pub const REGISTER_BUDGET: Budget =
     Budget { name: "registers", capacity: 1024, per_hour: 256, id: 10 };
 /// Keys released for one account: two epochs of 1,000 chats at once, then one key in four seconds.

@@ -5,7 +5,7 @@ use crate::state::tables;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
-use quorate_authz::membership::{ChatPayload, ChatSummary};
+use quorate_authz::membership::{ChatGenesis, ChatPayload, ChatSummary};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
@@ -51,9 +51,18 @@ pub fn chat(kv: &dyn KvRead, id: &ChatId) -> Result<Option<ChatSummary>, KvError
 
 /// Returns the account that created a chat, also if it has left.
 pub(crate) fn creator(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<AccountId>, KvError> {
+    Ok(genesis(kv, chat)?.map(|genesis| genesis.creator))
+}
+
+/// Returns the home that a chat's genesis names.
+pub fn chat_home(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<HomeId>, KvError> {
+    Ok(genesis(kv, chat)?.map(|genesis| genesis.home))
+}
+
+fn genesis(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<ChatGenesis>, KvError> {
     let first = tables::CHAIN.get(kv, (ChainId::Chat(*chat), 0))?;
     Ok(match first.map(|link| link.envelope.read("chat statement")) {
-        Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis.creator),
+        Some(Ok(ChatPayload::Genesis(genesis))) => Some(genesis),
         _ => None,
     })
 }

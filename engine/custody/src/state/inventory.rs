@@ -1,6 +1,7 @@
 //! Tells a restored home what happened to its chats after the backup.
 
 use crate::state::erasure::pending::pending;
+use crate::state::homes::{foreign_ids, is_foreign_chat};
 use crate::state::view::{self, Held};
 use crate::state::{chains, epochs, rows, tables};
 use quorate_authz::chain::ChainId;
@@ -38,10 +39,16 @@ pub fn inventory(
     home: &HomeId,
     asked: &InventoryRequest,
 ) -> Result<Inventory, KvError> {
-    let keys = asked.keys.iter().take(INVENTORY_KEYS_MAX).map(|key| state(kv, home, key));
+    let ids = asked.keys.iter().copied().take(INVENTORY_KEYS_MAX);
+    let (foreign, is_foreign) =
+        (foreign_ids(kv, home, ids.clone())?, is_foreign_chat(kv, home, &asked.chat)?);
+    let keys = ids.map(|id| match is_foreign || foreign.contains(&id) {
+        true => Ok(ShareState::Unknown),
+        false => state(kv, home, &id),
+    });
     let keys = keys.collect::<Result<_, _>>()?;
     let stored = keys_of(kv, home, &asked.chat)?;
-    if stored.is_empty() {
+    if stored.is_empty() || is_foreign {
         return Ok(Inventory { keys, ..Inventory::default() });
     }
     let recent = stored.iter().filter(|one| one.stored_ms >= asked.since_ms);
@@ -61,9 +68,12 @@ pub fn held_chats(
     home: &HomeId,
     after: Option<ChatId>,
 ) -> Result<HeldChats, KvError> {
-    let chats = tables::CHAT_SUMMARY.all().after(after.unwrap_or_default()).before(HeldChats::END);
+    let chats = tables::HOME_CHAT
+        .all()
+        .after((home, after.unwrap_or_default()))
+        .before((home, HeldChats::END));
     let mut page = HeldChats { chats: Vec::new(), until: HeldChats::END };
-    for (count, chat) in (1..).zip(chats.keys(kv, CHATS_PER_PAGE)?) {
+    for (count, (_, chat)) in (1..).zip(chats.keys(kv, CHATS_PER_PAGE)?) {
         if !keys_of(kv, home, &chat)?.is_empty() {
             page.chats.push(chat);
         }

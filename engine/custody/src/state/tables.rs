@@ -105,6 +105,9 @@ quorate_core::tables! {
     /// The number of shares under each wrapping version.
     pub(crate) LIVE: Table<u32, u64> = Table::new(0x18, "live-shares"),
         { about: About::Custodian, kept: for_ever("there is one small row for each version") };
+    /// The number of each home's keys, by the policy of their oldest share.
+    pub(crate) HOME_KEYS: Table<(HomeId, PolicyId), u64> = Table::new(0x2b, "home-keys"),
+        { about: About::Home, kept: until("the last of these keys is destroyed or has moved") };
     /// The epochs that were exempted from a chat's timer.
     pub(crate) EXEMPTIONS: Table<(ChatId, HomeId), Exemptions> =
         Table::new(0xc9, "timer-exemptions"),
@@ -251,6 +254,9 @@ quorate_core::tables! {
         { about: About::Account, kept: for_ever("homes read the list by position") };
     /// The tip of each chat's chain.
     pub(crate) CHAT_SUMMARY: Table<ChatId, ChatRow> = Table::new(0x22, "chat-summary"),
+        { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
+    /// The chats whose genesis names each home.
+    pub(crate) HOME_CHAT: Table<(HomeId, ChatId), Nothing> = Table::new(0x2a, "home-chat"),
         { about: About::Chat, kept: for_ever("it follows from a chain, which stays") };
     /// The members of each chat.
     pub(crate) MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x23, "member"),

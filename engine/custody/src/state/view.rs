@@ -2,6 +2,7 @@
 
 use super::rows::{EpochKey, HomeChat};
 use crate::command::{FREEZES_MAX, KeyKind, VOTERS_MAX};
+use crate::state::chains::chat_home;
 use crate::state::epochs;
 use crate::state::memberships::ORDER_CHATS_MAX;
 use crate::state::rows::{
@@ -359,7 +360,11 @@ pub fn order_scope(
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
         let (mut epochs, mut more) = (Vec::new(), false);
-        for home in epochs::homes(kv, chat)? {
+        let homes = match chat_home(kv, chat)? {
+            Some(home) => BTreeSet::from([home]),
+            None => epochs::homes(kv, chat)?,
+        };
+        for home in homes {
             let (of_home, is_truncated) = epochs_in_scope(kv, (&home, chat), scope)?;
             epochs.extend(of_home);
             more |= is_truncated;

@@ -144,6 +144,12 @@ impl ChangeView {
         self.custodians.get(custodian).map(|known| known.until).filter(|until| *until > 0)
     }
 
+    /// Returns a number that changes when a feed names a new change of `chain`.
+    pub fn version(&self, chain: &ChainId) -> u64 {
+        let entries = self.custodians.values().filter_map(|known| known.chains.get(chain));
+        entries.fold(0, |sum, entry| sum.wrapping_add(*entry))
+    }
+
     /// Returns the number of accounts that a custodian has closed.
     pub fn closed_accounts(&self, custodian: &CustodianId) -> u64 {
         self.custodians.get(custodian).map_or(0, |known| known.closed_accounts)

@@ -29,7 +29,8 @@ use quorate_core::crypto::subkeys;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, Mono, SessionId, WallMs,
+    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeTag, KeyEpoch, KeyId, Mono, SessionId,
+    WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_core::CryptoRng;
@@ -105,6 +106,7 @@ impl CommittedSession {
 #[derive(Clone, Copy, Debug)]
 pub struct EpochTarget {
     pub deployment: DeploymentId,
+    pub home: HomeTag,
     pub chat: ChatId,
     pub epoch: KeyEpoch,
     /// The key id of the chat's last opened epoch.
@@ -137,7 +139,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         return Err(KeySplitError::TooFewSessions { missing });
     }
     let key = DataKey::generate(rng);
-    let key_id = KeyId::generate(cx.now_ms, rng);
+    let key_id = KeyId::generate(cx.now_ms, rng).tagged(cx.home);
     let mut shares = sharing::split(policy.structure(), &key, rng)?;
     let given: Vec<_> = shares.iter().map(|(id, share)| (id.clone(), share)).collect();
     let again = sharing::combine(policy.structure(), &given)?;

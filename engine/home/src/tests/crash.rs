@@ -84,6 +84,7 @@ impl CrashWorld {
             sessions.insert(custodian, made.committed(&reply, self.now).unwrap());
         }
         let cx = EpochTarget {
+            home: quorate_core::types::HomeId::new("ae").unwrap().tag(),
             now_ms: 0,
             deployment: DEPLOYMENT,
             chat: self.chat,

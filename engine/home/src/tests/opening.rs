@@ -36,6 +36,7 @@ fn world(margins: Margins) -> World {
 impl World {
     fn prepare(&mut self, without: &[&str]) -> Result<PreparedIntent, KeySplitError> {
         let cx = EpochTarget {
+            home: quorate_core::types::HomeId::new("ae").unwrap().tag(),
             now_ms: 0,
             deployment: DEPLOYMENT,
             chat: self.chat,

@@ -129,6 +129,9 @@ pub struct Account {
     pub inactivity_months: u8,
     /// Whether custodians refuse its keys for searches.
     pub restricted: bool,
+    /// The homes that the custodian serves. Only a home's answer lists them.
+    #[serde(default)]
+    pub homes: Vec<String>,
 }
 
 impl From<&AccountState> for Account {
@@ -154,6 +157,7 @@ impl From<&AccountState> for Account {
             closed_ms: state.closed_ms,
             inactivity_months: state.inactivity_months,
             restricted: state.restricted,
+            homes: Vec::new(),
             code: state.code.map(|code| code.to_string()),
             announced_code: state.announced_code.map(|a| AccountAnnouncedCode {
                 device: a.device.to_string(),

@@ -16,7 +16,7 @@ use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
 use quorate_protocol::peer::{
-    KEYS_PER_REQUEST_MAX, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
+    KEYS_PER_REQUEST_MAX, KeyRef, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
 };
 use quorate_protocol::request::Replied;
 use quorate_protocol::reshare::{Batch, Check, Delivery, KeyRefusal, MoveRefusal, Signed};
@@ -102,7 +102,13 @@ impl Moves {
         // A rolled-back custodian may have lost a freeze, a hold or a shred.
         self.cosigning.require_log_compared()?;
         let call = Arc::new((request, quorate_custody::check_batch(&batch)?));
+        let keys =
+            Vec::from_iter(batch.keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }));
+        let foreign =
+            self.decide_move(|kv| Ok(quorate_custody::first_foreign_key(kv, who.home(), &keys)?))?;
         let prepared = match &call.0 {
+            // Any other answer would describe the key. `apply` logs the attempt.
+            _ if foreign.is_some() => Err(MoveRefusal::Invalid("other_home".into()).into()),
             ReshareCall::Check(delivery, reply) => match self.check_parts(&call, delivery).await {
                 Ok(check) => return Ok((reply.send(check), None)),
                 Err(e) => Err(e),
@@ -204,6 +210,7 @@ impl Moves {
             Effect::OverBudget { .. } => {
                 return Err(busy("the budget for moves is exhausted").into());
             }
+            Effect::Refused { ref reason, .. } => return Err(invalid(reason).into()),
             Effect::WrapAgain { .. } => return Err(busy("the wrapping key is changing").into()),
             // No old share may leave after the attestation.
             Effect::Retired(_) => self.gate.confirmed(term).await,

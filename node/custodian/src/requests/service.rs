@@ -20,6 +20,7 @@ use crate::statements::chains::{Chains, Kind, by_client};
 use crate::trust::approved::Trust;
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::officers::COOL_OFF_MS_MIN;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
@@ -53,7 +54,7 @@ const WRAP_AGAIN_MAX: usize = 3;
 /// Limit for long-polling feed requests. Further ones are answered immediately.
 const FEEDS_HELD_MAX: usize = 256;
 
-/// The permits for requests in progress.
+/// The permits for one home's requests in progress.
 pub(crate) struct RequestLimits {
     pub requests: Semaphore,
     pub drill_requests: Semaphore,
@@ -98,7 +99,8 @@ pub struct HomeService {
     pub(crate) erasures: Arc<Erasures>,
     pub(crate) moves: Arc<Moves>,
     pub(crate) homes: KnownHomes,
-    pub(crate) limits: RequestLimits,
+    /// By the name of the calling cluster, so that no home can take the places of another.
+    pub(crate) limits: Mutex<BTreeMap<String, Arc<RequestLimits>>>,
 }
 
 #[async_trait]
@@ -190,10 +192,11 @@ impl HomeService {
             CustodianRequest::Prove(_) => "prove",
             CustodianRequest::Register(_) => "register",
         };
+        let limits = self.limits_of(&from.cluster);
         let (proposer, places, max) = match is_drill {
             // A drill runs beside whichever cluster is served, so takeovers do not apply to it.
-            true => (Proposer::own(&self.replica), &self.limits.drill_requests, DRILL_REQUESTS_MAX),
-            false => (self.takeovers.acting_for(from, token), &self.limits.requests, REQUESTS_MAX),
+            true => (Proposer::own(&self.replica), &limits.drill_requests, DRILL_REQUESTS_MAX),
+            false => (self.takeovers.acting_for(from, token), &limits.requests, REQUESTS_MAX),
         };
         let result = match places.try_acquire() {
             Ok(_permit) => self.route(&proposer, from, is_drill, request).await,
@@ -217,6 +220,11 @@ impl HomeService {
         self.replica.metrics.request(kind, result);
         quorate_net::failpoint!("custodian-before-reply");
         (reply, leaving)
+    }
+
+    /// Only clusters in the trust directory can connect, which limits the number of names.
+    pub(crate) fn limits_of(&self, cluster: &str) -> Arc<RequestLimits> {
+        self.limits.lock().entry(cluster.to_owned()).or_default().clone()
     }
 
     fn error_reply(&self, why: Unanswered) -> CustodianReply {
@@ -304,8 +312,7 @@ impl HomeService {
                 reply.send(self.shares.abandon(proposer, &who, &r).await?)
             }
             CustodianCall::Feed(since, reply) => {
-                caller()?;
-                reply.send(self.feed(since).await?)
+                reply.send(self.feed(caller()?.home(), since).await?)
             }
             CustodianCall::ClosedAccounts(skip, reply) => {
                 caller()?;
@@ -313,14 +320,14 @@ impl HomeService {
             }
             CustodianCall::KeyReleases(account, from, reply) => {
                 let (replica, who) = (self.replica.clone(), caller()?);
+                let limits = self.limits_of(who.home().as_str());
                 let search = move || {
                     replica.view(|kv| {
                         quorate_custody::account_releases(kv, who.home(), &account, from)
                     })
                 };
                 // Any user can ask, so searches must not take the workers that releases need.
-                let _turn = self
-                    .limits
+                let _turn = limits
                     .log_searches
                     .try_acquire()
                     .map_err(|_| busy("the log is being searched"))?;
@@ -370,7 +377,7 @@ impl HomeService {
             }
             CustodianCall::CheckAccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.chains.check_unsigned(&r.statement).await?)
+                reply.send(self.chains.check_unsigned(Some(&r.home), &r.statement).await?)
             }
             CustodianCall::Lookup(r, reply) => {
                 approved(&r.home, r.deployment)?;
@@ -449,26 +456,30 @@ impl HomeService {
     }
 
     /// Returns the active freezes. Without news, it first waits some time for a change.
-    async fn feed(&self, since: u64) -> RequestResult<Feed> {
-        let read = || self.replica.view(quorate_custody::feed);
+    async fn feed(&self, home: &HomeId, since: u64) -> RequestResult<Feed> {
+        let read = |changes_since: u64| {
+            self.replica.view(|kv| {
+                let changes = (changes_since > 0)
+                    .then(|| quorate_custody::announced_changes(kv, changes_since));
+                let feed = Feed {
+                    changes: changes.transpose()?,
+                    closed_accounts: quorate_custody::closure_count(kv)?,
+                    ..quorate_custody::feed(kv)?
+                };
+                quorate_custody::hide_foreign_chats(kv, home, feed)
+            })
+        };
         // Subscribe before reading, so that no change is missed.
         let mut restrictions = self.replica.restrictions.subscribe();
-        if let Ok(_held) = self.limits.feeds_held.try_acquire()
-            && !read()?.news_since(since)
+        let limits = self.limits_of(home.as_str());
+        if let Ok(_held) = limits.feeds_held.try_acquire()
+            && !read(0)?.news_since(since)
         {
             let hold = Duration::from_millis(FEED_HOLD_MS);
             let _ = tokio::time::timeout(hold, restrictions.changed()).await;
         }
         self.replica.consensus.read_index().await?;
-        Ok(self.replica.view(|kv| {
-            let changes = (since > 0).then(|| quorate_custody::announced_changes(kv, since));
-            let closed_accounts = quorate_custody::closure_count(kv)?;
-            Ok(Feed {
-                changes: changes.transpose()?,
-                closed_accounts,
-                ..quorate_custody::feed(kv)?
-            })
-        })?)
+        Ok(read(since)?)
     }
 
     /// Records the new tip of a home's register, if the home knows the recorded one.

@@ -17,11 +17,11 @@ use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountPayload, AccountState, IdentityRefusal, account_id};
 use quorate_authz::membership::{ChatPayload, chat_id};
-use quorate_authz::standing::DeviceStanding;
+use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, Outcome, StatementHash};
+use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, Outcome, StatementHash};
 use quorate_custody::{ChainTip, Chained, Command, Effect};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
 use quorate_log::EntryRef;
@@ -148,6 +148,8 @@ impl Chains {
         // Peer custodians do not need the signed tip, so only clients wait for cosignatures.
         let asked = source == Source::Client;
         let hash = StatementHash(statement.hash());
+        // A statement that will be refused must not hold up the account's chat statements.
+        let mut changes_account = true;
         if asked && kind == Kind::Account {
             let term = match place.previous {
                 Some(_) => self.wait_for_comparison().await?,
@@ -155,7 +157,9 @@ impl Chains {
                 None => self.replica.require_leader()?.term,
             };
             // Anybody who has seen a statement can repeat it, so that must not cause a write.
-            if self.check_account(source, &statement)?.is_err_and(|e| e.is_repetition()) {
+            let checked = self.check_account(source, &statement)?;
+            changes_account = checked.is_ok();
+            if checked.is_err_and(|e| e.is_repetition()) {
                 let answer = self.acknowledge_again(&place, &hash)?;
                 return Ok(self.confirm_statement(kind, answer, term, asked).await);
             }
@@ -165,7 +169,7 @@ impl Chains {
             Kind::Account => Command::AccountStatement(chained),
             Kind::Chat => Command::ChatStatement(chained),
         };
-        if let ChainId::Account(account) = place.chain {
+        if let (ChainId::Account(account), true) = (place.chain, changes_account) {
             self.reservations.wait_for_turn(account, hash).await;
         }
         let committed = proposer.submit(command).await?;
@@ -283,6 +287,7 @@ impl Chains {
     /// nothing changes.
     pub(crate) async fn check_unsigned(
         &self,
+        home: Option<&HomeId>,
         statement: &Envelope,
     ) -> RequestResult<Result<SignedTip, StatementRefused>> {
         self.wait_for_comparison().await?;
@@ -292,7 +297,11 @@ impl Chains {
             let now_ms = quorate_log::Log::load(kv)?.time_for(self.replica.now());
             let deployment = &self.replica.place.deployment;
             quorate_custody::check_unsigned_account_statement(
-                kv, deployment, now_ms, account, statement,
+                kv,
+                deployment,
+                now_ms,
+                (account, home),
+                statement,
             )
         })?;
         if let Err(why) = checked {
@@ -345,11 +354,16 @@ impl Chains {
         }
         self.replica.consensus.read_index().await?;
         if let Some(statement) = r.reserve {
-            self.reservations.reserve(r.account, statement)?;
+            self.reservations.reserve(&r.home, r.account, statement)?;
         }
         let now = self.replica.now();
         let reply = self.replica.view(|kv| {
-            let chats = r.chats.iter().map(|c| quorate_custody::member(kv, c, &r.account));
+            let chats = r.chats.iter().map(|chat| {
+                match quorate_custody::is_foreign_chat(kv, &r.home, chat)? {
+                    true => Ok(MemberStanding::UnknownChat),
+                    false => quorate_custody::member(kv, chat, &r.account),
+                }
+            });
             let account = quorate_custody::account(kv, &r.account)?;
             let record = account.as_ref().and_then(|state| state.devices.get(&r.device));
             Ok(LookupReply {
@@ -378,6 +392,7 @@ impl Chains {
             Ok(Some(ChainReply {
                 tip: self.sign_stored_tip(&tip)?,
                 state: Box::new(AccountState::clone(&history)),
+                homes: quorate_custody::homes(kv)?.into_keys().collect(),
                 statements: quorate_custody::account_branch(kv, &history, r.from)?,
             }))
         })?;
@@ -428,7 +443,7 @@ impl Registry {
         if let Err(why) = statement.signers(SIGN_ACCOUNT, &self.replica.place.deployment) {
             return Err(registry_error(StatementRefused::from(&IdentityRefusal::from(why))));
         }
-        match self.chains.check_unsigned(&statement).await? {
+        match self.chains.check_unsigned(None, &statement).await? {
             Err(why) if why.code != StatementCode::AlreadyApplied => Err(registry_error(why)),
             _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
             _ => {

@@ -7,13 +7,14 @@
 
 use crate::consensus::{RequestResult, busy};
 use parking_lot::Mutex;
-use quorate_core::types::{AccountId, StatementHash};
+use quorate_core::types::{AccountId, HomeId, StatementHash};
 use quorate_protocol::peer::RESERVATION_MS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
 const LIFE: Duration = Duration::from_millis(RESERVATION_MS);
+/// Limit for each home, so that none can take the places of another.
 const RESERVATIONS_MAX: usize = 4_096;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -37,7 +38,7 @@ impl Pending {
 
 #[derive(Default)]
 struct UnderWay {
-    chat_statements: Pending,
+    chat_statements: BTreeMap<HomeId, Pending>,
     account_changes: Pending,
 }
 
@@ -48,6 +49,7 @@ impl Reservations {
     /// Keeps the account unchanged until its chat statement has been applied.
     pub(super) fn reserve(
         &self,
+        home: &HomeId,
         account: AccountId,
         statement: StatementHash,
     ) -> RequestResult<()> {
@@ -55,7 +57,7 @@ impl Reservations {
         if state.account_changes.has(account) {
             return Err(busy("the signer's account is being changed"));
         }
-        state.chat_statements.add(account, statement, LIFE);
+        state.chat_statements.entry(home.clone()).or_default().add(account, statement, LIFE);
         Ok(())
     }
 
@@ -63,7 +65,8 @@ impl Reservations {
     pub(super) async fn wait_for_turn(&self, account: AccountId, change: StatementHash) {
         self.0.lock().account_changes.add(account, change, 2 * LIFE);
         let until = Instant::now() + LIFE;
-        while Instant::now() < until && self.0.lock().chat_statements.has(account) {
+        let is_reserved = || self.0.lock().chat_statements.values().any(|of| of.has(account));
+        while Instant::now() < until && is_reserved() {
             tokio::time::sleep(POLL).await;
         }
     }
@@ -71,7 +74,9 @@ impl Reservations {
     /// Notes that a statement of either kind was applied or refused.
     pub(super) fn finish(&self, statement: &StatementHash) {
         let mut state = self.0.lock();
-        state.chat_statements.0.retain(|(hash, _), _| hash != statement);
+        for of_home in state.chat_statements.values_mut() {
+            of_home.0.retain(|(hash, _), _| hash != statement);
+        }
         state.account_changes.0.retain(|(hash, _), _| hash != statement);
     }
 }

@@ -121,8 +121,8 @@ async fn a_flood_from_a_drill_leaves_the_home_its_places() {
     let (replies, own) = futures::future::join(flood, async {
         tokio::time::sleep(Duration::from_millis(FEED_HOLD_MS / 10)).await;
         (
-            c.home_service.limits.requests.available_permits(),
-            c.home_service.limits.feeds_held.available_permits(),
+            c.home_service.limits_of("ae").requests.available_permits(),
+            c.home_service.limits_of("ae").feeds_held.available_permits(),
         )
     })
     .await;

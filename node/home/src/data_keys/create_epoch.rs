@@ -156,6 +156,7 @@ async fn open_next(
     cx.wait_usable(&policy, chat).await?;
     let sessions = data_keys.sessions.ensure(cx, shard, &policy).await?;
     let target = EpochTarget {
+        home: cx.config.home.tag(),
         now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
         chat: *chat,

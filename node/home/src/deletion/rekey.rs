@@ -217,6 +217,7 @@ impl RekeyJob<'_> {
         let now_ms = listed_ms.clamp(wall_ms, wall_ms + STATEMENT_AHEAD_MS_MAX);
         let (deployment, expires_ms) = (cx.config.deployment, self.row.expires_ms);
         let target = EpochTarget {
+            home: cx.config.home.tag(),
             now_ms,
             deployment,
             chat: old.chat,

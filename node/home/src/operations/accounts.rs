@@ -1,7 +1,8 @@
 //! Orders the statements of an account at its shard, and relays them to the custodians.
 //!
 //! Authorities and expired devices have no grant, so a statement's signatures authenticate it. The
-//! custodians check them, without a log entry, before the shard stores anything.
+//! custodians check them, without a log entry, before the shard stores anything. They refuse a change
+//! that needs the account's own home at any other, so two homes never number conflicting ones.
 
 use crate::error::{OperationError, Result, invalid, no_quorum, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
@@ -61,16 +62,15 @@ impl NumberAccountStatement {
 
     /// Relays the statement if it follows the custodians' tip and its number is free.
     async fn append(&self, leader: &Leader) -> Result<StatementAcks> {
-        let AccountStatement { account, number, previous, .. } = self.payload;
+        let AccountStatement { account, previous, .. } = self.payload;
         let (chain, policy) = (ChainId::Account(account), &leader.cx.current_policy());
         let _turn = leader.locks.accounts.get(account).lock_owned().await;
         let newest = leader.shard.view(|kv| read::account_statement(kv, &account))?;
         // The statement before this one may have reached only some custodians. If it is not their
-        // tip even after this delivery, they refuse it, and its number is free again.
+        // tip even after this delivery, they refuse it, and its number is free again. Renewals
+        // through other homes may lie between the two.
         let mut replaces = None;
-        if let Some((taken, statement)) = newest
-            && taken.saturating_add(1) >= number
-        {
+        if let Some((_, statement)) = newest {
             broadcast(&leader.access, chain, &statement).await;
             replaces = Some(StatementHash(statement.hash()));
         }

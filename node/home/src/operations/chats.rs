@@ -26,8 +26,9 @@ use quorate_protocol::api::{
     AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, EpochRange, GetChat, GetChatTip,
     ListEpochs, ResealProfile,
 };
+use quorate_protocol::code::StatementCode;
 use quorate_protocol::operation::Nothing;
-use quorate_protocol::peer::ChainId;
+use quorate_protocol::peer::{ChainId, StatementRefused};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of internal idempotency keys. It cannot collide, because clients' keys are printable.
@@ -208,6 +209,10 @@ fn check_genesis(
     }
     if genesis.deployment != cx.config.deployment {
         return Err(invalid(format!("the genesis is for deployment {}", genesis.deployment)));
+    }
+    if genesis.home != cx.config.home {
+        let reason = format!("the genesis names home {}; create the chat there", genesis.home);
+        return Err(StatementRefused { code: StatementCode::OtherHome, reason, have: None }.into());
     }
     let by = (genesis.creator, genesis.device);
     if by != (who.account(), *who.grant.device()) {

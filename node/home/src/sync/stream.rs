@@ -4,8 +4,10 @@ use super::{Ending, Inboxes, PAUSE_MS, StreamNumber, Update};
 use crate::access;
 use crate::context::Context;
 use crate::error::{OperationError, Result, not_done};
+use crate::relay;
 use crate::shard::{blocking, sleep_ms};
 use futures::stream::BoxStream;
+use quorate_authz::chain::ChainId;
 use quorate_authz::grant::{Grant, GrantAction, GrantRefusal};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, WallMs};
@@ -72,6 +74,10 @@ struct Stream {
     needs_listing: bool,
     /// Whether the account may have a statement that the client was not told of.
     has_statement: bool,
+    /// The highest number of a statement that the client was told of.
+    told_number: u64,
+    /// The version of the account in the custodians' feeds when they were last asked for its tip.
+    seen_version: u64,
     next_listing: u64,
     next_check: u64,
     queue: VecDeque<SyncEvent>,
@@ -102,6 +108,8 @@ pub async fn open(
         synced_step: 0,
         needs_listing: false,
         has_statement: true,
+        told_number: 0,
+        seen_version: inboxes.cx.changes.read().version(&ChainId::Account(account)),
         next_listing: 0,
         next_check: inboxes.cx.clock.mono() + RECHECK_MS,
         queue: VecDeque::from([SyncEvent::Opened { ends_ms, restored_ms }]),
@@ -140,7 +148,9 @@ impl Stream {
         }
         if now >= self.next_check {
             self.next_check = now + RECHECK_MS;
-            return Box::pin(self.check()).await.map_err(ending);
+            Box::pin(self.check()).await.map_err(ending)?;
+            Box::pin(self.send_tip_number()).await;
+            return Ok(());
         }
         let update = self.take_mail()?;
         let done = if let Some((chat, update)) = update {
@@ -214,8 +224,27 @@ impl Stream {
             cx.shard(&ChatId(account.0)).view(|kv| read::account_statement(kv, account))
         });
         let newest = newest.await?;
-        self.queue.extend(newest.map(|(number, _)| SyncEvent::Account { number }));
+        if let Some((number, _)) = newest {
+            self.told_number = self.told_number.max(number);
+            self.queue.push_back(SyncEvent::Account { number });
+        }
         Ok(())
+    }
+
+    /// Queues the number of a statement that came through another home, or through none.
+    async fn send_tip_number(&mut self) {
+        let cx = &self.inboxes.cx;
+        let version = cx.changes.read().version(&ChainId::Account(self.account));
+        if version == self.seen_version || self.catching_up.is_some() {
+            return;
+        }
+        // After a failure, the next check asks again.
+        let Ok(chain) = relay::account_chain(cx, self.account, u64::MAX).await else { return };
+        self.seen_version = version;
+        if chain.number > self.told_number {
+            self.told_number = chain.number;
+            self.queue.push_back(SyncEvent::Account { number: chain.number });
+        }
     }
 
     /// Has the worker read these chats for this account.

@@ -260,6 +260,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     let sessions = parts.data_keys.sessions.ensure(&parts.cx, &shard, &policy()).await.unwrap();
     let prepared = {
         let cx = EpochTarget {
+            home: quorate_core::types::HomeId::new("ae").unwrap().tag(),
             now_ms: 0,
             deployment: fixtures::DEPLOYMENT,
             chat,

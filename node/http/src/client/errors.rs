@@ -158,9 +158,9 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
         | Signature => problem::STATEMENT_FORBIDDEN,
         Unconfirmed | AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form
         | TooLarge | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind
-        | OtherAccount | UnknownAuthority | ThroughHome | AuthorityNotApproved
-        | CustodianNotApproved | AlreadyMember | Unvouched | Unreadable | Invalid | Refused
-        | Other(_) => problem::STATEMENT_INVALID,
+        | OtherAccount | UnknownAuthority | UnknownHome | OtherHome | ThroughHome
+        | AuthorityNotApproved | CustodianNotApproved | AlreadyMember | Unvouched | Unreadable
+        | Invalid | Refused | Other(_) => problem::STATEMENT_INVALID,
     }
 }
 

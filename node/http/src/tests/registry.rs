@@ -58,6 +58,7 @@ impl RegistryApi for FakeRegistry {
             closed_ms: None,
             inactivity_months: 18,
             restricted: false,
+            homes: Vec::new(),
             id: account.to_string(),
             number: 0,
             hash: "h".into(),

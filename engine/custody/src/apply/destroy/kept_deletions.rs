@@ -12,6 +12,7 @@ use crate::state::erasure::kept_deletions::kept_deletions_are_due;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
 use crate::state::erasure::{ValidDeletion, verify_deletion};
+use crate::state::homes::is_foreign_chat;
 use crate::state::retention::prune;
 use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey, Spender};
 use crate::state::tables;
@@ -118,6 +119,11 @@ impl Run<'_> {
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
         let mut kept = Vec::new();
         for handed @ HandedStatement { statement, keys } in &c.statements {
+            let place = DeletionCursor::of(statement);
+            if matches!(&place, Some((chat, _)) if is_foreign_chat(self.kv, &c.home, chat)?) {
+                kept.push(false);
+                continue;
+            }
             let shown = (deployment, &c.home, now_ms);
             let deletion = verify_deletion(self.kv, standings, shown, statement)?.ok();
             let is_cancellation_logged = deletion.is_none() && cancels_logged(self.kv, statement)?;
@@ -128,7 +134,6 @@ impl Run<'_> {
                 }
                 None => cancel(self.kv, standings, shown, statement)?,
             };
-            let place = DeletionCursor::of(statement);
             let place = place.filter(|(_, at)| is_valid && now_ms < at.at_ms + ERASURE_LIFE_MS);
             kept.push(place.is_some());
             let Some((chat, at)) = place else { continue };

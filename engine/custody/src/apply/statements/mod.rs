@@ -122,6 +122,9 @@ impl Run<'_> {
         draft.record(Event::ChatStatement(ChainLink { number, change: change.into() }));
         draft.chat(&chat);
         record_accounts(draft, &payload);
+        if let ChatPayload::Genesis(g) = &payload {
+            draft.entry.home = Some(g.home.clone());
+        }
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
@@ -173,8 +176,9 @@ impl Run<'_> {
             return Ok(draft.refuse_statement(StatementCode::Budget, why));
         }
         self.save_undo(&delta)?;
-        if let ChatPayload::Statement(s) = &payload {
-            memberships::record_change(self.kv, s, draft.time_ms())?;
+        match &payload {
+            ChatPayload::Genesis(g) => tables::HOME_CHAT.insert(self.kv, (&g.home, chat))?,
+            ChatPayload::Statement(s) => memberships::record_change(self.kv, s, draft.time_ms())?,
         }
         memberships::keep_former_writers(self.kv, &delta)?;
         self.write_membership(draft, &delta)?;

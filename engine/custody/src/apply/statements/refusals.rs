@@ -12,7 +12,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
-use quorate_log::{DisclosedKind, RESTORE_DRILL};
+use quorate_log::{DisclosedKind, Event, RESTORE_DRILL};
 
 /// Rounds a count of refusals beyond the budget down to 0, 100, 1,000 and so on.
 ///
@@ -31,6 +31,13 @@ impl Run<'_> {
         command: &Command,
         effect: &Effect,
     ) -> Result<bool, KvError> {
+        // The home named what belongs to another one.
+        if let (Event::Invalid {}, Some(home)) = (&draft.entry.event, &draft.entry.home)
+            && !matches!(command, Command::Move(_))
+        {
+            let sender = Spender::Home(home.clone());
+            return self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, &sender);
+        }
         if let Command::Erase(c) = command {
             return self.admit_erasure(draft, c);
         }

@@ -18,7 +18,7 @@ use crate::state::erasure::pending::{accepted, pending};
 use crate::state::rows::{ShareRow, Tombstone, TombstoneCause, VersionState};
 use crate::state::standings::Standings;
 use crate::state::view::{self, Held};
-use crate::state::{accounts, chains, epochs, memberships, moves, tables, takeovers};
+use crate::state::{accounts, chains, epochs, homes, memberships, moves, tables};
 use holds::hold;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::pending::kept_until_ms;
@@ -352,7 +352,7 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     }
     // A slow replacement of an older key may leave new keys that were never used, or that only a
     // lost cluster used. A home can store an old junk key in advance, so the key in use stays safe.
-    let is_in_use = row.released && row.stored_ms >= takeovers::taken_over_ms(kv, &row.home)?;
+    let is_in_use = row.released && row.stored_ms >= homes::taken_over_ms(kv, &row.home)?;
     let epoch = row.epoch..=row.epoch;
     let oldest = epochs::scan(kv, (&row.home, &row.chat), epoch, 1, false)?;
     Ok(is_in_use || oldest.iter().all(|first| is_new(first.key, first.stored_ms)))

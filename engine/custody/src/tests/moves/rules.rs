@@ -216,7 +216,10 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     let step = MoveStep::Store { version: 1, shares: vec![share; 256] };
     let command = Command::Move(Box::new(Move { ca: CA, batch: s.batch.clone(), step }));
     let x = &mut s.at('x').bench;
-    MOVE_BUDGET.spend(&mut x.kv, T0, MOVE_BUDGET.capacity - 1).unwrap().unwrap();
+    MOVE_BUDGET
+        .spend_for(&mut x.kv, &rows::Spender::Home(home("ae")), T0, MOVE_BUDGET.capacity - 1)
+        .unwrap()
+        .unwrap();
     assert!(matches!(x.effect(command.clone()), Effect::Received(_)));
     assert!(matches!(x.effect(command), Effect::OverBudget { .. }));
 }
