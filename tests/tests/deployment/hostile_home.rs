@@ -6,14 +6,14 @@
 mod brakes;
 mod chat_forks;
 mod erasure;
-mod forks;
+pub(crate) mod forks;
 mod impostors;
 mod mandates;
 mod order_accounts;
 mod refusals;
 mod replies;
 mod subscribers;
-mod taken;
+pub(crate) mod taken;
 mod timers;
 mod timing;
 

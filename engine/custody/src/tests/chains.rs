@@ -21,7 +21,7 @@ pub(super) fn signer(n: u8) -> SigningKey {
 pub(super) fn public(n: u8) -> PublicKey {
     PublicKey(signer(n).public())
 }
-fn signed<T: serde::Serialize>(label: &str, statement: &T, by: &[u8]) -> Envelope {
+pub(super) fn signed<T: serde::Serialize>(label: &str, statement: &T, by: &[u8]) -> Envelope {
     let keys: Vec<SigningKey> = by.iter().map(|n| signer(*n)).collect();
     let keys: Vec<&SigningKey> = keys.iter().collect();
     Envelope::sign(label, &DEPLOYMENT, statement, &keys)

@@ -7,6 +7,7 @@ mod charter;
 mod custody_of_keys;
 mod departure;
 mod grants;
+mod homes;
 mod losses;
 mod mandates;
 mod model;

@@ -12,7 +12,7 @@ mod moderation;
 mod names;
 pub(crate) mod objects;
 mod online;
-mod rights;
+pub(crate) mod rights;
 mod search_command;
 pub(crate) mod services;
 mod single_shard;

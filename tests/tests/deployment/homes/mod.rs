@@ -1,5 +1,8 @@
 //! Deployments with several homes over the same custodians.
 
+mod accounts;
+mod attacks;
+mod moves;
 mod setup;
 
 use crate::world::{self, SECOND_HOME};

@@ -27,23 +27,23 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-pub(super) struct Device {
+pub(crate) struct Device {
     deployment: PathBuf,
-    dir: PathBuf,
-    pub(super) account: AccountId,
-    pub(super) id: DeviceId,
-    pub(super) key: SigningKey,
+    pub(crate) dir: PathBuf,
+    pub(crate) account: AccountId,
+    pub(crate) id: DeviceId,
+    pub(crate) key: SigningKey,
 }
 
 impl Device {
-    pub(super) fn load(world: &World, dir: &Path) -> Self {
+    pub(crate) fn load(world: &World, dir: &Path) -> Self {
         let keystore = Keystore::load(dir).unwrap();
         let (id, key) = (keystore.device().unwrap(), keystore.key().unwrap());
         Self { deployment: world.dir().into(), dir: dir.into(), account: keystore.account, id, key }
     }
 
     /// Creates an account with a laptop and a phone.
-    pub(super) fn pair(world: &World, name: &str) -> (Self, Self) {
+    pub(crate) fn pair(world: &World, name: &str) -> (Self, Self) {
         let laptop = Self::load(world, &world.wait(world.d.log_in(name)).unwrap().dir);
         let dir = world.scratch().join(name);
         laptop.done(&["device", "add", "--to", dir.to_str().unwrap()]);
@@ -52,13 +52,13 @@ impl Device {
         (laptop, phone)
     }
 
-    pub(super) fn run(&self, args: &[&str]) -> Ran {
+    pub(crate) fn run(&self, args: &[&str]) -> Ran {
         let (deployment, dir) = (self.deployment.to_str().unwrap(), self.dir.to_str().unwrap());
         run("quorate", &[&["--deployment", deployment, "--keystore", dir], args].concat())
     }
 
     /// Runs a command, and repeats it while custodians are unavailable or behind.
-    pub(super) fn done(&self, args: &[&str]) -> Value {
+    pub(crate) fn done(&self, args: &[&str]) -> Value {
         let attempt = || {
             let ran = self.run(&[&["--json"], args].concat());
             ensure!(ran.code == Some(0), "{args:?}: {ran:?}");
@@ -76,7 +76,7 @@ impl Device {
         }
     }
 
-    pub(super) fn wait_for(
+    pub(crate) fn wait_for(
         &self,
         h: &Hostile<'_>,
         custodians: &[&str],
@@ -93,7 +93,7 @@ impl Device {
     }
 
     /// Waits until all custodians have the same tip and devices.
-    pub(super) fn agreed(&self, h: &Hostile<'_>) -> AccountState {
+    pub(crate) fn agreed(&self, h: &Hostile<'_>) -> AccountState {
         let look = || {
             let first = self.chain(h, "ch")?.state;
             for custodian in ["is", "sg"] {
@@ -109,7 +109,7 @@ impl Device {
     }
 
     /// Signs the account's next statement with `keys`.
-    pub(super) fn next(
+    pub(crate) fn next(
         &self,
         h: &Hostile<'_>,
         at_ms: u64,
@@ -122,16 +122,16 @@ impl Device {
         Envelope::sign(SIGN_ACCOUNT, &h.deployment, &AccountPayload::Statement(s), keys)
     }
 
-    fn renews(&self, h: &Hostile<'_>, at_ms: u64) -> Envelope {
+    pub(crate) fn renews(&self, h: &Hostile<'_>, at_ms: u64) -> Envelope {
         let change = AccountChange::Renew { device: self.id, expires_ms: at_ms + 9 * HOUR_MS };
         self.next(h, at_ms, change, &[&self.key, &h.authority])
     }
 
-    pub(super) fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
+    pub(crate) fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
         self.next(h, now_ms(), AccountChange::Revoke { device: other.id }, &[&self.key])
     }
 
-    pub(super) fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
+    pub(crate) fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
         let key = signing_key();
         let change =
             AccountChange::AddDevice { public: public(&key), expires_ms: now_ms() + HOUR_MS };

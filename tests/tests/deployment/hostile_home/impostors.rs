@@ -164,8 +164,12 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     assert_eq!(dealt.store(&olga, chat, &item), not_stored, "one of two is none");
     let carried = done(officers.sign_and_submit("bo", &file));
     assert!(carried.contains("carried out: accept_charter"), "{carried}");
+    let genesis = olga.chat_genesis(alice.account, &alice.device);
+    olga.chat_statement("ch", &genesis).unwrap();
+    let chat = chat_id(&genesis);
     assert_eq!(dealt.store(&olga, chat, &item), [StoreOutcome::Stored]);
-    let opened = dealt.release(&olga, &grant(), chat, key_id).unwrap();
+    let grant = olga.grant(&alice, olga.claims(&alice, chat));
+    let opened = dealt.release(&olga, &grant, chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
     assert_eq!(own(), [StoreOutcome::Stored], "the first home stays approved");
 }

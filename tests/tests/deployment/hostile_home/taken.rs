@@ -31,45 +31,45 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(super) const WAIT: Duration = Duration::from_secs(10);
+pub(crate) const WAIT: Duration = Duration::from_secs(10);
 /// Timeout for a revocation or fork to propagate between custodians.
-pub(super) const EXCHANGE_MAX: Duration = Duration::from_secs(20);
+pub(crate) const EXCHANGE_MAX: Duration = Duration::from_secs(20);
 
-pub(super) fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     u64::try_from(since.as_millis()).unwrap()
 }
 
-pub(super) fn draw<const N: usize>() -> [u8; N] {
+pub(crate) fn draw<const N: usize>() -> [u8; N] {
     std::array::from_fn(|_| rand::random())
 }
 
-pub(super) fn signing_key() -> SigningKey {
+pub(crate) fn signing_key() -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut draw::<32>()))
 }
 
-pub(super) fn public(key: &SigningKey) -> PublicKey {
+pub(crate) fn public(key: &SigningKey) -> PublicKey {
     PublicKey(key.public())
 }
 
-pub(super) fn home() -> HomeId {
+pub(crate) fn home() -> HomeId {
     HomeId::new(HOME).unwrap()
 }
 
 /// An account with one device.
-pub(super) struct Person {
-    pub(super) device: SigningKey,
-    pub(super) genesis: Envelope,
-    pub(super) account: AccountId,
+pub(crate) struct Person {
+    pub(crate) device: SigningKey,
+    pub(crate) genesis: Envelope,
+    pub(crate) account: AccountId,
 }
 
 /// An attacker who holds the home's certificate.
-pub(super) struct Hostile<'a> {
-    pub(super) world: &'a World,
+pub(crate) struct Hostile<'a> {
+    pub(crate) world: &'a World,
     home: HomeId,
-    pub(super) deployment: DeploymentId,
-    pub(super) authority: SigningKey,
-    policy: PolicyId,
+    pub(crate) deployment: DeploymentId,
+    pub(crate) authority: SigningKey,
+    pub(crate) policy: PolicyId,
     client: PeerClient,
     /// The node of ch that receives requests.
     asked: Cell<u64>,
@@ -77,22 +77,22 @@ pub(super) struct Hostile<'a> {
     noted: RefCell<BTreeMap<u64, String>>,
 }
 
-pub(super) fn trust_of(dir: &std::path::Path) -> Arc<TrustStore> {
+pub(crate) fn trust_of(dir: &std::path::Path) -> Arc<TrustStore> {
     TrustStore::load(&dir.join("descriptor.json"), &dir.join("trust")).unwrap()
 }
 
 impl<'a> Hostile<'a> {
     /// Returns the entries expected in ch's log.
-    pub(super) fn noted(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn noted(&self) -> BTreeMap<u64, String> {
         self.noted.take()
     }
 
-    pub(super) fn new(world: &'a World) -> Self {
+    pub(crate) fn new(world: &'a World) -> Self {
         Self::of(world, home(), &world.dir().join(HOME).join("node-1"))
     }
 
     /// Acts as a different home, whose node directory is `dir`.
-    pub(super) fn of(world: &'a World, home: HomeId, dir: &Path) -> Self {
+    pub(crate) fn of(world: &'a World, home: HomeId, dir: &Path) -> Self {
         let certs = CertSource::load("peer", &dir.join("node.crt"), &dir.join("node.key"));
         let trust = trust_of(dir);
         let authority = Entity::open(&world.dir().join("id-ee")).unwrap();
@@ -115,11 +115,11 @@ impl<'a> Hostile<'a> {
     }
 
     /// Sends further requests for ch to `node`.
-    pub(super) fn speaks_to(&self, node: u64) {
+    pub(crate) fn speaks_to(&self, node: u64) {
         self.asked.set(node);
     }
 
-    pub(super) fn call(
+    pub(crate) fn call(
         &self,
         custodian: &str,
         service: u16,
@@ -138,7 +138,7 @@ impl<'a> Hostile<'a> {
     }
 
     /// Sends a request as the home, retrying while the custodian is busy.
-    pub(super) fn ask(&self, custodian: &str, request: &CustodianRequest) -> CustodianReply {
+    pub(crate) fn ask(&self, custodian: &str, request: &CustodianRequest) -> CustodianReply {
         let body = codec::encode(PROTOCOL_VERSION, request);
         let answer = eventually(Duration::from_secs(30), || {
             let reply = self.call(custodian, services::CUSTODIAN, body.clone())?;
@@ -157,7 +157,7 @@ impl<'a> Hostile<'a> {
         answer.unwrap()
     }
 
-    pub(super) fn tell(
+    pub(crate) fn tell(
         &self,
         custodian: &str,
         wrap: fn(StatementRequest) -> CustodianRequest,
@@ -174,7 +174,7 @@ impl<'a> Hostile<'a> {
         }
     }
 
-    pub(super) fn account_statement(
+    pub(crate) fn account_statement(
         &self,
         to: &str,
         s: &Envelope,
@@ -182,7 +182,7 @@ impl<'a> Hostile<'a> {
         self.tell(to, CustodianRequest::AccountStatement, s)
     }
 
-    pub(super) fn chat_statement(
+    pub(crate) fn chat_statement(
         &self,
         to: &str,
         s: &Envelope,
@@ -190,7 +190,7 @@ impl<'a> Hostile<'a> {
         self.tell(to, CustodianRequest::ChatStatement, s)
     }
 
-    pub(super) fn person(&self) -> Person {
+    pub(crate) fn person(&self) -> Person {
         self.person_of(&["id-ee"])
     }
 
@@ -216,12 +216,12 @@ impl<'a> Hostile<'a> {
     }
 
     /// Creates an account and registers it with every custodian.
-    pub(super) fn enrolled(&self) -> Person {
+    pub(crate) fn enrolled(&self) -> Person {
         self.enrolled_by(&["id-ee"])
     }
 
     /// Creates and registers an account with the given authorities.
-    pub(super) fn enrolled_by(&self, authorities: &[&str]) -> Person {
+    pub(crate) fn enrolled_by(&self, authorities: &[&str]) -> Person {
         let person = self.person_of(authorities);
         for custodian in CUSTODIANS {
             // The authority is registered a moment after the first start.
@@ -232,11 +232,11 @@ impl<'a> Hostile<'a> {
         person
     }
 
-    pub(super) fn chat_genesis(&self, creator: AccountId, device: &SigningKey) -> Envelope {
+    pub(crate) fn chat_genesis(&self, creator: AccountId, device: &SigningKey) -> Envelope {
         self.chat_genesis_at(now_ms(), creator, device)
     }
 
-    pub(super) fn chat_genesis_at(
+    pub(crate) fn chat_genesis_at(
         &self,
         created_ms: u64,
         creator: AccountId,
@@ -244,7 +244,7 @@ impl<'a> Hostile<'a> {
     ) -> Envelope {
         let g = ChatGenesis {
             deployment: self.deployment,
-            home: home(),
+            home: self.home.clone(),
             creator,
             device: device_id(&public(device)),
             kind: ChatKind::Group,
@@ -257,7 +257,7 @@ impl<'a> Hostile<'a> {
     }
 
     /// Creates a chat for `person` and registers it with every custodian.
-    pub(super) fn chat(&self, person: &Person) -> Envelope {
+    pub(crate) fn chat(&self, person: &Person) -> Envelope {
         let genesis = self.chat_genesis(person.account, &person.device);
         for custodian in CUSTODIANS {
             self.chat_statement(custodian, &genesis).unwrap();
@@ -266,7 +266,7 @@ impl<'a> Hostile<'a> {
     }
 
     /// Builds statement 1 of a chat, in which `by` adds `who`, signed by `device`.
-    pub(super) fn adds(
+    pub(crate) fn adds(
         &self,
         genesis: &Envelope,
         by: &Person,
@@ -286,7 +286,7 @@ impl<'a> Hostile<'a> {
         Envelope::sign(SIGN_MEMBERSHIP, &self.deployment, &payload, &[device])
     }
 
-    pub(super) fn claims(&self, person: &Person, chat: ChatId) -> Claims {
+    pub(crate) fn claims(&self, person: &Person, chat: ChatId) -> Claims {
         let now = now_ms() / 1000;
         Claims {
             account: person.account,
@@ -302,7 +302,7 @@ impl<'a> Hostile<'a> {
         }
     }
 
-    pub(super) fn grant(&self, person: &Person, claims: Claims) -> String {
+    pub(crate) fn grant(&self, person: &Person, claims: Claims) -> String {
         let device = device_id(&public(&person.device));
         let grant = Grant::sign(device, &person.device, claims).unwrap();
         grant.compact().to_owned()
@@ -310,18 +310,18 @@ impl<'a> Hostile<'a> {
 }
 
 /// Stores shares at one custodian and requests their release.
-pub(super) struct Dealt {
+pub(crate) struct Dealt {
     custodian: CustodianId,
     session: SealSession,
     sender: Sender,
 }
 
-pub(super) fn share(key_id: &KeyId) -> Share {
+pub(crate) fn share(key_id: &KeyId) -> Share {
     Share(Secret::take(&mut [key_id.0[0]; 32]))
 }
 
 impl Dealt {
-    pub(super) fn meet(h: &Hostile<'_>, custodian: &str) -> Self {
+    pub(crate) fn meet(h: &Hostile<'_>, custodian: &str) -> Self {
         let CustodianReply::SealingKey(s) = h.ask(custodian, &CustodianRequest::SealingKey) else {
             panic!("a sealing key")
         };
@@ -340,7 +340,7 @@ impl Dealt {
         }
     }
 
-    pub(super) fn binding(
+    pub(crate) fn binding(
         &self,
         h: &Hostile<'_>,
         chat: ChatId,
@@ -357,7 +357,7 @@ impl Dealt {
         }
     }
 
-    pub(super) fn store(
+    pub(crate) fn store(
         &self,
         h: &Hostile<'_>,
         chat: ChatId,
@@ -366,7 +366,7 @@ impl Dealt {
         self.store_under(h, h.policy, chat, items)
     }
 
-    pub(super) fn store_under(
+    pub(crate) fn store_under(
         &self,
         h: &Hostile<'_>,
         policy: PolicyId,
@@ -379,7 +379,7 @@ impl Dealt {
     }
 
     /// Stores a new key, and returns the outcome.
-    pub(super) fn store_key(
+    pub(crate) fn store_key(
         &self,
         h: &Hostile<'_>,
         chat: ChatId,
@@ -397,6 +397,21 @@ impl Dealt {
         items: &[(KeyId, KeyEpoch, &Share)],
         expires_ms: Option<u64>,
     ) -> Vec<StoreOutcome> {
+        let request = self.store_request(h, policy, chat, items, expires_ms);
+        match h.ask(self.custodian.as_str(), &request) {
+            CustodianReply::Store(outcomes) => outcomes,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(crate) fn store_request(
+        &self,
+        h: &Hostile<'_>,
+        policy: PolicyId,
+        chat: ChatId,
+        items: &[(KeyId, KeyEpoch, &Share)],
+        expires_ms: Option<u64>,
+    ) -> CustodianRequest {
         let seal = |&(key_id, epoch, share): &(KeyId, KeyEpoch, &Share)| SealedItem {
             origin: [0; 16],
             chat,
@@ -412,19 +427,15 @@ impl Dealt {
             expires_ms,
             exemption: None,
         };
-        let request = CustodianRequest::Store(StoreRequest {
+        CustodianRequest::Store(StoreRequest {
             home: h.home.clone(),
             deployment: h.deployment,
             session: self.session.clone(),
             items: items.iter().map(seal).collect(),
-        });
-        match h.ask(self.custodian.as_str(), &request) {
-            CustodianReply::Store(outcomes) => outcomes,
-            other => panic!("{other:?}"),
-        }
+        })
     }
 
-    pub(super) fn request(
+    pub(crate) fn request(
         &self,
         h: &Hostile<'_>,
         lease: &RecipientKey,
@@ -444,13 +455,13 @@ impl Dealt {
         }
     }
 
-    pub(super) fn ask(&self, h: &Hostile<'_>, request: &ReleaseRequest) -> CustodianReply {
+    pub(crate) fn ask(&self, h: &Hostile<'_>, request: &ReleaseRequest) -> CustodianReply {
         let request = CustodianRequest::Release(request.clone());
         h.ask(self.custodian.as_str(), &request)
     }
 
     /// Requests one share and records the outcome for [`Hostile::noted`].
-    pub(super) fn release(
+    pub(crate) fn release(
         &self,
         h: &Hostile<'_>,
         grant: &str,
@@ -463,7 +474,7 @@ impl Dealt {
     }
 
     /// Like `release`, for a prepared single-key request.
-    pub(super) fn released(
+    pub(crate) fn released(
         &self,
         h: &Hostile<'_>,
         lease: &RecipientKey,
@@ -475,7 +486,7 @@ impl Dealt {
     }
 
     /// Returns the outcome of a single-key request whose seals are bound to `authority`.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &self,
         h: &Hostile<'_>,
         lease: &RecipientKey,
@@ -530,7 +541,7 @@ fn outcome(why: &Refusal) -> String {
 }
 
 /// Returns the refusal reasons in a custodian's metrics.
-pub(super) fn counted(world: &World, custodian: &str) -> BTreeSet<String> {
+pub(crate) fn counted(world: &World, custodian: &str) -> BTreeSet<String> {
     let text = world.metrics(&node(custodian, 1));
     let of = |line: &str| {
         let (_, rest) = line.split_once("reason=\"")?;

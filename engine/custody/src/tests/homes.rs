@@ -1,0 +1,293 @@
+//! Two homes at one custodian: `ae` is honest, and `zz` is hostile or just a second way in.
+
+use super::chains::{World, of_account, of_chat, public, signed};
+use super::charter::{accept, any_of, ids, moving, revision};
+use super::*;
+use quorate_authz::chain::Source;
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
+use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload};
+use quorate_authz::officers::CharterRevision;
+use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
+use quorate_protocol::backup::{InventoryRequest, ShareState};
+use quorate_protocol::code::StatementCode;
+use quorate_protocol::erasure::{EraseCause, EraseKey};
+use quorate_protocol::reshare::{Batch, MovedKey};
+
+/// Applies a command that a request of the home `name` caused.
+fn through(b: &mut Bench, name: &str, command: Command) -> Effect {
+    let mut proposal = Proposal::new(b.clock, vec![granted(command, b.clock, 0)], &mut b.rng);
+    proposal.commands[0].caller = Some(HomeCluster { home: home(name), id: None });
+    b.index += 1;
+    let at = Position { term: 1, index: b.index };
+    let reply = b.machine.apply(&mut b.kv, at, &proposal.encode()).unwrap();
+    committed(at, &reply).unwrap().remove(0).into_value().effect
+}
+
+fn is_other_home(effect: &Effect) -> bool {
+    matches!(effect, Effect::Refused { reason, .. } if reason.starts_with("other_home:"))
+}
+
+fn store_as(name: &str, KeyRef { chat, key_id }: KeyRef) -> Command {
+    let items = vec![StoreItem { chat, key_id, ..item(0, 0, 1) }];
+    Command::StoreShares(StoreShares { home: home(name), ca: CA, version: 1, items })
+}
+
+/// Returns one command of each kind that a home can send about a key.
+fn commands_about(name: &str, key: KeyRef) -> Vec<Command> {
+    let (KeyRef { chat, key_id }, epoch) = (key, KeyEpoch::Content(EPOCH));
+    let (home, ca, node, lease_key, keys) = (home(name), CA, 4, [1; 32], vec![key]);
+    let statement =
+        Envelope { payload: "{}".into(), signatures: super::chains::founded(1).signatures };
+    let moved = MovedKey { chat, epoch, key_id, expires_ms: None, origin: [0; 16], generation: 0 };
+    let batch = Batch {
+        deployment: DEPLOYMENT,
+        home: home.clone(),
+        from: policy().canonical(),
+        to: policy().canonical(),
+        generation: T0,
+        keys: vec![moved],
+    };
+    vec![
+        store_as(name, key),
+        release_as(name, 1, 1, keys.clone()),
+        Command::OrderRelease(OrderRelease {
+            order: OrderId([1; 32]),
+            request: RequestId([2; 16]),
+            home: home.clone(),
+            ca,
+            node,
+            lease_key,
+            keys: keys.clone(),
+        }),
+        Command::MandateRelease(MandateRelease {
+            statement,
+            request: RequestId([3; 16]),
+            home: home.clone(),
+            ca,
+            node,
+            lease_key,
+            keys: keys.clone(),
+        }),
+        Command::Move(Box::new(Move { ca, batch, step: MoveStep::Deal })),
+        Command::Erase(Erase {
+            home: home.clone(),
+            ca,
+            chat,
+            cause: EraseCause::Expiry,
+            keys: vec![EraseKey { epoch, key_id, successor: None }],
+        }),
+        Command::Abandon(Abandon { home, ca, keys }),
+    ]
+}
+
+#[test]
+fn a_home_can_do_nothing_with_the_chat_or_the_key_id_of_another() {
+    let mut w = World::new();
+    let of_ae = w.chat();
+    assert_eq!(w.b.last_entry().home, Some(home("ae")));
+    assert_eq!(chat_home(&w.b.kv, &of_ae).unwrap(), Some(home("ae")));
+    let in_its_chat = KeyRef { chat: of_ae, key_id: key(1).tagged(home("zz").tag()) };
+    let with_its_id = KeyRef { chat: chat(9), key_id: key(2).tagged(home("ae").tag()) };
+    for key in [in_its_chat, with_its_id] {
+        for command in commands_about("zz", key) {
+            let effect = w.b.effect(command.clone());
+            assert!(is_other_home(&effect), "{command:?}: {effect:?}");
+            assert_eq!(w.b.last_entry().home, Some(home("zz")));
+        }
+        assert_eq!(share(&w.b.kv, &key.key_id).unwrap(), Held::Nothing);
+    }
+
+    // Control: the chat's own home stores and gets that key.
+    let own = KeyRef { chat: of_ae, ..with_its_id };
+    let effects = Vec::from_iter(commands_about("ae", own).into_iter().map(|c| w.b.effect(c)));
+    assert_eq!(effects[0], Effect::Stored(vec![StoreOutcome::Stored]));
+    assert_eq!(results(&effects[1]), [Ok(1)]);
+    assert!(!effects.iter().any(is_other_home), "{effects:?}");
+}
+
+#[test]
+fn a_share_that_came_before_the_genesis_gives_another_home_nothing() {
+    let of_ae = World::new().chat();
+    let (mut w, early) = (World::new(), KeyRef { chat: of_ae, key_id: key(1) });
+    let own = KeyRef { key_id: key(2), ..early };
+    for (name, key) in [("zz", early), ("ae", own)] {
+        assert_eq!(w.b.effect(store_as(name, key)), Effect::Stored(vec![StoreOutcome::Stored]));
+    }
+    assert_eq!(w.chat(), of_ae);
+    assert!(is_other_home(&w.b.effect(release_as("zz", 1, 1, vec![early]))));
+    for (name, key, is_own) in [("zz", early, false), ("ae", own, true)] {
+        let asked = InventoryRequest {
+            chat: of_ae,
+            keys: vec![key.key_id],
+            since_ms: 0,
+            from_statement: 0,
+        };
+        let found = inventory(&w.b.kv, &home(name), &asked).unwrap();
+        assert_eq!(
+            (found.keys == [ShareState::Held], found.statements.len()),
+            (is_own, usize::from(is_own))
+        );
+        assert_eq!(held_chats(&w.b.kv, &home(name), None).unwrap().chats.contains(&of_ae), is_own);
+    }
+}
+
+#[test]
+fn only_the_home_of_a_chat_submits_its_statements_and_hears_of_them() {
+    let mut w = World::new();
+    let of_ae = w.chat();
+    let genesis = statements(&w.b.kv, &ChainId::Chat(of_ae), 0).unwrap().remove(0);
+    let Ok(ChatPayload::Genesis(g)) = genesis.read("genesis") else { panic!("a genesis") };
+    let another = ChatPayload::Genesis(ChatGenesis { nonce: Nonce([9; 16]), ..g });
+    for genesis in [genesis, signed(SIGN_MEMBERSHIP, &another, &[1])] {
+        let effect = through(&mut w.b, "zz", of_chat(genesis, Source::Client));
+        assert!(is_other_home(&effect), "{effect:?}");
+    }
+    for is_removal in [false, true] {
+        let removal = w.next(of_ae, ChatChange::Remove { account: w.accounts[1] });
+        let next = of_chat(if is_removal { removal } else { w.add(of_ae) }, Source::Client);
+        let refused = through(&mut w.b, "zz", next.clone());
+        assert!(matches!(refused, Effect::Behind { have: None, .. }), "{refused:?}");
+        assert!(matches!(through(&mut w.b, "ae", next), Effect::Chained { .. }));
+    }
+
+    w.b.effects(vec![freeze(FreezeScope::Chat(of_ae)), freeze(FreezeScope::All)]);
+    let changes = Some(announced_changes(&w.b.kv, 1).unwrap());
+    let whole = Feed { changes, ..feed(&w.b.kv).unwrap() };
+    assert_eq!((whole.freezes.len(), whole.changes.as_ref().unwrap().chains.len()), (2, 1));
+    assert_eq!(hide_foreign_chats(&w.b.kv, &home("ae"), whole.clone()).unwrap(), whole);
+    let of_zz = hide_foreign_chats(&w.b.kv, &home("zz"), whole).unwrap();
+    assert!(matches!(of_zz.freezes[..], [(FreezeScope::All, _)]), "{of_zz:?}");
+    assert_eq!(of_zz.changes.unwrap().chains, []);
+}
+
+#[test]
+fn a_home_uses_up_only_its_own_budget() {
+    let mut b = Bench::ready();
+    let zz = rows::Spender::Home(home("zz"));
+    ABANDON_BUDGET.spend_for(&mut b.kv, &zz, T0, ABANDON_BUDGET.capacity - 1).unwrap().unwrap();
+    let mut abandon = |name: &str, k: u8| {
+        b.effect(Command::Abandon(Abandon { home: home(name), ca: CA, keys: vec![key_ref(1, k)] }))
+    };
+    assert!(matches!(abandon("zz", 1), Effect::Abandoned(_)));
+    assert!(matches!(abandon("zz", 2), Effect::OverBudget { .. }));
+    assert!(matches!(abandon("ae", 3), Effect::Abandoned(_)));
+}
+
+#[test]
+fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
+    let mut w = World::new();
+    let Ok(AccountPayload::Genesis(mut g)) = super::chains::founded(5).read("genesis") else {
+        panic!("a genesis")
+    };
+    g.home = home("nowhere");
+    let genesis = signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[5, 100]);
+    let refused = w.b.effect(of_account(genesis, Source::Client));
+    assert!(matches!(refused, Effect::Refused { code: Some(StatementCode::UnknownHome), .. }));
+
+    let change = w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]);
+    let check = |w: &World, name: &str| {
+        let of = (&w.accounts[0], Some(&home(name)));
+        check_unsigned_account_statement(&w.b.kv, &DEPLOYMENT, T0, of, &change)
+            .unwrap()
+            .map_err(|e| e.code())
+    };
+    assert_eq!([check(&w, "ae"), check(&w, "zz")], [Ok(()), Err("other_home")]);
+    w.b.effect(by_quorum(Action::WithdrawHome { home: home("ae") }));
+    assert_eq!(check(&w, "zz"), Ok(()));
+}
+
+/// Returns the changes that `device` may honestly make, each as the account's next statement.
+fn honest_changes(w: &World, device: u8) -> Vec<Envelope> {
+    let (new, expires_ms) = (device + 10, T0 + 100 * HOUR);
+    let authorities = [AuthorityId::new("bank").unwrap()].into();
+    let changes = [
+        AccountChange::AddDevice { public: public(new), expires_ms },
+        AccountChange::Renew { device: device_id(&public(device)), expires_ms },
+        AccountChange::Revoke { device: device_id(&public(4)) },
+        AccountChange::SetRestricted { restricted: device == 1 },
+        AccountChange::SetInactivity { months: if device == 1 { 6 } else { 12 } },
+        AccountChange::SetSecret { public: Some(public(new)) },
+        AccountChange::SetAuthorities { authorities },
+        AccountChange::Close,
+    ];
+    changes.into_iter().map(|change| w.account_next(change, &[device, new, 100])).collect()
+}
+
+/// Gives custodians both statements in each order, or only one, and lets them exchange the accepted ones.
+///
+/// Returns how many custodians then need their officers.
+fn disputes_after(w: &World, submitted: [(&str, &Envelope); 2]) -> usize {
+    let (mut custodians, mut accepted) = (Vec::new(), BTreeSet::new());
+    for order in [&[0, 1][..], &[1, 0], &[0], &[1]] {
+        let mut b = Bench { kv: w.b.kv.clone(), clock: w.b.clock, ..Bench::empty() };
+        for &n in order {
+            let (name, statement) = submitted[n];
+            let effect = through(&mut b, name, of_account(statement.clone(), Source::Client));
+            accepted.extend(matches!(effect, Effect::Chained { .. }).then_some(n));
+        }
+        custodians.push(b);
+    }
+    assert!(accepted.contains(&0), "the account's own home is always served");
+    let needs_officers = |mut b: Bench| {
+        let history = |b: &Bench| account_history(&b.kv, &w.accounts[0]).unwrap().unwrap();
+        for statement in accepted.iter().map(|n| submitted[*n].1) {
+            if history(&b).hashes().all(|known| known.0 != statement.hash()) {
+                let effect = b.effect(of_account(statement.clone(), Source::Vouched));
+                assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
+            }
+        }
+        usize::from(history(&b).disputed().next().is_some())
+    };
+    custodians.into_iter().map(needs_officers).sum()
+}
+
+#[test]
+fn honest_changes_through_two_homes_need_no_officers_in_any_order() {
+    let mut w = World::new();
+    let others = super::charter::revision(1).custodians;
+    w.b.effect(by_quorum(Action::ApproveCustodians { custodians: others }));
+    for device in [3, 4] {
+        let add = AccountChange::AddDevice { public: public(device), expires_ms: T0 + 99 * HOUR };
+        let added = w.account_next(add, &[1, device, 100]);
+        assert!(matches!(w.b.effect(of_account(added, Source::Client)), Effect::Chained { .. }));
+    }
+    let at_ae = honest_changes(&w, 1);
+    w.b.clock += 1;
+    let at_zz = honest_changes(&w, 3);
+    for first in &at_ae {
+        for second in &at_zz {
+            let disputes = disputes_after(&w, [("ae", first), ("zz", second)]);
+            assert_eq!(disputes, 0, "{} and {}", first.payload, second.payload);
+        }
+    }
+    // Control: if custodians take both new devices, as from one hostile home, all have a dispute.
+    assert_eq!(disputes_after(&w, [("ae", &at_ae[0]), ("ae", &at_zz[0])]), 4);
+}
+
+#[test]
+fn a_custodian_is_not_removed_while_another_home_needs_it() {
+    let homes = || kit::homes(&["ae", "zz"], 0xca);
+    let (to, mut b) = (any_of(2, "br ch nz"), Bench::ready());
+    assert_eq!(accept(&mut b, CharterRevision { homes: homes(), ..revision(1) }), Effect::Done);
+    assert_eq!(accept(&mut b, CharterRevision { homes: homes(), ..moving(2, &to) }), Effect::Done);
+    assert_eq!(b.effect(store_as("zz", key_ref(1, 1))), Effect::Stored(vec![StoreOutcome::Stored]));
+    let before = b.kv.clone();
+    let removal = |to: &Policy| CharterRevision { homes: homes(), ..kit::revision(3, to) };
+    let is_refused = |b: &mut Bench, revision| {
+        let text = format!("{:?}", accept(b, revision));
+        assert!(text.contains("home zz still has 1 keys") || text.contains("Waits"), "{text}");
+        !text.contains("Waits")
+    };
+    assert!(is_refused(&mut b, removal(&to)));
+    assert!(!is_refused(&mut b, CharterRevision { lost: ids("is"), ..removal(&to) }));
+
+    // Once its move has begun, an old share counts only if the others could not open the key.
+    b.kv = before;
+    let route = (policy().id(), to.id());
+    let mut approval = tables::MOVE.get(&b.kv, route).unwrap().unwrap();
+    approval.used_by.insert(home("zz"));
+    tables::MOVE.put(&mut b.kv, route, &approval).unwrap();
+    assert!(is_refused(&mut b, removal(&any_of(2, "ch nz sg"))));
+    assert!(!is_refused(&mut b, removal(&to)));
+}
