@@ -18,18 +18,13 @@ use quorate_core::types::AccountId;
 use quorate_core::types::kv::MemKv;
 use quorate_http::middleware::{Limits, Requester, wrap};
 use quorate_http::serve::{self, Listener, ServeLimits};
-use quorate_net::limits::raise_open_files;
+use quorate_net::limits::{ConnectionLimits, SYNC_STREAMS_MAX, raise_open_files};
 use quorate_net::pki::{CertSource, tls};
 use quorate_signin::api::{CALLS_PATH, SERVICE_PATH};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-
-/// Most further connections for devices that wait for a pairing.
-const WAITING_MAX: u64 = 16_384;
-/// Open files for all other connections, and the store.
-const OTHER_FILES: u64 = 4_096;
 
 const METRICS: [(&str, &str); 6] = [
     ("quorate_sign_in_calls_total", "Calls of devices, by call and result."),
@@ -98,6 +93,13 @@ impl Server {
         authority: Authority,
     ) -> Result<Self, Failure> {
         let (providers, certificate) = (providers(&settings)?, certificate(&settings)?);
+        let (limits, files) = (&settings.limits, raise_open_files());
+        let connections = ConnectionLimits::for_open_files(
+            files,
+            limits.connections_max,
+            limits.sync_streams_max,
+        )
+        .map_err(|e| failed(e, "start the service again afterwards"))?;
         let next = "stop another service of this authority, and check the directory and its disk";
         let data = DataDir::of(authority_dir);
         data.create().map_err(|e| Failure::file("create a directory in", authority_dir, &e))?;
@@ -122,8 +124,13 @@ impl Server {
         }
         let tls = certificate.as_ref().map(tls::client_plane_server);
         let tls = tls.map(|config| tokio::sync::watch::channel(config).1);
-        let streams_max = raise_open_files().saturating_sub(OTHER_FILES).min(WAITING_MAX) as usize;
-        let limits = ServeLimits { proxies, streams_max, ..ServeLimits::default() };
+        let limits = ServeLimits {
+            proxies,
+            connections_max: connections.public,
+            setting: Some("limits.connections_max"),
+            streams_max: connections.streams,
+            ..ServeLimits::default()
+        };
         let spawned = serve::spawn("sign-in", listen, tls, router(&service), limits);
         listeners.push(spawned.await.map_err(taken(listen))?);
         let mut tasks = JoinSet::new();
@@ -164,7 +171,13 @@ fn router(service: &Arc<Service>) -> Router {
     // Another origin must not read the pages: the one that confirms a code has a ticket.
     let api = limited(api).layer(quorate_http::cors::layer(&service.settings.origins()));
     let routes = api.merge(limited(browser::routes(service)));
-    wrap("sign-in", Limits::default(), routes).layer(map_response(pages::protect))
+    let limits = Limits {
+        requests_max: service.settings.limits.client_in_flight_max,
+        sync_streams_max: service.settings.limits.sync_streams_max.unwrap_or(SYNC_STREAMS_MAX),
+        is_configured: true,
+        ..Limits::default()
+    };
+    wrap("sign-in", limits, routes).layer(map_response(pages::protect))
 }
 
 async fn limit_address(State(service): Shared, request: Request, next: Next) -> Response {

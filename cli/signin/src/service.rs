@@ -24,9 +24,6 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const TRIAL_ISSUER: &str = "https://trial.invalid";
 /// How long a device that was live may go on reading names and pairings.
 const STANDING_LIFE: Duration = Duration::from_secs(60);
-const STANDINGS_MAX: NonZeroUsize = NonZeroUsize::new(16_384).expect("not zero");
-/// Most questions to the custodians at once for callers that may be anybody.
-const STRANGERS_MAX: usize = 32;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
@@ -73,6 +70,8 @@ impl Service {
             ("changes from this device", limits.changes_per_hour, HOUR_MS),
             ("lookups from this device", limits.lookups_per_minute, MINUTE_MS),
         ];
+        let cached = NonZeroUsize::new(limits.cached_accounts_max).unwrap_or(NonZeroUsize::MIN);
+        let strangers = Semaphore::new(limits.custodian_requests_max);
         Self {
             rates: rates.map(|(what, n, ms)| RateLimit::new(rand::random(), what, n, ms).into()),
             settings,
@@ -83,9 +82,9 @@ impl Service {
             not_ready: Some("the custodians have not answered yet".into()).into(),
             stop: CancellationToken::new(),
             authority: RwLock::new(authority.into()),
-            standings: LruCache::new(STANDINGS_MAX).into(),
+            standings: LruCache::new(cached).into(),
             pairings_changed: [const { Notify::const_new() }; 256],
-            strangers: Semaphore::new(STRANGERS_MAX),
+            strangers,
             started: Instant::now(),
         }
     }
@@ -182,7 +181,13 @@ impl Service {
         let last = self.standings.lock().peek(account).and_then(|(_, standing)| standing.clone());
         match last.is_some_and(|state| find_device(&state, device).is_some()) {
             true => None,
-            false => self.strangers.acquire().await.ok(),
+            false => {
+                if self.strangers.available_permits() == 0 {
+                    let max = self.settings.limits.custodian_requests_max;
+                    quorate_net::limits::warn_at_limit("limits.custodian_requests_max", max);
+                }
+                self.strangers.acquire().await.ok()
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use url::{Host, Url};
 pub(crate) const TRIAL: &str = "trial";
 /// Custodians take no longer issuer in a recovery.
 const URL_BYTES_MAX: usize = 255;
+const CAPACITY_MAX: usize = 1 << 22;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -86,7 +87,7 @@ pub struct ProviderSettings {
     pub require_auth_time: bool,
 }
 
-/// Each number is allowed at once, and then once more in each period.
+/// Rates and capacities. A rate's number is allowed at once, and then once more in each period.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -100,6 +101,17 @@ pub struct Limits {
     pub changes_per_hour: u32,
     /// Lookups of names by one device. Default: 60.
     pub lookups_per_minute: u32,
+    /// Concurrent requests, before and after their verification each. Default: 512.
+    pub client_in_flight_max: usize,
+    /// Connections. Default: 1024, or a quarter of the open files if that is less.
+    pub connections_max: Option<usize>,
+    /// Further connections, for devices that wait for a pairing. Default: 10000, or three quarters
+    /// of the spare open files if that is less.
+    pub sync_streams_max: Option<usize>,
+    /// Accounts whose devices are cached. Default: 16384.
+    pub cached_accounts_max: usize,
+    /// Concurrent questions to the custodians about devices that are not cached. Default: 32.
+    pub custodian_requests_max: usize,
 }
 
 impl Default for Limits {
@@ -110,6 +122,11 @@ impl Default for Limits {
             logins_per_hour: 60,
             changes_per_hour: 60,
             lookups_per_minute: 60,
+            client_in_flight_max: 512,
+            connections_max: None,
+            sync_streams_max: None,
+            cached_accounts_max: 16_384,
+            custodian_requests_max: 32,
         }
     }
 }
@@ -208,6 +225,16 @@ impl Settings {
         let per_hour = [limits.accounts_per_hour, limits.logins_per_hour, limits.changes_per_hour];
         let per_minute = [limits.address_per_minute, limits.lookups_per_minute];
         require(!per_hour.contains(&0) && !per_minute.contains(&0), "no limit may be 0");
+        for (name, value) in [
+            ("client_in_flight_max", Some(limits.client_in_flight_max)),
+            ("connections_max", limits.connections_max),
+            ("sync_streams_max", limits.sync_streams_max),
+            ("cached_accounts_max", Some(limits.cached_accounts_max)),
+            ("custodian_requests_max", Some(limits.custodian_requests_max)),
+        ] {
+            let is_valid = value.is_none_or(|value| (1..=CAPACITY_MAX).contains(&value));
+            require(is_valid, &format!("limits.{name} must be 1 to {CAPACITY_MAX}"));
+        }
         problems
     }
 

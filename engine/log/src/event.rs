@@ -235,6 +235,12 @@ pub struct Release {
     pub authority: HexBytes<32>,
     /// Hash of the lease key that the shares are sealed to.
     pub lease_key: HexBytes<32>,
+    /// The entry that decided the account's extra budget, if one paid first.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub extra_budget: Option<u64>,
+    /// The overall budget in keys per hour, if officers have set it.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub overall_budget: Option<u32>,
 }
 
 /// The keys that one step of a move handles together.

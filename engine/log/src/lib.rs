@@ -33,8 +33,8 @@ pub use event::{
 };
 pub use hex_bytes::HexBytes;
 pub use log::{
-    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, TIME_MS_MAX, TIP, disclosed_fields,
-    entry_bytes, erase_fields, prune,
+    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, PREVIOUS, TIME_MS_MAX, TIP,
+    disclosed_fields, entry_bytes, erase_fields, prune,
 };
 pub use merkle::{CompactRange, Hash, empty_root, leaf_hash, node_hash};
 pub use name::LoggedName;

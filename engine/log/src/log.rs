@@ -20,6 +20,8 @@ pub const NODES: Table<(u8, u64), RawArray<32>> = Table::new(0x03, "log-node");
 /// The salts and values of each entry's commitments.
 pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> =
     Table::new(0x04, "log-disclosed-fields");
+/// For a release, the entry of the same account's previous one. It goes with the disclosed fields.
+pub const PREVIOUS: Table<u64, u64> = Table::new(0x05, "log-previous-release");
 
 /// The latest possible entry time: the year 2200.
 ///
@@ -123,6 +125,7 @@ pub fn erase_fields(kv: &mut dyn Kv, index: u64, chat: Option<&ChatId>) -> Resul
     let before = left.len();
     left.retain(|o| o.kind != DisclosedKind::Evidence && chat.is_some_and(|c| o.value.0 != c.0));
     if left.is_empty() {
+        PREVIOUS.delete(kv, index)?;
         DISCLOSED_FIELDS.delete(kv, index)?;
     } else {
         DISCLOSED_FIELDS.put(kv, index, &left)?;
@@ -137,6 +140,7 @@ pub fn prune(kv: &mut dyn Kv, index: u64) -> Result<(), KvError> {
     };
     NODES.put(kv, (0, index), &leaf_hash(&json))?;
     ENTRIES.delete(kv, index)?;
+    PREVIOUS.delete(kv, index)?;
     DISCLOSED_FIELDS.delete(kv, index)
 }
 

@@ -38,6 +38,9 @@ quorate_core::open_enum! {
         Hold = "hold",
         EndHold = "end_hold",
         CancelErasures = "cancel_erasures",
+        RaiseAccountBudget = "raise_account_budget",
+        AllowExport = "allow_export",
+        WithdrawBudget = "withdraw_budget",
 
         // An officer's verdicts, and outcomes of a proposal.
         Approve = "approve",

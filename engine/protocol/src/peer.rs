@@ -115,7 +115,7 @@ crate::requests! {
     /// The reply has at most [`ACCOUNTS_PER_PAGE`].
     ClosedAccounts { skip: u64 } => ClosedAccounts(Vec<AccountId>),
     /// Asks for an account's releases to this home, from log entry `from` on.
-    KeyReleases { account: AccountId, from: u64 } => KeyReleases(KeyReleases),
+    KeyReleases { account: AccountId, from: Option<u64> } => KeyReleases(KeyReleases),
     Reshare(step: Box<ReshareRequest>) => Reshare(Box<ReshareReply>),
     Inventory(request: InventoryRequest) => Inventory(Inventory),
     HeldChats { after: Option<ChatId> } => HeldChats(HeldChats),

@@ -4,12 +4,34 @@ use quorate_core::types::{AccountId, CustodianId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// The releases in one part of a custodian's log. A part can be empty and still have a successor.
+/// A page of releases, the newest first. A page can be empty and still have a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyReleases {
     pub releases: Vec<KeyRelease>,
-    /// Pass as `from` for the next part; absent at the end.
+    /// Pass as `from` for the next page; absent at the end.
     pub next: Option<u64>,
+    pub budget: AccountAllowance,
+}
+
+/// What is left of an account's release budget at one custodian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AccountAllowance {
+    /// The keys that can be released at once.
+    pub keys: u64,
+    pub keys_per_hour: u64,
+    pub extra: Vec<ExtraBudgetView>,
+}
+
+/// A release budget that officers gave an account, besides its ordinary one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExtraBudgetView {
+    pub account: String,
+    /// The only device that can use it, if it is for an export.
+    pub export_device: Option<String>,
+    /// The keys that are left.
+    pub keys: u64,
+    pub keys_per_hour: u64,
+    pub until_ms: u64,
 }
 
 /// One request for keys under a grant or a deletion statement of the account.
@@ -38,7 +60,7 @@ pub struct ReleasesQuery {
     /// The custodian's name; the first of the policy when omitted.
     #[param(value_type = Option<String>)]
     pub custodian: Option<CustodianId>,
-    /// The first log entry to search; 0 when omitted.
+    /// The `next` of the previous page; the newest releases when omitted.
     pub from: Option<u64>,
 }
 
@@ -51,5 +73,5 @@ operation! {
     tag: "members",
     query: ReleasesQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 KeyReleases, "The releases in one part of the custodian's log",
+    reply: 200 KeyReleases, "A page of releases",
 }

@@ -1,7 +1,7 @@
 //! Background maintenance of a custodian node.
 //!
 //! Every node fetches missing key versions, attests the ones it has, destroys obsolete ones and
-//! verifies some of its shares. The leader also rotates keys, rewraps and expires shares, and
+//! verifies some of its shares. The leader also rotates keys, expires shares, and
 //! prunes the log.
 //!
 //! A new leader serves homes only once it has all live key versions. If it cannot get them from the
@@ -153,7 +153,6 @@ impl Maintenance {
             self.registrar.register_trusted().await.map_err(Into::into),
             if state.shares_expired { self.sweep().await } else { Ok(()) },
             self.retire_after_hold().await,
-            self.rotation.rewrap_some(&state.overview).await,
             self.audits.prune_old().await,
             self.rotation.drop_unused(KeyKind::Sealing, &state).await,
             self.rotation.drop_unused(KeyKind::Wrapping, &state).await,

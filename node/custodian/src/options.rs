@@ -2,13 +2,12 @@
 
 use quorate_core::types::HomeId;
 use quorate_custody::HANDOVER_MS_MIN;
+use quorate_net::config::{Limits, Rotation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Limit for concurrent requests from homes. Further ones get `Busy`.
-pub const REQUESTS_MAX: usize = 2_048;
-/// The same for all restore drills, which must not take the places of homes.
+/// Limit for concurrent requests of all restore drills, which must not take the places of homes.
 pub const DRILL_REQUESTS_MAX: usize = 128;
 /// The retry delay that a `Busy` reply suggests.
 pub(crate) const RETRY_MS: u64 = 200;
@@ -26,12 +25,12 @@ pub struct CustodianOptions {
     pub sealing_life: Duration,
     pub sealing_rotate: Duration,
     pub wrapping_rotate: Duration,
-    /// From 1 to 256.
     pub rewraps_per_tick: usize,
     /// How many stored shares the node verifies per tick. 0 disables the check.
     pub rechecks_per_tick: usize,
     /// How long an unused wrapping version is kept for releases that are still in flight.
     pub drop_after: Duration,
+    pub limits: Limits,
     /// The maintenance interval.
     pub tick: Duration,
     /// How long after its last proof of possession a restarted node can get keys from a peer.
@@ -50,7 +49,8 @@ impl Default for CustodianOptions {
             sealing_life: Duration::from_secs(6 * 24 * 60 * 60),
             sealing_rotate: Duration::from_secs(24 * 60 * 60),
             wrapping_rotate: Duration::from_secs(30 * 24 * 60 * 60),
-            rewraps_per_tick: 256,
+            rewraps_per_tick: Rotation::default().rewraps_s_max,
+            limits: Limits::default(),
             rechecks_per_tick: 64,
             recovered_s: None,
             drop_after: Duration::from_secs(10),

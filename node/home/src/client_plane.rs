@@ -183,7 +183,7 @@ impl Perform<ListKeyReleases> for Home {
         let mut all = self.parts.cx.current_policy().custodians().into_iter();
         let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
         let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
-        let request = to_custodian::KeyReleases { account, from: query.from.unwrap_or(0) };
+        let request = to_custodian::KeyReleases { account, from: query.from };
         match self.parts.cx.custodians.ask(&custodian, request, RELEASES_MS_MAX).await {
             Ok(page) => Ok(without_position(page)),
             Err(_) => Err(unavailable(format!("custodian {custodian} does not answer")).into()),

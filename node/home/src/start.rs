@@ -1,6 +1,7 @@
 //! Assembles a home node and starts its workers.
 
 use crate::access::Access;
+use crate::access::sessions::BrowserSessions;
 use crate::admin::maintenance;
 use crate::context::custodians::Transport;
 use crate::context::{Context, HomeConfig};
@@ -28,8 +29,11 @@ impl Home {
         let cx = Arc::new(Context::new(config, groups, transport, workers)?);
         cx.update_active_policy().map_err(|e| std::io::Error::other(e.to_string()))?;
         let access = Arc::new(Access::new(cx.clone()));
-        let (requests, waiting) = mpsc::channel(fetch::QUEUE_MAX);
-        let (searches, searching) = mpsc::channel(fetch::QUEUE_MAX);
+        let limits = &cx.config.limits;
+        let queue_max = fetch::QUEUE_MIN.max(fetch::QUEUED_PER_JOB * limits.key_fetches_max);
+        let browsers = BrowserSessions::new(limits.sessions_max);
+        let (requests, waiting) = mpsc::channel(queue_max);
+        let (searches, searching) = mpsc::channel(queue_max);
         let data_keys = Arc::new(DataKeys::new(cx.clone(), access.clone(), requests, searches));
         let objects = Arc::new(Objects::open(cx.clone(), access.clone(), data_keys.clone())?);
         let inboxes = Inboxes::start(cx.clone(), access.clone(), &cx.workers);
@@ -39,6 +43,6 @@ impl Home {
         events::start(&events, &cx.workers);
         let parts = Parts { cx, access, data_keys, objects, writers, locks };
         maintenance::start(&parts, &parts.cx.workers);
-        Ok(Arc::new(Self { parts, events, browsers: Default::default(), fetcher }))
+        Ok(Arc::new(Self { parts, events, browsers, fetcher }))
     }
 }

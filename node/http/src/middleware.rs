@@ -1,6 +1,7 @@
 //! Middleware of all planes: request id, places in pools, deadline, panics, errors, metrics.
 
 use crate::connection::Connection;
+pub use crate::places::Limits;
 use crate::places::{Places, Pool, Pools, SMALL_BYTES_MAX};
 use crate::problem::{self, Failure, HttpResult, RETRY_MS};
 use axum::Router;
@@ -20,23 +21,6 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// Longest time from the arrival of a request's headers to its reply.
-const REQUEST_MS_MAX: u64 = 30_000;
-/// Most concurrent requests on one plane of one node, before and after verification each.
-const REQUESTS_MAX: usize = 512;
-
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    pub request_ms_max: u64,
-    pub requests_max: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self { request_ms_max: REQUEST_MS_MAX, requests_max: REQUESTS_MAX }
-    }
-}
 
 struct PlaneState {
     name: &'static str,
@@ -71,7 +55,7 @@ impl PlaneState {
 
 /// Adds the middleware to `router`, and replies for unknown routes and methods.
 pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
-    let pools = Pools::new(name, limits.requests_max);
+    let pools = Pools::new(name, &limits);
     let state = Arc::new(PlaneState { name, limits, pools, metrics: Mutex::default() });
     router
         .fallback(unknown_route)

@@ -7,8 +7,10 @@ use crate::connection::Connection;
 use crate::problem::{self, HttpResult, RETRY_MS};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
+use quorate_net::config;
 use quorate_net::limits::{
-    Activity, ExtraPlace, FairPool, Origin, Owner, Place, PoolLimits, Principal, SYNC_STREAMS_MAX,
+    Activity, CONNECTIONS_MAX, ExtraPlace, FairPool, Origin, Owner, Place, PoolLimits, Principal,
+    SYNC_STREAMS_MAX,
 };
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -17,18 +19,50 @@ use tokio_util::sync::CancellationToken;
 
 /// A longer JSON body or reply needs a place in [`Pool::LargeBodies`].
 pub(crate) const SMALL_BYTES_MAX: u64 = 256 << 10;
-/// A body has up to 4 MiB, and a page of messages less than 2 MiB.
-const LARGE_BODIES_MAX: usize = 32;
-/// A reply that waits for one of those places is in memory already.
-const WAITING_REPLIES_MAX: usize = 16;
-/// Each upload holds one chunk in memory, and each download a few.
-const UPLOADS_MAX: usize = 16;
-const DOWNLOADS_MAX: usize = 32;
-/// Half of the client plane's connections.
-const EVENT_STREAMS_MAX: usize = 512;
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A transfer that ends within this time never loses its place.
 const TRANSFER_GRACE: Duration = Duration::from_secs(2);
+
+/// Longest time from the arrival of a request's headers to its reply.
+const REQUEST_MS_MAX: u64 = 30_000;
+/// Most concurrent requests on one plane of one node, before and after verification each.
+const REQUESTS_MAX: usize = 512;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub request_ms_max: u64,
+    pub requests_max: usize,
+    pub event_streams_max: usize,
+    pub sync_streams_max: usize,
+    pub large_bodies_max: usize,
+    pub uploads_max: usize,
+    pub downloads_max: usize,
+    /// Whether these come from a file's `[limits]`. The log then names the setting of a full pool.
+    pub is_configured: bool,
+}
+
+impl From<&config::Limits> for Limits {
+    fn from(limits: &config::Limits) -> Self {
+        let connections_max = limits.connections_max.unwrap_or(CONNECTIONS_MAX);
+        Self {
+            request_ms_max: REQUEST_MS_MAX,
+            requests_max: limits.client_in_flight_max,
+            event_streams_max: limits.event_streams_max.unwrap_or(connections_max / 2),
+            sync_streams_max: limits.sync_streams_max.unwrap_or(SYNC_STREAMS_MAX),
+            large_bodies_max: limits.large_bodies_max,
+            uploads_max: limits.uploads_max,
+            downloads_max: limits.downloads_max,
+            is_configured: true,
+        }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        let defaults = Self::from(&config::Limits::default());
+        Self { requests_max: REQUESTS_MAX, is_configured: false, ..defaults }
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pool {
@@ -48,7 +82,7 @@ const POOLS: usize = Pool::Downloads as usize + 1;
 pub(crate) struct Pools([(&'static str, Arc<FairPool>); POOLS]);
 
 impl Pools {
-    pub(crate) fn new(plane: &'static str, requests_max: usize) -> Arc<Self> {
+    pub(crate) fn new(plane: &'static str, limits: &Limits) -> Arc<Self> {
         let transfers = |places| PoolLimits {
             places,
             grace: TRANSFER_GRACE,
@@ -56,17 +90,25 @@ impl Pools {
             waiters_max: usize::MAX,
             wait_max: TRANSFER_WAIT_MAX,
         };
+        let at_once = PoolLimits::without_queue;
         let pools = [
-            ("requests", PoolLimits::without_queue(requests_max)),
-            ("verified_requests", PoolLimits::without_queue(requests_max)),
-            ("event_streams", PoolLimits::without_queue(EVENT_STREAMS_MAX)),
-            ("sync_streams", PoolLimits::without_queue(SYNC_STREAMS_MAX)),
-            ("large_bodies", transfers(LARGE_BODIES_MAX)),
-            ("waiting_replies", PoolLimits::without_queue(WAITING_REPLIES_MAX)),
-            ("uploads", transfers(UPLOADS_MAX)),
-            ("downloads", transfers(DOWNLOADS_MAX)),
+            ("requests", "limits.client_in_flight_max", at_once(limits.requests_max)),
+            ("verified_requests", "limits.client_in_flight_max", at_once(limits.requests_max)),
+            ("event_streams", "limits.event_streams_max", at_once(limits.event_streams_max)),
+            ("sync_streams", "limits.sync_streams_max", at_once(limits.sync_streams_max)),
+            ("large_bodies", "limits.large_bodies_max", transfers(limits.large_bodies_max)),
+            // A reply that waits for one of those places is in memory already.
+            ("waiting_replies", "", at_once(limits.large_bodies_max.div_ceil(2))),
+            ("uploads", "limits.uploads_max", transfers(limits.uploads_max)),
+            ("downloads", "limits.downloads_max", transfers(limits.downloads_max)),
         ];
-        Arc::new(Self(pools.map(|(name, limits)| (name, FairPool::new(plane, name, limits)))))
+        Arc::new(Self(pools.map(|(name, setting, places)| {
+            let pool = FairPool::new(plane, name, places);
+            if limits.is_configured && !setting.is_empty() {
+                pool.set_by(setting);
+            }
+            (name, pool)
+        })))
     }
 }
 
@@ -178,7 +220,8 @@ mod tests {
 
     #[tokio::test]
     async fn unread_replies_are_few_and_leave_room_for_another_account() {
-        let pools = Pools::new("test", 512);
+        let limits = Limits::default();
+        let pools = Pools::new("test", &limits);
         let mut requests = Vec::new();
         for account in [1; 100].into_iter().chain([2]) {
             let places = Places::new(pools.clone(), None, &HeaderMap::new());
@@ -190,11 +233,11 @@ mod tests {
             Vec::from_iter(greedy.iter().map(|p| p.acquire_for_large_reply().boxed()));
         let results = Vec::from_iter(replies.iter_mut().map(|r| Some(r.now_or_never()?.is_ok())));
         let count = |result| results.iter().filter(|other| **other == result).count();
-        assert_eq!([count(Some(true)), count(None)], [LARGE_BODIES_MAX, WAITING_REPLIES_MAX]);
+        assert_eq!([count(Some(true)), count(None)], [32, 16]);
 
         let mut reply = honest.acquire_for_large_reply().boxed();
         assert!((&mut reply).now_or_never().is_none(), "it waits");
-        assert!(greedy[LARGE_BODIES_MAX].revoked.is_cancelled());
+        assert!(greedy[limits.large_bodies_max].revoked.is_cancelled());
         drop(greedy[0].take());
         assert!(reply.now_or_never().is_some_and(|result| result.is_ok()), "it is served first");
     }

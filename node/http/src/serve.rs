@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_core::types::DeploymentId;
-use quorate_net::limits::{self, Acceptor, count_dropped};
+use quorate_net::limits::{self, Acceptor, CONNECTIONS_MAX, count_dropped};
 use quorate_net::pki::{CertIdentity, CertRole};
 use quorate_net::platform::{TcpListener, TcpStream};
 use rustls_pki_types::CertificateDer;
@@ -32,8 +32,6 @@ const HEAD_MS_MAX: u64 = 30_000;
 const IDLE_MS_MAX: u64 = 30_000;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
-/// Most connections of one listener.
-const CONNECTIONS_MAX: usize = 1_024;
 /// Most concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 /// How long a shutdown waits for running requests.
@@ -49,6 +47,8 @@ pub struct ServeLimits {
     pub handshake_ms_max: u64,
     pub head_ms_max: u64,
     pub connections_max: usize,
+    /// The setting that chooses `connections_max`, if there is one.
+    pub setting: Option<&'static str>,
     /// Further connections, one for each open sync stream.
     pub streams_max: usize,
     pub drain_ms_max: u64,
@@ -63,6 +63,7 @@ impl Default for ServeLimits {
             handshake_ms_max: HANDSHAKE_MS_MAX,
             head_ms_max: HEAD_MS_MAX,
             connections_max: CONNECTIONS_MAX,
+            setting: None,
             streams_max: 0,
             drain_ms_max: DRAIN_MS_MAX,
             idle_ms_max: IDLE_MS_MAX,
@@ -100,6 +101,9 @@ async fn serve(listener: TcpListener, server: Arc<Server>) {
     let Server { limits, stop, .. } = &*server;
     let listener = Acceptor::new(server.plane, listener, limits.connections_max, &limits.proxies);
     listener.allow_extra(limits.streams_max);
+    if let Some(setting) = limits.setting {
+        listener.set_by(setting);
+    }
     let mut tasks = JoinSet::new();
     loop {
         let incoming = tokio::select! {

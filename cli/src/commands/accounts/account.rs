@@ -1,9 +1,9 @@
 //! `quorate account`: close, export or restrict the account, and choose when it closes by itself.
 
 use super::blocks::{self, BlocksCommand};
-use super::export;
 use super::online::logins::{self, LoginsCommand};
 use super::session::Session;
+use super::{estimate, export};
 use crate::commands::Context;
 use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal};
 use quorate_client::exit::{CommandResult, Failure};
@@ -41,7 +41,11 @@ pub enum AccountCommand {
     /// Write all chats, files and facts about the account; run it again to continue
     Export {
         /// An empty or new directory
-        dir: PathBuf,
+        #[arg(required_unless_present = "estimate")]
+        dir: Option<PathBuf>,
+        /// Only say how long it will take, and what to ask the custodians' officers for
+        #[arg(long)]
+        estimate: bool,
     },
     /// Check an export against its signed hashes, offline
     VerifyExport {
@@ -54,7 +58,11 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
     let (change, secret_fd, text) = match command {
         AccountCommand::Logins(command) => return logins::run(command, context).await,
         AccountCommand::Blocks(command) => return blocks::run(command, context).await,
-        AccountCommand::Export { dir } => return export::write(&dir, context).await,
+        AccountCommand::Export { dir: Some(dir), estimate: false } => {
+            estimate::announce(context).await;
+            return export::write(&dir, context).await;
+        }
+        AccountCommand::Export { .. } => return estimate::show(context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),
         AccountCommand::Restrict { lift } => {
             let text = if lift { "Lifted the restriction" } else { "Restricted the account" };

@@ -307,13 +307,16 @@ async fn write_custodians(
         settings[name] = json!(view);
         devices[name] =
             json!(settings[name].as_object_mut().and_then(|o| o.shift_remove("devices")));
-        let (mut found, mut from) = (Vec::new(), Some(0));
-        while from.is_some() {
+        let (mut found, mut from) = (Vec::new(), None);
+        loop {
             let custodian = Some(name.parse().map_err(Failure::bad_answer)?);
             let query = ReleasesQuery { custodian, from };
             let page = client.call(&ListKeyReleases { account, query }).await?;
             found.extend(page.releases);
-            from = page.next.filter(|next| Some(*next) > from);
+            from = page.next.filter(|next| from.is_none_or(|from| *next < from));
+            if from.is_none() {
+                break;
+            }
         }
         releases[name] = json!(found);
     }

@@ -3,6 +3,7 @@
 pub(crate) mod account;
 pub(crate) mod blocks;
 pub(crate) mod device;
+mod estimate;
 mod export;
 pub(crate) mod forks;
 pub(crate) mod login;

@@ -177,6 +177,14 @@ fn list(view: &OfficersView) -> Result<String, Failure> {
     for a in &view.auditors {
         out += &format!("\nauditor {} {} until {}", a.id, a.name, time(a.expires_ms));
     }
+    out += &format!("\noverall release budget: {} keys an hour", view.release_keys_per_hour);
+    for b in &view.extra_budgets {
+        let what = match &b.export_device {
+            Some(device) => format!("{} keys left for an export by device {device}", b.keys),
+            None => format!("{} more keys an hour", b.keys_per_hour),
+        };
+        out += &format!("\naccount {}: {what}, until {}", b.account, time(b.until_ms));
+    }
     let of = |state| view.trusted.iter().filter(move |t| t.state == state);
     out.extend(of(TrustedState::InEffect).map(|t| format!("\nin effect: {}", trusted(t))));
     out.extend(of(TrustedState::NoDescriptor).map(|t| {

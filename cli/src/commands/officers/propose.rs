@@ -12,15 +12,16 @@ use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, ChatBranch, ErasureBudget, ErasureScope, Floor, KeyHash, Officer,
-    OfficerKey, Proposal, ShredKey, Statement, ThawScope, Waits,
+    OfficerKey, Proposal, RELEASE_BUDGET_MIN, ShredKey, Statement, ThawScope, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::types::{
-    AccountId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, LogRoot, OfficerId,
-    PublicKey, StatementHash,
+    AccountId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, HomeId, LogRoot,
+    OfficerId, PublicKey, StatementHash,
 };
 use quorate_protocol::api::officers::{OfficersView, TrustedRole};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -190,10 +191,49 @@ pub enum ProposalArgs {
         home: HomeId,
         /// A number of keys
         #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().keys)]
-        keys: std::num::NonZeroU32,
+        keys: NonZeroU32,
         /// A part of the home's keys, 0 to 100
         #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().percent, value_parser = clap::value_parser!(u8).range(0..=100))]
         percent: u8,
+    },
+    /// Change how many keys this custodian releases to each home; one node gets a quarter
+    SetReleaseBudget {
+        /// Without a decision, it is 33554432
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(RELEASE_BUDGET_MIN)..))]
+        keys_per_hour: u32,
+    },
+    /// Give an account, such as a bot, a larger release budget
+    RaiseAccountBudget {
+        /// The account's id
+        account: AccountId,
+        /// Keys on top of the ordinary 1024 an hour; as many can be released at once
+        #[arg(long, value_name = "N")]
+        keys_per_hour: NonZeroU32,
+        /// Days until it ends, at most 359
+        #[arg(long, value_name = "N", default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=359))]
+        for_days: u64,
+    },
+    /// Give one device a release budget for one export; `account export --estimate` prints the values
+    ///
+    /// First confirm with the account's owner, through an identity authority, that they want this export.
+    AllowExport {
+        /// The account's id
+        account: AccountId,
+        /// The id of the device that exports
+        #[arg(long, value_name = "ID")]
+        device: DeviceId,
+        /// Keys on top of the ordinary budget; they do not refill
+        #[arg(long, value_name = "N")]
+        keys: NonZeroU32,
+        /// Hours from now until it ends, at most 312
+        #[arg(long, value_name = "N", default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=312))]
+        for_hours: u64,
+    },
+    /// End an account's larger release budgets, or a raised overall budget, at once
+    WithdrawBudget {
+        /// The account's id [default: the overall budget]
+        #[arg(long, value_name = "ID")]
+        account: Option<AccountId>,
     },
     /// Let an auditor read the log's entries and who they are about
     AdmitAuditor(AuditorArgs),
@@ -327,6 +367,16 @@ impl ProposalArgs {
             Self::SetErasureBudget { home, keys, percent } => {
                 Action::SetErasureBudget { home, budget: ErasureBudget { keys, percent } }
             }
+            Self::SetReleaseBudget { keys_per_hour } => Action::SetReleaseBudget { keys_per_hour },
+            Self::RaiseAccountBudget { account, keys_per_hour, for_days } => {
+                let until_ms = now_ms() + for_days * DAY_MS;
+                Action::RaiseAccountBudget { account, keys_per_hour, until_ms }
+            }
+            Self::AllowExport { account, device, keys, for_hours } => {
+                let until_ms = now_ms() + for_hours * HOUR_MS;
+                Action::AllowExport { account, device, keys, until_ms }
+            }
+            Self::WithdrawBudget { account } => Action::WithdrawBudget { account },
             Self::Leave => Action::Leave,
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWitnesses { witnesses } => {

@@ -190,6 +190,23 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::SetErasureBudget { home, budget } => {
             format!("set the budget for erasures of home {home} to {budget}")
         }
+        Action::SetReleaseBudget { keys_per_hour } => format!(
+            "release up to {keys_per_hour} keys an hour to each home, and a quarter of that to one node"
+        ),
+        Action::RaiseAccountBudget { account, keys_per_hour, until_ms } => format!(
+            "release {keys_per_hour} more keys an hour to account {account}, until {}. Warning: a thief of any of its devices can then read that much faster",
+            time(*until_ms)
+        ),
+        Action::AllowExport { account, device, keys, until_ms } => format!(
+            "let device {device} of account {account} read {keys} more keys, once, until {}. Warning: a thief of the device would ask for this, too",
+            time(*until_ms)
+        ),
+        Action::WithdrawBudget { account: Some(account) } => {
+            format!("withdraw the extra release budgets of account {account}")
+        }
+        Action::WithdrawBudget { account: None } => {
+            "lower the overall release budget to its default, if it is higher".into()
+        }
         Action::Shred { keys } => {
             let keys = keys.iter().map(|k| format!("\n    chat {} key {}", k.chat, k.key));
             format!("destroy these shares for good:{}", keys.collect::<String>())

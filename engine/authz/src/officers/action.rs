@@ -4,11 +4,19 @@ use super::{Bootstrap, CharterRevision, Dependence, Floor, KeyHash, Officer, Off
 use crate::auditor::Auditor;
 use crate::identity::AuthorityRecord;
 use quorate_core::types::{
-    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, HomeId, KeyId, NodeId,
-    OfficerId, PolicyId, StatementHash,
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, HomeId, KeyId,
+    NodeId, OfficerId, PolicyId, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+
+/// The smallest overall release budget, in keys per hour. A home's node then gets 1,024 at once.
+pub const RELEASE_BUDGET_MIN: u32 = 8_192;
+/// The longest time for an account's raised budget. It ends before its decision's fields expire.
+pub const EXTRA_BUDGET_MS_MAX: u64 = 360 * 24 * 60 * 60 * 1000;
+/// The longest time for an export's budget.
+pub const EXPORT_BUDGET_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1000;
 
 /// Consecutive statements of a chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +162,27 @@ pub enum Action {
         home: HomeId,
         budget: ErasureBudget,
     },
+    /// Sets how many keys this custodian releases to each home. One node gets a quarter.
+    SetReleaseBudget {
+        keys_per_hour: u32,
+    },
+    /// Lets an account have this many more keys released. It replaces an earlier raise.
+    RaiseAccountBudget {
+        account: AccountId,
+        keys_per_hour: NonZeroU32,
+        until_ms: WallMs,
+    },
+    /// Lets one device read this many more keys, once. It replaces the account's earlier export.
+    AllowExport {
+        account: AccountId,
+        device: DeviceId,
+        keys: NonZeroU32,
+        until_ms: WallMs,
+    },
+    /// Ends an account's extra budgets. With `None`, lowers the overall budget to its default.
+    WithdrawBudget {
+        account: Option<AccountId>,
+    },
     /// Approves all parts of a revision, and withdraws the parties that it does not list.
     ///
     /// Afterwards, only revisions approve homes, authorities, custodians, policies and moves.
@@ -166,14 +195,14 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ErasureBudget {
-    pub keys: std::num::NonZeroU32,
+    pub keys: NonZeroU32,
     /// Of the home's keys.
     pub percent: u8,
 }
 
 impl Default for ErasureBudget {
     fn default() -> Self {
-        Self { keys: const { std::num::NonZeroU32::new(1_000).unwrap() }, percent: 1 }
+        Self { keys: const { NonZeroU32::new(1_000).unwrap() }, percent: 1 }
     }
 }
 
@@ -254,7 +283,18 @@ impl Action {
                 | Action::CancelErasures { scope: ErasureScope::Chat(_) }
                 | Action::SettleFork { .. }
                 | Action::Thaw { scope: ThawScope::Chat(_) }
-        )
+        ) || self.budget_account().is_some()
+    }
+
+    /// Returns the account whose release budget it changes.
+    pub fn budget_account(&self) -> Option<AccountId> {
+        match *self {
+            Action::RaiseAccountBudget { account, .. } | Action::AllowExport { account, .. } => {
+                Some(account)
+            }
+            Action::WithdrawBudget { account } => account,
+            _ => None,
+        }
     }
 
     /// Returns the officer whose own approval does not count.

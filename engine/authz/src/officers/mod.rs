@@ -19,7 +19,8 @@ mod proposal;
 mod roster;
 
 pub use action::{
-    Action, ApprovedCustodian, ChatBranch, ErasureBudget, ErasureScope, ShredKey, ThawScope,
+    Action, ApprovedCustodian, ChatBranch, EXPORT_BUDGET_MS_MAX, EXTRA_BUDGET_MS_MAX,
+    ErasureBudget, ErasureScope, RELEASE_BUDGET_MIN, ShredKey, ThawScope,
 };
 pub use bootstrap::{Bootstrap, Officer, RosterRecovery, WAIT_MS_MAX, Waits};
 pub use charter::{

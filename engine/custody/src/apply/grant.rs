@@ -90,13 +90,16 @@ impl Run<'_> {
             Reason::Search if grant.claims().actions == [GrantAction::Search] => {
                 ReleaseBudget::open_for_search(self.kv, now_ms, &account, &c.home, c.node)?
             }
-            Reason::Search => {
-                // A home that calls its reads searches must gain nothing. The entry says `read`,
-                // because audits learn from the reason which budget paid.
-                draft.entry.reason = Some("read".to_owned());
+            Reason::Search | Reason::Read | Reason::Write | Reason::Drill => {
+                if c.reason == Reason::Search {
+                    // A home that calls its reads searches must gain nothing. The entry says `read`,
+                    // because audits learn from the reason which budget paid.
+                    draft.entry.reason = Some("read".to_owned());
+                }
+                let reader = Some(device).filter(|_| draft.entry.reason.as_deref() == Some("read"));
                 ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?
+                    .with_extra(self.kv, account, reader, None)?
             }
-            _ => ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?,
         };
         let spent = row.map_or(0, |r| r.spent);
         Ok(ValidGrant { grant, public, members, spent, is_new: row.is_none(), budget })
@@ -139,6 +142,7 @@ impl Permission for ValidGrant {
 
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError> {
         self.budget.save(kv)?;
+        self.budget.record(&mut draft.entry.event);
         let key = GrantKey { device: *self.grant.device(), id: self.grant.claims().id };
         if self.is_new {
             draft.attach(self.grant.hash().0, evidence::of_grant(&self.grant, &self.public));

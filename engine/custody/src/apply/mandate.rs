@@ -101,6 +101,7 @@ impl Permission for ValidMandate {
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError> {
         draft.attach_deletion(kv, &self.mandate)?;
         self.budget.save(kv)?;
+        self.budget.record(&mut draft.entry.event);
         let id = self.mandate.id();
         tables::MANDATE_AGE.insert(kv, (self.mandate.deletion().ends_ms(), id))?;
         tables::MANDATE.put(kv, id, &self.row)

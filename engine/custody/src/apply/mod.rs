@@ -35,7 +35,7 @@ use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
-use crate::state::{epochs, tables};
+use crate::state::{epochs, releases, tables};
 use quorate_authz::grant::{KnownGrants, NoGrantCache};
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
 use quorate_core::types::kv::{Kv, KvError};
@@ -266,8 +266,9 @@ impl Run<'_> {
         }
         let restored = planted::log_to_restore(&self.log, &effect);
         let entry = self.log.append(self.kv, &draft.entry, &draft.disclosed_fields)?;
-        if let Some(log) = restored {
-            self.log = log;
+        match restored {
+            Some(log) => self.log = log,
+            None => releases::link(self.kv, &draft.entry, &draft.disclosed_fields)?,
         }
         if let Effect::Released(granted) = &mut effect {
             granted.entry = entry;

@@ -4,6 +4,7 @@ use super::decisions::{ActionResult, impossible};
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{EraseFields, Freeze, Operator};
+use crate::state::budget::decided::change_budget;
 use crate::state::charter::charter;
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::frozen_periods;
@@ -11,15 +12,16 @@ use crate::state::moves::{homes_that_left, is_source};
 use crate::state::rows::{
     self, Cancellation, FreezeKind, FreezeOrigin, FreezeRow, HoldRow, MoveApproval, PolicyRow,
 };
-use crate::state::{tables, view};
+use crate::state::{chains, releases, tables, view};
 use crate::{FREEZES_MAX, FREEZES_PER_PERSON_MAX};
 use quorate_authz::auditor::AUDITORS_MAX;
 use quorate_authz::officers::{
-    Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, Roster, ShredKey, ThawScope,
+    Action, EXPORT_BUDGET_MS_MAX, EXTRA_BUDGET_MS_MAX, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS,
+    RELEASE_BUDGET_MIN, Roster, ShredKey, ThawScope,
 };
 use quorate_core::policy::Policy;
-use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_log::{Event, Subject};
 use quorate_protocol::peer::{FreezeScope, KeyRef};
 
@@ -172,7 +174,7 @@ impl Run<'_> {
             Action::ApproveAuthority { record } => self.check_authority(record),
             Action::ApproveCustodians { custodians } => self.check_custodians(custodians, &floor),
             Action::SetWitnesses { witnesses: Some(needed) } => {
-                let approved = crate::state::chains::custodians(self.kv)?;
+                let approved = chains::custodians(self.kv)?;
                 let others = approved.map_or(0, |row| row.others.len());
                 if usize::from(needed.get()) > others {
                     return Err(impossible(format!("only {others} other custodians are approved")));
@@ -197,8 +199,37 @@ impl Run<'_> {
             Action::EndHold { chat } => {
                 approved(tables::HOLD.contains(self.kv, chat)?, "hold of this chat".into())
             }
+            Action::SetReleaseBudget { keys_per_hour } if *keys_per_hour < RELEASE_BUDGET_MIN => {
+                Err(impossible(format!("choose at least {RELEASE_BUDGET_MIN} keys an hour")))
+            }
+            Action::RaiseAccountBudget { account, until_ms, .. } => {
+                self.check_extra_budget((account, None), *until_ms, draft.time_ms())
+            }
+            Action::AllowExport { account, device, until_ms, .. } => {
+                self.check_extra_budget((account, Some(device)), *until_ms, draft.time_ms())
+            }
             _ => Ok(()),
         }
+    }
+
+    /// The reasons name no account, because the log keeps them after its disclosed fields.
+    fn check_extra_budget(
+        &self,
+        (account, exporter): (&AccountId, Option<&DeviceId>),
+        until_ms: WallMs,
+        now_ms: WallMs,
+    ) -> ActionResult<()> {
+        let life_ms = if exporter.is_some() { EXPORT_BUDGET_MS_MAX } else { EXTRA_BUDGET_MS_MAX };
+        if until_ms <= now_ms || until_ms - now_ms > life_ms {
+            let days = life_ms / (24 * 60 * 60 * 1000);
+            return Err(impossible(format!("the budget must end within the next {days} days")));
+        }
+        let state = chains::account(self.kv, account)?;
+        let state = state.ok_or_else(|| impossible("this custodian does not know the account"))?;
+        if exporter.is_some_and(|device| !state.devices.contains_key(device)) {
+            return Err(impossible("the account has no such device"));
+        }
+        Ok(())
     }
 
     /// Carries out an action that a quorum approved and [`Self::check_action`] accepted.
@@ -246,6 +277,10 @@ impl Run<'_> {
             Action::SetErasureBudget { home, budget } => {
                 HomeErasures::update(self.kv, home, |row| row.set(*budget))?
             }
+            Action::SetReleaseBudget { .. }
+            | Action::RaiseAccountBudget { .. }
+            | Action::AllowExport { .. }
+            | Action::WithdrawBudget { .. } => change_budget(self.kv, act, entry, draft.time_ms())?,
             Action::Shred { keys } => {
                 let key = |k: &ShredKey| KeyRef { chat: k.chat, key_id: k.key };
                 return Ok(self.shred_keys(draft, &keys.iter().map(key).collect::<Vec<_>>())?);
@@ -315,7 +350,7 @@ impl Run<'_> {
         draft.record(Event::EraseFields { entries: c.entries.clone(), scope });
         let mut erased = 0;
         for index in &c.entries {
-            erased += quorate_log::erase_fields(self.kv, *index, c.chat.as_ref())?;
+            erased += releases::erase_early(self.kv, *index, c.chat.as_ref())?;
         }
         if erased > 0 {
             self.schedule_sweep(draft.entry.index)?;

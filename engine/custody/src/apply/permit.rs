@@ -19,7 +19,7 @@ use quorate_authz::officers::{
 };
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
-use quorate_log::{Entry, EntryRandomness, Event, HexBytes, OfficersStatement};
+use quorate_log::{DisclosedKind, Entry, EntryRandomness, Event, HexBytes, OfficersStatement};
 use std::collections::BTreeMap;
 
 /// A permission that was signed before more decisions than this has to be signed again.
@@ -27,6 +27,9 @@ const LATER_DECISIONS_MAX: usize = 1_024;
 
 /// Names the action's subject in the deciding entry. The entry of its effect does not repeat it.
 fn record_subject(draft: &mut Draft<'_>, act: &Action) {
+    if let Some(account) = act.budget_account() {
+        draft.open(DisclosedKind::Account, account.0);
+    }
     match act {
         Action::Thaw { scope } => draft.officers().scope = Some(draft.scope(&freeze_scope(scope))),
         Action::Hold { chat } | Action::EndHold { chat } => {

@@ -85,7 +85,9 @@ impl Denial {
             Self::Key(refusal) => refusal,
             Self::Budget(Exhausted { of, retry_ms }) => match of {
                 ACCOUNT_BUDGET | SEARCH_BUDGET => Refusal::AccountBudget { retry_ms },
-                HOME_NODE_BUDGET | DRILL_BUDGET => Refusal::HomeNodeBudget { retry_ms },
+                _ if of.is(HOME_NODE_BUDGET) || of.is(DRILL_BUDGET) => {
+                    Refusal::HomeNodeBudget { retry_ms }
+                }
                 _ => Refusal::OverallBudget { retry_ms },
             },
             Self::Store(e) => return Err(e),
@@ -109,6 +111,8 @@ impl Run<'_> {
             node,
             authority: HexBytes(authority),
             lease_key: HexBytes(lease_key),
+            extra_budget: None,
+            overall_budget: None,
         }));
         draft.entry.home = Some(home.clone());
         let refuse_all = |draft: &mut Draft<'_>, denial: Denial| {

@@ -1,4 +1,4 @@
-//! Queries about accounts: their statements on all branches, closings, and releases.
+//! Queries about accounts: their statements on all branches, and closings.
 
 use crate::state::audits::fields_kept_from;
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
@@ -12,17 +12,14 @@ use quorate_authz::identity::{
     self, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal, account_id,
 };
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
-use quorate_log::{DisclosedKind, Entry, EntryKind, KeyOutcome, Log};
+use quorate_core::types::{AccountId, ChatId, DeploymentId, StatementHash, WallMs};
+use quorate_log::Log;
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, ChainChanges};
-use quorate_protocol::releases::{KeyRelease, KeyReleases};
 use std::collections::BTreeMap;
 
 /// The feed can name the changes of this many of the newest log entries.
 pub(crate) const ANNOUNCED_ENTRIES: u64 = 1 << 20;
 const CHANGES_PER_FEED_MAX: usize = 4_096;
-const ENTRIES_SEARCHED_MAX: u64 = 4_096;
-const RELEASES_PER_PAGE: usize = 64;
 
 pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountHistory>, KvError> {
     tables::HISTORY.get(kv, id)
@@ -209,43 +206,4 @@ pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvE
 pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
     let is_private = chains::chat(kv, chat)?.is_some_and(|summary| summary.public_from.is_none());
     Ok(is_private && tables::CLOSURES.is_deserted(kv, chat)?)
-}
-
-/// Searches a part of the log for the requests of keys that `home` made for `account`.
-///
-/// An index by account would slow every release, and would outlive the disclosed fields. Releases
-/// under disclosure orders are left out.
-pub fn account_releases(
-    kv: &dyn KvRead,
-    home: &HomeId,
-    account: &AccountId,
-    from: u64,
-) -> Result<KeyReleases, KvError> {
-    let (size, mut releases) = (Log::load(kv)?.size(), Vec::new());
-    for index in from..size {
-        if index - from == ENTRIES_SEARCHED_MAX || releases.len() == RELEASES_PER_PAGE {
-            return Ok(KeyReleases { releases, next: Some(index) });
-        }
-        let fields = quorate_log::disclosed_fields(kv, index)?;
-        let of = |kind| fields.iter().filter(move |f| f.kind == kind).map(|f| f.value);
-        if of(DisclosedKind::Account).next().is_none_or(|id| id.0 != account.0) {
-            continue;
-        }
-        let Some(json) = quorate_log::entry_bytes(kv, index)? else { continue };
-        let entry = Entry::from_json(&json).map_err(|e| KvError(e.to_string()))?;
-        let is_release = matches!(entry.kind(), EntryKind::Release | EntryKind::MandateRelease);
-        if is_release && entry.home.as_ref() == Some(home) {
-            let released = entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released).count();
-            releases.push(KeyRelease {
-                entry: index,
-                time_ms: entry.time_ms,
-                reason: entry.reason,
-                device: of(DisclosedKind::Device).next().map(|id| id.to_string()),
-                chats: of(DisclosedKind::Chat).map(|id| id.to_string()).collect(),
-                released,
-                refused: entry.keys.len() - released,
-            });
-        }
-    }
-    Ok(KeyReleases { releases, next: None })
 }

@@ -13,6 +13,7 @@ pub(crate) mod key_access;
 pub(crate) mod losses;
 pub(crate) mod memberships;
 pub(crate) mod moves;
+pub(crate) mod releases;
 pub(crate) mod retention;
 pub(crate) mod rows;
 pub(crate) mod standings;

@@ -382,8 +382,8 @@ impl Expires for BucketRow {
 /// A chat, and the home that stored keys for it.
 pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
 
-/// A place in the index: period, chat, home, epoch and key.
-pub type EpochKey = (u32, ChatId, HomeId, KeyEpoch, KeyId);
+/// A place in the index: chat, home, epoch and key.
+pub type EpochKey = (ChatId, HomeId, KeyEpoch, KeyId);
 
 /// A legal hold.
 #[derive(Serialize, Deserialize)]

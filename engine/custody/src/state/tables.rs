@@ -4,7 +4,9 @@
 //! `for_ever` with a reason, or for a year. Rows that are kept for a year expire without further
 //! code; `retention.rs` says how. A custodian has no backups.
 
+use super::budget::decided::ExtraBudgets;
 use super::erasure::charges::{AccountErasures, HomeErasures};
+use super::releases::LastRelease;
 use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
@@ -61,6 +63,12 @@ quorate_core::tables! {
     /// The disclosed fields of each entry. Their expiry starts that of other metadata.
     LOG_FIELDS: Table<u64, Vec<DisclosedField>> = quorate_log::DISCLOSED_FIELDS,
         { about: About::Account, kept: until("it is 364 days old, or its entry is pruned") };
+    /// For a release, the entry of the same account's previous one.
+    LOG_PREVIOUS: Table<u64, u64> = quorate_log::PREVIOUS,
+        { about: About::Account, kept: until("the disclosed fields of its entry are removed") };
+    /// The entry of each account's newest release.
+    pub(crate) LAST_RELEASE: Table<AccountId, LastRelease> = Table::new(0x1f, "last-release"),
+        { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The first entry whose disclosed fields have not expired.
     pub(crate) FIELDS_KEPT: Table<(), u64> = Table::new(0x63, "first-disclosed-field"),
         { about: About::Custodian, kept: until("the next one replaces it") };
@@ -99,9 +107,6 @@ quorate_core::tables! {
     pub(crate) CHAT_EPOCH: Table<EpochKey, WallMs> = Table::new(0x36, "chat-epoch"),
         { about: About::Chat,
           kept: for_ever("a destroyed key still marks the end of the epoch before it") };
-    /// The number of rows that were ever inserted into `CHAT_EPOCH`.
-    pub(crate) INDEXED: Table<(), u64> = Table::new(0x1f, "chat-epoch-count"),
-        { about: About::Custodian, kept: until("the next one replaces it") };
     /// The number of shares under each wrapping version.
     pub(crate) LIVE: Table<u32, u64> = Table::new(0x18, "live-shares"),
         { about: About::Custodian, kept: for_ever("there is one small row for each version") };
@@ -152,6 +157,12 @@ quorate_core::tables! {
     /// An account's token buckets, by the budget's number.
     pub(crate) ACCOUNT_BUCKET: Table<(AccountId, u8), BucketRow> =
         Table::new(0x1c, "account-budget"),
+        { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
+    /// The overall release budget that officers have set, in keys per hour.
+    pub(crate) RELEASE_BUDGET: Table<(), u32> = Table::new(0x1d, "release-budget"),
+        { about: About::Custodian, kept: until("officers replace or withdraw it") };
+    /// The release budgets that officers gave each account, besides its ordinary one.
+    pub(crate) EXTRA_BUDGET: Table<AccountId, ExtraBudgets> = Table::new(0x1e, "extra-budget"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The number of refusals that got no log entry.
     pub(crate) UNLOGGED: Table<Spender, UnloggedRow> = Table::new(0x2e, "unlogged-refusals"),

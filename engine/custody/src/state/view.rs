@@ -384,7 +384,7 @@ fn epochs_in_scope(
     let mut found = epochs::scan(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
     found.reverse();
     let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
-    // Looking up each epoch again would cost a seek in every period of the index.
+    // Looking up each epoch again would cost two more seeks.
     let first_ms = |at: usize| {
         let later = &found[at..];
         later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures or releases, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -161,6 +161,9 @@ pub fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::Hold { .. }
         | Action::CancelErasures { .. }
         | Action::SetErasureBudget { .. }
+        | Action::SetReleaseBudget { .. }
+        | Action::RaiseAccountBudget { .. }
+        | Action::AllowExport { .. }
         | Action::AcceptCharter(_)
         | Action::ApprovePolicy { .. }
         | Action::ApproveMove { .. }
@@ -191,6 +194,7 @@ pub fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::Shred { .. }
         | Action::Leave
         | Action::EndHold { .. }
+        | Action::WithdrawBudget { .. }
         | Action::DismissAuditor { .. }
         | Action::WithdrawHome { .. }
         | Action::WithdrawAuthority { .. }
@@ -209,6 +213,12 @@ pub fn revokes(restriction: &Action, permission: &Action) -> bool {
         (Action::DismissAuditor { auditor: id }, Action::AdmitAuditor { auditor }) => {
             *id == auditor.id()
         }
+        (
+            Action::WithdrawBudget { account },
+            Action::SetReleaseBudget { .. }
+            | Action::RaiseAccountBudget { .. }
+            | Action::AllowExport { .. },
+        ) => *account == permission.budget_account(),
         (Action::EndHold { chat: id }, Action::Hold { chat }) => id == chat,
         (Action::DeclareLost { policy: a, .. }, Action::DeclareLost { policy: b, .. }) => {
             a == b || a.is_none() || b.is_none()
@@ -225,7 +235,12 @@ pub fn revokes(restriction: &Action, permission: &Action) -> bool {
 pub(crate) fn outdates(later: &Action, permission: &Action) -> bool {
     let same_subject = match (later, permission) {
         (Action::ApproveCustodians { .. }, Action::ApproveCustodians { .. })
+        | (Action::SetReleaseBudget { .. }, Action::SetReleaseBudget { .. })
         | (Action::SetWitnesses { .. }, Action::SetWitnesses { .. }) => true,
+        (Action::RaiseAccountBudget { .. }, Action::RaiseAccountBudget { .. })
+        | (Action::AllowExport { .. }, Action::AllowExport { .. }) => {
+            later.budget_account() == permission.budget_account()
+        }
         (Action::ApproveHome { home: a, .. }, Action::ApproveHome { home: b, .. })
         | (Action::SetErasureBudget { home: a, .. }, Action::SetErasureBudget { home: b, .. }) => {
             a == b

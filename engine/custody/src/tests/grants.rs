@@ -348,3 +348,146 @@ fn what_a_node_remembers_of_grants_changes_nothing_that_it_decides() {
         assert_eq!(results(effect), [Err(Refusal::Grant(why))]);
     }
 }
+
+/// Returns how many keys are released to Anna's phone until a budget refuses one, and the refusal.
+fn drain(b: &mut Bench, reason: Reason) -> (u64, Refusal) {
+    let mut released = 0;
+    loop {
+        let n = b.last_entry().index as u8;
+        let actions = vec![GrantAction::Read, GrantAction::Write];
+        let fresh = claims(&home("ae"), &[key_ref(1, 1)], b.clock);
+        let grant = sign(Claims { id: GrantId([n; 16]), actions, ..fresh });
+        let all = Release { reason, ..under(&grant, n, true, vec![key_ref(1, 1); 256]) };
+        for result in results(&b.effect(Command::Release(all))) {
+            match result {
+                Ok(_) => released += 1,
+                Err(why) => return (released, why),
+            }
+        }
+    }
+}
+
+#[test]
+fn an_extra_budget_pays_only_for_its_purpose_and_until_its_end() {
+    let (account, keys) = (person(), std::num::NonZeroU32::new(600).unwrap());
+    let export = |device, until_ms| Action::AllowExport { account, device, keys, until_ms };
+    let raise =
+        |account, until_ms| Action::RaiseAccountBudget { account, keys_per_hour: keys, until_ms };
+    let later = T0 + 9 * HOUR;
+    for (act, reason, at_once, in_an_hour) in [
+        (export(phone(), later), Reason::Read, 600, 0),
+        (export(phone(), later), Reason::Write, 0, 0),
+        (export(DeviceId([9; 32]), later), Reason::Read, 0, 0),
+        (export(phone(), T0), Reason::Read, 0, 0),
+        (raise(account, later), Reason::Write, 600, 600),
+        (raise(account, T0 + HOUR), Reason::Read, 600, 0),
+        (raise(AccountId([9; 32]), later), Reason::Read, 0, 0),
+    ] {
+        let mut b = stored();
+        change_budget(&mut b.kv, &act, 1, T0).unwrap();
+        assert_eq!(drain(&mut b, reason).0, ACCOUNT_BUDGET.capacity + at_once, "{act:?}");
+        b.clock += HOUR;
+        assert_eq!(drain(&mut b, reason).0, ACCOUNT_BUDGET.per_hour + in_an_hour, "{act:?}");
+        change_budget(&mut b.kv, &act, 1, b.clock).unwrap();
+        b.effect(by_quorum(Action::WithdrawBudget { account: Some(account) }));
+        assert_eq!(drain(&mut b, reason).0, 0, "{act:?}");
+    }
+}
+
+#[test]
+fn officers_set_the_overall_budget_and_a_withdrawal_never_raises_it() {
+    let set = |keys_per_hour| by_quorum(Action::SetReleaseBudget { keys_per_hour });
+    let withdraw = || by_quorum(Action::WithdrawBudget { account: None });
+    let mut b = stored();
+    assert!(matches!(b.effect(set(8_191)), Effect::Refused { .. }));
+    assert_eq!(b.effect(set(8_192)), Effect::Done);
+    b.effect(withdraw());
+    assert!(matches!(drain(&mut b, Reason::Read), (1_024, Refusal::HomeNodeBudget { .. })));
+    assert_eq!(b.effect(set(u32::MAX)), Effect::Done);
+    assert!(matches!(drain(&mut b, Reason::Read), (1_024, Refusal::AccountBudget { .. })));
+    b.effect(by_quorum_because(Action::WithdrawBudget { account: None }, "again"));
+    assert_eq!(overall_budget(&b.kv), Ok(None));
+}
+
+/// Counts each seek, and each row that a scan returns.
+struct CountedReads<'a>(&'a MemKv, std::cell::Cell<usize>);
+
+impl KvRead for CountedReads<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.1.set(self.1.get() + 1);
+        self.0.get(key)
+    }
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        reverse: bool,
+    ) -> Result<Vec<kv::Row>, KvError> {
+        let rows = self.0.scan(from, to, limit, reverse)?;
+        self.1.set(self.1.get() + 1 + rows.len());
+        Ok(rows)
+    }
+}
+
+/// Lists the entries of Anna's releases, page by page.
+fn listed(kv: &dyn KvRead) -> Vec<u64> {
+    let (mut entries, mut from) = (Vec::new(), None);
+    loop {
+        let page = account_releases(kv, (&home("ae"), &person()), from, T0).unwrap();
+        entries.extend(page.releases.iter().map(|release| release.entry));
+        from = page.next;
+        if from.is_none() {
+            return entries;
+        }
+    }
+}
+
+#[test]
+fn looking_up_a_chat_or_an_account_reads_as_much_in_a_large_store() {
+    use crate::state::epochs;
+    let reads = |others: u32| {
+        let mut b = stored();
+        let stranger = Claims { account: AccountId([9; 32]), ..good() };
+        let stranger = under(&sign(stranger), 200, true, vec![key_ref(1, 1)]);
+        for n in 0..3 {
+            b.effect(release(n, vec![key_ref(1, 1)]));
+            b.effects(vec![Command::Release(stranger.clone()); others as usize]);
+        }
+        let keys = (0..others * 2_000).map(|n| {
+            let (epoch, key) = (KeyEpoch::Content(n), key(1));
+            (chat(7), quorate_authz::orders::StoredEpoch { epoch, stored_ms: T0, key })
+        });
+        for some in Vec::from_iter(keys).chunks(256) {
+            epochs::insert(&mut b.kv, &home("ae"), some).unwrap();
+        }
+        let kv = CountedReads(&b.kv, 0.into());
+        let found = epochs::scan(&kv, (&home("ae"), &chat(1)), epochs::content_from(0), 9, false);
+        assert_eq!((found.unwrap().len(), epochs::homes(&kv, &chat(1)).unwrap().len()), (2, 1));
+        let for_chat = kv.1.take();
+        assert_eq!(listed(&kv).len(), 3);
+        (for_chat, kv.1.take())
+    };
+    assert_eq!(reads(1), reads(50));
+}
+
+#[test]
+fn an_erased_release_hides_no_older_one_and_a_cursor_opens_no_other_account() {
+    let mut b = stored();
+    let mut entries = Vec::new();
+    for n in 0..70 {
+        b.effect(release(n, vec![key_ref(1, 1)]));
+        entries.insert(0, b.last_entry().index);
+    }
+    assert_eq!(listed(&b.kv), entries);
+    let erased = [69, 30, 0].map(|at| entries.remove(at)).to_vec();
+    let (operator, reason) = (operator(), "asked".to_owned());
+    let erase = EraseFields { operator, reason, entries: erased.clone(), chat: None };
+    b.effect(Command::EraseFields(erase));
+    assert_eq!(listed(&b.kv), entries);
+    for (entry, previous) in quorate_log::PREVIOUS.all().rows(&b.kv, 100).unwrap() {
+        assert!(!erased.contains(&entry) && !erased.contains(&previous));
+    }
+    let other = account_releases(&b.kv, (&home("ae"), &AccountId([9; 32])), Some(entries[0]), T0);
+    assert_eq!(other.map(|page| (page.releases, page.next)), Ok((Vec::new(), None)));
+}

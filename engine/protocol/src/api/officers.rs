@@ -5,6 +5,7 @@
 
 use super::operator::OperatorReply;
 use super::registry::Statement;
+use crate::releases::ExtraBudgetView;
 use quorate_authz::officers::{Floor, ProposalId, ProposalOutcome};
 use quorate_authz::orders::OrderStatus;
 use quorate_core::types::OrderId;
@@ -37,6 +38,10 @@ pub struct OfficersView {
     pub trusted: Vec<TrustedView>,
     /// The revision in effect. One that waits for cosignatures is not shown here.
     pub charter: Option<CharterView>,
+    /// The overall release budget.
+    pub release_keys_per_hour: u64,
+    /// The extra release budgets that are in force.
+    pub extra_budgets: Vec<ExtraBudgetView>,
 }
 
 /// A revision of the charter.

@@ -267,7 +267,7 @@ impl Alarms {
     /// Looks at the budgets that a release for `account` has just been charged to.
     pub(super) fn release(&mut self, entry: &Entry, account: &AccountId, budget: &ReleaseBudget) {
         for (of, percent) in budget.used_percent().filter(|(_, percent)| *percent > 50) {
-            let (kind, name, is_new) = if [ACCOUNT_BUDGET, SEARCH_BUDGET].contains(&of) {
+            let (kind, name, is_new) = if of.is(ACCOUNT_BUDGET) || of.is(SEARCH_BUDGET) {
                 let is_new = is_new(&mut self.accounts, entry.time_ms / HOUR_MS, *account);
                 (AlarmKind::AccountBudget, format!("\"{}\"", of.name), is_new)
             } else {

@@ -13,6 +13,9 @@ pub(super) const CHAT_SETTLED: &str = "chose a branch of a chat's statements";
 pub(super) const FORK_SETTLED: &str = "settled the fork of an account";
 pub(super) const HOLD_BEGUN: &str = "put one chat under a legal hold for 90 days";
 pub(super) const CHAT_ERASURES_CANCELLED: &str = "cancelled the pending erasures of one chat";
+pub(super) const BUDGET_RAISED: &str = "raised the release budget of one account";
+pub(super) const EXPORT_ALLOWED: &str = "gave one account a release budget for an export";
+pub(super) const BUDGET_WITHDRAWN: &str = "withdrew the extra release budgets of one account";
 pub(super) const HOLD_ENDED: &str = "ended the legal hold of one chat";
 
 /// A decision of a custodian's officers or operators. It names no user and no chat.
@@ -160,6 +163,22 @@ impl Names {
             Action::CancelErasures { .. } => CHAT_ERASURES_CANCELLED.into(),
             Action::SetErasureBudget { home, budget } => {
                 format!("set the budget for erasures of home {home} to {budget}")
+            }
+            Action::SetReleaseBudget { keys_per_hour } => {
+                format!("set the overall release budget to {keys_per_hour} keys an hour")
+            }
+            Action::RaiseAccountBudget { keys_per_hour, until_ms, .. } => {
+                format!(
+                    "{BUDGET_RAISED} by {keys_per_hour} keys an hour, until {}",
+                    time(*until_ms)
+                )
+            }
+            Action::AllowExport { keys, until_ms, .. } => {
+                format!("{EXPORT_ALLOWED} of {keys} keys, until {}", time(*until_ms))
+            }
+            Action::WithdrawBudget { account: Some(_) } => BUDGET_WITHDRAWN.into(),
+            Action::WithdrawBudget { account: None } => {
+                "limited the overall release budget to its default".into()
             }
             Action::Shred { keys } => format!("shredded {} keys", keys.len()),
             Action::SettleChat(_) => CHAT_SETTLED.into(),

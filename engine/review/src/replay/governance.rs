@@ -4,8 +4,8 @@
 //! changes nothing until an entry says that it took effect.
 
 use super::changes::{
-    CHAT_ERASURES_CANCELLED, CHAT_SETTLED, Change, FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names,
-    appointed, decode_policy,
+    BUDGET_RAISED, BUDGET_WITHDRAWN, CHAT_ERASURES_CANCELLED, CHAT_SETTLED, Change, EXPORT_ALLOWED,
+    FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names, appointed, decode_policy,
 };
 use super::disclosed_fields::DisclosedFields;
 use quorate_authz::envelope::{Envelope, Signature};
@@ -140,7 +140,9 @@ fn has_signed_subject(action: &Action, entry: &Entry, fields: &DisclosedFields) 
         Action::Shred { keys } => {
             entry.keys.iter().map(|line| line.key).eq(keys.iter().map(|signed| signed.key))
         }
-        _ => true,
+        _ => {
+            action.budget_account().zip(fields.account(0)).is_none_or(|(signed, own)| signed == own)
+        }
     }
 }
 
@@ -194,6 +196,9 @@ impl Governance {
                     LoggedName::Hold,
                     LoggedName::EndHold,
                     LoggedName::CancelErasures,
+                    LoggedName::RaiseAccountBudget,
+                    LoggedName::AllowExport,
+                    LoggedName::WithdrawBudget,
                 ]
                 .into_iter()
                 .find(|kind| logged.acts.contains(kind));
@@ -251,6 +256,12 @@ impl Governance {
         };
         self.roster = Some(next.map_err(|e| format!("the appointment is not valid: {e}"))?);
         Ok(())
+    }
+
+    /// Returns the name of the proposal that an entry is about, and its action if that is readable.
+    pub(super) fn proposal_of(&self, entry: &Entry) -> Option<(&LoggedName, Option<&Action>)> {
+        let proposal = self.proposals.get(&entry.event.officers()?.proposal?.0)?;
+        Some((&proposal.kind, proposal.action.as_ref()))
     }
 
     fn is_officer(&self, id: &OfficerId) -> bool {
@@ -351,7 +362,9 @@ impl Governance {
         approvals.retain(|id| Some(id) != concerned);
         let has_quorum = self.require_quorum(&approvals);
         // A change names no chat and no account.
-        let (what, scope) = match action.as_ref().filter(|action| !action.is_private()) {
+        let is_described =
+            |action: &&Action| !action.is_private() || action.budget_account().is_some();
+        let (what, scope) = match action.as_ref().filter(is_described) {
             Some(action) => {
                 let thaw = matches!(action, Action::Thaw { .. });
                 (self.names.describe(action), thaw.then_some(quorate_log::Subject::All))
@@ -364,6 +377,9 @@ impl Governance {
             None if kind == LoggedName::Hold => (HOLD_BEGUN.into(), None),
             None if kind == LoggedName::EndHold => (HOLD_ENDED.into(), None),
             None if kind == LoggedName::CancelErasures => (CHAT_ERASURES_CANCELLED.into(), None),
+            None if kind == LoggedName::RaiseAccountBudget => (BUDGET_RAISED.into(), None),
+            None if kind == LoggedName::AllowExport => (EXPORT_ALLOWED.into(), None),
+            None if kind == LoggedName::WithdrawBudget => (BUDGET_WITHDRAWN.into(), None),
             None => (format!("shredded {} keys", entry.keys.len()), None),
         };
         let policy = match &action {
@@ -528,6 +544,10 @@ impl Governance {
             | Action::EndHold { .. }
             | Action::CancelErasures { .. }
             | Action::SetErasureBudget { .. }
+            | Action::SetReleaseBudget { .. }
+            | Action::RaiseAccountBudget { .. }
+            | Action::AllowExport { .. }
+            | Action::WithdrawBudget { .. }
             | Action::SettleFork { .. }
             | Action::DismissAuditor { .. }
             | Action::ApproveNode { .. }

@@ -2,6 +2,7 @@
 
 mod accounts;
 pub(crate) mod alarms;
+mod budgets;
 pub(crate) mod changes;
 pub(crate) mod deletions;
 pub(crate) mod devices;
@@ -31,15 +32,13 @@ use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::grant::GRANT_LIFE_S_MAX;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::EPOCH_RUN_MS_MAX;
-use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
     AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId,
-    NodeId, OrderId, PolicyId, RequestId, WallMs,
+    OrderId, PolicyId, RequestId, WallMs,
 };
-use quorate_custody::ReleaseBudget;
 use quorate_log::{
     DisclosedField, Entry, EntryKind, Event, Hash, HexBytes, KeyLine, KeyOutcome, LoggedName,
-    OfficersStatement, RESTORE_DRILL, Release, SEARCH, Subject,
+    OfficersStatement, RESTORE_DRILL, Release, Subject,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tally::Tally;
@@ -174,7 +173,7 @@ pub struct Replay {
     used: BTreeMap<[u8; 32], AuthorityUse>,
     frozen_all: bool,
     frozen: BTreeSet<ChatId>,
-    budgets: MemKv,
+    budgets: budgets::Budgets,
     /// Entries whose disclosed fields are missing without a recorded erasure.
     withheld: BTreeSet<u64>,
     period: Period,
@@ -197,6 +196,7 @@ impl Replay {
         if from > 0 {
             self.accounts.mark_pruned();
             self.governance.pruned = true;
+            self.budgets.is_overall_unknown = true;
         }
     }
 
@@ -546,6 +546,7 @@ impl Replay {
         self.destroy(entry);
         self.policies.extend(statement.policy);
         if !statement.acts.contains(&LoggedName::Decided) {
+            self.change_budgets(entry, entry.time_ms);
             self.take_effect(entry, fields);
         }
     }
@@ -666,7 +667,7 @@ impl Replay {
             let what = "shares were released to an account that was not a member of the chat";
             self.find(Code::ReleaseToStranger, entry, what);
         }
-        self.charge(entry, release.node, &account, lines.len());
+        self.charge((entry, release), (account, device), lines.len());
         let fresh = AuthorityUse {
             first_ms: entry.time_ms,
             who: (account, device),
@@ -688,28 +689,6 @@ impl Replay {
         if exceeded {
             let what = "a mandate was used twice for one lease key, or for more than eight";
             self.find(Code::MandateExceeded, entry, what);
-        }
-    }
-
-    /// Charges the release to the same budgets that the custodian uses.
-    fn charge(&mut self, entry: &Entry, node: NodeId, account: &AccountId, keys: usize) {
-        let Some(home) = &entry.home else {
-            return;
-        };
-        let sane = "only the replay writes these in-memory rows";
-        let (kv, at_ms) = (&self.budgets, entry.time_ms);
-        let budget = match entry.reason.as_deref().filter(|_| entry.kind() == EntryKind::Release) {
-            Some(RESTORE_DRILL) => ReleaseBudget::open_for_drill(kv, at_ms, account, home),
-            Some(SEARCH) => ReleaseBudget::open_for_search(kv, at_ms, account, home, node),
-            _ => ReleaseBudget::open(kv, at_ms, account, home, node),
-        };
-        let mut budget = budget.expect(sane);
-        let spent = (0..keys).find_map(|_| budget.take().err());
-        budget.save(&mut self.budgets).expect(sane);
-        self.tally.alarms.release(entry, account, &budget);
-        if let Some(spent) = spent {
-            let what = format!("the release exceeded the budget \"{}\"", spent.of.name);
-            self.find(Code::BudgetExceeded, entry, what);
         }
     }
 

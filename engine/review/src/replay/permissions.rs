@@ -17,7 +17,9 @@ impl Replay {
         if let Err(why) = checked {
             self.find(Code::DecisionUnauthorised, entry, why);
         }
+        self.budgets.is_overall_unknown |= decided.is_none();
         if let Some((decided, fields)) = decided {
+            self.change_budgets(&decided, entry.time_ms);
             self.take_effect(
                 &Entry { index: entry.index, time_ms: entry.time_ms, ..decided },
                 &fields,

@@ -445,3 +445,60 @@ fn a_result_contradicts_a_log_only_after_the_time_for_publishing_its_entry() {
     assert_eq!(judged(lines.len(), NOW), (false, true));
     assert_eq!(judged(lines.len(), LATE), (true, false));
 }
+
+#[test]
+fn releases_are_judged_by_the_budgets_that_officers_decided() {
+    use quorate_authz::officers::Action;
+    let (keys, until_ms) = (std::num::NonZeroU32::new(512).unwrap(), LATE + DAY);
+    let export = |device| Action::AllowExport { account: ANNA, device, keys, until_ms };
+    let raise = Action::RaiseAccountBudget { account: ANNA, keys_per_hour: keys, until_ms };
+    let withdraw = Action::WithdrawBudget { account: Some(ANNA) };
+    let small = Action::SetReleaseBudget { keys_per_hour: 8_192 };
+    // The decisions, whether they are readable, pruned or erased, and the keys that may follow.
+    for (n, (decisions, fate, allowed)) in [
+        (vec![], "readable", Some(2_048)),
+        (vec![export(PHONE)], "readable", Some(2_560)),
+        (vec![export(DeviceId([99; 32]))], "readable", Some(2_048)),
+        (vec![raise.clone()], "readable", Some(2_560)),
+        (vec![raise.clone(), withdraw], "readable", Some(2_048)),
+        (vec![raise.clone()], "erased", None),
+        (vec![raise], "pruned", None),
+        (vec![small.clone()], "readable", Some(1_024)),
+        (vec![small.clone()], "pruned", Some(1_024)),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut log = World::honest().logs.remove(0);
+        let decided = log.lines.len() as u64;
+        for act in decisions.clone() {
+            let Some(account) = act.budget_account() else {
+                log.decide(LATE, act, &[1, 2]);
+                continue;
+            };
+            let acts = vec![act.name().into(), "carried".into()];
+            let event = Event::OfficerProposal(OfficersStatement { acts, ..Default::default() });
+            log.put(event, LATE, |l| _ = l.open(DisclosedKind::Account, account.0));
+            log.last().attach_proposal(act);
+            log.last().disclosed_fields.retain(|_| fate != "erased");
+        }
+        let (first, is_small) = (log.lines.len() as u64, decisions.contains(&small));
+        for _ in 0..12 {
+            log.read(LATE, 9, &[1; 256]);
+            let Event::Release(release) = &mut log.last().entry.event else { panic!("a release") };
+            release.extra_budget = (!is_small).then_some(decided);
+            release.overall_budget = is_small.then_some(8_192);
+        }
+        let from = if fate == "pruned" { first } else { 0 };
+        let mut replay = Replay::new(D, &custodian(log.name), [].into(), Period::default());
+        replay.begin_at(from);
+        for line in &log.lines[from as usize..] {
+            replay.entry(&line.entry, &[0; 32], Some(&line.disclosed_fields));
+        }
+        let findings = replay.findings();
+        assert!(findings.iter().all(|f| f.code != Code::DecisionUnauthorised), "{findings:?}");
+        let exceeded = findings.iter().filter(|f| f.code == Code::BudgetExceeded);
+        let entry = exceeded.flat_map(|f| f.entries.clone()).min();
+        assert_eq!(entry.map(|entry| (entry - first) * 256), allowed, "case {n}");
+    }
+}

@@ -168,6 +168,8 @@ impl Made {
             node: 1,
             authority: HexBytes([authority; 32]),
             lease_key: HexBytes([n as u8; 32]),
+            extra_budget: None,
+            overall_budget: None,
         };
         let event = match kind {
             EntryKind::OrderRelease => Event::OrderRelease(Release {

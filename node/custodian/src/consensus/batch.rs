@@ -12,7 +12,8 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-const QUEUE_MAX: usize = 8_192;
+/// The largest `limits.home_requests_max` for 16 homes. That setting is the limit that they meet.
+const QUEUE_MAX: usize = 1 << 20;
 /// One proposal is being written while the next one is collected.
 const IN_FLIGHT_MAX: usize = 2;
 /// Limits a proposal to about 1.5 MB.

@@ -18,6 +18,7 @@ use quorate_custody::{
 };
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
+use quorate_protocol::releases::ExtraBudgetView;
 use quorate_protocol::reshare::LOST_WITNESS_ADVICE;
 use std::collections::BTreeMap;
 
@@ -230,6 +231,16 @@ impl Custodian {
 
     pub fn auditors(&self) -> Result<Vec<Auditor>, String> {
         Ok(self.seen(|kv, _| quorate_custody::auditors(kv))?.value)
+    }
+
+    /// Returns the overall release budget in keys per hour, and the extra budgets of accounts.
+    pub fn release_budgets(&self) -> Result<(u64, Vec<ExtraBudgetView>), String> {
+        let seen = self.seen(|kv, now_ms| {
+            let overall = quorate_custody::overall_budget(kv)?;
+            let overall = overall.map_or(quorate_custody::OVERALL_BUDGET.per_hour, u64::from);
+            Ok((overall, quorate_custody::extra_budgets(kv, now_ms)?))
+        })?;
+        Ok(seen.value)
     }
 
     pub fn proposal(&self, id: &ProposalId) -> Result<Option<ProposalState>, String> {

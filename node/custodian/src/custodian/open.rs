@@ -34,7 +34,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 // Limits for requests in flight on one connection.
-const HOME_IN_FLIGHT_MAX: usize = 1_024;
 const INTERNAL_IN_FLIGHT_MAX: usize = 64;
 const EXCHANGE_IN_FLIGHT_MAX: usize = 16;
 
@@ -88,6 +87,7 @@ impl Custodian {
             first_statements: first_statements(config)?,
             sealing_rotate: hours(rotation.sealing_h),
             wrapping_rotate: hours(24 * rotation.wrapping_days),
+            limits: config.limits.clone(),
             // A tick is a second.
             rewraps_per_tick: rotation.rewraps_s_max,
             rechecks_per_tick: config.possession.unwrap_or_default().checks_s_max,
@@ -121,7 +121,8 @@ impl Custodian {
     }
 
     pub fn register(&self, server: &PeerServer) {
-        server.register(services::CUSTODIAN, Allow::Homes, HOME_IN_FLIGHT_MAX, self.home_service());
+        let in_flight_max = self.home_service.options.limits.peer_in_flight_max;
+        server.register(services::CUSTODIAN, Allow::Homes, in_flight_max, self.home_service());
         let condition = Arc::new(super::health::ConditionService(self.clone()));
         server.register(services::CONDITION, Allow::Homes, super::health::IN_FLIGHT_MAX, condition);
         server.register(

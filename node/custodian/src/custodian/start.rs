@@ -38,6 +38,7 @@ use crate::{log, statements};
 use parking_lot::Mutex;
 use quorate_custody::Place;
 use quorate_net::clock::NodeClock;
+use quorate_net::grants::GrantCache;
 use quorate_net::workers::Workers;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -132,7 +133,7 @@ impl Custodian {
         );
         let shares = part!(
             Shares { signing, gate, cache, pool, replica, keys, cosigning, chains }
-            default { grants }
+            with { grants: options.limits.grant_cache_bytes_max.map_or_else(GrantCache::default, GrantCache::new) }
         );
         let erasures = part!(Erasures { signing, gate, replica, keys, cosigning, chains });
         let moves =
@@ -158,7 +159,7 @@ impl Custodian {
         let home_service = part!(
             HomeService {
                 pool, replica, trust, publisher, chains, readiness, takeovers, shares, erasures,
-                moves
+                moves, options
             }
             with { homes: given.homes }
             default { limits }
@@ -169,6 +170,7 @@ impl Custodian {
             part!(ExchangeService { replica, trust, witness, freezes, exchange, takeovers, moves });
 
         crate::maintenance::start(&maintenance, workers);
+        crate::key_versions::rewrap::start(&rotation, workers);
         statements::exchange::start(&exchange, workers);
         statements::closing::start(&closing, workers);
         crate::requests::takeover::start(&takeovers, workers);

@@ -322,6 +322,10 @@ pub(crate) struct RewrapProgress {
     pub of: (u64, Option<u32>),
     /// The last share scanned in this pass.
     pub at: Option<KeyId>,
+    /// When this leader began, and how many shares were left then.
+    pub began: Option<(Instant, u64)>,
+    /// When the next step may begin.
+    pub due: Option<Instant>,
     pub damaged: usize,
     /// Damaged shares in the last complete pass.
     pub damaged_last: usize,

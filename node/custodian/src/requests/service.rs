@@ -6,7 +6,7 @@ use crate::key_versions::loaded::LoadedKeys;
 use crate::log::cosigning::Cosigning;
 use crate::log::publish::Publisher;
 use crate::metrics::refusal_label;
-use crate::options::{DRILL_REQUESTS_MAX, KnownHomes, REQUESTS_MAX, RETRY_MS};
+use crate::options::{CustodianOptions, DRILL_REQUESTS_MAX, KnownHomes, RETRY_MS};
 use crate::requests::cache::Cache;
 use crate::requests::departure::{Gate, ReleaseGuard};
 use crate::requests::erase::Erasures;
@@ -54,21 +54,26 @@ const WRAP_AGAIN_MAX: usize = 3;
 /// Limit for long-polling feed requests. Further ones are answered immediately.
 const FEEDS_HELD_MAX: usize = 256;
 
+/// Pages of accounts' releases that are read at once.
+const LOG_SEARCHES_MAX: usize = 8;
+
 /// The permits for one home's requests in progress.
 pub(crate) struct RequestLimits {
     pub requests: Semaphore,
+    pub requests_max: usize,
     pub drill_requests: Semaphore,
     pub feeds_held: Semaphore,
     pub log_searches: Semaphore,
 }
 
-impl Default for RequestLimits {
-    fn default() -> Self {
+impl RequestLimits {
+    pub(crate) fn new(limits: &quorate_net::config::Limits) -> Self {
         Self {
-            requests: Semaphore::new(REQUESTS_MAX),
+            requests: Semaphore::new(limits.home_requests_max),
+            requests_max: limits.home_requests_max,
             drill_requests: Semaphore::new(DRILL_REQUESTS_MAX),
             feeds_held: Semaphore::new(FEEDS_HELD_MAX),
-            log_searches: Semaphore::new(1),
+            log_searches: Semaphore::new(LOG_SEARCHES_MAX),
         }
     }
 }
@@ -88,6 +93,7 @@ impl<E: Into<SubmitError>> From<E> for Unanswered {
 
 /// Serves homes: admits each request, and passes it to the part that answers it.
 pub struct HomeService {
+    pub options: Arc<CustodianOptions>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) trust: Arc<Trust>,
@@ -196,11 +202,18 @@ impl HomeService {
         let (proposer, places, max) = match is_drill {
             // A drill runs beside whichever cluster is served, so takeovers do not apply to it.
             true => (Proposer::own(&self.replica), &limits.drill_requests, DRILL_REQUESTS_MAX),
-            false => (self.takeovers.acting_for(from, token), &limits.requests, REQUESTS_MAX),
+            false => {
+                (self.takeovers.acting_for(from, token), &limits.requests, limits.requests_max)
+            }
         };
         let result = match places.try_acquire() {
             Ok(_permit) => self.route(&proposer, from, is_drill, request).await,
-            Err(_) => Err(busy(format!("{max} requests are in progress")).into()),
+            Err(_) => {
+                if !is_drill {
+                    quorate_net::limits::warn_at_limit("limits.home_requests_max", max);
+                }
+                Err(busy(format!("{max} requests are in progress")).into())
+            }
         };
         let (reply, leaving) = match result {
             Ok((replied, leaving)) => (replied.into_wire(), leaving),
@@ -224,7 +237,8 @@ impl HomeService {
 
     /// Only clusters in the trust directory can connect, which limits the number of names.
     pub(crate) fn limits_of(&self, cluster: &str) -> Arc<RequestLimits> {
-        self.limits.lock().entry(cluster.to_owned()).or_default().clone()
+        let new = || Arc::new(RequestLimits::new(&self.options.limits));
+        self.limits.lock().entry(cluster.to_owned()).or_insert_with(new).clone()
     }
 
     fn error_reply(&self, why: Unanswered) -> CustodianReply {
@@ -322,9 +336,8 @@ impl HomeService {
                 let (replica, who) = (self.replica.clone(), caller()?);
                 let limits = self.limits_of(who.home().as_str());
                 let search = move || {
-                    replica.view(|kv| {
-                        quorate_custody::account_releases(kv, who.home(), &account, from)
-                    })
+                    let (of, now_ms) = ((who.home(), &account), replica.now());
+                    replica.view(|kv| quorate_custody::account_releases(kv, of, from, now_ms))
                 };
                 // Any user can ask, so searches must not take the workers that releases need.
                 let _turn = limits

@@ -117,7 +117,8 @@ async fn a_flood_from_a_drill_leaves_the_home_its_places() {
     let CustodianReply::Feed(feed) = ask(c, &poll(0)).await else { panic!("no feed") };
     // The custodian holds each of these for a second, because it has no news.
     let held = poll(feed.position);
-    let flood = futures::future::join_all((0..crate::options::REQUESTS_MAX).map(|_| ask(c, &held)));
+    let requests_max = c.home_service.options.limits.home_requests_max;
+    let flood = futures::future::join_all((0..requests_max).map(|_| ask(c, &held)));
     let (replies, own) = futures::future::join(flood, async {
         tokio::time::sleep(Duration::from_millis(FEED_HOLD_MS / 10)).await;
         (
@@ -127,5 +128,5 @@ async fn a_flood_from_a_drill_leaves_the_home_its_places() {
     })
     .await;
     assert!(replies.iter().any(|reply| matches!(reply, CustodianReply::Busy { .. })));
-    assert!(own.0 == crate::options::REQUESTS_MAX && own.1 > 0, "{own:?}");
+    assert!(own.0 == requests_max && own.1 > 0, "{own:?}");
 }

@@ -39,7 +39,6 @@ const LOOKUP_MS_MAX: u64 = 6_000;
 const RENEWAL_MS_MAX: u64 = 1_000;
 /// How long a missing quorum is cached, so that queued callers do not time out one by one.
 const FAILURE_MS: u64 = 500;
-const CACHE_ENTRIES_MAX: usize = 65_536;
 
 /// The device, and optionally the chat, that a lookup is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -150,18 +149,23 @@ impl CacheEntry {
 /// Another chat that is added to a lookup, with its locked cache entry.
 type ExtraChat = (ChatId, tokio::sync::OwnedMutexGuard<CacheEntry>);
 
-#[derive(Default)]
 pub struct Directory {
-    slots: LockMap<Subject, CacheEntry, CACHE_ENTRIES_MAX>,
+    entries_max: usize,
+    slots: LockMap<Subject, CacheEntry>,
     /// Keys of devices that were confirmed before. A device's id is derived from its key.
     devices: Mutex<HashMap<(AccountId, DeviceId), [u8; 32]>>,
 }
 
 impl Directory {
+    pub fn new(entries_max: usize) -> Self {
+        Self { entries_max, slots: LockMap::with_limit(entries_max), devices: Mutex::default() }
+    }
+
     /// Records the key of a device that custodians confirmed, to this node or to another.
     pub fn remember(&self, account: AccountId, device: DeviceId, public: [u8; 32]) {
         let mut devices = self.devices.lock();
-        if devices.len() >= CACHE_ENTRIES_MAX {
+        if devices.len() >= self.entries_max {
+            quorate_net::limits::warn_at_limit("limits.directory_entries_max", self.entries_max);
             devices.clear();
         }
         devices.insert((account, device), public);

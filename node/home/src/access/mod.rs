@@ -26,7 +26,7 @@ use quorate_net::grants::GrantCache;
 use quorate_protocol::api::EpochRange;
 use std::sync::Arc;
 
-/// Keeps at least 10,000 grants for single chats verified.
+/// The default keeps at least 10,000 grants for single chats verified.
 const GRANTS_BYTES_MAX: usize = 40 << 20;
 
 /// The caches for checking callers: their devices, memberships and grants.
@@ -42,7 +42,10 @@ impl Access {
         for has_known_signer in [false, true] {
             refused_replays(has_known_signer).increment(0);
         }
-        Self { cx, directory: Directory::default(), grants: GrantCache::new(GRANTS_BYTES_MAX) }
+        let directory = Directory::new(cx.config.limits.directory_entries_max);
+        let grants =
+            GrantCache::new(cx.config.limits.grant_cache_bytes_max.unwrap_or(GRANTS_BYTES_MAX));
+        Self { cx, directory, grants }
     }
 }
 

@@ -12,7 +12,6 @@ use quorate_http::home_api::Session;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-const SESSIONS_MAX: usize = 16_384;
 /// Sessions of one account. Beyond this, the oldest is evicted.
 const OF_ACCOUNT_MAX: usize = 32;
 /// Random bytes of a token.
@@ -56,17 +55,20 @@ impl SessionTable {
 }
 
 /// The sessions that this node issued.
-#[derive(Default)]
-pub struct BrowserSessions(Mutex<SessionTable>);
+pub struct BrowserSessions(Mutex<SessionTable>, usize);
 
 impl BrowserSessions {
+    pub fn new(sessions_max: usize) -> Self {
+        Self(Mutex::default(), sessions_max)
+    }
+
     /// Creates a session for an admitted grant. Returns `None` if the node is at its limit.
     pub fn open(&self, node: NodeId, grant: &Arc<Grant>, now_ms: WallMs) -> Option<Session> {
         let secret: [u8; TOKEN_LEN] = rand::random();
         let token = format!("{node}.{}", hex::encode(secret));
         let (_, hash) = parse_token(&token)?;
         let mut table = self.0.lock();
-        if table.by_token.len() >= SESSIONS_MAX {
+        if table.by_token.len() >= self.1 {
             table.sweep(now_ms);
         }
         let account = grant.claims().account;
@@ -75,7 +77,8 @@ impl BrowserSessions {
         if let Some(oldest) = by_account.and_then(|by_account| by_account.front()).copied() {
             table.remove(&oldest);
         }
-        if table.by_token.len() >= SESSIONS_MAX {
+        if table.by_token.len() >= self.1 {
+            quorate_net::limits::warn_at_limit("limits.sessions_max", self.1);
             return None;
         }
         table.by_token.insert(hash, grant.clone());
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_token_leads_to_its_grant_until_that_ends() {
-        let (sessions, grant) = (BrowserSessions::default(), granted(ANNA));
+        let (sessions, grant) = (BrowserSessions::new(64), granted(ANNA));
         let now = grant.expires_ms() - 5_500;
         let s = sessions.open(7, &grant, now).unwrap();
         assert_eq!(s.rest_s, 5);
@@ -126,7 +129,7 @@ mod tests {
 
     #[test]
     fn one_account_cannot_take_the_room_of_others() {
-        let (sessions, anna, boris) = (BrowserSessions::default(), granted(ANNA), granted(BORIS));
+        let (sessions, anna, boris) = (BrowserSessions::new(64), granted(ANNA), granted(BORIS));
         let now = anna.expires_ms() - 1_000;
         let hash = |s: Session| parse_token(&s.token).unwrap().1;
         let his = hash(sessions.open(1, &boris, now).unwrap());

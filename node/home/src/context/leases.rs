@@ -50,10 +50,12 @@ pub struct Leases {
 
 impl Leases {
     pub fn new(limits: LeaseLimits, clock: Clock) -> std::io::Result<Self> {
-        let slab = LockedSlab::new(limits.total_max() + SPARE_SLOTS)?;
+        let slots = limits.total_max() + SPARE_SLOTS;
+        let slab = LockedSlab::new(slots)?;
         if !slab.is_locked() {
             tracing::warn!(
-                "key memory is not locked: raise RLIMIT_MEMLOCK (`ulimit -l`, LimitMEMLOCK=)"
+                "key memory is not locked: raise RLIMIT_MEMLOCK (`ulimit -l`, LimitMEMLOCK=) above {} KiB, or lower home.lease_count_max",
+                slots * 32 / 1024
             );
         }
         Ok(Self {

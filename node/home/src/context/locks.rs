@@ -7,19 +7,23 @@ use std::sync::Arc;
 
 pub type Lock<V> = Arc<tokio::sync::Mutex<V>>;
 
-/// One mutex for each key. At `MAX` keys, all mutexes that are not in use are dropped.
-pub struct LockMap<K, V, const MAX: usize>(Mutex<HashMap<K, Lock<V>>>);
+/// One mutex for each key. At `MAX` keys, or the chosen limit, all mutexes that are not in use are dropped.
+pub struct LockMap<K, V, const MAX: usize = 0>(Mutex<HashMap<K, Lock<V>>>, usize);
 
 impl<K, V, const MAX: usize> Default for LockMap<K, V, MAX> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(Mutex::default(), MAX)
     }
 }
 
 impl<K: Eq + Hash, V: Default, const MAX: usize> LockMap<K, V, MAX> {
+    pub fn with_limit(keys_max: usize) -> Self {
+        Self(Mutex::default(), keys_max)
+    }
+
     pub fn get(&self, key: K) -> Lock<V> {
         let mut locks = self.0.lock();
-        if locks.len() >= MAX {
+        if locks.len() >= self.1 {
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         }
         locks.entry(key).or_default().clone()

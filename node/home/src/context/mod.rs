@@ -36,7 +36,7 @@ use quorate_home::lease::{LeaseLimits, LeaseRefusal, NewLease};
 use quorate_home::quorum::NoQuorum;
 use quorate_home::read;
 use quorate_home::rows::Meta;
-use quorate_net::config::ClusterRole;
+use quorate_net::config::{ClusterRole, Limits};
 use quorate_net::peer::PeerTarget;
 use quorate_net::workers::{Signal, Workers};
 use quorate_protocol::peer::{CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal};
@@ -62,6 +62,7 @@ pub struct HomeConfig {
     pub is_drill: bool,
     pub charter: Arc<dyn CharterSource>,
     pub leases: LeaseLimits,
+    pub limits: Limits,
     /// How long an opening waits for the write margin.
     pub margin_wait_ms: u64,
     /// The directory for chunks of large objects.

@@ -8,7 +8,6 @@ use quorate_home::search::{SearchedEpoch, TextBlock};
 use std::sync::Arc;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
-const CACHE_BYTES_MAX: usize = 128 << 20;
 /// The memory that a cached block needs besides its ciphertext.
 const ENTRY_BYTES: usize = 256;
 /// Accounts whose lock is kept while not in use.
@@ -27,18 +26,16 @@ pub struct ScanTurn {
     _node: Option<OwnedSemaphorePermit>,
 }
 
-impl Default for Scans {
-    fn default() -> Self {
+impl Scans {
+    pub fn new(cache_bytes_max: usize) -> Self {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         Self {
             accounts: LockMap::default(),
             turns: Arc::new(Semaphore::new(cores.div_ceil(2))),
-            blocks: Mutex::new(BlockCache::new(CACHE_BYTES_MAX)),
+            blocks: Mutex::new(BlockCache::new(cache_bytes_max)),
         }
     }
-}
 
-impl Scans {
     pub async fn turn(&self, account: AccountId) -> ScanTurn {
         let _account = self.accounts.get(account).lock_owned().await;
         ScanTurn { _account, _node: self.turns.clone().acquire_owned().await.ok() }

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// Capacity of the queue of key requests.
-pub const QUEUE_MAX: usize = 16_384;
-/// Collections running at once.
-const JOBS_MAX: usize = 32;
+/// The smallest capacity of the queue of key requests.
+pub const QUEUE_MIN: usize = 16_384;
+/// Its capacity for each collection that may run at once.
+pub const QUEUED_PER_JOB: usize = 512;
 /// How long a search's key waits for those of the other chats that its client searches.
 const SEARCH_BATCHING_MS: u64 = 10;
 /// How long one lease key is used.
@@ -65,11 +65,15 @@ async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batc
     let mut waiting: HashMap<FetchId, Vec<KeyRequest>> = HashMap::new();
     let mut jobs: JoinSet<(GrantHash, Results)> = JoinSet::new();
     let mut running: HashMap<tokio::task::Id, Vec<FetchId>> = HashMap::new();
+    let jobs_max = cx.config.limits.key_fetches_max;
     loop {
+        if jobs.len() >= jobs_max && !requests.is_empty() {
+            quorate_net::limits::warn_at_limit("limits.key_fetches_max", jobs_max);
+        }
         let mut batches = Batches::new();
         tokio::select! {
             () = cx.stop.cancelled() => return,
-            request = requests.recv(), if jobs.len() < JOBS_MAX => match request {
+            request = requests.recv(), if jobs.len() < jobs_max => match request {
                 Some(request) => enqueue(&mut waiting, request, &mut batches),
                 None => return,
             },

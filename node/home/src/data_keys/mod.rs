@@ -63,6 +63,7 @@ impl DataKeys {
     ) -> Self {
         let sessions = Arc::new(SealSessions::new(cx.shards.len()));
         let stores = ShareQueues::new(sessions.clone());
+        let scans = Scans::new(cx.config.limits.search_cache_bytes_max);
         Self {
             cx,
             access,
@@ -74,7 +75,7 @@ impl DataKeys {
             chains: LockMap::default(),
             deleters: Deleters::default(),
             large_reads: LargeReads::default(),
-            scans: Scans::default(),
+            scans,
         }
     }
 

@@ -34,9 +34,7 @@ use std::sync::Arc;
 use store::ChunkStore;
 use tokio::sync::Semaphore;
 
-/// Chunks that a leader encrypts or decrypts at once. Each needs several times its size in memory.
-const CONCURRENT_CHUNKS_MAX: usize = 6;
-/// Concurrent chunk requests from one home node to another.
+/// Concurrent chunk requests from one home node to another, unless `limits.chunks_max` needs more.
 pub const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 
 /// Encrypts, stores and decrypts the chunks of large objects.
@@ -57,7 +55,7 @@ impl Objects {
     ) -> std::io::Result<Self> {
         let store = Arc::new(ChunkStore::open(&cx.config.objects_dir)?);
         let buckets = bucket::Buckets::new(cx.config.bucket_credentials.clone());
-        let permits = Arc::new(Semaphore::new(CONCURRENT_CHUNKS_MAX));
+        let permits = Arc::new(Semaphore::new(cx.config.limits.chunks_max));
         Ok(Self { cx, access, data_keys, store, buckets, permits })
     }
 }

@@ -33,8 +33,6 @@ pub const STREAMS_OF_ACCOUNT_MAX: usize = 16;
 const PAUSE_MS: u64 = 250;
 /// Changed chats that the worker reads in one step.
 const READ_AT_ONCE_MAX: usize = 256;
-/// Chats in all open inboxes, of about 100 bytes each, beyond which large ones displace each other.
-const WATCHED_CHATS_MAX: usize = 2 << 20;
 /// An inbox of this size is always served.
 const SMALL_INBOX_CHATS_MAX: usize = 512;
 
@@ -318,7 +316,9 @@ impl Inboxes {
         total: usize,
     ) -> Result<()> {
         let mut table = self.table.lock();
-        if !table.make_room(number, total, WATCHED_CHATS_MAX) {
+        let chats_max = self.cx.config.limits.inbox_chats_max;
+        if !table.make_room(number, total, chats_max) {
+            quorate_net::limits::warn_at_limit("limits.inbox_chats_max", chats_max);
             return Err(unavailable("this node has no room for another large inbox"));
         }
         table.mailboxes.entry(number).and_modify(|mailbox| mailbox.chats = total);

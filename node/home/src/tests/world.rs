@@ -303,6 +303,7 @@ impl World {
         let mut homes = Vec::new();
         for node in [1, 2] {
             let config = HomeConfig {
+                limits: Default::default(),
                 deployment: DEPLOYMENT,
                 home: HomeId::new("ae").unwrap(),
                 node,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 fn limits(request_ms_max: u64, requests_max: usize) -> Limits {
-    Limits { request_ms_max, requests_max }
+    Limits { request_ms_max, requests_max, ..Limits::default() }
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Validates a parsed configuration.
 
 use super::{CLUSTER_NODES_MAX, CONFIG_FORMAT, ClusterRole, Config, KeyProvider, SHARDS_MAX};
+use crate::limits::CONNECTIONS_MAX;
 use quorate_core::refusal::require;
 use quorate_core::types::CustodianId;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
@@ -238,11 +239,34 @@ fn check_ranges(c: &Config, out: &mut Problems) {
         // A sealing key expires after six days, and its successor must exist well before that.
         out.range("keys.rotation.sealing_h", r.sealing_h, 1, 120);
         out.range("keys.rotation.wrapping_days", r.wrapping_days, 1, 365);
-        out.range("keys.rotation.rewraps_s_max", r.rewraps_s_max as u64, 1, batch_max);
+        out.range("keys.rotation.rewraps_s_max", r.rewraps_s_max as u64, 1, 1 << 16);
     }
     let l = &c.limits;
     out.range("limits.client_in_flight_max", l.client_in_flight_max as u64, 1, 1 << 16);
     out.range("limits.peer_in_flight_max", l.peer_in_flight_max as u64, 16, 1 << 16);
+    let connections = l.connections_max.unwrap_or(CONNECTIONS_MAX) as u64;
+    for (name, value, min, max) in [
+        ("connections_max", l.connections_max, 16, 1 << 22),
+        ("sync_streams_max", l.sync_streams_max, 1, 1 << 22),
+        // The rest of the connections is for requests.
+        ("event_streams_max", l.event_streams_max, 1, connections / 4 * 3),
+        ("inbox_chats_max", Some(l.inbox_chats_max), 1 << 16, 1 << 30),
+        ("sessions_max", Some(l.sessions_max), 1, 1 << 24),
+        ("large_bodies_max", Some(l.large_bodies_max), 1, 1 << 12),
+        ("uploads_max", Some(l.uploads_max), 1, 1 << 12),
+        ("downloads_max", Some(l.downloads_max), 1, 1 << 12),
+        ("chunks_max", Some(l.chunks_max), 2, 1 << 10),
+        ("key_fetches_max", Some(l.key_fetches_max), 1, 1 << 14),
+        ("directory_entries_max", Some(l.directory_entries_max), 1 << 10, 1 << 24),
+        ("search_cache_bytes_max", Some(l.search_cache_bytes_max), 0, 1 << 40),
+        ("grant_cache_bytes_max", l.grant_cache_bytes_max, 1 << 20, 1 << 40),
+        ("store_cache_bytes_max", Some(l.store_cache_bytes_max), 4 << 20, 1 << 40),
+        ("home_requests_max", Some(l.home_requests_max), 16, 1 << 16),
+    ] {
+        if let Some(value) = value {
+            out.range(&format!("limits.{name}"), value as u64, min, max);
+        }
+    }
     out.range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
     out.range("limits.idle_s_max", l.idle_s_max, 1, 3_600);
 }

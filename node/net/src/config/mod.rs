@@ -8,7 +8,6 @@ mod check;
 pub use check::{Problem, check_origin};
 
 use quorate_core::types::{DeploymentId, NodeId};
-use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use quorate_protocol::program::FileHash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -289,13 +288,13 @@ pub struct Rotation {
     pub sealing_h: u64,
     /// Days between new versions of the key that encrypts stored shares.
     pub wrapping_days: u64,
-    /// Maximum number of shares rewrapped per second.
+    /// Maximum number of shares rewrapped per second. The default takes 26 minutes for 10 million.
     pub rewraps_s_max: usize,
 }
 
 impl Default for Rotation {
     fn default() -> Self {
-        Self { sealing_h: 24, wrapping_days: 30, rewraps_s_max: KEYS_PER_REQUEST_MAX }
+        Self { sealing_h: 24, wrapping_days: 30, rewraps_s_max: 6_400 }
     }
 }
 
@@ -428,8 +427,47 @@ impl HomeOptions {
 pub struct Limits {
     /// Maximum number of concurrent requests in each pool of the client plane.
     pub client_in_flight_max: usize,
-    /// Maximum number of concurrent requests, for each peer separately.
+    /// Maximum number of concurrent requests to each peer, and from each node of a home.
     pub peer_in_flight_max: usize,
+    /// Connections to a home's client plane, or to a custodian's audit plane, besides sync streams.
+    /// Default: 1024, or a quarter of the open files if that is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections_max: Option<usize>,
+    /// Sync streams, one for each device that is online; home only. Each needs an open file.
+    /// Default: 10000, or three quarters of the spare open files if that is less.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync_streams_max: Option<usize>,
+    /// Event streams of single chats; home only. They may take up to three quarters of
+    /// `connections_max`. Default: half of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_streams_max: Option<usize>,
+    /// Chats in all open inboxes, of about 100 bytes each, beyond which large inboxes displace each
+    /// other; home only.
+    pub inbox_chats_max: usize,
+    /// Sessions of browsers; home only.
+    pub sessions_max: usize,
+    /// Concurrent requests and replies of more than 256 KiB, each up to 4 MiB; home only.
+    pub large_bodies_max: usize,
+    /// Concurrent uploads of large objects, each with one chunk in memory; home only.
+    pub uploads_max: usize,
+    /// Concurrent downloads of large objects, each with a few chunks in memory; home only.
+    pub downloads_max: usize,
+    /// Chunks of large objects that a node encrypts or decrypts at once; home only.
+    pub chunks_max: usize,
+    /// Concurrent requests for keys to the custodians, and as many for searches; home only. Divided
+    /// by the round-trip time, it is the number of users whose keys a node can fetch in a second.
+    pub key_fetches_max: usize,
+    /// Cached answers of custodians about a device and its membership in a chat; home only.
+    pub directory_entries_max: usize,
+    /// The size of the cache of encrypted text for searches; home only.
+    pub search_cache_bytes_max: usize,
+    /// The size of the cache of verified grants. Default: 40 MiB at a home, 8 MiB at a custodian.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grant_cache_bytes_max: Option<usize>,
+    /// The size of the state store's cache, for all shards together.
+    pub store_cache_bytes_max: usize,
+    /// Concurrent requests of each home; custodian only.
+    pub home_requests_max: usize,
     /// Days before a certificate expires at which warnings start.
     pub cert_warn_days: u64,
     /// An HTTP connection is closed after this long without a request, or with an unread reply.
@@ -443,6 +481,21 @@ impl Default for Limits {
         Self {
             client_in_flight_max: 1_024,
             peer_in_flight_max: 1_024,
+            connections_max: None,
+            sync_streams_max: None,
+            event_streams_max: None,
+            inbox_chats_max: 2 << 20,
+            sessions_max: 16_384,
+            large_bodies_max: 32,
+            uploads_max: 16,
+            downloads_max: 32,
+            chunks_max: 6,
+            key_fetches_max: 32,
+            directory_entries_max: 65_536,
+            search_cache_bytes_max: 128 << 20,
+            grant_cache_bytes_max: None,
+            store_cache_bytes_max: 32 << 20,
+            home_requests_max: 2_048,
             cert_warn_days: 14,
             idle_s_max: 30,
             proxies: Vec::new(),

@@ -54,7 +54,7 @@ fn every_problem_is_listed_at_once_with_its_key() {
             .replace("id = 2", "id = 3")
             .replace("election_ms_min = 1000", "election_ms_min = 400")
             .replace("cert_warn_days = 14", "cert_warn_days = 0")
-            .replace("rewraps_s_max = 256", "rewraps_s_max = 257")
+            .replace("rewraps_s_max = 6400", "rewraps_s_max = 65537")
             .replace("checks_s_max = 64", "checks_s_max = 257")
             .replace("sealing_h = 24", "sealing_h = 0")
             .replace("entries_days = 365", "entries_days = 36501")
@@ -66,7 +66,7 @@ fn every_problem_is_listed_at_once_with_its_key() {
         "nodes: an id appears twice",
         "raft.election_ms_min:",
         "limits.cert_warn_days:",
-        "keys.rotation.rewraps_s_max: 257; choose 1 to 256",
+        "keys.rotation.rewraps_s_max: 65537; choose 1 to 65536",
         "keys.rotation.sealing_h:",
         "possession.checks_s_max: 257; choose 0 to 256",
         "retention.entries_days:",

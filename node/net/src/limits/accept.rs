@@ -56,6 +56,11 @@ impl Acceptor {
         self.pool.allow_extra(connections);
     }
 
+    /// Names the setting that chooses the number of connections, for the log.
+    pub fn set_by(&self, setting: &'static str) {
+        self.pool.set_by(setting);
+    }
+
     /// Returns the next connection. Cancelling the future loses none.
     pub async fn accept(&self) -> Incoming {
         let socket = self.sockets.clone().acquire_owned().await;

@@ -4,7 +4,9 @@
 const OPEN_FILES_MIN: u64 = 512;
 /// From this limit on, every listener has its full number of connections.
 const OPEN_FILES_WANTED: u64 = 4_096;
-/// Sync streams of one node.
+/// The default for the connections of a public listener.
+pub const CONNECTIONS_MAX: usize = OPEN_FILES_WANTED as usize / 4;
+/// The default for the sync streams of one node.
 pub const SYNC_STREAMS_MAX: usize = 10_000;
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit in force.
@@ -19,16 +21,25 @@ pub fn raise_open_files() -> u64 {
     if done { raised.rlim_cur } else { limit.rlim_cur }
 }
 
+const RAISE: &str = "(`ulimit -n`, LimitNOFILE, or `docker run --ulimit nofile=`)";
+
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "this process may open only {0} files, and a node needs {OPEN_FILES_MIN}; raise the hard limit \
-     to {OPEN_FILES_WANTED} or more (`ulimit -n`, LimitNOFILE, or `docker run --ulimit nofile=`)"
-)]
-pub struct TooFewFiles(u64);
+pub enum TooFewFiles {
+    #[error(
+        "this process may open only {0} files, and a node needs {OPEN_FILES_MIN}; raise the hard \
+         limit to {OPEN_FILES_WANTED} or more {RAISE}"
+    )]
+    ForAnyNode(u64),
+    #[error(
+        "this process may open only {limit} files, and limits.connections_max and \
+         limits.sync_streams_max need {needed}; lower them, or raise the hard limit {RAISE}"
+    )]
+    ForSettings { limit: u64, needed: u64 },
+}
 
 /// The most connections of each listener.
 ///
-/// Together with waiting connections they use little more than half of the open files. The rest is
+/// By default, with waiting connections they use little more than half of the open files. The rest is
 /// reserved for the write-ahead log, stores, chunks and outgoing connections. Sync streams get three
 /// quarters of the files beyond 4,096.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +54,14 @@ pub struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    pub fn for_open_files(limit: u64) -> Result<Self, TooFewFiles> {
+    /// Divides `limit` files. Numbers that are set must fit; the others shrink with the limit.
+    pub fn for_open_files(
+        limit: u64,
+        connections_max: Option<usize>,
+        streams_max: Option<usize>,
+    ) -> Result<Self, TooFewFiles> {
         if limit < OPEN_FILES_MIN {
-            return Err(TooFewFiles(limit));
+            return Err(TooFewFiles::ForAnyNode(limit));
         }
         if limit < OPEN_FILES_WANTED {
             tracing::warn!(
@@ -54,7 +70,15 @@ impl ConnectionLimits {
             );
         }
         let files = limit.min(OPEN_FILES_WANTED) as usize;
-        let streams = ((limit - files as u64) / 4 * 3).min(SYNC_STREAMS_MAX as u64) as usize;
-        Ok(Self { public: files / 4, streams, peer: files / 8, management: files / 32 })
+        let public = connections_max.unwrap_or(files / 4);
+        // An eighth as many connections may wait for a place.
+        let used = (files + public.saturating_sub(files / 4) * 9 / 8) as u64;
+        let spare = (limit.saturating_sub(used) / 4 * 3).min(SYNC_STREAMS_MAX as u64);
+        let streams = streams_max.unwrap_or(spare as usize);
+        let needed = used + streams as u64;
+        if needed > limit {
+            return Err(TooFewFiles::ForSettings { limit, needed });
+        }
+        Ok(Self { public, streams, peer: files / 8, management: files / 32 })
     }
 }

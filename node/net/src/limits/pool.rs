@@ -5,11 +5,12 @@
 //! wait, and a released place goes to the waiting owner who has the fewest.
 
 use super::owner::{Origin, Owner, Principal};
+use super::throttle::warn_at_limit;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -186,12 +187,18 @@ pub struct FairPool {
     labels: [(&'static str, &'static str); 2],
     limits: PoolLimits,
     table: Mutex<Table>,
+    setting: OnceLock<&'static str>,
 }
 
 impl FairPool {
     pub fn new(plane: &'static str, name: &'static str, limits: PoolLimits) -> Arc<Self> {
         let labels = [("plane", plane), ("pool", name)];
-        Arc::new(Self { labels, limits, table: Mutex::default() })
+        Arc::new(Self { labels, limits, table: Mutex::default(), setting: OnceLock::new() })
+    }
+
+    /// Names the setting that chooses the number of places, for the log.
+    pub fn set_by(&self, setting: &'static str) {
+        self.setting.get_or_init(|| setting);
     }
 
     /// Lets [`Place::enlarge_pool`] add up to this many places.
@@ -225,6 +232,9 @@ impl FairPool {
             (id, self.try_promote(&mut table, id), may_wait, granted)
         };
         let place = Place { pool: self.clone(), id };
+        if let Some(setting) = self.setting.get() {
+            warn_at_limit(setting, self.limits.places);
+        }
         while !holds && may_wait && since.elapsed() < self.limits.wait_max {
             let _ = tokio::time::timeout(RETRY, granted.notified()).await;
             holds = self.try_promote(&mut self.table.lock(), id);

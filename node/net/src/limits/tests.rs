@@ -100,13 +100,22 @@ fn ipv6_counts_by_prefix_and_mapped_ipv4_by_address() {
 
 #[test]
 fn connections_leave_half_of_the_open_files() {
-    assert!(ConnectionLimits::for_open_files(256).is_err());
+    assert!(ConnectionLimits::for_open_files(256, None, None).is_err());
     for files in [512, 1_024, 4_096, u64::MAX] {
-        let limits = ConnectionLimits::for_open_files(files).unwrap();
+        let limits = ConnectionLimits::for_open_files(files, None, None).unwrap();
         assert!((limits.public + limits.peer + 3 * limits.management) as u64 <= files / 2);
     }
-    let streams = |files| ConnectionLimits::for_open_files(files).unwrap().streams;
+    let streams = |files| ConnectionLimits::for_open_files(files, None, None).unwrap().streams;
     assert_eq!([4_096, 8_096, 65_536].map(streams), [0, 3_000, 10_000]);
+}
+
+#[test]
+fn numbers_that_are_set_must_fit_the_open_files() {
+    let fit = |files| ConnectionLimits::for_open_files(files, Some(9_024), Some(100_000));
+    assert_eq!(fit(113_096).map(|l| (l.public, l.streams)).unwrap(), (9_024, 100_000));
+    assert!(fit(113_095).unwrap_err().to_string().contains("sync_streams_max need 113096"));
+    let shrunk = ConnectionLimits::for_open_files(13_496, Some(9_024), None).unwrap();
+    assert_eq!(shrunk.streams, 300);
 }
 
 #[tokio::test]

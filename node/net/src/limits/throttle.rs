@@ -1,6 +1,7 @@
 //! Limits log lines that a remote caller can cause.
 
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -19,6 +20,16 @@ impl LogThrottle {
         }
         *logged = Some(now);
         Some(std::mem::take(events))
+    }
+}
+
+/// Counts that work was refused or displaced at a limit, and names its setting in the log.
+pub fn warn_at_limit(setting: &'static str, value: usize) {
+    static THROTTLES: Mutex<BTreeMap<&str, LogThrottle>> = Mutex::new(BTreeMap::new());
+    metrics::counter!("quorate_limit_reached_total", "setting" => setting).increment(1);
+    let times = THROTTLES.lock().entry(setting).or_default().record(Instant::now());
+    if let Some(times) = times {
+        tracing::warn!(times, "reached {setting} = {value}; raise it unless this is an attack");
     }
 }
 

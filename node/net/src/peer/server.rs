@@ -290,6 +290,9 @@ impl PeerServer {
         let slot = slots.entry(frame.service).or_insert_with(|| Arc::new(Semaphore::new(max)));
         let Ok(permit) = slot.clone().try_acquire_owned() else {
             let why = format!("{max} requests of service {} in flight", frame.service);
+            if [super::services::CUSTODIAN, super::services::HOME].contains(&frame.service) {
+                crate::limits::warn_at_limit("limits.peer_in_flight_max", max);
+            }
             return refuse(ServiceError::Busy(why)).await;
         };
         let (replies, from, source) = (replies.clone(), peer.who.clone(), peer.address.ip());

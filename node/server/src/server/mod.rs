@@ -53,8 +53,6 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Most concurrent requests from one home node to another.
-const HOME_IN_FLIGHT_MAX: usize = 1_024;
 /// Most concurrent requests for the time from one home node.
 const CLOCK_IN_FLIGHT_MAX: usize = 64;
 
@@ -163,7 +161,7 @@ impl Node {
 
     async fn start_parts(config: Config) -> Result<Self, StartError> {
         quorate_net::metrics::handle();
-        let connections = ConnectionLimits::for_open_files(raise_open_files())?;
+        let connections = connection_limits(&config)?;
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
         // The present certificates may still be valid, and the worker tries again.
         if let Err(error) = renewal::renew_due(&config, trust.own(), std::time::SystemTime::now()) {
@@ -323,6 +321,12 @@ pub fn machine(own: &Descriptor) -> Result<Arc<dyn Machine>, StartError> {
     })
 }
 
+fn connection_limits(config: &Config) -> Result<ConnectionLimits, TooFewFiles> {
+    let limits = &config.limits;
+    let streams_max = limits.sync_streams_max.filter(|_| config.role == ClusterRole::Home);
+    ConnectionLimits::for_open_files(raise_open_files(), limits.connections_max, streams_max)
+}
+
 fn no_node(authority: &str) -> StartError {
     StartError::Mismatch(format!(
         "{authority} is an identity authority, which runs no node; use `quorate identity`"
@@ -331,8 +335,12 @@ fn no_node(authority: &str) -> StartError {
 
 pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
     let store = config.store.kind;
-    let options =
-        StorageOptions { store, groups: config.groups() as usize, ..StorageOptions::default() };
+    let options = StorageOptions {
+        store,
+        groups: config.groups() as usize,
+        cache_bytes: config.limits.store_cache_bytes_max,
+        ..StorageOptions::default()
+    };
     options.wal.fatal.set_voters(count_known_nodes(&config.data_dir));
     let storage = Storage::open(&config.data_dir, options)?;
     storage.claim(&data_owner(config))?;
@@ -424,6 +432,7 @@ fn start_home(
                 max: options.lease_count_max,
                 age_ms_max: u64::try_from(options.lease_age_max().as_millis()).unwrap_or(u64::MAX),
             },
+            limits: config.limits.clone(),
             margin_wait_ms: options.margin_wait_ms,
             bucket_credentials: options.bucket_credentials.clone(),
             bucket_check_period_ms: options.bucket_check_period_s * 1_000,
@@ -435,12 +444,17 @@ fn start_home(
     )
     .map_err(StartError::Memory)?;
     home.record_program();
-    server.register(services::HOME, Allow::SameCluster, HOME_IN_FLIGHT_MAX, home.clone());
+    server.register(
+        services::HOME,
+        Allow::SameCluster,
+        config.limits.peer_in_flight_max,
+        home.clone(),
+    );
     let chunks = Arc::new(home.chunks());
     server.register(
         services::HOME_CHUNKS,
         Allow::SameCluster,
-        CHUNKS_IN_FLIGHT_MAX,
+        CHUNKS_IN_FLIGHT_MAX.max(2 * config.limits.chunks_max),
         chunks.clone(),
     );
     cluster.set_external_data(chunks);
@@ -497,8 +511,7 @@ async fn start_planes(
         for source in &node.client_certs {
             source.watch(&node.workers, config.limits.cert_warn_days);
         }
-        let limits =
-            Limits { requests_max: config.limits.client_in_flight_max, ..Limits::default() };
+        let limits = Limits::from(&config.limits);
         let mut router = quorate_home_node::client_plane().router(home.clone(), limits);
         if let Some(web) = config.web.as_ref().filter(|web| !web.origins.is_empty()) {
             router = router.layer(quorate_http::cors::layer(&web.origins));
@@ -512,6 +525,7 @@ async fn start_planes(
         let public = matches!(plane, Plane::Client | Plane::Audit);
         let limits = ServeLimits {
             connections_max: if public { connections.public } else { connections.management },
+            setting: public.then_some("limits.connections_max"),
             streams_max: if matches!(plane, Plane::Client) { connections.streams } else { 0 },
             idle_ms_max: config.limits.idle_s_max * 1_000,
             proxies: config.limits.proxies.clone(),

@@ -93,7 +93,10 @@ pub(super) fn officers(c: &Custodian) -> OperatorResult<OfficersView> {
     let own = Custodian::floor();
     let raised = roster.as_ref().and_then(Roster::floor);
     let waits = roster.as_ref().map(Roster::waits).unwrap_or_default();
+    let (release_keys_per_hour, extra_budgets) = c.release_budgets().map_err(unreadable)?;
     Ok(OfficersView {
+        release_keys_per_hour,
+        extra_budgets,
         deployment: place.deployment.to_string(),
         custodian: place.custodian.to_string(),
         position: seen.position,

@@ -1,9 +1,13 @@
 //! Token buckets in replicated state, refilled by entry time.
 
+pub(crate) mod decided;
+
 use crate::state::rows::{BucketRow, Spender};
 use crate::state::tables;
+use decided::{ExtraBudget, ExtraBudgets, overall_budget, shared_budgets};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, HomeId, NodeId, WallMs};
+use quorate_core::types::{AccountId, DeviceId, HomeId, NodeId, WallMs};
+use quorate_log::Event;
 
 /// The capacity and refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,13 +56,15 @@ pub const ACCOUNT_BUDGET: Budget =
     Budget { name: "account", capacity: 2048, per_hour: 1024, id: 3 };
 /// Keys released for one account's searches, instead of [`ACCOUNT_BUDGET`].
 pub const SEARCH_BUDGET: Budget = Budget { name: "search", capacity: 8192, per_hour: 1024, id: 6 };
-/// Keys released to one node of a home.
+/// Keys released to one node of a home: a quarter of the overall budget.
 pub const HOME_NODE_BUDGET: Budget =
     Budget { name: "home node", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
 /// Keys released to the restore drills of one home, instead of [`HOME_NODE_BUDGET`].
 pub const DRILL_BUDGET: Budget =
     Budget { name: "restore drill", capacity: 4096, per_hour: 1024, id: 0x9d };
-/// Keys released in total.
+/// Keys released to one home, unless officers set another number.
+///
+/// A home chooses its nodes' ids, so only this keeps it from using what other homes need.
 pub const OVERALL_BUDGET: Budget =
     Budget { name: "overall", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
 
@@ -95,6 +101,15 @@ pub fn has_statement_budget(
 }
 
 impl Budget {
+    /// Whether this is the budget `default`, possibly with the numbers that officers chose.
+    pub fn is(&self, default: Budget) -> bool {
+        self.id == default.id
+    }
+
+    fn refilled(&self, level: u64, elapsed_ms: u64) -> u64 {
+        level.saturating_add(elapsed_ms.saturating_mul(self.per_hour)).min(self.capacity * HOUR_MS)
+    }
+
     fn load(&self, kv: &dyn KvRead, spender: &Spender) -> Result<Option<BucketRow>, KvError> {
         match spender {
             Spender::Account(account) => tables::ACCOUNT_BUCKET.get(kv, (account, self.id)),
@@ -112,10 +127,7 @@ impl Budget {
     fn level(&self, kv: &dyn KvRead, spender: &Spender, time_ms: WallMs) -> Result<u64, KvError> {
         let full = self.capacity * HOUR_MS;
         let row = self.load(kv, spender)?;
-        Ok(row.map_or(full, |r| {
-            let back = time_ms.saturating_sub(r.time_ms).saturating_mul(self.per_hour);
-            r.level.saturating_add(back).min(full)
-        }))
+        Ok(row.map_or(full, |r| self.refilled(r.level, time_ms.saturating_sub(r.time_ms))))
     }
 
     /// Takes `n` tokens, or returns how many milliseconds to wait for them.
@@ -159,11 +171,18 @@ pub struct Exhausted {
 }
 
 /// The three buckets that limit a release. A key takes a token from all of them or from none.
+///
+/// An extra budget pays instead of the first bucket, the account's, for as long as it can.
 pub struct ReleaseBudget {
     time_ms: WallMs,
     buckets: [(Budget, Spender, u64); 3],
     /// Whether this release must leave half of each bucket to others.
     leaves_half: [bool; 3],
+    /// The first bucket that counts.
+    first: usize,
+    extra: Option<(AccountId, ExtraBudget)>,
+    /// The overall budget, if officers have set it.
+    overall: Option<u32>,
     taken: bool,
 }
 
@@ -176,7 +195,7 @@ impl ReleaseBudget {
         node: NodeId,
     ) -> Result<Self, KvError> {
         let node = Spender::HomeNode(home.clone(), node);
-        Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), (HOME_NODE_BUDGET, node))
+        Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), (HOME_NODE_BUDGET, node), home)
     }
 
     /// Opens the buckets for a search, which leaves half of the shared ones to reads.
@@ -188,7 +207,7 @@ impl ReleaseBudget {
         node: NodeId,
     ) -> Result<Self, KvError> {
         let node = (HOME_NODE_BUDGET, Spender::HomeNode(home.clone(), node));
-        let budget = Self::open_with(kv, time_ms, (SEARCH_BUDGET, account), node)?;
+        let budget = Self::open_with(kv, time_ms, (SEARCH_BUDGET, account), node, home)?;
         Ok(Self { leaves_half: [false, true, true], ..budget })
     }
 
@@ -200,7 +219,7 @@ impl ReleaseBudget {
         home: &HomeId,
     ) -> Result<Self, KvError> {
         let drills = (DRILL_BUDGET, Spender::Drills(home.clone()));
-        let budget = Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), drills)?;
+        let budget = Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), drills, home)?;
         Ok(Self { leaves_half: [true, false, false], ..budget })
     }
 
@@ -209,7 +228,10 @@ impl ReleaseBudget {
         time_ms: WallMs,
         account: (Budget, &AccountId),
         caller: (Budget, Spender),
+        home: &HomeId,
     ) -> Result<Self, KvError> {
+        let overall = overall_budget(kv)?;
+        let [of_node, of_all] = shared_budgets(overall);
         let bucket = |budget: Budget, spender: Spender| {
             let level = budget.level(kv, &spender, time_ms)?;
             Ok((budget, spender, level))
@@ -218,24 +240,63 @@ impl ReleaseBudget {
             time_ms,
             buckets: [
                 bucket(account.0, Spender::Account(*account.1))?,
-                bucket(caller.0, caller.1)?,
-                bucket(OVERALL_BUDGET, Spender::Anybody)?,
+                bucket(if caller.0.is(of_node) { of_node } else { caller.0 }, caller.1)?,
+                bucket(of_all, Spender::Home(home.clone()))?,
             ],
             leaves_half: [false; 3],
+            first: 0,
+            extra: None,
+            overall,
             taken: false,
         })
     }
 
+    /// Adds an extra budget of the account, if it has one; with `decided`, only that entry's.
+    ///
+    /// `reader` is the grant's device if the release is for reading. Nothing else counts as an export.
+    pub fn with_extra(
+        self,
+        kv: &dyn KvRead,
+        account: AccountId,
+        reader: Option<DeviceId>,
+        decided: Option<u64>,
+    ) -> Result<Self, KvError> {
+        let extra = ExtraBudgets::load(kv, &account)?.in_force(self.time_ms).find(|extra| {
+            (extra.exporter.is_none() || extra.exporter == reader)
+                && decided.is_none_or(|entry| entry == extra.entry)
+        });
+        Ok(Self { extra: extra.map(|extra| (account, extra)), ..self })
+    }
+
+    /// Leaves the account's bucket out, for an audit that cannot read its extra budget.
+    #[must_use]
+    pub fn without_account(self) -> Self {
+        Self { first: 1, ..self }
+    }
+
     /// Takes the tokens for one key.
     pub fn take(&mut self) -> Result<(), Exhausted> {
-        for ((of, _, level), leaves_half) in self.buckets.iter().zip(self.leaves_half) {
+        let extra = self.extra.as_mut().map(|(_, extra)| extra);
+        // A raised budget may have the next token before the ordinary one does.
+        let extra_ms = extra
+            .as_ref()
+            .filter(|extra| extra.exporter.is_none())
+            .map(|extra| HOUR_MS.saturating_sub(extra.level).div_ceil(extra.budget().per_hour));
+        let extra = extra.filter(|extra| extra.level >= HOUR_MS);
+        let first = if extra.is_some() { 1 } else { self.first };
+        for ((of, _, level), leaves_half) in self.buckets.iter().zip(self.leaves_half).skip(first) {
             let needed = HOUR_MS + if leaves_half { of.capacity / 2 * HOUR_MS } else { 0 };
             if *level < needed {
-                let retry_ms = (needed - level).div_ceil(of.per_hour);
+                let own_ms = (needed - level).div_ceil(of.per_hour);
+                let retry_ms =
+                    extra_ms.filter(|_| of.is(ACCOUNT_BUDGET)).map_or(own_ms, |ms| ms.min(own_ms));
                 return Err(Exhausted { of: *of, retry_ms });
             }
         }
-        for (_, _, level) in &mut self.buckets {
+        if let Some(extra) = extra {
+            extra.level -= HOUR_MS;
+        }
+        for (_, _, level) in &mut self.buckets[first..] {
             *level -= HOUR_MS;
         }
         self.taken = true;
@@ -243,8 +304,21 @@ impl ReleaseBudget {
     }
 
     /// Returns each budget, and how many percent of it are used, rounded up.
+    ///
+    /// An export's budget is left out, because it is meant to be used up.
     pub fn used_percent(&self) -> impl Iterator<Item = (Budget, u64)> + '_ {
-        self.buckets.iter().map(|(of, _, level)| (*of, 100 - 100 * level / (of.capacity * HOUR_MS)))
+        let raised = self.extra.iter().filter(|(_, extra)| extra.exporter.is_none());
+        let ordinary = self.buckets[self.first..].iter().map(|(of, _, level)| (*of, *level));
+        let all = ordinary.chain(raised.map(|(_, extra)| (extra.budget(), extra.level)));
+        all.map(|(of, level)| (of, 100 - 100 * level / (of.capacity * HOUR_MS)))
+    }
+
+    /// Writes the officers' budgets into a release's event, for audits that lack the decisions.
+    pub(crate) fn record(&self, event: &mut Event) {
+        if let Event::Release(release) | Event::MandateRelease(release) = event {
+            release.extra_budget = self.extra.map(|(_, extra)| extra.entry);
+            release.overall_budget = self.overall;
+        }
     }
 
     pub fn save(&self, kv: &mut dyn Kv) -> Result<(), KvError> {
@@ -255,7 +329,7 @@ impl ReleaseBudget {
             let row = BucketRow { level: *level, time_ms: self.time_ms };
             budget.store(kv, spender, &row)?;
         }
-        Ok(())
+        self.extra.map_or(Ok(()), |(account, extra)| ExtraBudgets::store(kv, &account, extra))
     }
 }
 
@@ -308,7 +382,9 @@ mod tests {
     fn searches_leave_half_of_the_shared_budgets_to_reads() {
         let (account, home) = (AccountId([1; 32]), HomeId::new("ae").unwrap());
         let node = Spender::HomeNode(home.clone(), 1);
-        for (shared, spender) in [(HOME_NODE_BUDGET, node), (OVERALL_BUDGET, Spender::Anybody)] {
+        for (shared, spender) in
+            [(HOME_NODE_BUDGET, node), (OVERALL_BUDGET, Spender::Home(home.clone()))]
+        {
             let mut kv = MemKv::default();
             shared.spend_for(&mut kv, &spender, 1000, shared.capacity / 2 - 1).unwrap().unwrap();
             let mut search = ReleaseBudget::open_for_search(&kv, 1000, &account, &home, 1).unwrap();
@@ -331,7 +407,9 @@ mod tests {
         let name = |r: Result<(), Exhausted>| r.map_err(|s| s.of.name);
         assert_eq!(name(open(&kv, 1000, 1, 1).take()), Err("home node"));
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Ok(()));
-        dry(OVERALL_BUDGET, &Spender::Anybody, &mut kv);
+        dry(OVERALL_BUDGET, &Spender::Home(HomeId::new("ae").unwrap()), &mut kv);
+        let (account, other) = (AccountId([1; 32]), HomeId::new("us").unwrap());
+        assert_eq!(ReleaseBudget::open(&kv, 1000, &account, &other, 2).unwrap().take(), Ok(()));
         assert_eq!(name(open(&kv, 1000, 1, 2).take()), Err("overall"));
         // An unused budget is not written to the store.
         let before = kv.clone();

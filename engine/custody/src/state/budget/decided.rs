@@ -1,0 +1,167 @@
+//! The release budgets that officers decide: the overall one, and extra budgets of accounts.
+//!
+//! An audit applies the same functions to its own rows, so both count alike.
+
+use super::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
+use crate::state::retention::{Age, Expires};
+use crate::state::rows::Spender;
+use crate::state::tables;
+use quorate_authz::officers::Action;
+use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::{AccountId, DeviceId, WallMs};
+use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
+use serde::{Deserialize, Serialize};
+
+/// Limit for the buckets of homes' nodes, and for a list of accounts with an extra budget.
+const ROWS_MAX: usize = 4_096;
+
+/// A token bucket that pays for an account's releases before its ordinary budget does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ExtraBudget {
+    /// The entry in which the officers decided it.
+    pub entry: u64,
+    /// The device whose export it is for. Such a bucket never refills.
+    pub exporter: Option<DeviceId>,
+    /// The capacity, and for a raised budget also the hourly refill.
+    pub keys: u32,
+    pub until_ms: WallMs,
+    pub level: u64,
+    pub time_ms: WallMs,
+}
+
+impl ExtraBudget {
+    pub(super) fn budget(&self) -> Budget {
+        let capacity = self.keys.into();
+        let per_hour = if self.exporter.is_some() { 0 } else { capacity };
+        Budget { name: "raised account", capacity, per_hour, ..ACCOUNT_BUDGET }
+    }
+
+    /// Returns the bucket as it is at `time_ms`, unless it has ended.
+    fn at(self, time_ms: WallMs) -> Option<Self> {
+        let level = self.budget().refilled(self.level, time_ms.saturating_sub(self.time_ms));
+        let is_used_up = self.exporter.is_some() && level < HOUR_MS;
+        (time_ms < self.until_ms && !is_used_up).then_some(Self { level, time_ms, ..self })
+    }
+
+    fn view(&self, account: &AccountId) -> ExtraBudgetView {
+        ExtraBudgetView {
+            account: account.to_string(),
+            export_device: self.exporter.map(|device| device.to_string()),
+            keys: self.level / HOUR_MS,
+            keys_per_hour: self.budget().per_hour,
+            until_ms: self.until_ms,
+        }
+    }
+}
+
+/// An account's extra budgets, in the order in which they pay: that for an export, the raised one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExtraBudgets([Option<ExtraBudget>; 2]);
+
+impl ExtraBudgets {
+    pub(super) fn load(kv: &dyn KvRead, account: &AccountId) -> Result<Self, KvError> {
+        Ok(tables::EXTRA_BUDGET.get(kv, account)?.unwrap_or_default())
+    }
+
+    pub(super) fn in_force(self, time_ms: WallMs) -> impl Iterator<Item = ExtraBudget> {
+        self.0.into_iter().flatten().filter_map(move |extra| extra.at(time_ms))
+    }
+
+    /// Replaces the account's extra budget of the same kind.
+    pub(super) fn store(
+        kv: &mut dyn Kv,
+        account: &AccountId,
+        extra: ExtraBudget,
+    ) -> Result<(), KvError> {
+        let mut all = Self::load(kv, account)?;
+        all.0[usize::from(extra.exporter.is_none())] = Some(extra);
+        tables::EXTRA_BUDGET.put(kv, account, &all)
+    }
+}
+
+impl Expires for ExtraBudgets {
+    fn remainder(self, age: Age) -> Option<Self> {
+        let left = self.0.map(|extra| extra.filter(|extra| age.now_ms < extra.until_ms));
+        left.iter().any(Option::is_some).then_some(Self(left))
+    }
+}
+
+/// Returns the keys per hour that officers have set as the overall budget.
+pub fn overall_budget(kv: &dyn KvRead) -> Result<Option<u32>, KvError> {
+    tables::RELEASE_BUDGET.get(kv, ())
+}
+
+/// Returns the budget of a home's node and the overall one, in the proportions of their defaults.
+pub(super) fn shared_budgets(keys_per_hour: Option<u32>) -> [Budget; 2] {
+    let overall = keys_per_hour.map_or(OVERALL_BUDGET.per_hour, u64::from);
+    [(HOME_NODE_BUDGET, overall / 4), (OVERALL_BUDGET, overall)].map(|(default, per_hour)| Budget {
+        capacity: per_hour / 2,
+        per_hour,
+        ..default
+    })
+}
+
+/// Sets the overall budget, and fills its buckets, so that a larger one does not look used.
+pub fn set_overall_budget(kv: &mut dyn Kv, keys_per_hour: u32) -> Result<(), KvError> {
+    for budget in [HOME_NODE_BUDGET, OVERALL_BUDGET] {
+        for key in tables::BUDGET.under(budget.id).keys(kv, ROWS_MAX)? {
+            tables::BUDGET.delete(kv, &key)?;
+        }
+    }
+    let keys_per_hour = keys_per_hour.max(quorate_authz::officers::RELEASE_BUDGET_MIN);
+    tables::RELEASE_BUDGET.put(kv, (), &keys_per_hour)
+}
+
+/// Carries out an action about release budgets that was decided in `entry`. Ignores other actions.
+pub fn change_budget(
+    kv: &mut dyn Kv,
+    act: &Action,
+    entry: u64,
+    time_ms: WallMs,
+) -> Result<(), KvError> {
+    let full = |exporter, keys: u32, until_ms| {
+        let level = u64::from(keys) * HOUR_MS;
+        ExtraBudget { entry, exporter, keys, until_ms, level, time_ms }
+    };
+    let is_raised = |keys: u32| u64::from(keys) > OVERALL_BUDGET.per_hour;
+    match *act {
+        Action::SetReleaseBudget { keys_per_hour } => set_overall_budget(kv, keys_per_hour),
+        Action::RaiseAccountBudget { account, keys_per_hour, until_ms } => {
+            ExtraBudgets::store(kv, &account, full(None, keys_per_hour.get(), until_ms))
+        }
+        Action::AllowExport { account, device, keys, until_ms } => {
+            ExtraBudgets::store(kv, &account, full(Some(device), keys.get(), until_ms))
+        }
+        Action::WithdrawBudget { account: Some(account) } => {
+            tables::EXTRA_BUDGET.delete(kv, account)
+        }
+        // This acts without cosignatures, so it must not raise a budget below the default.
+        Action::WithdrawBudget { account: None } if overall_budget(kv)?.is_some_and(is_raised) => {
+            tables::RELEASE_BUDGET.delete(kv, ())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Lists the extra budgets that are in force, of up to 4,096 accounts.
+pub fn extra_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ExtraBudgetView>, KvError> {
+    let mut views = Vec::new();
+    for (account, all) in tables::EXTRA_BUDGET.all().rows(kv, ROWS_MAX)? {
+        views.extend(all.in_force(now_ms).map(|extra| extra.view(&account)));
+    }
+    Ok(views)
+}
+
+/// Returns how many keys the account can have released now, and how fast that number grows.
+pub fn account_allowance(
+    kv: &dyn KvRead,
+    account: &AccountId,
+    now_ms: WallMs,
+) -> Result<AccountAllowance, KvError> {
+    let extra = ExtraBudgets::load(kv, account)?.in_force(now_ms);
+    Ok(AccountAllowance {
+        keys: ACCOUNT_BUDGET.level(kv, &Spender::Account(*account), now_ms)? / HOUR_MS,
+        keys_per_hour: ACCOUNT_BUDGET.per_hour,
+        extra: extra.map(|extra| extra.view(account)).collect(),
+    })
+}

@@ -1,0 +1,141 @@
+//! Lists the releases for one account, without reading the entries of others.
+//!
+//! Each release links to the account's previous one, and one row names the newest. Unlike an index
+//! by account, the links are in the order of the log, so they expire with its disclosed fields.
+
+use crate::state::audits::fields_kept_from;
+use crate::state::budget::decided::account_allowance;
+use crate::state::retention::{Age, Expires};
+use crate::state::tables;
+use quorate_core::types::kv::{Kv, KvError, KvRead};
+use quorate_core::types::{AccountId, ChatId, HomeId};
+use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, KeyOutcome, PREVIOUS};
+use quorate_protocol::releases::{KeyRelease, KeyReleases};
+use serde::{Deserialize, Serialize};
+
+/// The entries that are read for one page.
+pub const RELEASES_PER_PAGE: usize = 64;
+/// Limit for the links that are followed to remove an erased entry from its list.
+const LINKS_FOLLOWED_MAX: usize = 4_096;
+
+/// The entry of an account's newest release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastRelease(u64);
+
+impl Expires for LastRelease {
+    fn remainder(self, age: Age) -> Option<Self> {
+        (self.0 >= age.first_entry).then_some(self)
+    }
+}
+
+/// Returns the account that an entry with these fields is about.
+pub fn first_account(fields: &[DisclosedField]) -> Option<AccountId> {
+    fields.iter().find(|f| f.kind == DisclosedKind::Account).map(|f| AccountId(f.value.0))
+}
+
+fn is_listed(entry: &Entry) -> bool {
+    matches!(entry.kind(), EntryKind::Release | EntryKind::MandateRelease)
+}
+
+pub fn last_release(kv: &dyn KvRead, account: &AccountId) -> Result<Option<u64>, KvError> {
+    Ok(tables::LAST_RELEASE.get(kv, account)?.map(|last| last.0))
+}
+
+/// Adds a new entry to its account's list, if it is a release under a grant or a deletion statement.
+pub(crate) fn link(
+    kv: &mut dyn Kv,
+    entry: &Entry,
+    fields: &[DisclosedField],
+) -> Result<(), KvError> {
+    let Some(account) = first_account(fields).filter(|_| is_listed(entry)) else { return Ok(()) };
+    if let Some(previous) = last_release(kv, &account)? {
+        PREVIOUS.put(kv, entry.index, &previous)?;
+    }
+    tables::LAST_RELEASE.put(kv, account, &LastRelease(entry.index))
+}
+
+/// Erases disclosed fields ahead of their time, and keeps the account's older releases listed.
+pub(crate) fn erase_early(
+    kv: &mut dyn Kv,
+    index: u64,
+    chat: Option<&ChatId>,
+) -> Result<usize, KvError> {
+    let account = first_account(&quorate_log::disclosed_fields(kv, index)?);
+    let previous = PREVIOUS.get(kv, index)?;
+    let erased = quorate_log::erase_fields(kv, index, chat)?;
+    let is_unlinked = match account.filter(|_| chat.is_none()) {
+        Some(account) => unlink(kv, &account, index, previous)?,
+        None => false,
+    };
+    if let Some(previous) = previous.filter(|_| !is_unlinked) {
+        PREVIOUS.put(kv, index, &previous)?;
+    }
+    Ok(erased)
+}
+
+/// Points the link to entry `index` at `previous`. Returns whether it found that link.
+fn unlink(
+    kv: &mut dyn Kv,
+    account: &AccountId,
+    index: u64,
+    previous: Option<u64>,
+) -> Result<bool, KvError> {
+    let (mut newer, mut at) = (None, last_release(kv, account)?);
+    for _ in 0..LINKS_FOLLOWED_MAX {
+        let Some(later) = at.filter(|at| *at > index) else { break };
+        (newer, at) = (Some(later), PREVIOUS.get(kv, later)?);
+    }
+    match (newer, previous) {
+        _ if at != Some(index) => return Ok(false),
+        (Some(newer), Some(previous)) => PREVIOUS.put(kv, newer, &previous)?,
+        (Some(newer), None) => PREVIOUS.delete(kv, newer)?,
+        (None, Some(previous)) => tables::LAST_RELEASE.put(kv, account, &LastRelease(previous))?,
+        (None, None) => tables::LAST_RELEASE.delete(kv, account)?,
+    }
+    Ok(true)
+}
+
+/// Returns a page of the requests of keys that `home` made for `account`, the newest first.
+///
+/// Releases under disclosure orders are left out.
+pub fn account_releases(
+    kv: &dyn KvRead,
+    (home, account): (&HomeId, &AccountId),
+    from: Option<u64>,
+    now_ms: u64,
+) -> Result<KeyReleases, KvError> {
+    let (first, mut releases) = (fields_kept_from(kv)?, Vec::new());
+    let mut next = from.or(last_release(kv, account)?).filter(|index| *index >= first);
+    for _ in 0..RELEASES_PER_PAGE {
+        let Some(index) = next.take() else { break };
+        let fields = quorate_log::disclosed_fields(kv, index)?;
+        match (first_account(&fields), quorate_log::entry_bytes(kv, index)?) {
+            // The home chooses `from`.
+            (Some(other), _) if other != *account => break,
+            (Some(_), Some(json)) => releases.extend(key_release(&json, &fields, home)?),
+            _ => {}
+        }
+        next = PREVIOUS.get(kv, index)?.filter(|index| *index >= first);
+    }
+    Ok(KeyReleases { releases, next, budget: account_allowance(kv, account, now_ms)? })
+}
+
+/// Describes the release in a log entry for the account's owner, if `home` asked for it.
+pub fn key_release(
+    json: &[u8],
+    fields: &[DisclosedField],
+    home: &HomeId,
+) -> Result<Option<KeyRelease>, KvError> {
+    let entry = Entry::from_json(json).map_err(|e| KvError(e.to_string()))?;
+    let of = |kind| fields.iter().filter(move |f| f.kind == kind).map(|f| f.value.to_string());
+    let released = entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released).count();
+    Ok((is_listed(&entry) && entry.home.as_ref() == Some(home)).then(|| KeyRelease {
+        entry: entry.index,
+        time_ms: entry.time_ms,
+        reason: entry.reason,
+        device: of(DisclosedKind::Device).next(),
+        chats: of(DisclosedKind::Chat).collect(),
+        released,
+        refused: entry.keys.len() - released,
+    }))
+}

@@ -1,0 +1,87 @@
+//! Charges releases to the same budgets that the custodian uses, as its officers have set them.
+
+use super::Replay;
+use crate::finding::Code;
+use quorate_authz::officers::{Action, EXTRA_BUDGET_MS_MAX};
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::{AccountId, DeviceId, WallMs};
+use quorate_custody::{ReleaseBudget, change_budget, set_overall_budget};
+use quorate_log::{Entry, EntryKind, LoggedName, RESTORE_DRILL, Release, SEARCH};
+use std::collections::BTreeMap;
+
+const SANE: &str = "only the replay writes these in-memory rows";
+
+#[derive(Debug, Default)]
+pub(super) struct Budgets {
+    rows: MemKv,
+    /// The times of the decisions, by entry, that may have given an unknown account an extra budget.
+    unreadable: BTreeMap<u64, WallMs>,
+    /// Whether the latest decision about the overall budget may have been pruned.
+    pub(super) is_overall_unknown: bool,
+}
+
+impl Replay {
+    /// Applies the decision in `decided` to the budgets, from `time_ms` on.
+    pub(super) fn change_budgets(&mut self, decided: &Entry, time_ms: WallMs) {
+        let budgets = &mut self.budgets;
+        match self.governance.proposal_of(decided) {
+            Some((_, Some(action))) => {
+                change_budget(&mut budgets.rows, action, decided.index, time_ms).expect(SANE);
+                budgets.is_overall_unknown &= !matches!(action, Action::SetReleaseBudget { .. });
+            }
+            Some((LoggedName::RaiseAccountBudget | LoggedName::AllowExport, None)) => {
+                budgets.unreadable.insert(decided.index, time_ms);
+            }
+            Some(_) => {}
+            None => {
+                budgets.unreadable.insert(decided.index, time_ms);
+                budgets.is_overall_unknown = true;
+            }
+        }
+    }
+
+    /// Whether an extra budget that the audit cannot read may still have been in force.
+    fn is_unreadable_budget(&self, decided: u64, now_ms: WallMs) -> bool {
+        let pruned_ms = self.times.first().filter(|_| decided < self.from);
+        let decided_ms = pruned_ms.or(self.budgets.unreadable.get(&decided));
+        decided_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(EXTRA_BUDGET_MS_MAX))
+    }
+
+    pub(super) fn charge(
+        &mut self,
+        (entry, release): (&Entry, &Release),
+        (account, device): (AccountId, DeviceId),
+        keys: usize,
+    ) {
+        let Some(home) = &entry.home else { return };
+        // From here on, only decisions change it.
+        if std::mem::take(&mut self.budgets.is_overall_unknown)
+            && let Some(keys_per_hour) = release.overall_budget
+        {
+            set_overall_budget(&mut self.budgets.rows, keys_per_hour).expect(SANE);
+        }
+        let (kv, at_ms, node) = (&self.budgets.rows, entry.time_ms, release.node);
+        let reason = entry.reason.as_deref().filter(|_| entry.kind() == EntryKind::Release);
+        let ordinary = || ReleaseBudget::open(kv, at_ms, &account, home, node);
+        let budget = match (reason, release.extra_budget) {
+            (Some(RESTORE_DRILL), _) => ReleaseBudget::open_for_drill(kv, at_ms, &account, home),
+            (Some(SEARCH), _) => ReleaseBudget::open_for_search(kv, at_ms, &account, home, node),
+            (Some(_), Some(decided)) if self.is_unreadable_budget(decided, at_ms) => {
+                ordinary().map(ReleaseBudget::without_account)
+            }
+            (Some(reason), Some(decided)) => {
+                let reader = Some(device).filter(|_| reason == "read");
+                ordinary().and_then(|b| b.with_extra(kv, account, reader, Some(decided)))
+            }
+            _ => ordinary(),
+        };
+        let mut budget = budget.expect(SANE);
+        let spent = (0..keys).find_map(|_| budget.take().err());
+        budget.save(&mut self.budgets.rows).expect(SANE);
+        self.tally.alarms.release(entry, &account, &budget);
+        if let Some(spent) = spent {
+            let what = format!("the release exceeded the budget \"{}\"", spent.of.name);
+            self.find(Code::BudgetExceeded, entry, what);
+        }
+    }
+}
