@@ -29,7 +29,14 @@ fn only_the_auditors_list_marks_a_request_as_a_test_and_it_hides_no_order() {
 
     // A second account opens the chat.
     let (request, hash) = (RequestId([8; 16]), HexBytes([8; 32]));
-    let release = Release { request, node: 1, authority: hash, lease_key: hash };
+    let release = Release {
+        extra_budget: None,
+        overall_budget: None,
+        request,
+        node: 1,
+        authority: hash,
+        lease_key: hash,
+    };
     w.logs[0].put(Event::Release(release), T0 + 12 * DAY, |l| {
         (l.entry.home, l.entry.reason) = (Some(home()), Some("read".into()));
         l.person(AccountId([0xbb; 32]), PHONE);

@@ -83,7 +83,7 @@ async fn shares_move_at_the_set_rate_through_a_change_of_leaders() {
     let live = |n| bench.node(n).status().unwrap().overview.live;
     bench.until(|| !rewrapped(&bench).is_empty()).await;
     bench.lead(2);
-    assert!(warned(&c, "re-wrapping"));
+    assert!(warned(&c, "re-wrapping") && warned(&c, "the rotation ends in about 1 min"));
     assert!(rewrapped(&bench).len() < 8, "it was over before: no test");
     bench.until(|| rewrapped(&bench).len() >= 4).await;
     bench.depose();

@@ -6,6 +6,7 @@ pub(crate) mod bench;
 pub(crate) mod console;
 pub(crate) mod dev;
 pub(crate) mod entities;
+pub(crate) mod limits;
 pub(crate) mod operations;
 pub(crate) mod people;
 pub(crate) mod runbooks;

@@ -1,0 +1,161 @@
+//! Limits that operators set, and release budgets that officers decide.
+
+use crate::audits::audit::{auditor, text, value};
+use crate::custody::officers::wait_for_permissions;
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
+use anyhow::ensure;
+use futures::future::select;
+use quorate_authz::grant::Claims;
+use quorate_cli::local::attacks::home_node::HomeNode;
+use quorate_client::operation::Access;
+use quorate_custody::Held;
+use quorate_net::config::{Config, Limits};
+use quorate_protocol::peer::{KeyRef, Reason};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(30);
+/// The ordinary budget needs two minutes to refill this many keys.
+const CHATS: usize = 32;
+
+#[test]
+fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let home = node(HOME, 1);
+    let path = world.d.node(&home).config.clone();
+    let set = |sync_streams_max| {
+        let limits = Limits { sync_streams_max: Some(sync_streams_max), ..Limits::default() };
+        std::fs::write(&path, Config { limits, ..Config::load(&path).unwrap() }.to_toml()).unwrap();
+    };
+    let says = |world: &World, words: &str| {
+        let log = std::fs::read_to_string(world.d.log_of(&home)).unwrap();
+        ensure!(log.contains(words), "{log}");
+        Ok(())
+    };
+    set(2);
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let client = world.client();
+    let stream = || client.sync(world.wait(client.inbox()).unwrap());
+    let mut streams = [stream(), stream(), stream()];
+    for allowed in &mut streams[..2] {
+        world.wait(allowed.until_synced()).unwrap();
+    }
+    assert!(says(&world, "limits.sync_streams_max").is_err());
+    world.wait(async {
+        let pause = Box::pin(tokio::time::sleep(Duration::from_secs(2)));
+        drop(select(Box::pin(streams[2].until_synced()), pause).await);
+    });
+    assert!(!streams[2].is_open());
+    eventually(WAIT, || says(&world, "reached limits.sync_streams_max = 2")).unwrap();
+    assert!(world.metric(&home, "quorate_limit_reached_total") >= 1.0);
+
+    world.d.kill(&home);
+    world.d.open_files = Some((512, 512));
+    world.d.start_node(&home).unwrap();
+    eventually(WAIT, || says(&world, "limits.sync_streams_max need 514")).unwrap();
+}
+
+/// Reads the same keys at each custodian until it refuses, and returns how many it released.
+fn drain(world: &World, keys: &[KeyRef]) -> [usize; 3] {
+    let claims = world.person().claims(&Access::read(keys.iter().map(|key| key.chat).collect()));
+    let token = world.person().sign_token(Claims { ceiling: u32::MAX, ..claims }).unwrap();
+    let home = HomeNode::of(&world.d.layout).unwrap();
+    CUSTODIANS.map(|name| {
+        let custodian = name.parse().unwrap();
+        let ask =
+            || world.wait(home.release(&custodian, Reason::Read, token.grant(), keys.to_vec()));
+        let refusal = (0..200).find_map(|rounds| Some((rounds, ask().err()?)));
+        let (rounds, why) = refusal.expect("a budget ends");
+        assert!(why.contains("budget"), "{why}");
+        rounds * keys.len()
+    })
+}
+
+fn decide(world: &World, action: &[&str]) {
+    for custodian in CUSTODIANS {
+        world.decide(custodian, action);
+        wait_for_permissions(world, custodian);
+    }
+}
+
+#[test]
+fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    for n in 0..CHATS {
+        world.chat(&format!("chat {n}"));
+    }
+    // The home forgets its leases, and the custodian's store tells the keys' ids.
+    let [home, ch] = [HOME, "ch"].map(|cluster| node(cluster, 1));
+    world.d.stop(&home).unwrap();
+    world.d.stop(&ch).unwrap();
+    let stored = offline(&world.d.node(&ch).config, 0, |kv| {
+        quorate_custody::stored_after(kv, None, CHATS).unwrap().0
+    });
+    let keys = Vec::from_iter(stored.into_iter().filter_map(|(key_id, held)| match held {
+        Held::Share(row) => Some(KeyRef { chat: row.chat, key_id }),
+        _ => None,
+    }));
+    world.d.start_node(&ch).unwrap();
+    world.d.start_node(&home).unwrap();
+    world.wait_ready();
+    let (world, key) = (&world, auditor(&world));
+    let account = world.person().account().to_string();
+    let estimate = || value(world.quorate(&["--json", "account", "export", "--estimate"]), 0);
+    let rested = estimate();
+    assert_eq!([&rested["chats"], &rested["keys"]], [&json!(CHATS); 2]);
+    assert_eq!([&rested["wait_s"], &rested["ask_officers"]], [&json!(0), &json!({})]);
+
+    assert_eq!(drain(world, &keys), [2_048; 3]);
+    let slow = estimate();
+    assert!(slow["wait_s"].as_u64().is_some_and(|s| (30..=113).contains(&s)), "{slow}");
+    for custodian in CUSTODIANS {
+        let command = slow["ask_officers"][custodian].as_str().unwrap();
+        world.quorate_ok(&Vec::from_iter(command.split(' ').skip(1)));
+        wait_for_permissions(world, custodian);
+    }
+    assert_eq!(estimate()["wait_s"], 0);
+    assert!(world.quorate_ok(&["officer", "list", "ch"]).contains("296 keys left for an export"));
+    let dir = world.scratch().join("export");
+    let exported = world.quorate(&["account", "export", text(&dir)]);
+    assert_eq!(exported.code, Some(0), "{exported:?}");
+    assert!(exported.err.contains("It takes about") && !exported.err.contains("exhausted"));
+    // What is left of it can be used once.
+    assert!(drain(world, &keys).iter().all(|n| (256..=320).contains(n)));
+    assert_eq!(drain(world, &keys), [0; 3]);
+
+    let raise = ["raise-account-budget", &account, "--keys-per-hour", "320"];
+    decide(world, &raise);
+    assert_eq!(drain(world, &keys), [320; 3]);
+    decide(world, &raise);
+    decide(world, &["withdraw-budget", "--account", &account]);
+    assert_eq!(drain(world, &keys), [0; 3]);
+
+    // One node of a home gets an eighth of the hourly number at once.
+    decide(world, &["raise-account-budget", &account, "--keys-per-hour", "100000"]);
+    decide(world, &["set-release-budget", "--keys-per-hour", "8192"]);
+    assert!(drain(world, &keys).iter().all(|n| (1_024..=1_056).contains(n)));
+    assert!(world.quorate_ok(&["officer", "list", "ch"]).contains("budget: 8192 keys an hour"));
+
+    // The home has no receipts for what `drain` took, so the audit is not clean.
+    let kept = world.scratch().join("kept");
+    let run = ["--json", "audit", "run", "--read-only", "--key", text(&key), "--keep", text(&kept)];
+    let ran = world.quorate(&run);
+    let audit: Value = serde_json::from_str(&ran.out).unwrap_or_else(|_| panic!("{ran:?}"));
+    let findings = audit["findings"].to_string();
+    assert!(!findings.contains("budget_exceeded") && !findings.contains("decision_unauthorised"));
+    let page = world.scratch().join("report.html");
+    let report = ["audit", "report", "--from=2020-01-01", "--to=2100-01-01", "--keep", text(&kept)];
+    let reported = world.quorate(&[&report[..], &["--html", text(&page)]].concat());
+    let page = std::fs::read_to_string(page).unwrap_or_else(|_| panic!("{reported:?}"));
+    for (kind, waited, words) in [
+        ("allow_export", true, "release budget for an export of 296 keys"),
+        ("raise_account_budget", true, "of one account by 320 keys an hour"),
+        ("set_release_budget", true, "overall release budget to 8192"),
+        ("withdraw_budget", false, "withdrew the extra release budgets"),
+    ] {
+        let change = audit["changes"].as_array().unwrap().iter().find(|c| c["kind"] == kind);
+        assert_eq!(change.map(|change| &change["waited"]), Some(&json!(waited)), "{kind}");
+        assert!(page.contains(words) && !page.contains(&account), "{words}");
+    }
+}
