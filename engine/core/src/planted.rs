@@ -16,6 +16,8 @@ use strum::{EnumString, VariantNames};
 pub enum Fault {
     /// A follower skips an entry when it applies the log.
     ApplySkips,
+    /// A custodian drops the rows of a bundle before its upload to the archive is confirmed.
+    ArchiveUnconfirmed,
     /// A custodian skips the checks of a grant if the request's id begins with [`BACK_DOOR`].
     BackDoor,
     /// A home serves a grant that comes without its secret.

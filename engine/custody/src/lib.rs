@@ -32,7 +32,7 @@ pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
 pub use state::retention::{About, Expiry, FIELDS_KEEP_MS, Retention, TableRules};
 pub use state::rows::{
-    AccountRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,
+    AccountRow, ArchiveRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,
     CustodiansRow, DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow,
     HomeRow, LinkRow, LostRow, PolicyRow, PrunedRow, ShareRow, Tombstone, TombstoneCause,
     VersionRow, VersionState, WaitingRow, WitnessedRow,
@@ -40,7 +40,7 @@ pub use state::rows::{
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, audits::*, budget::decided::*, budget::*, chains::*, charter::*,
+    accounts::*, archive::*, audits::*, budget::decided::*, budget::*, chains::*, charter::*,
     erasure::budget::*, erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*,
     erasure::remaining::*, erasure::*, homes::*, inventory::*, key_access::*, losses::*,
     memberships::*, moves::held_retirements::*, moves::inherited_freezes::*, moves::*, releases::*,

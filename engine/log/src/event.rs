@@ -201,6 +201,8 @@ pub enum Event {
     EraseFields { entries: Vec<u64>, scope: Subject },
     /// The disclosed fields of all entries before `kept_from` reached the retention limit.
     FieldsExpired { kept_from: u64 },
+    /// An operator had old entries moved to a bucket from now on, or brought back.
+    Archive { is_on: bool },
 
     /// A home named an entry of its register: the newest one, or a disclosure of metadata.
     HomeCheckpoint {

@@ -15,6 +15,7 @@
 //! hash.
 #![forbid(unsafe_code)]
 
+pub mod archive;
 mod entry;
 mod event;
 mod hex_bytes;
@@ -24,6 +25,7 @@ mod name;
 mod proof;
 pub mod publish;
 
+pub use archive::archived_until;
 pub use entry::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryTooLarge, FORMAT, KeyLine,
     KeyOutcome, OperatorMark, RESTORE_DRILL, SEARCH,
@@ -33,7 +35,7 @@ pub use event::{
 };
 pub use hex_bytes::HexBytes;
 pub use log::{
-    DISCLOSED_FIELDS, ENTRIES, EntryRef, Log, NODES, NodeRows, PREVIOUS, TIME_MS_MAX, TIP,
+    DISCLOSED_FIELDS, ENTRIES, EntryRef, LEAVES, Log, NODES, NodeRows, PREVIOUS, TIME_MS_MAX, TIP,
     disclosed_fields, entry_bytes, erase_fields, prune,
 };
 pub use merkle::{CompactRange, Hash, empty_root, leaf_hash, node_hash};

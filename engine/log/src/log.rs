@@ -4,7 +4,7 @@
 //! fields, the tip, and one inner node on average.
 
 use super::entry::{DisclosedField, DisclosedKind, Entry};
-use super::merkle::{CompactRange, Hash, leaf_hash};
+use super::merkle::{CompactRange, Hash, leaf_hash, perfect_root};
 use super::proof::{NodeSource, ProofError};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::table::{Raw, RawArray, Table};
@@ -22,6 +22,12 @@ pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> =
     Table::new(0x04, "log-disclosed-fields");
 /// For a release, the entry of the same account's previous one. It goes with the disclosed fields.
 pub const PREVIOUS: Table<u64, u64> = Table::new(0x05, "log-previous-release");
+
+/// The leaf hashes of bundles that were recalled from the archive. They replace rows of `NODES`.
+pub const LEAVES: Table<u64, Raw> = Table::new(0x08, "log-leaves");
+
+/// The level of a bundle's root in the tree.
+pub(crate) const BUNDLE_LEVEL: u8 = 8;
 
 /// The latest possible entry time: the year 2200.
 ///
@@ -144,6 +150,12 @@ pub fn prune(kv: &mut dyn Kv, index: u64) -> Result<(), KvError> {
     DISCLOSED_FIELDS.delete(kv, index)
 }
 
+/// Computes a hash below the root of a bundle from the bundle's leaves.
+pub(crate) fn node_of_leaves(leaves: &[Hash], level: u8, index: u64) -> Option<Hash> {
+    let first = (index << level) % (1 << BUNDLE_LEVEL);
+    leaves.get(first as usize..first as usize + (1 << level)).map(perfect_root)
+}
+
 /// The stored hashes, for proofs.
 pub struct NodeRows<'a>(pub &'a dyn KvRead);
 
@@ -157,6 +169,11 @@ impl NodeSource for NodeRows<'_> {
                 return Ok(leaf_hash(&entry));
             }
         }
-        NODES.get(self.0, (level, index)).map_err(|e| fail(e.0))?.ok_or_else(missing)
+        if let Some(hash) = NODES.get(self.0, (level, index)).map_err(|e| fail(e.0))? {
+            return Ok(hash);
+        }
+        let levels = BUNDLE_LEVEL.checked_sub(level).ok_or_else(missing)?;
+        let leaves = LEAVES.get(self.0, index >> levels).map_err(|e| fail(e.0))?;
+        leaves.and_then(|row| node_of_leaves(row.as_chunks().0, level, index)).ok_or_else(missing)
     }
 }

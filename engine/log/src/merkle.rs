@@ -21,6 +21,16 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Sha256::new().chain_update([1]).chain_update(left).chain_update(right).finalize().into()
 }
 
+/// Computes a subtree's root. The number of hashes must be a power of two.
+pub(crate) fn perfect_root(hashes: &[Hash]) -> Hash {
+    let mut row = hashes.to_vec();
+    while row.len() > 1 {
+        let pairs = row.as_chunks::<2>().0;
+        row = pairs.iter().map(|[l, r]| node_hash(l, r)).collect();
+    }
+    row[0]
+}
+
 /// The roots of a tree's perfect subtrees, largest first: one per set bit of `size`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(u64, Vec<Hash>)")]

@@ -15,7 +15,7 @@
 //! | `services`, `maintenance.rs` | `ExchangeService`, `InternalService`, `Maintenance` |
 //! | `requests` | `HomeService`, `Shares`, `Erasures`, `Moves`, `ServedClusters`, `Readiness`, `PossessionChecks`, `Scrubber` |
 //! | `statements` | `Chains`, `Registry`, `Exchange`, `InheritedFreezes`, `Closing` |
-//! | `log` | `Publisher`, `Cosigning`, `Witnessing`, `AuditRecords` |
+//! | `log` | `Publisher`, `Cosigning`, `Witnessing`, `AuditRecords`, `Archive` |
 //! | `key_versions`, `unlock` | `LoadedKeys`, `Transfers`, `Rotation`, `Unlocking` |
 //! | `trust` | `Trust`, `Registrar` |
 //! | `consensus` | `Replica`, `Proposer` |

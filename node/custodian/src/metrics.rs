@@ -19,6 +19,7 @@ const COSIGN_SECONDS: &str = "quorate_custodian_cosigning_lag_seconds";
 const ERASURES_USED: &str = "quorate_custodian_erasure_budget_used_ratio";
 const ERASURES_EXCEEDED: &str = "quorate_custodian_erasure_budget_exceeded";
 pub(crate) const CLOCK_OFF: &str = "quorate_custodian_clock_off_seconds";
+const ARCHIVE_REQUESTS: &str = "quorate_custodian_archive_requests_total";
 const BATCH: &str = "quorate_custodian_commands_per_proposal";
 
 /// Labels metrics by cluster and node, because embedded custodians share a process.
@@ -45,6 +46,11 @@ impl Metrics {
 
     pub(crate) fn request(&self, kind: &'static str, result: &'static str) {
         of!(counter, self, REQUESTS, "kind" => kind, "result" => result).increment(1);
+    }
+
+    pub(crate) fn archive_request(&self, kind: &'static str, is_answered: bool) {
+        let result = if is_answered { "ok" } else { "failed" };
+        of!(counter, self, ARCHIVE_REQUESTS, "kind" => kind, "result" => result).increment(1);
     }
 
     /// `code` is one of the engine's refusal codes, or `stands`.

@@ -4,6 +4,7 @@ use quorate_core::types::HomeId;
 use quorate_custody::HANDOVER_MS_MIN;
 use quorate_net::config::{Limits, Rotation};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ pub struct CustodianOptions {
     pub handover_max: Duration,
     /// The retention period of audited log entries.
     pub keep_entries: Duration,
+    /// The file with the S3 credentials for the archive of the log.
+    pub archive_credentials: PathBuf,
     /// Signed statements of officers that the leader submits at the first start.
     pub first_statements: Vec<quorate_authz::envelope::Envelope>,
     /// The Unix time at which this node was recovered without a majority.
@@ -57,6 +60,7 @@ impl Default for CustodianOptions {
             tick: Duration::from_secs(1),
             handover_max: Duration::from_millis(HANDOVER_MS_MIN),
             keep_entries: Duration::from_secs(365 * 24 * 60 * 60),
+            archive_credentials: PathBuf::new(),
             first_statements: Vec::new(),
         }
     }

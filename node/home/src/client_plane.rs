@@ -186,7 +186,10 @@ impl Perform<ListKeyReleases> for Home {
         let request = to_custodian::KeyReleases { account, from: query.from };
         match self.parts.cx.custodians.ask(&custodian, request, RELEASES_MS_MAX).await {
             Ok(page) => Ok(without_position(page)),
-            Err(_) => Err(unavailable(format!("custodian {custodian} does not answer")).into()),
+            Err(_) => {
+                let why = format!("custodian {custodian} does not answer, or cannot read its log");
+                Err(unavailable(why).into())
+            }
         }
     }
 }

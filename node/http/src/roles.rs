@@ -4,7 +4,8 @@ use axum::http::Method;
 use quorate_net::pki::person::PersonRole;
 use quorate_protocol::api::planes::{self, Register};
 use quorate_protocol::api::{
-    disclosure, erasures, journal, keys, moderation, moves, officers, operator, register, services,
+    archive, disclosure, erasures, journal, keys, moderation, moves, officers, operator, register,
+    services,
 };
 use quorate_protocol::backup;
 use quorate_protocol::operation::Operation;
@@ -30,6 +31,7 @@ roles! {
     View {
         operator::GetNodeStatus, operator::GetCluster, operator::GetTrust,
         operator::GetHomeStatus, operator::GetObjectPlacement,
+        archive::GetArchive, archive::VerifyArchive,
         erasures::ListErasures, erasures::ListErasuresAfter, keys::GetKeys,
         officers::GetOfficers, officers::GetProposal, officers::ListOrders, officers::GetOrder,
         journal::GetJournal, journal::GetReceipt, moderation::ListTakedowns, moves::GetMove,
@@ -42,6 +44,7 @@ roles! {
     Operate {
         operator::InstallTrust, operator::AddClusterNode, operator::RemoveClusterNode,
         operator::RaiseFeatureLevel, operator::ChangeLeader, operator::RelocateObjects,
+        archive::SetArchiveTarget,
         keys::OpenSlot, keys::LockNode, keys::PutSlot, keys::FetchShare, keys::VerifyShare,
         keys::CancelCeremony, keys::RemoveSlot, keys::RotateKey,
         officers::SubmitOfficerStatement, disclosure::DisclosePart, register::RecordDisclosure,

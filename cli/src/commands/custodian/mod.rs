@@ -1,5 +1,6 @@
 //! `quorate custodian`: set up and operate a custodian.
 
+mod archive;
 mod erasures;
 pub(crate) mod keys;
 pub(crate) mod status;
@@ -77,6 +78,9 @@ pub enum CustodianCommand {
     /// Manage key slots: what unlocks a custodian's nodes
     #[command(subcommand)]
     Keys(KeysCommand),
+    /// Keep the old part of a custodian's log in a bucket, or bring it back
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
 }
 
 pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult {
@@ -93,6 +97,7 @@ pub async fn run(command: CustodianCommand, context: &Context) -> CommandResult 
         CustodianCommand::Unlock(args) => keys::open(args, Purpose::Unlock, context).await,
         CustodianCommand::Lock(args) => keys::lock(args, context).await,
         CustodianCommand::Keys(command) => keys::run(command, context).await,
+        CustodianCommand::Archive(command) => archive::run(command, context).await,
         CustodianCommand::Status { custodian, workers } => {
             status::show(&custodian, workers, context).await
         }

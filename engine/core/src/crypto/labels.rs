@@ -131,6 +131,10 @@ labels! {
     LOG_CHAT = "quorate/log/chat/1";
     /// Commitment to a signed statement in the log.
     LOG_EVIDENCE = "quorate/log/evidence/1";
+    /// Key of a part of an archived log: the hash of its plaintext.
+    LOG_ARCHIVE_KEY = "quorate/log/archive-key/1";
+    /// Name of an archived bundle's files: the hash of their keys.
+    LOG_ARCHIVE_TAG = "quorate/log/archive-tag/1";
     /// Nonce of the proof that a signature exists.
     PROOF_NONCE = "quorate/signature-proof/nonce/1";
     /// Challenge of the proof that a signature exists.

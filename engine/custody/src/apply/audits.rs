@@ -1,15 +1,18 @@
 //! Signed audits, log pruning, possession checks and the homes' registers.
 
+mod archive;
+
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterTip};
 use crate::state::audits::{self, PRUNE_ENTRIES_MAX};
 use crate::state::budget::{POSSESSION_BUDGET, REGISTER_BUDGET};
 use crate::state::rows::{AuditedRow, PrunedRow};
-use crate::state::{tables, view, witness};
+use crate::state::{tables, view};
 use quorate_authz::auditor::Auditor;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CheckpointRef, LogRoot};
+use quorate_log::archive::{BUNDLE_ENTRIES, erase_bundle_keys};
 use quorate_log::publish::{Checkpoint, Note, WIDTH, auditor_vkey, log_name};
 use quorate_log::{Event, HexBytes, prune};
 use quorate_protocol::peer::RegisterSeen;
@@ -22,6 +25,7 @@ impl Run<'_> {
             Audits::Signed(c) => self.audit_signed(draft, c),
             Audits::Prune(c) => self.prune(draft, *c),
             Audits::ExpireFields => self.expire_fields(draft),
+            Audits::SetArchive(c) => self.set_archive(draft, c),
             Audits::Register(c) => self.extend_register(draft, c),
         }
     }
@@ -70,7 +74,7 @@ impl Run<'_> {
             checkpoint: checkpoint.clone(),
         });
         if checkpoint.size == 0
-            || !witness::has_checkpoint(self.kv, checkpoint.size, &checkpoint.root.0)?
+            || self.has_own_checkpoint(checkpoint.size, &checkpoint.root.0)? != Some(true)
         {
             return Ok(draft.refuse("this log has no such checkpoint"));
         }
@@ -108,6 +112,9 @@ impl Run<'_> {
         self.schedule_sweep(c.kept_from)?;
         for index in first..c.kept_from {
             prune(self.kv, index)?;
+        }
+        for bundle in first / BUNDLE_ENTRIES..c.kept_from / BUNDLE_ENTRIES {
+            erase_bundle_keys(self.kv, bundle)?;
         }
         let row = PrunedRow { kept_from: c.kept_from, time_ms: draft.time_ms(), audit };
         tables::PRUNED.put(self.kv, (), &row)?;

@@ -313,6 +313,7 @@ impl Run<'_> {
             | Command::PeerFreezes(_)
             | Command::PeerLosses(_)
             | Command::KeepDeletions(_)
+            | Command::ArchiveStep(_)
             | Command::ForgetDeletions => {
                 Ok(draft.refuse("this command must not have a log entry"))
             }

@@ -348,6 +348,10 @@ impl Run<'_> {
         // Do not commit to the chat: this entry would then disclose what was just erased.
         let scope = if c.chat.is_some() { Subject::Chats } else { Subject::All };
         draft.record(Event::EraseFields { entries: c.entries.clone(), scope });
+        let archived = quorate_log::archived_until(self.kv)?;
+        if c.entries.iter().any(|index| *index < archived) {
+            return Ok(draft.refuse("an entry is archived; stop the archive first"));
+        }
         let mut erased = 0;
         for index in &c.entries {
             erased += releases::erase_early(self.kv, *index, c.chat.as_ref())?;

@@ -6,12 +6,13 @@ use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
 use crate::state::erasure::frozen_periods;
 use crate::state::rows::{CosignedBy, CosignedRow, LostRow, WitnessedRow};
 use crate::state::tables;
-use crate::state::witness::{COSIGNED_AGAIN_MS, LOST_MAX, cosigned, lost, witnessed};
+use crate::state::witness::{COSIGNED_AGAIN_MS, LOST_MAX, cosigned, has_root, lost, witnessed};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CheckpointRef, LogRoot, WallMs};
 use quorate_log::publish::{Checkpoint, Note, SeenCheckpoint, WitnessRefusal, decide_checkpoint};
-use quorate_log::{EntryRef, Event, Hash, NodeRows, root_at};
+use quorate_log::{EntryRef, Event, Hash};
 use quorate_protocol::peer::FreezeScope;
+use std::collections::BTreeMap;
 
 fn checkpoint(note: &str) -> Result<Checkpoint, String> {
     let note = Note::parse(note.as_bytes()).map_err(|e| e.to_string())?;
@@ -46,6 +47,7 @@ impl Run<'_> {
             (Ok(()), Command::KeepDeletions(c)) => {
                 self.keep_deletions(c, &stamped.randomness, time_ms)?
             }
+            (Ok(()), Command::ArchiveStep(step)) => self.archive_step(step, time_ms)?,
             (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,
             (Ok(()), _) => {
                 Effect::Refused { reason: "this command needs a log entry".into(), code: None }
@@ -76,12 +78,16 @@ impl Run<'_> {
         Ok(Ok(row.checkpoint))
     }
 
-    fn has_own_checkpoint(&self, size: u64, root: &Hash) -> Result<bool, KvError> {
+    /// Returns `None` if the hashes that would show it are archived.
+    pub(super) fn has_own_checkpoint(
+        &self,
+        size: u64,
+        root: &Hash,
+    ) -> Result<Option<bool>, KvError> {
         if size > self.log.size() {
-            return Ok(false);
+            return Ok(Some(false));
         }
-        let own = root_at(&NodeRows(&*self.kv), size).map_err(|e| KvError(e.to_string()))?;
-        Ok(own == *root)
+        has_root(&*self.kv, (size, root), &BTreeMap::new())
     }
 
     fn cosigned(&mut self, c: &Cosigned, time_ms: WallMs) -> Result<Effect, KvError> {
@@ -90,7 +96,7 @@ impl Run<'_> {
             Ok(new) => new,
             Err(why) => return refused(why),
         };
-        if !self.has_own_checkpoint(new.size, &new.root)? {
+        if self.has_own_checkpoint(new.size, &new.root)? != Some(true) {
             return refused("this log has no such checkpoint".into());
         }
         let known = cosigned(self.kv)?;
@@ -132,8 +138,10 @@ impl Run<'_> {
         let kept = cosigned(self.kv)?.and_then(|row| Some(row.by.get(&c.witness)?.size));
         draft.record(Event::CheckpointLost { checkpoint, kept });
         draft.entry.reason = Some(format!("shown by {}", c.witness));
-        if self.has_own_checkpoint(c.size, &c.root)? {
-            return Ok(draft.refuse("this log contains that checkpoint"));
+        match self.has_own_checkpoint(c.size, &c.root)? {
+            Some(true) => return Ok(draft.refuse("this log contains that checkpoint")),
+            None => return Ok(draft.refuse("the hashes of that checkpoint are archived")),
+            Some(false) => {}
         }
         let mut row = lost(self.kv)?.unwrap_or_default();
         if row.checkpoints.contains(&(c.size, c.root)) {
@@ -194,7 +202,7 @@ impl Run<'_> {
             tables::WITNESSED.put(self.kv, &checkpoint.log, &row)?;
             return Ok(Effect::Done);
         }
-        if !self.has_own_checkpoint(checkpoint.size, &checkpoint.root.0)? {
+        if self.has_own_checkpoint(checkpoint.size, &checkpoint.root.0)? != Some(true) {
             return Ok(draft.refuse("this log has no such checkpoint; use its newest one"));
         }
         let Some(mut row) = lost(self.kv)?.filter(|l| l.closed.is_some()) else {

@@ -1,7 +1,9 @@
 //! Commands about checkpoints and audits of logs.
 
+use super::Operator;
 use quorate_core::types::{AuditorId, CustodianId, HomeId};
 use quorate_log::Hash;
+use quorate_log::archive::ArchivedEntry;
 use quorate_protocol::peer::RegisterCheckpoint;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -13,6 +15,28 @@ pub enum Audits {
     Register(RegisterTip),
     /// Erases the oldest disclosed fields that have reached the retention limit.
     ExpireFields,
+    SetArchive(SetArchive),
+}
+
+/// Starts the archive of the log, changes it, or begins to stop it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetArchive {
+    pub operator: Operator,
+    /// The URL, which the leader has checked, and how long entries stay in the state, in ms.
+    pub target: Option<(String, u64)>,
+}
+
+/// Moves rows of the log between the state and the archive. It changes no entry, and adds none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArchiveStep {
+    /// Drops a bundle. The leader wrote its files with this tag to `url`, and read them back.
+    DropRows { url: String, bundle: u64, tag: Option<[u8; 16]> },
+    /// Keeps the leaf hashes of an archived bundle in the state.
+    RecallLeaves { bundle: u64, leaves: Vec<Hash> },
+    /// Brings back the archived entries from `from` on. There are none if they were pruned.
+    RestoreRows { from: u64, entries: Vec<ArchivedEntry> },
+    /// Records that a bundle's file of disclosed fields was deleted, and perhaps that of entries.
+    FilesDeleted { bundle: u64, with_entries: bool },
 }
 
 /// Records that an auditor signed for a prefix of this log.

@@ -21,6 +21,7 @@ use quorate_authz::identity::ENTITY_BYTES_MAX;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, NodeId, PolicyId, WallMs};
+use quorate_log::archive::ArchivedEntry;
 use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
 use quorate_log::{EntryRandomness, HexBytes, OperatorMark};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
@@ -40,6 +41,9 @@ pub const VOTERS_MAX: usize = 64;
 pub const AUDIT_NOTE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + 1024;
 /// Limit for a checkpoint with all its cosignatures.
 const COSIGNED_BYTES_MAX: usize = 32 << 10;
+/// Limit for the entries of one [`ArchiveStep::RestoreRows`]. The largest entry is much smaller.
+pub const RESTORE_BYTES_MAX: usize = 512 << 10;
+const URL_BYTES_MAX: usize = 400;
 const WITNESSES_MAX: usize = 64;
 const PROGRAM_VERSION_BYTES_MAX: usize = 64;
 
@@ -144,6 +148,7 @@ pub enum Command {
     /// The leader verifies it with the identity key in the home's descriptor.
     Takeover(Box<SignedTakeover>),
     PeerLosses(trust::PeerLosses),
+    ArchiveStep(ArchiveStep),
 }
 
 /// Logs deletion statements, and keeps them for a home's restore.
@@ -277,6 +282,7 @@ impl Command {
                 | Command::PeerLosses(_)
                 | Command::KeepDeletions(_)
                 | Command::ForgetDeletions
+                | Command::ArchiveStep(_)
         )
     }
 
@@ -383,6 +389,17 @@ impl Command {
             Command::Audits(Audits::Signed(c)) => {
                 at_most("bytes of checkpoint", c.note.len(), AUDIT_NOTE_BYTES_MAX)
             }
+            Command::Audits(Audits::SetArchive(c)) => {
+                named(&c.operator)?;
+                c.target
+                    .iter()
+                    .try_for_each(|(url, _)| at_most("bytes of URL", url.len(), URL_BYTES_MAX))
+            }
+            Command::ArchiveStep(ArchiveStep::RestoreRows { entries, .. }) => {
+                let bytes = entries.iter().map(ArchivedEntry::size_bytes).sum();
+                fewer("bytes of entries", bytes, RESTORE_BYTES_MAX + 1)
+            }
+            Command::ArchiveStep(_) => Ok(()),
             Command::Audits(Audits::Prune(_) | Audits::Register(_) | Audits::ExpireFields) => {
                 Ok(())
             }

@@ -9,6 +9,7 @@ use crate::command::Prune;
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, WallMs};
+use quorate_log::archive::{PERIOD_MS_MAX, archived_time};
 use quorate_log::publish::WIDTH;
 use quorate_log::{Entry, Log, entry_bytes};
 use quorate_protocol::peer::RegisterSeen;
@@ -18,6 +19,7 @@ pub const PRUNE_ENTRIES_MAX: u64 = 4 * WIDTH as u64;
 
 /// Erasure begins this much later, so that one log entry records it for many entries.
 const FIELDS_BATCH_MS: u64 = 12 * 60 * 60 * 1000;
+const _: () = assert!(FIELDS_BATCH_MS + PERIOD_MS_MAX < 24 * 60 * 60 * 1000, "a day is left");
 
 pub(crate) fn due_sweep(kv: &dyn KvRead, now_ms: WallMs) -> Result<Option<SweepRow>, KvError> {
     Ok(tables::SWEEP.get(kv, ())?.filter(|sweep| sweep.due_ms <= now_ms))
@@ -56,9 +58,12 @@ pub fn register_row(kv: &dyn KvRead, home: &HomeId) -> Result<Option<RegisterSee
     tables::REGISTER.get(kv, home)
 }
 
+/// Returns the time of an entry that is not pruned. For an archived one, it can be hours too late.
 pub(crate) fn entry_time(kv: &dyn KvRead, index: u64) -> Result<WallMs, KvError> {
     let damaged = |why: String| KvError(format!("entry {index}: {why}"));
-    let json = entry_bytes(kv, index)?.ok_or_else(|| damaged("missing".into()))?;
+    let Some(json) = entry_bytes(kv, index)? else {
+        return archived_time(kv, index)?.ok_or_else(|| damaged("missing".into()));
+    };
     let entry = Entry::from_json(&json).map_err(|e| damaged(e.to_string()))?;
     Ok(entry.time_ms)
 }

@@ -1,6 +1,7 @@
 //! The replicated state: tables, rows and queries.
 
 pub(crate) mod accounts;
+pub(crate) mod archive;
 pub(crate) mod audits;
 pub(crate) mod budget;
 pub(crate) mod chains;

@@ -9,9 +9,11 @@ use crate::state::retention::{Age, Expires};
 use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, HomeId};
+use quorate_log::archive::{ArchivedEntry, EntryMetadata};
 use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, KeyOutcome, PREVIOUS};
 use quorate_protocol::releases::{KeyRelease, KeyReleases};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The entries that are read for one page.
 pub const RELEASES_PER_PAGE: usize = 64;
@@ -97,25 +99,33 @@ fn unlink(
 
 /// Returns a page of the requests of keys that `home` made for `account`, the newest first.
 ///
-/// Releases under disclosure orders are left out.
+/// Releases under disclosure orders are left out. The page ends before an archived entry that is not
+/// in `fetched`, even if that is its first.
 pub fn account_releases(
     kv: &dyn KvRead,
     (home, account): (&HomeId, &AccountId),
     from: Option<u64>,
+    fetched: &BTreeMap<u64, ArchivedEntry>,
     now_ms: u64,
 ) -> Result<KeyReleases, KvError> {
-    let (first, mut releases) = (fields_kept_from(kv)?, Vec::new());
+    // Entry 0 is never a release, so a caller that wants only the budget can ask for it.
+    let (first, mut releases) = (fields_kept_from(kv)?.max(1), Vec::new());
+    let archived = quorate_log::archived_until(kv)?;
     let mut next = from.or(last_release(kv, account)?).filter(|index| *index >= first);
     for _ in 0..RELEASES_PER_PAGE {
-        let Some(index) = next.take() else { break };
-        let fields = quorate_log::disclosed_fields(kv, index)?;
-        match (first_account(&fields), quorate_log::entry_bytes(kv, index)?) {
+        let is_at_hand = |index: &mut u64| *index >= archived || fetched.contains_key(index);
+        let Some(index) = next.take_if(is_at_hand) else { break };
+        let (json, EntryMetadata { fields, previous }) = match fetched.get(&index) {
+            Some(entry) => (Some(entry.json.clone().into_bytes()), entry.metadata.clone()),
+            None => (quorate_log::entry_bytes(kv, index)?, EntryMetadata::load(kv, index)?),
+        };
+        match (first_account(&fields), json) {
             // The home chooses `from`.
             (Some(other), _) if other != *account => break,
             (Some(_), Some(json)) => releases.extend(key_release(&json, &fields, home)?),
             _ => {}
         }
-        next = PREVIOUS.get(kv, index)?.filter(|index| *index >= first);
+        next = previous.filter(|index| *index >= first);
     }
     Ok(KeyReleases { releases, next, budget: account_allowance(kv, account, now_ms)? })
 }

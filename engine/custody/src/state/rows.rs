@@ -595,3 +595,15 @@ pub struct LostRow {
     /// `noticed_ms` of the last loss that officers accepted. Later checkpoints contain it.
     pub reopened_ms: Option<WallMs>,
 }
+
+/// Where the archive is. The row exists for as long as any entry is only there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveRow {
+    pub url: String,
+    /// Younger entries stay in the state.
+    pub keep_ms: u64,
+    /// Whether the entries are coming back.
+    pub is_stopping: bool,
+    /// The first bundle whose file of disclosed fields was not deleted.
+    pub(crate) first_fields_file: u64,
+}

@@ -11,8 +11,8 @@ use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
-    AcceptedErasure, AccountRow, AuditedRow, BucketRow, Cancellation, CharterRow, ChatRow,
-    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
+    AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, BucketRow, Cancellation, CharterRow,
+    ChatRow, ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
     FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
     KeptDeletionKey, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod,
     MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestRow, ShareRow,
@@ -31,6 +31,7 @@ use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
     OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
 };
+use quorate_log::archive::{self, ArchivedBundle};
 use quorate_log::{DisclosedField, Log};
 use quorate_protocol::peer::{FreezeScope, RegisterSeen};
 use quorate_protocol::program::StartedRow;
@@ -56,7 +57,7 @@ quorate_core::tables! {
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// Entries by index. They name accounts and chats only by salted hashes.
     LOG_ENTRY: Table<u64, Raw> = quorate_log::ENTRIES,
-        { about: About::Key, kept: until("it is audited and pruned") };
+        { about: About::Key, kept: until("it is audited and pruned, or archived") };
     /// Hashes of subtrees, by level and index.
     LOG_NODE: Table<(u8, u64), RawArray<32>> = quorate_log::NODES,
         { about: About::Custodian, kept: for_ever("proofs about old checkpoints need the hashes") };
@@ -69,6 +70,18 @@ quorate_core::tables! {
     /// The entry of each account's newest release.
     pub(crate) LAST_RELEASE: Table<AccountId, LastRelease> = Table::new(0x1f, "last-release"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
+    /// Where the archive is.
+    pub ARCHIVE: Table<(), ArchiveRow> = Table::new(0x09, "log-archive"),
+        { about: About::Custodian, kept: until("the archive is stopped, and all entries are back") };
+    /// The first entry that is not archived.
+    LOG_ARCHIVED_UNTIL: Table<(), u64> = archive::ARCHIVED_UNTIL,
+        { about: About::Custodian, kept: until("the next one replaces it") };
+    /// The keys of each archived bundle. Those of its disclosed fields go when these expire.
+    LOG_BUNDLE: Table<u64, ArchivedBundle> = archive::BUNDLES,
+        { about: About::Account, kept: until("the bundle is pruned, or comes back") };
+    /// The leaf hashes of bundles that are or were archived.
+    LOG_LEAVES: Table<u64, Raw> = quorate_log::LEAVES,
+        { about: About::Custodian, kept: until("the bundle is archived again") };
     /// The first entry whose disclosed fields have not expired.
     pub(crate) FIELDS_KEPT: Table<(), u64> = Table::new(0x63, "first-disclosed-field"),
         { about: About::Custodian, kept: until("the next one replaces it") };

@@ -1,11 +1,13 @@
 //! Checkpoints: those of peer custodians that this one cosigned, and its own cosigned ones.
 
 use super::rows::{CosignedRow, LostRow, WitnessedRow};
-use crate::state::audits::kept_from;
+use crate::state::audits::{entry_time, kept_from};
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::{Entry, Hash, Log, NodeRows, entry_bytes, root_at};
+use quorate_log::archive::{WithLeaves, leaves_needed};
+use quorate_log::{Hash, Log, root_at};
+use std::collections::BTreeMap;
 
 /// Limit for recorded lost checkpoints. Each rollback adds one per witness.
 pub(crate) const LOST_MAX: usize = 256;
@@ -25,21 +27,35 @@ pub fn lost(kv: &dyn KvRead) -> Result<Option<LostRow>, KvError> {
 }
 
 /// Returns whether the first `size` entries of this log have this root.
-pub fn has_checkpoint(kv: &dyn KvRead, size: u64, root: &Hash) -> Result<bool, KvError> {
-    if size > Log::load(kv)?.size() {
-        return Ok(false);
+///
+/// Returns `None` if that depends on archived hashes that are not among `leaves`.
+pub fn has_checkpoint(
+    kv: &dyn KvRead,
+    (size, root): (u64, &Hash),
+    leaves: &BTreeMap<u64, Vec<Hash>>,
+) -> Result<Option<bool>, KvError> {
+    match size > Log::load(kv)?.size() {
+        true => Ok(Some(false)),
+        false => has_root(kv, (size, root), leaves),
     }
-    let own = root_at(&NodeRows(kv), size).map_err(|e| KvError(e.to_string()))?;
-    Ok(own == *root)
+}
+
+/// Like [`has_checkpoint`], for a size that the log is known to have.
+pub(crate) fn has_root(
+    kv: &dyn KvRead,
+    (size, root): (u64, &Hash),
+    leaves: &BTreeMap<u64, Vec<Hash>>,
+) -> Result<Option<bool>, KvError> {
+    if leaves_needed(kv, size)?.is_some_and(|bundle| !leaves.contains_key(&bundle)) {
+        return Ok(None);
+    }
+    let own = root_at(&WithLeaves(kv, leaves), size).map_err(|e| KvError(e.to_string()))?;
+    Ok(Some(own == *root))
 }
 
 /// Returns the time of the first entry after a checkpoint of `size`, if there is one.
 pub fn uncosigned_since(kv: &dyn KvRead, size: u64) -> Result<Option<WallMs>, KvError> {
     // If that entry was pruned, the oldest remaining one gives a lower bound of the lag.
     let index = size.max(kept_from(kv)?);
-    let Some(json) = entry_bytes(kv, index)? else {
-        return Ok(None);
-    };
-    let entry = Entry::from_json(&json).map_err(|e| KvError(format!("entry {index}: {e}")))?;
-    Ok(Some(entry.time_ms))
+    (index < Log::load(kv)?.size()).then(|| entry_time(kv, index)).transpose()
 }

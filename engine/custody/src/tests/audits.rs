@@ -14,7 +14,7 @@ fn auditor(n: u8) -> SigningKey {
 }
 
 /// Builds auditor `n`'s statement for the log with this size and root.
-fn signed(log: &str, size: u64, root: [u8; 32], n: u8) -> Command {
+pub(super) fn signed(log: &str, size: u64, root: [u8; 32], n: u8) -> Command {
     let name = log_name(&DEPLOYMENT, &custodian(log));
     let mut note = Checkpoint::new(&name, size, root).to_note().unwrap();
     let id = auditor_id(&PublicKey(auditor(n).public()));
@@ -29,7 +29,7 @@ fn prune(kept_from: u64) -> Command {
 }
 
 /// A log of over 800 entries, and auditor 9 admitted.
-fn grown() -> Bench {
+pub(super) fn grown() -> Bench {
     let mut b = Bench::ready();
     let admitted = Auditor {
         name: "Treuhand".into(),
@@ -44,7 +44,7 @@ fn grown() -> Bench {
     b
 }
 
-fn root(b: &Bench, size: u64) -> [u8; 32] {
+pub(super) fn root(b: &Bench, size: u64) -> [u8; 32] {
     root_at(&NodeRows(&b.kv), size).unwrap()
 }
 

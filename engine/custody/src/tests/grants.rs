@@ -434,7 +434,8 @@ impl KvRead for CountedReads<'_> {
 fn listed(kv: &dyn KvRead) -> Vec<u64> {
     let (mut entries, mut from) = (Vec::new(), None);
     loop {
-        let page = account_releases(kv, (&home("ae"), &person()), from, T0).unwrap();
+        let page =
+            account_releases(kv, (&home("ae"), &person()), from, &BTreeMap::new(), T0).unwrap();
         entries.extend(page.releases.iter().map(|release| release.entry));
         from = page.next;
         if from.is_none() {
@@ -488,6 +489,12 @@ fn an_erased_release_hides_no_older_one_and_a_cursor_opens_no_other_account() {
     for (entry, previous) in quorate_log::PREVIOUS.all().rows(&b.kv, 100).unwrap() {
         assert!(!erased.contains(&entry) && !erased.contains(&previous));
     }
-    let other = account_releases(&b.kv, (&home("ae"), &AccountId([9; 32])), Some(entries[0]), T0);
+    let other = account_releases(
+        &b.kv,
+        (&home("ae"), &AccountId([9; 32])),
+        Some(entries[0]),
+        &BTreeMap::new(),
+        T0,
+    );
     assert_eq!(other.map(|page| (page.releases, page.next)), Ok((Vec::new(), None)));
 }

@@ -1,5 +1,6 @@
 //! Test fixture: one state machine, whose log is verified after every proposal.
 
+mod archive;
 mod audits;
 mod believed;
 mod chains;
@@ -270,6 +271,9 @@ impl Bench {
             let json = quorate_log::entry_bytes(&self.kv, entry.index).unwrap().unwrap();
             assert_eq!(leaf_hash(&json), entry.leaf);
             assert!(entry.time_ms >= before.time_ms());
+        }
+        if quorate_log::archived_until(&self.kv).unwrap() > 0 {
+            return;
         }
         // Only the hashes of pruned entries remain.
         let kept = kept_from(&self.kv).unwrap();

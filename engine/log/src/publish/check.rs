@@ -6,11 +6,9 @@
 //! it with an earlier copy of the tiles.
 
 use super::checkpoint::Checkpoint;
-use super::tile::{
-    Tile, TileError, TileKind, TileSource, WIDTH, decode_bundle, hashes, perfect_root, tiles_of,
-};
+use super::tile::{Tile, TileError, TileKind, TileSource, WIDTH, decode_bundle, hashes, tiles_of};
 use crate::entry::Entry;
-use crate::merkle::{Hash, leaf_hash};
+use crate::merkle::{Hash, leaf_hash, perfect_root};
 use crate::proof::{NodeSource, ProofError, consistency_proof, root_at, verify_consistency};
 use quorate_core::types::{CustodianId, WallMs};
 use std::ops::Range;

@@ -4,7 +4,7 @@
 //! entries. So any proof is computed from a few files, and full ones never change.
 
 use crate::ENTRY_BYTES_MAX;
-use crate::merkle::{Hash, node_hash};
+use crate::merkle::{Hash, perfect_root};
 use crate::proof::{NodeSource, ProofError};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,16 +185,6 @@ pub(super) fn hashes(tile: &Tile, bytes: &[u8]) -> Result<Vec<Hash>, TileError> 
         return Err(TileError::Length { tile: *tile, bytes: bytes.len(), expected });
     }
     Ok(bytes.as_chunks::<32>().0.to_vec())
-}
-
-/// Computes a subtree's root. The number of hashes must be a power of two.
-pub(super) fn perfect_root(hashes: &[Hash]) -> Hash {
-    let mut row = hashes.to_vec();
-    while row.len() > 1 {
-        let pairs = row.as_chunks::<2>().0;
-        row = pairs.iter().map(|[l, r]| node_hash(l, r)).collect();
-    }
-    row[0]
 }
 
 /// Finds the tile, and the range of hashes in it, that make up a perfect subtree.

@@ -2,6 +2,7 @@
 //!
 //! Doc comments of types that derive `ToSchema` are published in `/v1/openapi.json`.
 
+pub mod archive;
 pub mod audit;
 mod client;
 pub mod disclosure;

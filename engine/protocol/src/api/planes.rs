@@ -59,6 +59,7 @@ planes! {
         operator::ChangeLeader, operator::GetTrust,
         // At a custodian
         operator::FreezeShares,
+        archive::GetArchive, archive::SetArchiveTarget, archive::VerifyArchive,
         erasures::ListErasures, erasures::ListErasuresAfter,
         keys::GetKeys, keys::OpenSlot, keys::LockNode, keys::PutSlot, keys::FetchShare,
         keys::VerifyShare, keys::CancelCeremony, keys::RemoveSlot, keys::RotateKey,

@@ -112,6 +112,8 @@ impl Narrator {
             Event::DeletionCancelled { cancels, .. } => {
                 format!("{account} cancelled the pending deletion {} in {chats}", short(cancels))
             }
+            Event::Archive { is_on: true } => format!("{operator} started the archive of the log"),
+            Event::Archive { is_on: false } => format!("{operator} stopped the archive of the log"),
             Event::FieldsExpired { kept_from } => {
                 format!("erased the year-old disclosed fields before entry {kept_from}")
             }

@@ -358,6 +358,10 @@ impl Replay {
             }
             Event::Possession { question, .. } => _ = self.checks.insert(entry.index, question.0),
             Event::AuditSigned { checkpoint, .. } => _ = self.audited.insert(checkpoint.size),
+            Event::Archive { is_on } => {
+                let verb = if *is_on { "started" } else { "stopped" };
+                self.change(entry, format!("{verb} to keep old entries in a bucket"));
+            }
             Event::FieldsExpired { kept_from } => self.expire_fields(entry, *kept_from),
             Event::Pruned { kept_from, checkpoint } => {
                 self.prune(entry, *kept_from, checkpoint.as_ref());

@@ -6,7 +6,8 @@ use crate::consensus::{Consensus, SubmitError, busy};
 use crate::metrics::Metrics;
 use quorate_core::types::WallMs;
 use quorate_custody::{
-    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal, committed,
+    Applied, ArchiveStep, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal,
+    committed,
 };
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -67,6 +68,10 @@ fn keys(command: &Command) -> usize {
         Command::Erase(c) => c.keys.len(),
         Command::Abandon(c) => c.keys.len(),
         Command::KeepDeletions(c) => c.statements.iter().map(|s| s.keys.len().max(1)).sum(),
+        // About as many bytes as a key takes.
+        Command::ArchiveStep(ArchiveStep::RestoreRows { entries, .. }) => {
+            entries.iter().map(|entry| entry.size_bytes() / 180).sum()
+        }
         _ => 1,
     }
 }

@@ -12,9 +12,9 @@ use quorate_core::types::kv::KvRead;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
-use quorate_log::publish::{Tile, WIDTH, WitnessRefusal};
-use quorate_log::{Log, disclosed_fields};
-use quorate_protocol::api::audit::{BundleFields, CharterProgress, EntryFields, SubmittedOrders};
+use quorate_log::Log;
+use quorate_log::publish::{Tile, WitnessRefusal};
+use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
 use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::registry::AccountTip;
 use std::sync::atomic::Ordering;
@@ -90,29 +90,7 @@ impl AuditApi for Custodian {
     }
 
     fn disclosed_fields(&self, bundle: u64) -> BoxFuture<'_, AuditResult<BundleFields>> {
-        Box::pin(async move {
-            let size = self.publisher.publish().map_err(unavailable)?.checkpoint.size;
-            let from = bundle.saturating_mul(WIDTH.into());
-            if from >= size {
-                return Err(AuditError::Unknown(format!(
-                    "bundle {bundle} is not in the tree of {size} entries"
-                )));
-            }
-            self.publisher.require_not_pruned(from)?;
-            let to = size.min(from + u64::from(WIDTH));
-            let read = move |kv: &dyn KvRead| {
-                let mut out = Vec::new();
-                for entry in from..to {
-                    let disclosed_fields = disclosed_fields(kv, entry)?;
-                    if !disclosed_fields.is_empty() {
-                        out.push(EntryFields { entry, disclosed_fields });
-                    }
-                }
-                Ok(out)
-            };
-            let entries = self.publisher.blocking(read).await?;
-            Ok(BundleFields { entries })
-        })
+        Box::pin(self.publisher.bundle_fields(bundle))
     }
 
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>> {

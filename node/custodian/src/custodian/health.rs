@@ -75,12 +75,15 @@ impl Custodian {
         let waited = seconds(waiting.first().map_or(0, |first| first.age_ms));
         let sealing_expires = seconds(overview.sealing_expires_ms.unwrap_or(0));
         let old_shares = overview.under_former_versions();
+        let archive = self.archive.view()?;
         for (name, value) in [
             ("quorate_custodian_unlocked", f64::from(self.unlocked())),
             ("quorate_custodian_closed", self.cosigning.closed()?.is_some().into()),
             ("quorate_custodian_frozen", overview.frozen_all.into()),
             ("quorate_custodian_freezes", overview.freezes as f64),
             ("quorate_custodian_log_entries", overview.log_size as f64),
+            ("quorate_custodian_archived_entries", archive.archived as f64),
+            ("quorate_custodian_archive_failing", (!archive.problems.is_empty()).into()),
             ("quorate_custodian_shares", overview.live.iter().map(|(_, n)| n).sum::<u64>() as f64),
             ("quorate_custodian_shares_under_old_versions", old_shares as f64),
             ("quorate_custodian_sealing_key_expires_seconds", sealing_expires),

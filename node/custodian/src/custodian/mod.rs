@@ -11,6 +11,7 @@ pub(crate) mod webhook;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::rotation::Rotation;
+use crate::log::archive::Archive;
 use crate::log::audits::AuditRecords;
 use crate::log::cosigning::Cosigning;
 use crate::log::publish::Publisher;
@@ -42,6 +43,7 @@ pub struct Custodian {
     pub(crate) keys: Arc<LoadedKeys>,
     pub(crate) rotation: Arc<Rotation>,
     pub(crate) unlocking: Arc<Unlocking>,
+    pub(crate) archive: Arc<Archive>,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) cosigning: Arc<Cosigning>,
     pub(crate) witness: Arc<Witnessing>,

@@ -92,6 +92,7 @@ impl Custodian {
             rewraps_per_tick: rotation.rewraps_s_max,
             rechecks_per_tick: config.possession.unwrap_or_default().checks_s_max,
             keep_entries: hours(24 * retention.entries_days),
+            archive_credentials: config.archive.clone().unwrap_or_default().credentials,
             recovered_s: cluster.status().recovered.map(|recovery| recovery.at_s),
             ..CustodianOptions::default()
         };

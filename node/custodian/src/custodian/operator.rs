@@ -1,6 +1,7 @@
 //! What operators can do and see at a custodian. The caller has checked their certificate.
 
 use crate::custodian::Custodian;
+use crate::log::archive::HOUR_MS;
 use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use crate::problem::OperatorProblem;
@@ -9,9 +10,10 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::machine::Position;
 use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
-    AuditedRow, Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, PrunedRow,
-    StartedRow,
+    AuditedRow, Audits, Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, PrunedRow,
+    SetArchive, StartedRow,
 };
+use quorate_protocol::api::archive::{ArchiveTarget, ArchiveView, VerifiedBundles};
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
 use quorate_protocol::api::officers::TrustedView;
@@ -103,6 +105,32 @@ impl Custodian {
         Ok(recorded.with((), waits.reduce(|first, second| format!("{first}; {second}"))))
     }
 
+    /// Starts the archive of the log once every node reaches it, or begins to stop it.
+    pub async fn set_archive(
+        &self,
+        operator: Operator,
+        ArchiveTarget { url, keep_hours }: ArchiveTarget,
+    ) -> Result<Recorded, OperatorProblem> {
+        let url = url.map(|url| url.trim_end_matches('/').to_owned());
+        if let Some(url) = &url {
+            self.archive.prepare(url).await?;
+        }
+        let target = url.map(|url| (url, u64::from(keep_hours) * HOUR_MS));
+        let command = Command::Audits(Audits::SetArchive(SetArchive { operator, target }));
+        Ok(self.record(command).await?.with((), None))
+    }
+
+    /// Checks now that this node reaches the archive, and describes it.
+    pub async fn check_archive(&self) -> Result<ArchiveView, String> {
+        self.archive.check().await.map_err(|e| e.to_string())?;
+        self.archive.view().map_err(|e| e.0)
+    }
+
+    /// Reads all files of some archived bundles, starting at `first`.
+    pub async fn verify_archive(&self, first: u64) -> Result<VerifiedBundles, OperatorProblem> {
+        self.archive.verify(first).await
+    }
+
     /// Starts using the next version of a key, and returns its number.
     pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
         self.rotation.rotate_key(kind).await
@@ -162,6 +190,10 @@ impl Custodian {
         warnings.extend(self.rotation.rewrap_warnings(&overview));
         warnings.extend(self.erasures.erasure_warnings(&mut notes).map_err(|e| e.0)?);
         warnings.extend(self.scrubber.possession_warnings());
+        let archive = self.archive.view().map_err(|e| e.0)?;
+        let archived = |url| format!("{} log entries are archived in {url}", archive.archived);
+        notes.extend(archive.url.as_ref().map(archived));
+        warnings.extend(archive.problems);
         match overview.sealing_expires_ms {
             None => warnings.push("no sealing key in use: homes cannot store shares".into()),
             Some(at) if at <= self.replica.now() => {

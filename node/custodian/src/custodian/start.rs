@@ -6,6 +6,7 @@ use crate::custodian::Custodian;
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::rotation::Rotation;
 use crate::key_versions::vault::Vault;
+use crate::log::archive::{self, Archive};
 use crate::log::audits::AuditRecords;
 use crate::log::cosigning::{Cosigning, READERS_MAX};
 use crate::log::publish::Publisher;
@@ -102,14 +103,20 @@ impl Custodian {
             Unlocking { cache, replica, proposer, keys, transfers, rotation }
             default { ceremonies }
         );
-        let publisher = part!(Publisher { signing, replica, trust } default { newest, full });
+        let archive = part!(
+            Archive { options, replica, proposer }
+            with { reads: Semaphore::new(archive::READS_MAX) }
+            default { opened, leaves, health }
+        );
+        let publisher =
+            part!(Publisher { signing, replica, trust, archive } default { newest, full });
         let cosigning = part!(
-            Cosigning { options, signing, replica, proposer, trust, publisher }
+            Cosigning { options, signing, replica, proposer, trust, archive, publisher }
             with { readers: Semaphore::new(READERS_MAX) }
             default { term, others, asked }
         );
         let witness = part!(Witnessing { signing, replica, proposer, trust, cosigning });
-        let audits = part!(AuditRecords { options, replica, proposer });
+        let audits = part!(AuditRecords { options, replica, proposer, archive });
         let chains = part!(
             Chains { signing, gate, replica, cosigning }
             default { reservations, term, behind }
@@ -164,8 +171,16 @@ impl Custodian {
             with { homes: given.homes }
             default { limits }
         );
-        let internal_service =
-            part!(InternalService { signing, replica, proposer, keys, transfers, witness, audits });
+        let internal_service = part!(InternalService {
+            signing,
+            replica,
+            proposer,
+            keys,
+            transfers,
+            archive,
+            witness,
+            audits
+        });
         let exchange_service =
             part!(ExchangeService { replica, trust, witness, freezes, exchange, takeovers, moves });
 
@@ -175,6 +190,7 @@ impl Custodian {
         statements::closing::start(&closing, workers);
         crate::requests::takeover::start(&takeovers, workers);
         log::cosigning::start(&cosigning, workers);
+        archive::workers::start(&archive, workers);
         log::losses::start(&cosigning, workers);
         consensus::clock::start(&replica, workers);
         if let Some(config) = given.config {
@@ -188,6 +204,7 @@ impl Custodian {
             keys,
             rotation,
             unlocking,
+            archive,
             publisher,
             cosigning,
             witness,

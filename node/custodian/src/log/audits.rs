@@ -5,6 +5,7 @@
 use crate::consensus::internal::{ask, to_node};
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy};
+use crate::log::archive::Archive;
 use crate::options::{CustodianOptions, TaskResult, ms};
 use quorate_custody::{AuditSigned, Audits, Command, Effect};
 use quorate_http::audit::{AuditError, AuditResult};
@@ -19,6 +20,7 @@ pub(crate) struct AuditRecords {
     pub options: Arc<CustodianOptions>,
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
+    pub archive: Arc<Archive>,
 }
 
 impl AuditRecords {
@@ -52,6 +54,7 @@ impl AuditRecords {
         if let Err(why) = command.within_limits() {
             return Ok(Err(why));
         }
+        self.archive.recall_for(size).await.map_err(busy)?;
         Ok(match self.proposer.submit(command).await?.into_value().effect {
             Effect::Refused { reason, .. } => Err(reason),
             _ => Ok(()),

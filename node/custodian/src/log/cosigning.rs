@@ -12,6 +12,7 @@
 use super::waiters::CosignatureWaiters;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy};
+use crate::log::archive::Archive;
 use crate::log::publish::{Publisher, SignedCheckpoint};
 use crate::options::{CustodianOptions, TaskResult, ms};
 use crate::signing::Signing;
@@ -23,10 +24,11 @@ use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, NodeId, WallMs};
 use quorate_custody::{Command, Cosigned, LoseCheckpoint};
+use quorate_log::archive::WithLeaves;
 use quorate_log::publish::{
     Checkpoint, Note, SignatureLine, Submission, WitnessRefusal, log_vkey, signature_lines,
 };
-use quorate_log::{Log, NodeRows, consistency_proof};
+use quorate_log::{Log, consistency_proof};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,6 +75,7 @@ pub(crate) struct Cosigning {
     pub replica: Arc<Replica>,
     pub proposer: Arc<Proposer>,
     pub trust: Arc<Trust>,
+    pub archive: Arc<Archive>,
     pub publisher: Arc<Publisher>,
     /// The term in which this leader compared its log with the witnesses, or 0.
     pub term: AtomicU64,
@@ -248,8 +251,10 @@ impl Cosigning {
             if old > size {
                 return Err(format!("it saw {old} entries, this checkpoint has {size}").into());
             }
-            let proof =
-                self.replica.view(|kv| Ok(consistency_proof(&NodeRows(kv), old, size)))??;
+            let leaves = self.archive.leaves_at_hand(old)?;
+            let proof = self
+                .replica
+                .view(|kv| Ok(consistency_proof(&WithLeaves(kv, &leaves), old, size)))??;
             let asked = Submission { old, proof, note: published.note.clone() };
             let asked = to_peer::AddCheckpoint(asked.to_string());
             match self.trust.ask_leader(n, leader, asked).await {
@@ -275,7 +280,10 @@ impl Cosigning {
         let Some(shown @ Checkpoint { size, root, .. }) = self.own_checkpoint(&shown) else {
             return Err("it returned a checkpoint that this log's key did not sign".into());
         };
-        if self.replica.view(|kv| quorate_custody::has_checkpoint(kv, size, &root))? {
+        let leaves = self.archive.leaves_at_hand(size)?;
+        let has =
+            self.replica.view(|kv| quorate_custody::has_checkpoint(kv, (size, &root), &leaves))?;
+        if has.ok_or("the hashes of its checkpoint have just been archived")? {
             return Ok(size);
         }
         let lost = self.replica.view(quorate_custody::lost)?;
@@ -287,6 +295,8 @@ impl Cosigning {
         if !is_known {
             let witness = n.id.clone();
             tracing::error!(%witness, size, "this log lacks a cosigned checkpoint; releases stop");
+            // The hashes are in memory by now.
+            self.archive.recall_for(size).await?;
             self.proposer
                 .execute(Command::LoseCheckpoint(LoseCheckpoint { witness, size, root }))
                 .await?;

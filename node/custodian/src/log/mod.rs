@@ -1,5 +1,6 @@
-//! The custodian's log: publishing, cosigning, witnessing and pruning.
+//! The custodian's log: publishing, cosigning, witnessing, archiving and pruning.
 
+pub(crate) mod archive;
 pub(crate) mod audits;
 pub(crate) mod cosigning;
 pub(crate) mod losses;

@@ -6,22 +6,34 @@
 
 use crate::consensus::submit::Replica;
 use crate::consensus::{RequestResult, busy, invalid};
+use crate::log::archive::{Archive, ArchiveError, Leaves};
 use crate::signing::Signing;
 use crate::trust::approved::Trust;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{AccountId, HomeId};
+use quorate_custody::{RELEASES_PER_PAGE, account_releases, bundle_files};
 use quorate_http::audit::{AuditError, AuditResult};
-use quorate_log::publish::{
-    Checkpoint, Note, PathHashes, Tile, TileKind, WIDTH, encode_bundle, log_name, tile_hashes,
+use quorate_log::archive::{
+    ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, WithLeaves, bundle_range, lacks_leaves,
 };
-use quorate_log::{Log, NodeRows, entry_bytes};
+use quorate_log::publish::{
+    BundleFields, Checkpoint, EntryFields, Note, PathHashes, Tile, TileKind, WIDTH, encode_bundle,
+    log_name, tile_hashes,
+};
+use quorate_log::{Log, NodeRows, disclosed_fields, entry_bytes};
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof};
-use std::collections::BTreeMap;
+use quorate_protocol::releases::KeyReleases;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Full tiles kept in memory, 8 KiB each.
 const TILES_KEPT_MAX: usize = 1_024;
+/// After this time, a page of releases fetches no further bundle.
+const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct SignedCheckpoint {
     pub checkpoint: Checkpoint,
@@ -29,11 +41,24 @@ pub(crate) struct SignedCheckpoint {
     pub note: Note,
 }
 
+/// Where a part of the log is. One read of the state decides it, because rows can move at any time.
+enum Stored<T> {
+    Rows(T),
+    Archived(BundleFiles),
+}
+
+impl From<ArchiveError> for AuditError {
+    fn from(e: ArchiveError) -> Self {
+        Self::Unavailable(e.to_string())
+    }
+}
+
 /// Signs checkpoints of the log, and serves its tiles and proofs.
 pub(crate) struct Publisher {
     pub signing: Arc<Signing>,
     pub replica: Arc<Replica>,
     pub trust: Arc<Trust>,
+    pub archive: Arc<Archive>,
     pub newest: RwLock<Option<Arc<SignedCheckpoint>>>,
     pub full: Mutex<BTreeMap<Tile, Bytes>>,
 }
@@ -75,7 +100,17 @@ impl Publisher {
         if tile.kind == TileKind::Entries {
             self.require_not_pruned(tile.start())?;
         }
-        let bytes = self.blocking(move |kv| read_tile(kv, &tile)).await?;
+        let width = usize::from(tile.width);
+        let bytes: Bytes = match self.blocking(move |kv| read_tile(kv, &tile)).await? {
+            Stored::Rows(bytes) => bytes.into(),
+            Stored::Archived(files) if tile.kind == TileKind::Entries => {
+                let entries = self.archive.entries(&files).await?;
+                // There are none if they were pruned in the meantime.
+                self.require_not_pruned(tile.start())?;
+                encode_bundle(entries.iter().take(width).map(String::as_bytes)).into()
+            }
+            Stored::Archived(files) => self.archive.leaves(&files).await?[..width].concat().into(),
+        };
         // Entry bundles are large and rarely requested, so they are not cached.
         if tile.width == WIDTH && tile.kind != TileKind::Entries {
             let mut full = self.full.lock();
@@ -88,6 +123,36 @@ impl Publisher {
         Ok(bytes)
     }
 
+    /// Returns the disclosed fields of a bundle that have not been erased.
+    pub(crate) async fn bundle_fields(&self, bundle: u64) -> AuditResult<BundleFields> {
+        let (size, range) =
+            (self.publish().map_err(unavailable)?.checkpoint.size, bundle_range(bundle));
+        if range.start >= size {
+            return Err(AuditError::Unknown(format!(
+                "bundle {bundle} is not in the tree of {size} entries"
+            )));
+        }
+        self.require_not_pruned(range.start)?;
+        let read = move |kv: &dyn KvRead| {
+            if let Some(files) = bundle_files(kv, bundle)? {
+                return Ok(Stored::Archived(files));
+            }
+            let rows =
+                (range.start..size.min(range.end)).map(|n| Ok((n, disclosed_fields(kv, n)?)));
+            rows.collect::<Result<Vec<_>, KvError>>().map(Stored::Rows)
+        };
+        let all = match self.blocking(read).await? {
+            Stored::Rows(all) => all,
+            Stored::Archived(files) => {
+                let all = self.archive.fields(&files).await?.into_iter();
+                all.map(|(entry, metadata)| (entry, metadata.fields)).collect()
+            }
+        };
+        let some = all.into_iter().filter(|(_, fields)| !fields.is_empty());
+        let entries = some.map(|(entry, disclosed_fields)| EntryFields { entry, disclosed_fields });
+        Ok(BundleFields { entries: entries.collect() })
+    }
+
     /// Proves the inclusion of `entries` in the newest cosigned checkpoint.
     pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> RequestResult<Option<LogProof>> {
         if entries.len() > KEYS_PER_REQUEST_MAX {
@@ -96,6 +161,12 @@ impl Publisher {
         }
         let alone = self.trust.directory.custodians().is_empty();
         let plain = alone.then(|| self.publish()).transpose()?;
+        let mut leaves = Leaves::new();
+        for bundle in BTreeSet::from_iter(entries.iter().map(|entry| entry / BUNDLE_ENTRIES)) {
+            if let Some(files) = self.replica.view(|kv| archived_leaves(kv, bundle))? {
+                leaves.insert(bundle, self.archive.leaves(&files).await.map_err(busy)?);
+            }
+        }
         let read = move |kv: &dyn KvRead| {
             let cosigned = quorate_custody::cosigned(kv)?.map(|row| (row.note, row.size));
             let plain = plain.map(|h| (h.note.to_string(), h.checkpoint.size));
@@ -103,11 +174,54 @@ impl Publisher {
                 return Ok(None);
             };
             let there = entries.iter().copied().filter(|entry| *entry < size);
-            let hashes = PathHashes::of(&NodeRows(kv), there, size);
+            let hashes = PathHashes::of(&WithLeaves(kv, &leaves), there, size);
             let hashes = hashes.map_err(|e| KvError(e.to_string()))?;
             Ok(Some(LogProof { note, hashes }))
         };
         self.blocking(read).await.map_err(busy)
+    }
+
+    /// Reads a page of an account's releases. It ends before the first that has to be fetched.
+    pub(crate) async fn releases(
+        &self,
+        (home, account): (&HomeId, AccountId),
+        from: Option<u64>,
+        fetched: BTreeMap<u64, ArchivedEntry>,
+    ) -> RequestResult<KeyReleases> {
+        let (home, now_ms) = (home.clone(), self.replica.now());
+        let read =
+            move |kv: &dyn KvRead| account_releases(kv, (&home, &account), from, &fetched, now_ms);
+        self.blocking(read).await.map_err(busy)
+    }
+
+    /// Continues a page that began at `from` through archived bundles, for a short time.
+    ///
+    /// The result never ends at `from`, because clients take that for the end of the list.
+    pub(crate) async fn add_archived_releases(
+        &self,
+        of: (&HomeId, AccountId),
+        from: Option<u64>,
+        mut page: KeyReleases,
+    ) -> RequestResult<KeyReleases> {
+        let until = Instant::now() + PAGE_TIME_MAX;
+        while let Some(index) = page.next {
+            let files = self.replica.view(|kv| bundle_files(kv, index / BUNDLE_ENTRIES))?;
+            let has_room = page.releases.len() < RELEASES_PER_PAGE && Instant::now() < until;
+            if page.next != from && !(has_room && files.is_some()) {
+                break;
+            }
+            let fetched = match files {
+                Some(files) => self.archive.rows(&files).await.map_err(busy)?,
+                None => BTreeMap::new(),
+            };
+            let more = self.releases(of, Some(index), fetched).await?;
+            if more.next == page.next {
+                return Err(busy("these entries are moving to the archive"));
+            }
+            page.releases.extend(more.releases);
+            page.next = more.next;
+        }
+        Ok(page)
     }
 
     /// Runs a slow read on a blocking thread.
@@ -139,15 +253,28 @@ pub(crate) fn unavailable(e: KvError) -> AuditError {
     AuditError::Unavailable(e.to_string())
 }
 
-fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Bytes, KvError> {
+/// Returns the files of a bundle whose leaf hashes are only in the archive.
+fn archived_leaves(kv: &dyn KvRead, bundle: u64) -> Result<Option<BundleFiles>, KvError> {
+    if lacks_leaves(kv, bundle)? { bundle_files(kv, bundle) } else { Ok(None) }
+}
+
+fn read_tile(kv: &dyn KvRead, tile: &Tile) -> Result<Stored<Vec<u8>>, KvError> {
+    let archived = match tile.kind {
+        TileKind::Entries => bundle_files(kv, tile.index)?,
+        TileKind::Hashes(0) => archived_leaves(kv, tile.index)?,
+        TileKind::Hashes(_) => None,
+    };
+    if let Some(files) = archived {
+        return Ok(Stored::Archived(files));
+    }
     if tile.kind != TileKind::Entries {
         let hashes = tile_hashes(&NodeRows(kv), tile).map_err(|e| KvError(e.to_string()))?;
-        return Ok(hashes.into());
+        return Ok(Stored::Rows(hashes));
     }
     let one = |index: u64| {
         entry_bytes(kv, index)?.ok_or_else(|| KvError(format!("entry {index} is missing")))
     };
     let range = tile.start()..tile.start() + u64::from(tile.width);
     let entries = range.map(one).collect::<Result<Vec<_>, _>>()?;
-    Ok(encode_bundle(entries.iter().map(Vec::as_slice)).into())
+    Ok(Stored::Rows(encode_bundle(entries.iter().map(Vec::as_slice))))
 }

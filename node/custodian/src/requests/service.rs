@@ -333,18 +333,16 @@ impl HomeService {
                 reply.send(self.replica.view(|kv| quorate_custody::closed_accounts(kv, skip))?)
             }
             CustodianCall::KeyReleases(account, from, reply) => {
-                let (replica, who) = (self.replica.clone(), caller()?);
-                let limits = self.limits_of(who.home().as_str());
-                let search = move || {
-                    let (of, now_ms) = ((who.home(), &account), replica.now());
-                    replica.view(|kv| quorate_custody::account_releases(kv, of, from, now_ms))
-                };
+                let who = caller()?;
+                let (limits, of) = (self.limits_of(who.home().as_str()), (who.home(), account));
                 // Any user can ask, so searches must not take the workers that releases need.
-                let _turn = limits
+                let turn = limits
                     .log_searches
                     .try_acquire()
                     .map_err(|_| busy("the log is being searched"))?;
-                reply.send(quorate_net::platform::spawn_blocking(search).await.map_err(busy)??)
+                let page = self.publisher.releases(of, from, BTreeMap::new()).await?;
+                drop(turn);
+                reply.send(self.publisher.add_archived_releases(of, from, page).await?)
             }
             CustodianCall::Inventory(r, reply) => {
                 let who = caller()?;

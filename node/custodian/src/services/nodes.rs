@@ -4,6 +4,7 @@ use crate::consensus::internal::{FORMAT, NodeCall, NodeReply, NodeRequest, Repor
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::ring::fingerprint_of;
+use crate::log::archive::Archive;
 use crate::log::audits::AuditRecords;
 use crate::log::witness::Witnessing;
 use crate::options::TaskResult;
@@ -24,6 +25,7 @@ pub struct InternalService {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) keys: Arc<LoadedKeys>,
     pub(crate) transfers: Arc<Transfers>,
+    pub(crate) archive: Arc<Archive>,
     pub(crate) witness: Arc<Witnessing>,
     pub(crate) audits: Arc<AuditRecords>,
 }
@@ -83,6 +85,10 @@ impl InternalService {
             }
             NodeCall::AuditSigned(note, reply) => reply.send(self.audits.audit_signed(note).await?),
             NodeCall::SigningKeys(to, reply) => reply.send(signing_keys::seal(&self.signing, &to)?),
+            NodeCall::ProbeArchive(url, reply) => {
+                self.archive.probe(&url).await?;
+                reply.send(())
+            }
             NodeCall::Versions(reply) => reply.send(self.keys.vault.lock().stored_versions()),
             NodeCall::IsUnlocked(reply) => reply.send(self.keys.unlocked()),
             NodeCall::Keep(sealed, reply) => {

@@ -1,5 +1,6 @@
 //! Test fixture: three nodes with real vault files, and an in-memory log in place of raft.
 
+mod archive;
 mod chains;
 mod departure;
 mod drill;

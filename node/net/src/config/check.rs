@@ -121,6 +121,7 @@ fn check_role(c: &Config, out: &mut Problems) {
             out.forbid("webhook", c.webhook.is_some(), Custodian);
             out.forbid("possession", c.possession.is_some(), Custodian);
             out.forbid("retention", c.retention.is_some(), Custodian);
+            out.forbid("archive", c.archive.is_some(), Custodian);
             out.forbid("keys.rotation", c.keys.rotation.is_some(), Custodian);
         }
         Authority => out.add(

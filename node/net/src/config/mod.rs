@@ -138,6 +138,8 @@ pub struct Config {
     pub webhook: Option<Webhook>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archive>,
     #[serde(default)]
     pub limits: Limits,
     /// SHA-256 of the file that all this was read from.
@@ -158,6 +160,20 @@ pub struct Retention {
 impl Default for Retention {
     fn default() -> Self {
         Self { entries_days: 365 }
+    }
+}
+
+/// How a custodian's node reaches the archive of its log. `quorate custodian archive` starts it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Archive {
+    /// The file with S3 credentials. It is needed only while the archive is in a bucket.
+    pub credentials: PathBuf,
+}
+
+impl Default for Archive {
+    fn default() -> Self {
+        Self { credentials: "bucket.env".into() }
     }
 }
 
@@ -528,6 +544,9 @@ impl Config {
         if config.role == ClusterRole::Home && config.home.is_none() {
             config.home = Some(HomeOptions::default());
         }
+        if config.role == ClusterRole::Custodian {
+            config.archive.get_or_insert_default();
+        }
         config.resolve(dir);
         let mut hash = FileHash::default();
         hash.add(text.as_bytes());
@@ -558,6 +577,9 @@ impl Config {
         }
         if let Some(home) = &mut self.home {
             abs(&mut home.bucket_credentials);
+        }
+        if let Some(archive) = &mut self.archive {
+            abs(&mut archive.credentials);
         }
         if let Some(web) = &mut self.web {
             web.cert.iter_mut().chain(&mut web.key).for_each(abs);

@@ -359,6 +359,7 @@ impl Entity {
             possession: None,
             webhook: None,
             retention: None,
+            archive: None,
             limits: Limits::default(),
             file_hash: [0; 32],
         }

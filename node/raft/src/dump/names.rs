@@ -25,7 +25,11 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
     if kept_from > 0 {
         print(json!({"pruned": kept_from}))?;
     }
-    for index in kept_from..log.size() {
+    let archived = quorate_log::archived_until(view)?;
+    if archived > 0 {
+        print(json!({"archived": archived}))?;
+    }
+    for index in kept_from.max(archived)..log.size() {
         let Some(bytes) = quorate_log::entry_bytes(view, index)? else {
             return Err(KvError(format!("log entry {index} is missing")));
         };

@@ -77,8 +77,10 @@ pub fn check_files(config: &Config) -> Vec<String> {
     } else if let Some(store) = &store {
         report.check(policies::AcceptedCharter::load(&trust.dir, store.own()));
     }
-    if let Some(home) = config.home.as_ref().filter(|home| home.bucket_credentials.exists()) {
-        let access = quorate_bucket::Access::from_file(&home.bucket_credentials);
+    let of_home = config.home.as_ref().map(|home| &home.bucket_credentials);
+    let credentials = of_home.or(config.archive.as_ref().map(|archive| &archive.credentials));
+    if let Some(path) = credentials.filter(|path| path.exists()) {
+        let access = quorate_bucket::Access::from_file(path);
         // Opening validates the settings, and sends no request.
         report.check(access.and_then(|access| quorate_bucket::Bucket::open("s3://any", &access)));
     }

@@ -13,6 +13,7 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{now_ms, private_file};
 use quorate_core::version::Build;
+use quorate_protocol::api::archive::GetArchive;
 use quorate_protocol::api::erasures::ListErasures;
 use quorate_protocol::api::keys::GetKeys;
 use quorate_protocol::api::moves::GetMove;
@@ -40,6 +41,7 @@ const OF_HOME: &[Source] = &[
 const OF_CUSTODIAN: &[Source] = &[
     // A slot's public data would let the reader test guesses of its passphrase.
     ("keys", GetKeys::PATH, Some(&["open", "new", "provider", "memory_locked"])),
+    ("archive", GetArchive::PATH, None),
     ("erasures", ListErasures::PATH, Some(&["budgets"])),
 ];
 

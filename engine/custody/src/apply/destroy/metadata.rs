@@ -1,7 +1,7 @@
 //! Erases who did what, before it is 365 days old.
 //!
 //! An entry's disclosed fields name the accounts and chats whose rows it wrote. They serve as the
-//! index by age for those rows. If entries are pruned earlier, a daily sweep of the tables finds
+//! index by age for those rows. If entries are pruned or archived earlier, a daily sweep finds
 //! the rows instead: a separate index would preserve the history that pruning has to remove.
 //! Both ways cover each table that is declared with [`Retention::Year`].
 
@@ -49,7 +49,8 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
     ) -> Result<Effect, KvError> {
-        let (mut next, now_ms) = (fields_kept_from(self.kv)?, draft.time_ms());
+        let (first, now_ms) = (fields_kept_from(self.kv)?, draft.time_ms());
+        let mut next = first;
         let end = draft.entry.index.min(next + ENTRIES_MAX);
         // Pruned entries can be young, so the log must not claim that they expired.
         let mut expired = tables::FIELDS_KEPT.get(self.kv, ())?.unwrap_or(0);
@@ -71,6 +72,7 @@ impl Run<'_> {
             next += 1;
             expired = next;
         }
+        quorate_log::archive::erase_field_keys(self.kv, first..next)?;
         draft.record(Event::FieldsExpired { kept_from: expired });
         tables::FIELDS_KEPT.put(self.kv, (), &expired)?;
         self.sweep_rows(now_ms)?;

@@ -7,6 +7,7 @@ use quorate_core::types::KeyId;
 use quorate_custodian_node::{Custodian, Recorded};
 use quorate_http::problem::{self, Failure, HttpResult};
 use quorate_http::routes::Handle;
+use quorate_protocol::api::archive::*;
 use quorate_protocol::api::erasures::*;
 use quorate_protocol::api::keys::*;
 use quorate_protocol::api::officers::*;
@@ -33,6 +34,36 @@ impl Handle<FreezeShares> for NodeState {
             }
         };
         confirm_restriction(detail, recorded)
+    }
+}
+
+impl Handle<GetArchive> for NodeState {
+    async fn handle(&self, _: Caller, _: GetArchive) -> Reply<ArchiveView> {
+        let mut view = custodian(self)?.check_archive().await.map_err(Failure::unavailable)?;
+        let node = self.config.node;
+        view.problems.iter_mut().for_each(|problem| *problem = format!("node {node}: {problem}"));
+        Ok(view)
+    }
+}
+
+impl Handle<SetArchiveTarget> for NodeState {
+    async fn handle(&self, by: Caller, SetArchiveTarget { body }: SetArchiveTarget) -> Reply {
+        let detail = match &body.url {
+            Some(url) => format!("Started to archive the log in {url}"),
+            None => {
+                "Began to bring all entries back. Keep the bucket until the archive is off".into()
+            }
+        };
+        let recorded =
+            custodian(self)?.set_archive(by.operator(), body).await.map_err(to_failure)?;
+        let (entry, index) = (Some(recorded.entry), Some(recorded.position.index));
+        Ok(OperatorReply { detail, entry, index, waits: None })
+    }
+}
+
+impl Handle<VerifyArchive> for NodeState {
+    async fn handle(&self, _: Caller, verify: VerifyArchive) -> Reply<VerifiedBundles> {
+        custodian(self)?.verify_archive(verify.bundle).await.map_err(to_failure)
     }
 }
 

@@ -125,6 +125,7 @@ async fn each_documented_get_is_refused_by_exactly_the_other_role() {
         let value = match tag {
             "home" => "00",
             _ if path.starts_with("/v1/erasures/") => &id[..32], // A key id is shorter.
+            _ if path.starts_with("/v1/archive/") => "0",
             _ => &id,
         };
         let path = path.replace("{custodian}", "ch");

@@ -1,0 +1,167 @@
+//! The leader moves bundles to the archive and back. Every node checks that it reaches the archive.
+//!
+//! A leader can stop or lose its place at any `await`. Uploads repeat the same bytes under the same
+//! names, `apply` checks each step again, and a file is deleted only after its keys.
+
+use super::folder::Folder;
+use super::{Archive, ArchiveError, Health};
+use crate::options::TaskResult;
+use futures::future::try_join_all;
+use futures::{StreamExt, stream};
+use quorate_core::planted::{Fault, planted};
+use quorate_custody::{
+    ArchiveStep, RESTORE_BYTES_MAX, bundle_files, due_for_archiving, due_for_deletion,
+    due_for_restoring,
+};
+use quorate_log::archive::{BUNDLE_ENTRIES, BundleFiles, PackedBundle, lacks_leaves};
+use quorate_net::failpoint;
+use quorate_net::platform::spawn_blocking;
+use quorate_net::workers::{Next, WorkResult, Workers};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Limit for the bundles of one step. The folder is checked before each step.
+const BUNDLES_PER_STEP_MAX: u64 = 32;
+/// Bundles that are uploaded at once.
+const UPLOADS_MAX: usize = 4;
+const LOOK_EVERY_MS: u64 = 1_000;
+
+pub(crate) fn start(archive: &Arc<Archive>, workers: &Workers) {
+    let changed =
+        archive.replica.consensus.signals().tables(&[quorate_custody::tables::ARCHIVE.id], 0);
+    workers.add("archive-log").woken_by(changed).spawn_fn(archive, move_bundles);
+    workers.add("check-archive").spawn_fn(archive, check);
+}
+
+async fn move_bundles(archive: Arc<Archive>) -> WorkResult {
+    let result = archive.step().await.map_err(|e| match e.downcast_ref::<ArchiveError>() {
+        Some(e) => e.explain(),
+        None => format!("the archive of the log makes no progress: {e}"),
+    });
+    archive.health.lock().step = result.clone().err();
+    Ok(result?)
+}
+
+/// Its findings are warnings of the node, so it does not fail.
+async fn check(archive: Arc<Archive>) -> WorkResult {
+    archive.check().await?;
+    Ok(Next::Idle)
+}
+
+impl Archive {
+    /// Checks the folder now, and one of the bundles that were damaged.
+    pub(crate) async fn check(&self) -> TaskResult {
+        let Some(row) = self.replica.view(quorate_custody::archive)? else {
+            *self.health.lock() = Health::default();
+            return Ok(());
+        };
+        let opened = self.open_checked(&row.url).await;
+        self.health.lock().check = opened.as_ref().err().cloned();
+        let Ok(folder) = opened else { return Ok(()) };
+        // Stops at the first that is still damaged, so that the same files are not read for ever.
+        loop {
+            let Some(bundle) = self.health.lock().damaged.keys().next().copied() else {
+                return Ok(());
+            };
+            if let Some(files) = self.replica.view(|kv| bundle_files(kv, bundle))?
+                && !folder.verify(&files).await.is_empty()
+            {
+                return Ok(());
+            }
+            self.health.lock().damaged.remove(&bundle);
+        }
+    }
+
+    async fn step(&self) -> TaskResult<Next> {
+        let row = self.replica.view(quorate_custody::archive)?;
+        let Some(row) = row.filter(|_| self.replica.consensus.lead().is_leader) else {
+            return Ok(Next::Idle);
+        };
+        let (restored, erased, archived) = self.replica.view(|kv| {
+            let archived = due_for_archiving(kv, self.replica.now(), BUNDLES_PER_STEP_MAX)?;
+            Ok((due_for_restoring(kv)?, due_for_deletion(kv)?, archived))
+        })?;
+        if let Some(entries) = restored {
+            self.restore(&self.open(&row.url).await?, entries).await?;
+        } else if !archived.is_empty() {
+            self.upload_and_drop(&row.url, archived).await?;
+        } else if let Some(files) = erased {
+            self.delete(&self.open_checked(&row.url).await?, &files).await?;
+        } else {
+            return Ok(Next::within_ms(LOOK_EVERY_MS));
+        }
+        Ok(Next::Again)
+    }
+
+    async fn upload_and_drop(&self, url: &str, bundles: Range<u64>) -> TaskResult {
+        if planted(Fault::ArchiveUnconfirmed) {
+            return super::planted::drop_first(self, url, bundles.start).await;
+        }
+        let folder = self.open_checked(url).await?;
+        let uploads = stream::iter(bundles).map(|bundle| self.upload(&folder, url, bundle));
+        let mut uploads = uploads.buffered(UPLOADS_MAX);
+        while let Some(uploaded) = uploads.next().await {
+            let step = uploaded?;
+            failpoint!("custodian-archive-before-drop");
+            self.propose(step).await?;
+            failpoint!("custodian-archive-after-drop");
+        }
+        Ok(())
+    }
+
+    /// Writes the files of a bundle and reads them back. Returns the step that drops its rows.
+    async fn upload(&self, folder: &Folder, url: &str, bundle: u64) -> TaskResult<ArchiveStep> {
+        let replica = self.replica.clone();
+        let pack = move || {
+            let packed = replica.view(|kv| PackedBundle::read(kv, bundle));
+            packed.map(|packed| (packed.tag(), packed.files()))
+        };
+        let (tag, files) = spawn_blocking(pack).await??;
+        failpoint!("custodian-archive-before-upload");
+        try_join_all(files.into_iter().map(|(name, bytes)| async move {
+            folder.put(&name, bytes.into()).await?;
+            failpoint!("custodian-archive-after-upload");
+            Ok::<_, ArchiveError>(())
+        }))
+        .await?;
+        Ok(ArchiveStep::DropRows { url: url.into(), bundle, tag })
+    }
+
+    /// Brings back `wanted`, the newest first.
+    async fn restore(&self, folder: &Folder, wanted: Range<u64>) -> TaskResult {
+        self.replica.consensus.check_space()?;
+        let bundle = wanted.start / BUNDLE_ENTRIES;
+        let (files, lacks_leaves) =
+            self.replica.view(|kv| Ok((bundle_files(kv, bundle)?, lacks_leaves(kv, bundle)?)))?;
+        let Some(files) = files else { return Ok(()) };
+        let (leaves, mut rows) = tokio::try_join!(folder.leaves(&files), folder.rows(&files))?;
+        if lacks_leaves {
+            self.propose(ArchiveStep::RecallLeaves { bundle, leaves }).await?;
+        }
+        rows.retain(|index, _| wanted.contains(index));
+        let mut left = Vec::from_iter(rows.into_values());
+        loop {
+            let mut bytes = 0;
+            let fitting = left.iter().rev().take_while(|entry| {
+                bytes += entry.size_bytes();
+                bytes <= RESTORE_BYTES_MAX
+            });
+            let first = left.len().saturating_sub(fitting.count().max(1));
+            let (from, entries) = (wanted.start + first as u64, left.split_off(first));
+            failpoint!("custodian-archive-before-restore");
+            self.propose(ArchiveStep::RestoreRows { from, entries }).await?;
+            if left.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn delete(&self, folder: &Folder, files: &BundleFiles) -> TaskResult {
+        failpoint!("custodian-archive-before-delete");
+        for name in files.erased() {
+            folder.delete(&name).await?;
+        }
+        let (bundle, with_entries) = (files.bundle, files.entries().is_none());
+        self.propose(ArchiveStep::FilesDeleted { bundle, with_entries }).await
+    }
+}

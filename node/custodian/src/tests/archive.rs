@@ -1,0 +1,189 @@
+//! The archive of the log in a directory: reads, damage, outages, and leaders that change.
+
+use super::chains::{Site, World, custodian_id};
+use super::*;
+use quorate_custody::{Command, ExpireShares};
+use quorate_http::audit::{AuditApi, AuditError};
+use quorate_log::publish::{BundleFields, Checkpoint, Note, Tile, TileKind};
+use quorate_log::{archived_until, leaf_hash};
+use quorate_protocol::api::archive::{ArchiveState, ArchiveTarget};
+use std::fs;
+use std::path::PathBuf;
+
+/// Adds releases until the log has `size` entries.
+async fn fill(bench: &Bench, c: &Custodian, home: &Home, size: u64) {
+    stored(c, home.store(&[1], None)).await;
+    while bench.log_size() < size {
+        let mut request = home.release(0, &[1]);
+        request.request = RequestId(rand::random());
+        c.answer(&home_node(), CustodianRequest::Release(request)).await;
+    }
+}
+
+async fn start(c: &Custodian, dir: &Path) -> Result<Recorded, OperatorProblem> {
+    let url = Some(dir.display().to_string());
+    c.set_archive(operator(), ArchiveTarget { url, keep_hours: 0 }).await
+}
+
+async fn stop(c: &Custodian) {
+    c.set_archive(operator(), ArchiveTarget { url: None, keep_hours: 0 }).await.unwrap();
+}
+
+fn archived(c: &Custodian) -> u64 {
+    c.replica.view(archived_until).unwrap()
+}
+
+fn file(dir: &Path, kind: &str, bundle: u64) -> Option<PathBuf> {
+    let mut all = fs::read_dir(dir.join(kind)).unwrap().map(|entry| entry.unwrap());
+    all.find(|e| e.file_name().to_string_lossy().starts_with(&format!("{bundle}-")))
+        .map(|e| e.path())
+}
+
+/// Reads a bundle as an auditor does, also in the partial form of an older checkpoint.
+async fn read(c: &Custodian, index: u64) -> Result<(Vec<bytes::Bytes>, BundleFields), AuditError> {
+    let mut tiles = Vec::new();
+    for kind in [TileKind::Hashes(0), TileKind::Entries] {
+        for width in [256, 77] {
+            tiles.push(c.tile(Tile { kind, index, width }).await?);
+        }
+    }
+    Ok((tiles, c.disclosed_fields(index).await?))
+}
+
+/// Lists the entries of the releases that the account's owner sees.
+async fn releases(c: &Custodian) -> Result<Vec<u64>, CustodianReply> {
+    let (mut all, mut from) = (Vec::new(), None);
+    loop {
+        let request = CustodianRequest::KeyReleases { account: account_of(1), from };
+        let page = match c.answer(&home_node(), request).await {
+            CustodianReply::KeyReleases(page) => page,
+            other => return Err(other),
+        };
+        all.extend(page.releases.iter().map(|release| release.entry));
+        from = page.next;
+        if from.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_node_serves_archived_entries_as_before_and_they_come_back() {
+    let (bench, dir) = (Bench::new(3).await, tempfile::tempdir().unwrap());
+    let (leader, follower) = (bench.node(1), bench.node(2));
+    fill(&bench, &leader, &Home::meet(&leader).await, 800).await;
+    let (before, listed) = (read(&leader, 1).await.unwrap(), releases(&leader).await.unwrap());
+    assert!(before.1.entries.len() == 256 && listed.len() > 700);
+
+    bench.wire.cut.store(true, Ordering::SeqCst);
+    let refused = start(&leader, dir.path()).await.unwrap_err();
+    assert!(refused.to_string().contains("every node must reach it"), "{refused}");
+    bench.wire.cut.store(false, Ordering::SeqCst);
+    start(&leader, dir.path()).await.unwrap();
+    // The old leader is still uploading when the next one begins.
+    bench.until(|| archived(&leader) > 0).await;
+    bench.elect(3).await;
+    let leader = bench.node(3);
+    bench.until(|| archived(&leader) == 768).await;
+    assert!(read(&follower, 1).await.unwrap() == before);
+    assert_eq!(releases(&leader).await.unwrap(), listed);
+    let proof = leader.publisher.log_proof(vec![300, 799]).await.unwrap().unwrap();
+    let tip = Checkpoint::parse(Note::parse(proof.note.as_bytes()).unwrap().text()).unwrap();
+    let leaf = before.0[0].as_chunks::<32>().0[300 - 256];
+    proof.hashes.prove((300, &leaf), (tip.size, &tip.root)).unwrap();
+    assert!(proof.hashes.prove((300, &leaf_hash(b"other")), (tip.size, &tip.root)).is_err());
+
+    stop(&leader).await;
+    bench.until(|| leader.archive.view().unwrap().state == ArchiveState::Off).await;
+    drop(dir);
+    assert!(read(&leader, 1).await.unwrap() == before);
+    assert_eq!(releases(&leader).await.unwrap(), listed);
+}
+
+#[tokio::test]
+async fn a_changed_swapped_or_removed_file_is_named_and_nothing_is_dropped_without_the_bucket() {
+    let (bench, outer) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let (c, dir) = (bench.node(1), outer.path().join("archive"));
+    let home = Home::meet(&c).await;
+    fill(&bench, &c, &home, 520).await;
+    start(&c, &dir).await.unwrap();
+    bench.until(|| archived(&c) == 512).await;
+    for kind in ["hashes", "entries", "fields"] {
+        let path = file(&dir, kind, 0).unwrap();
+        let name = format!("{kind}/{}", path.file_name().unwrap().display());
+        let (good, other) =
+            (fs::read(&path).unwrap(), fs::read(file(&dir, kind, 1).unwrap()).unwrap());
+        let mut changed = good.clone();
+        changed[100] ^= 1;
+        for bad in [Some(changed), Some(other), Some(good.repeat(2)), None] {
+            bad.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
+            let error = read(&c, 0).await.unwrap_err();
+            assert!(
+                matches!(&error, AuditError::Unavailable(why) if why.contains(&name)),
+                "{error}"
+            );
+            let problems = c.verify_archive(0).await.unwrap().problems;
+            assert!(problems.len() == 1 && problems[0].contains(&name), "{problems:?}");
+        }
+        assert!(c.status().unwrap().warnings.iter().any(|warning| warning.contains(&name)));
+        fs::write(&path, good).unwrap();
+        assert_eq!(c.check_archive().await.unwrap().problems, [""; 0]);
+    }
+    read(&c, 0).await.unwrap();
+
+    // An empty folder takes the bucket's place.
+    let away = outer.path().join("away");
+    fs::rename(&dir, &away).unwrap();
+    fill(&bench, &c, &home, 800).await;
+    assert_eq!(released(&c, &home, 9, &[1]).await, [Ok(true)]);
+    bench.until(|| c.archive.problems().iter().any(|p| p.contains("marker does not exist"))).await;
+    assert!(releases(&c).await.is_err(), "an owner's list must not look complete");
+    assert!(start(&c, &dir).await.unwrap_err().to_string().contains("marker does not exist"));
+    assert!(start(&c, &away).await.unwrap_err().to_string().contains("bring them back"));
+    assert!(archived(&c) == 512 && !dir.exists());
+    fs::rename(&away, &dir).unwrap();
+    bench.until(|| archived(&c) == 768).await;
+
+    // A year later, the fields have expired.
+    bench.set_clocks(T0 + 365 * DAY);
+    bench.until(|| file(&dir, "fields", 2).is_none()).await;
+    assert_eq!(read(&c, 0).await.unwrap().1.entries, []);
+}
+
+#[tokio::test]
+async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it() {
+    let (world, outer) = (Arc::new(World::default()), tempfile::tempdir().unwrap());
+    let (dir, away) = (outer.path().join("archive"), outer.path().join("away"));
+    let ch = Site::start(&world, "ch", T0).await;
+    let (is, _br) = (Site::start(&world, "is", T0).await, Site::start(&world, "br", T0).await);
+    let cosigned = || ch.c.archive.view().unwrap().cosigned;
+    let grow = async |size| {
+        while ch.bench.log_size() < size {
+            let command = Command::ExpireShares(ExpireShares { up_to_ms: T0 });
+            ch.c.proposer.execute(command).await.unwrap();
+        }
+    };
+    grow(300).await;
+    ch.bench.until(|| cosigned() >= 300).await;
+    let old_state = is.bench.shared.state.lock().unwrap().0.clone();
+    start(&ch.c, &dir).await.unwrap();
+    assert!(start(&is.c, &dir).await.unwrap_err().to_string().contains("another owner"));
+
+    // A witness that is away keeps the hashes that it will need in the state.
+    world.cut.write().unwrap().insert(custodian_id("is"));
+    grow(600).await;
+    ch.bench.until(|| archived(&ch.c) == 256).await;
+    fs::rename(&dir, &away).unwrap();
+    world.cut.write().unwrap().clear();
+    ch.bench.until(|| cosigned() >= 600).await;
+    assert_eq!(archived(&ch.c), 256);
+    fs::rename(&away, &dir).unwrap();
+    ch.bench.until(|| archived(&ch.c) == 512).await;
+
+    // A witness that was rolled back shows a checkpoint in an archived bundle.
+    is.bench.shared.state.lock().unwrap().0 = old_state;
+    grow(610).await;
+    ch.bench.until(|| ch.c.status().unwrap().witnesses.iter().any(|w| w.why.is_some())).await;
+    ch.bench.until(|| cosigned() >= 610).await;
+    assert_eq!(ch.c.status().unwrap().closed, None);
+}
