@@ -43,7 +43,7 @@ part_exhaustive() {
     cargo test --locked -p quorate --test telegram -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
-part_attacks() { run_tests deployment -- --ignored --skip lifecycle::install; }
+part_attacks() { run_tests deployment -- --ignored --skip lifecycle::install --skip archiving_a_million; }
 part_install() {
     install_packaging_tools
     [ -x /opt/docker-compose/bin/docker-compose ] || micromamba create -q -y -p /opt/docker-compose -c conda-forge docker-compose

@@ -2,6 +2,7 @@
 
 mod acknowledgements;
 mod advice;
+mod archive;
 pub(crate) mod audit;
 mod forger;
 mod guide;

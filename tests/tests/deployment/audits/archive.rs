@@ -1,0 +1,303 @@
+//! A custodian's log in a bucket of a real S3 server, as `docs/operations/archive.md` describes.
+
+use crate::audits::audit::{auditor, text, value};
+use crate::lifecycle::guide::Shell;
+use crate::world::{
+    CUSTODIANS, HOME, Ran, World, content, eventually, message, node, offline, run_within, topology,
+};
+use anyhow::ensure;
+use futures::TryStreamExt;
+use futures::future::join_all;
+use quorate_client::client::{Client, ClientOptions, NewChat};
+use quorate_core::types::AccountId;
+use quorate_core::types::kv::KvError;
+use quorate_custody::TABLES;
+use quorate_net::config::Config;
+use quorate_net::failpoints::EXIT_FAILPOINT;
+use quorate_protocol::releases::{KeyRelease, ListKeyReleases, ReleasesQuery};
+use quorate_tests::s3::{S3Server, SECRET};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+const WAIT: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+/// Accounts that read at once. Their chats need twice as many leases as the home may keep.
+const READERS: u64 = 8;
+const CHATS: usize = 4;
+/// Less than an account's release budget.
+const READS_MAX: u64 = 1_800;
+
+struct Scene {
+    world: World,
+    s3: S3Server,
+    sh: Shell,
+    key: PathBuf,
+    /// The custodians, the one with the longest log first.
+    names: [&'static str; 3],
+    /// The first reader.
+    reader: (Client, AccountId),
+}
+
+fn log_size(world: &World, custodian: &str) -> u64 {
+    world.metric(&node(custodian, 1), "quorate_custodian_log_entries") as u64
+}
+
+/// Has a new account read its chats in turn, so that almost every read needs a release.
+async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, AccountId) {
+    let signer = world.d.log_in(&name).await.unwrap().signer(HOME.parse().unwrap()).unwrap();
+    let endpoints = world.d.layout.client_endpoints();
+    let endpoints = Vec::from_iter(endpoints.iter().map(|address| format!("https://{address}")));
+    let (ca, account) = (std::fs::read(&world.d.layout.home().ca).unwrap(), signer.account());
+    let client = Client::new(&endpoints, &ca, Some(signer), ClientOptions::default()).unwrap();
+    let mut chats = Vec::new();
+    for n in 0..CHATS {
+        let chat = client.create_chat(&NewChat::new(format!("{name}-{n}"), content("read"))).await;
+        let chat = chat.unwrap().id;
+        client.append(&chat, vec![message("text")]).await.unwrap();
+        chats.push(chat);
+    }
+    for chat in chats.iter().cycle().take(reads as usize) {
+        client.page(chat, 1, 1).await.unwrap();
+    }
+    (client, account)
+}
+
+impl Scene {
+    /// Starts a deployment, and has users read until a log has `entries`.
+    fn start(entries: u64) -> Option<Self> {
+        let s3 = S3Server::start()?;
+        let mut world = World::lay_out(&topology(1, [1; 3], ""));
+        let path = world.d.node(&node(HOME, 1)).config.clone();
+        let mut config = Config::load(&path).unwrap();
+        config.home.as_mut().unwrap().lease_count_max = 16;
+        std::fs::write(&path, config.to_toml()).unwrap();
+        world.d.start_all().unwrap();
+        world.wait_ready();
+        let (key, mut names, mut first) = (auditor(&world), CUSTODIANS, None);
+        for round in 0.. {
+            names.sort_by_key(|name| std::cmp::Reverse(log_size(&world, name)));
+            let left = entries.saturating_sub(log_size(&world, names[0]));
+            if left == 0 {
+                break;
+            }
+            let reads = left.div_ceil(READERS).min(READS_MAX);
+            let read = |n| read_in_turn(&world, format!("reader-{round}-{n}"), reads);
+            let reader = world.wait(join_all((0..READERS).map(read))).remove(0);
+            first.get_or_insert(reader);
+        }
+        let sh = Shell::of(&world);
+        for (name, value) in s3.env() {
+            sh.set(name, value);
+        }
+        let scene = Self { world, s3, sh, key, names, reader: first? };
+        scene.choose(names[0], SECRET);
+        Some(scene)
+    }
+
+    /// Makes `name` the custodian of the guide's commands, and gives its node this secret.
+    fn choose(&self, name: &str, secret: &str) {
+        self.sh.set("NAME", name).set("BUCKET", self.s3.url(name)).set("KEEP_HOURS", 0);
+        self.sh.set("NODE_DIR", format!("{name}/node-1")).set("AWS_SECRET_ACCESS_KEY", secret);
+        self.sh.run("objects#give-the-nodes-access");
+    }
+
+    /// Runs `quorate --json` without a time limit that a long log could reach.
+    fn quorate(&self, args: &[&str]) -> Ran {
+        let all = [&["--json", "--deployment", text(self.world.dir())], args].concat();
+        run_within(DAY, "quorate", &all)
+    }
+
+    fn audit(&self) -> Ran {
+        let keep = tempfile::tempdir_in(self.world.scratch()).unwrap();
+        self.quorate(&["audit", "run", "--key", text(&self.key), "--keep", text(keep.path())])
+    }
+
+    /// Waits until the archive has all full bundles of a log of `entries`.
+    fn wait_archived(&self, entries: u64, limit: Duration) {
+        let name = node(self.names[0], 1);
+        let archived = || {
+            let archived = self.world.metric(&name, "quorate_custodian_archived_entries") as u64;
+            ensure!(archived >= entries / 256 * 256, "{archived} of {entries}");
+            Ok(())
+        };
+        eventually(limit, archived).unwrap();
+    }
+
+    fn releases(&self) -> Vec<KeyRelease> {
+        let (mut all, mut from, (client, account)) = (Vec::new(), None, &self.reader);
+        loop {
+            let query = ReleasesQuery { custodian: Some(self.names[0].parse().unwrap()), from };
+            let page = self.world.wait(client.call(&ListKeyReleases { account: *account, query }));
+            let page = page.unwrap();
+            all.extend(page.releases);
+            from = page.next;
+            if from.is_none() {
+                return all;
+            }
+        }
+    }
+
+    fn restart(&mut self, name: &str, env: &[(&str, &str)]) {
+        self.world.d.kill(&node(name, 1));
+        self.world.d.start_node_with(&node(name, 1), env).unwrap();
+    }
+
+    fn wait_for_failpoint(&mut self, name: &str) {
+        let process = self.world.d.running.get_mut(&node(name, 1)).unwrap();
+        assert_eq!(process.wait(WAIT).unwrap(), Some(EXIT_FAILPOINT));
+    }
+}
+
+#[test]
+fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
+    let Some(mut scene) = Scene::start(800) else { return };
+    let ([name, second, _], releases) = (scene.names, scene.releases());
+    assert!(releases.len() > 20, "{releases:?}");
+
+    // The leader dies at each step.
+    scene.restart(name, &[("FAILPOINTS", "worker::archive-log=return")]);
+    scene.sh.run_until("archive#start", "Started to archive");
+    for step in ["before-upload", "after-upload", "before-drop", "after-drop"] {
+        let armed = format!("custodian-archive-{step}=panic");
+        scene.restart(name, &[("FAILPOINTS", &armed)]);
+        scene.wait_for_failpoint(name);
+    }
+    scene.restart(name, &[]);
+    scene.world.wait_ready();
+    scene.wait_archived(800, WAIT);
+    assert!(scene.sh.run("archive#check").contains("Missing or damaged: 0"));
+    assert_eq!(value(scene.audit(), 0)["logs"][name]["from"], 0);
+    assert_eq!(scene.releases(), releases);
+
+    // A changed file is named, and accuses nobody.
+    let (world, bucket) = (&scene.world, scene.s3.bucket(name));
+    let file = world.wait(bucket.list("fields").try_next()).unwrap().unwrap().name;
+    let good = world.wait(bucket.get(&file, 1 << 24)).unwrap().unwrap();
+    let incomplete = |expected: &str| {
+        let report = value(scene.audit(), 2);
+        assert!(report["inconclusive"].to_string().contains(expected), "{report}");
+        let findings = report["findings"].as_array().unwrap();
+        assert!(findings.iter().all(|finding| finding["severity"] == "note"), "{findings:?}");
+    };
+    world.wait(bucket.put(&file, good.slice(1..))).unwrap();
+    incomplete(&file);
+    let verified = value(scene.quorate(&["custodian", "archive", "verify", name]), 6);
+    assert!(verified["problems"].to_string().contains(&file), "{verified}");
+    world.wait(bucket.put(&file, good)).unwrap();
+
+    // While the server is silent, every custodian stores and this one releases.
+    scene.s3.pause();
+    let size = log_size(world, name);
+    world.wait(join_all((0..READERS).map(|n| read_in_turn(world, format!("late-{n}"), 8))));
+    assert!(log_size(world, name) > size + 2 * READERS * CHATS as u64);
+    scene.s3.resume();
+    scene.choose(name, "a-wrong-secret");
+    incomplete("the bucket with the archive of this log is unavailable");
+    value(scene.quorate(&["custodian", "archive", "status", name]), 3);
+    assert_eq!(world.metric(&node(name, 1), "quorate_custodian_archive_failing"), 1.0);
+
+    // Control: a leader that drops the rows first loses entries when it dies.
+    scene.choose(second, SECRET);
+    let shared =
+        scene.quorate(&["custodian", "archive", "start", second, "--to", &scene.s3.url(name)]);
+    assert!(format!("{shared:?}").contains("another owner"), "{shared:?}");
+    let planted = ("QUORATE_PLANTED", "archive-unconfirmed");
+    scene.restart(second, &[planted, ("FAILPOINTS", "worker::archive-log=return")]);
+    scene.sh.run_until("archive#start", "Started to archive");
+    scene.restart(second, &[planted, ("FAILPOINTS", "custodian-archive-before-upload=panic")]);
+    scene.wait_for_failpoint(second);
+    scene.restart(second, &[]);
+    scene.world.wait_ready();
+    let lost = value(scene.quorate(&["custodian", "archive", "verify", second]), 6);
+    assert!(lost["problems"].to_string().contains("entries/0-"), "{lost}");
+
+    // Everything comes back, although the leader dies on the way.
+    scene.choose(name, SECRET);
+    scene.restart(name, &[("FAILPOINTS", "worker::archive-log=return")]);
+    scene.sh.run_until("archive#stop/1", "Began to bring");
+    scene.restart(name, &[("FAILPOINTS", "custodian-archive-before-restore=1*off->panic")]);
+    scene.wait_for_failpoint(name);
+    scene.restart(name, &[]);
+    scene.sh.run_until("archive#stop/2", "The archive is off");
+    scene.s3.pause();
+    scene.world.wait_ready();
+    assert_eq!(scene.releases(), releases);
+    value(scene.quorate(&["log", "verify", name, "--key", text(&scene.key)]), 0);
+}
+
+/// The tables with a row for each share.
+const SHARE_TABLES: [&str; 2] = ["share", "chat-epoch"];
+
+/// Stops the custodian, prints its largest tables, and returns its bytes of rows without shares.
+#[allow(clippy::print_stdout)]
+fn measure(scene: &mut Scene, when: &str) -> u64 {
+    let name = node(scene.names[0], 1);
+    // The node returns free pages in rounds, which are 30 s apart.
+    let file_bytes = || {
+        std::thread::sleep(Duration::from_secs(35));
+        scene.world.metric(&name, "quorate_state_bytes")
+    };
+    let mut on_disk = file_bytes();
+    while std::mem::replace(&mut on_disk, file_bytes()) > on_disk * 1.02 {}
+    scene.world.d.stop(&name).unwrap();
+    let tables = offline(&scene.world.d.node(&name).config, 0, |kv| {
+        let mut bytes = BTreeMap::new();
+        for table in TABLES {
+            let (mut from, to) = (vec![table.id.number], [table.id.number + 1]);
+            loop {
+                let rows = kv.scan(&from, &to, 4_096, false)?;
+                let Some((last, _)) = rows.last() else { break };
+                let sum: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
+                *bytes.entry(table.id.name).or_insert(0) += sum as u64;
+                from = [last, &[0][..]].concat();
+            }
+        }
+        Ok::<_, KvError>(bytes)
+    });
+    scene.world.d.start_node(&name).unwrap();
+    scene.world.wait_ready();
+    let mut tables = Vec::from_iter(tables.unwrap());
+    tables.retain(|(name, _)| !SHARE_TABLES.contains(name));
+    tables.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    let rows = tables.iter().map(|(_, bytes)| bytes).sum();
+    println!("{when}: {rows} bytes of rows without shares; the state takes {on_disk} on disk");
+    tables.iter().take(8).for_each(|(name, bytes)| println!("  {name}: {bytes}"));
+    rows
+}
+
+/// `QUORATE_ENTRIES` sets the size of the log. Accounts and chats dominate a small one.
+#[test]
+#[ignore = "a measurement; see docs/benchmarks.md"]
+#[allow(clippy::print_stdout)]
+fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
+    let entries = std::env::var("QUORATE_ENTRIES").map_or(1_000_000, |n| n.parse().unwrap());
+    let began = Instant::now();
+    let Some(mut scene) = Scene::start(entries) else { return };
+    let (name, releases) = (scene.names[0], scene.releases());
+    println!("{name} logged {} entries in {:.0?}", log_size(&scene.world, name), began.elapsed());
+    let before = measure(&mut scene, "before");
+
+    let began = Instant::now();
+    scene.sh.run("archive#start");
+    scene.wait_archived(entries, DAY);
+    println!("archived in {:.1?}", began.elapsed());
+    let bucket = scene.s3.bucket(name);
+    let stored = bucket.list("").try_fold(0, async |sum, file| Ok(sum + file.bytes));
+    println!("the bucket has {} bytes", scene.world.wait(stored).unwrap());
+    let after = measure(&mut scene, "after");
+    println!("{:.1} % of the rows are left", after as f64 * 100.0 / before as f64);
+
+    let began = Instant::now();
+    assert_eq!(scene.releases(), releases);
+    println!("listed an account's {} releases in {:.1?}", releases.len(), began.elapsed());
+    let began = Instant::now();
+    value(scene.quorate(&["custodian", "archive", "verify", name]), 0);
+    println!("verified all files in {:.1?}", began.elapsed());
+    let began = Instant::now();
+    let report: Value = value(scene.audit(), 0);
+    assert_eq!((&report["clean"], &report["logs"][name]["from"]), (&true.into(), &0.into()));
+    println!("the audit of all three logs is clean, after {:.1?}", began.elapsed());
+    assert!(entries < 1_000_000 || after * 10 <= before);
+}
