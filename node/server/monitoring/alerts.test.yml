@@ -316,6 +316,19 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
+  - name: QuorateArchiveFailing fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_archive_failing{company="ch",instance="n1"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateArchiveFailing"}', value: 1}]}
+  - name: QuorateArchiveFailing is silent at 0
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_archive_failing{company="ch",instance="n1"}', values: 0x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
   - name: QuorateFrozen fires
     interval: 5m
     input_series:

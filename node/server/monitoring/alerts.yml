@@ -201,6 +201,14 @@ groups:
           summary: "Node {{ $labels.instance }} of {{ $labels.company }} is locked. Call your key holders."
           runbook: docs/operations/alerts.md#quoratenodelocked
 
+      - alert: QuorateArchiveFailing
+        expr: quorate_custodian_archive_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} of {{ $labels.company }} cannot use the archive of its log."
+          runbook: docs/operations/alerts.md#quoratearchivefailing
+
       - alert: QuorateFrozen
         expr: max by (company) (quorate_custodian_frozen) == 1
         for: 1m
