@@ -237,7 +237,7 @@ fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
 }
 
 #[test]
-fn a_second_home_costs_the_first_one_nothing() {
+fn a_restored_copy_costs_the_running_home_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();

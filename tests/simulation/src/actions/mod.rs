@@ -25,7 +25,7 @@ use crate::world::World;
 
 pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
 
-pub const SECOND_HOME: &str = "second-home";
+pub const HOME_COPY: &str = "home-copy";
 
 pub struct Action {
     pub name: &'static str,
@@ -133,7 +133,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("disclose-metadata", 3, operators::disclose_metadata),
         action("restore-drill", 3, drill::restore_drill),
         action("restore-beside-home", 6, operators::restore_beside_home),
-        action("use-second-home", 14, operators::use_second_home),
+        action("use-second-home", 14, operators::use_home_copy),
     ],
     // Custodians
     &[

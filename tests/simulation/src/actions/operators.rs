@@ -1,6 +1,6 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
-use super::SECOND_HOME;
+use super::HOME_COPY;
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
 use super::officers::DOCUMENTS;
 use super::repair::{repair, wait_until_ready};
@@ -9,7 +9,7 @@ use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
-use crate::machine::{Host, SECOND_HOME_SITE, now_ms};
+use crate::machine::{COPY_SITE, Host, now_ms};
 use crate::model::{MoveStage, Replacement};
 use crate::violation::Invariant;
 use crate::world::World;
@@ -19,7 +19,7 @@ use quorate_net::pki::charter::CHARTER_FILE;
 use std::fs;
 use std::path::Path;
 
-const SECOND_HOME_CLIENT: Host = Host { site: SECOND_HOME_SITE, number: 100 };
+const COPY_CLIENT: Host = Host { site: COPY_SITE, number: 100 };
 /// The auditor's own directory, which has no operator's certificate.
 const AUDITOR_DIR: &str = "auditor";
 pub const AUDITOR: &str = "audrey";
@@ -147,9 +147,9 @@ pub fn restore(w: &mut World) -> Option<()> {
 /// Restores the newest backup into new nodes while the home still runs, and reverses that mistake.
 pub fn restore_beside_home(w: &mut World) -> Option<()> {
     w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
-    w.deployment.hosts_of(SECOND_HOME).is_empty().then_some(())?;
+    w.deployment.hosts_of(HOME_COPY).is_empty().then_some(())?;
     for host in w.deployment.hosts_of(HOME) {
-        let node = SimulatedNode::new(SECOND_HOME, SECOND_HOME_SITE, host.number);
+        let node = SimulatedNode::new(HOME_COPY, COPY_SITE, host.number);
         replace_dir(&w.deployment.node(host).dir, &node.dir);
         let host = node.host;
         w.deployment.nodes.push(node);
@@ -158,11 +158,12 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
     }
     w.deployment.run_for(MINUTE_MS / 10);
     w.model.has_takeover = true;
-    w.model.incidents.insert("a second home ran");
-    w.model.chats.iter_mut().for_each(|chat| _ = chat.incidents.insert("a second home ran"));
+    w.model.incidents.insert("a copy of the home ran");
+    w.model.chats.iter_mut().for_each(|chat| _ = chat.incidents.insert("a copy of the home ran"));
     let command = format!("home restore backups {}", takeover_options());
-    let reply = w.deployment.quorate_at(SECOND_HOME_CLIENT, &command);
-    let result = w.tell_result("an operator restores the newest backup into a second home", &reply);
+    let reply = w.deployment.quorate_at(COPY_CLIENT, &command);
+    let result =
+        w.tell_result("an operator restores the newest backup into a copy of the home", &reply);
     if result.is_some() {
         w.deployment.run_for(MINUTE_MS / 10);
         if w.quorate("home backup backups").is_done {
@@ -193,8 +194,8 @@ pub fn take_over(w: &mut World) -> Option<()> {
 }
 
 /// Tries the replaced copy out. It must refuse everything, and the home must lose nothing.
-pub fn use_second_home(w: &mut World) -> Option<()> {
-    w.deployment.hosts_of(SECOND_HOME).first()?;
+pub fn use_home_copy(w: &mut World) -> Option<()> {
+    w.deployment.hosts_of(HOME_COPY).first()?;
     let chat = w.pick_chat()?;
     let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
@@ -208,9 +209,8 @@ pub fn use_second_home(w: &mut World) -> Option<()> {
             format!("deletes {} in chat {chat}", item.text),
         ),
     };
-    let reply =
-        w.deployment.quorate_at(SECOND_HOME_CLIENT, &format!("--keystore {keystore} {line}"));
-    if w.tell_result(format!("in the second home, the creator {what}"), &reply).is_some() {
+    let reply = w.deployment.quorate_at(COPY_CLIENT, &format!("--keystore {keystore} {line}"));
+    if w.tell_result(format!("in the copy of the home, the creator {what}"), &reply).is_some() {
         w.violate(Invariant::Permission, Some(chat), "a replaced home still works");
     }
     Some(())

@@ -1,6 +1,6 @@
 //! Ends all faults, moves the clocks, and waits until the nodes serve again.
 
-use super::SECOND_HOME;
+use super::HOME_COPY;
 use crate::deployment::{DAY_MS, Deployment, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::machine::now_ms;
 use crate::violation::Invariant;
@@ -24,7 +24,7 @@ pub(super) fn start_nodes(w: &mut World) -> bool {
 }
 
 fn first_unready(deployment: &Deployment) -> Option<String> {
-    let mut nodes = deployment.nodes.iter().filter(|node| node.cluster != SECOND_HOME);
+    let mut nodes = deployment.nodes.iter().filter(|node| node.cluster != HOME_COPY);
     nodes.find_map(|node| {
         let reasons =
             node.inspect(|node| node.not_ready()).unwrap_or(vec!["it does not run".into()]);

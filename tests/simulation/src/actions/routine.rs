@@ -3,7 +3,7 @@
 use super::faults::copy_disks_of;
 use super::operators::{self, AUDITOR};
 use super::repair::{jump, let_hours_pass, repair, start_nodes, wait_until_ready};
-use super::{AUTHORITIES, SECOND_HOME, charter, inbox, members, officers, settings, users};
+use super::{AUTHORITIES, HOME_COPY, charter, inbox, members, officers, settings, users};
 use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
@@ -80,7 +80,7 @@ pub fn pass_weeks(w: &mut World) -> Option<()> {
     let ms = w.pick(23 * 24..25 * 24)? * HOUR_MS;
     renew(w, ms);
     if w.chance(0.5) {
-        w.deployment.remove_cluster(SECOND_HOME);
+        w.deployment.remove_cluster(HOME_COPY);
     }
     // Two jumps, so that work which waits for a day is done before the weeks have passed.
     pass_a_day(w);

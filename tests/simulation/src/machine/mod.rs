@@ -7,7 +7,7 @@ mod process;
 pub use libc_overrides::{
     START_MS, catch_interrupts, end_with_parent, is_interrupted, now_ms, redirect_output,
 };
-pub use network::{HOME_SITE, Host, SECOND_HOME_SITE};
+pub use network::{COPY_SITE, HOME_SITE, Host};
 
 use futures::FutureExt;
 use network::NETWORK;

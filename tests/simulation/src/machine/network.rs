@@ -22,7 +22,7 @@ const SAME_SITE_MS: u64 = 1;
 const OTHER_SITE_MS: u64 = 8;
 
 /// Machines in this site reach each other under the addresses of [`HOME_SITE`].
-pub const SECOND_HOME_SITE: u8 = 9;
+pub const COPY_SITE: u8 = 9;
 pub const HOME_SITE: u8 = 0;
 
 pub(super) static NETWORK: LazyLock<Mutex<Network>> = LazyLock::new(Mutex::default);
@@ -46,7 +46,7 @@ impl Host {
         }
         let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::HostUnreachable.into()) };
         let [.., site, number] = ip.octets();
-        let is_redirected = (self.site, site) == (SECOND_HOME_SITE, HOME_SITE);
+        let is_redirected = (self.site, site) == (COPY_SITE, HOME_SITE);
         Ok(Self { site: if is_redirected { self.site } else { site }, number })
     }
 }
