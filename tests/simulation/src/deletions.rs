@@ -1,6 +1,6 @@
 //! What an audit must, and may, say about deletions that are not finished.
 
-use crate::deployment::{DAY_MS, HOME, MINUTE_MS, THRESHOLD};
+use crate::deployment::{DAY_MS, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Misdeed};
 use crate::world::World;
@@ -37,7 +37,8 @@ fn waiting_in(kv: &dyn KvRead) -> Vec<(StatementHash, Vec<KeyId>)> {
 impl World {
     /// Expects a finding about content that was deleted at `deleted_ms`, and is shown again.
     pub fn note_undone_deletion(&mut self, chat: ChatNo, deleted_ms: u64, what: &str) {
-        let (home, id) = (HOME.parse().unwrap(), self.chat_id(chat).parse().unwrap());
+        let name = self.home_of(chat);
+        let (home, id) = (name.parse().unwrap(), self.chat_id(chat).parse().unwrap());
         let from = DeletionCursor { at_ms: deleted_ms - COMMAND_MS_MAX, hash: Default::default() };
         let has_statement = |kv: &dyn KvRead| {
             let kept = quorate_custody::kept_deletions(kv, &home, &id, from).unwrap();
@@ -47,14 +48,14 @@ impl World {
         custodians.retain(|at| self.deployment.custodian_state(at, has_statement) == Some(true));
         // A timer has no statement, and a statement may not have left the home.
         if custodians.len() >= THRESHOLD {
-            let what = format!("the home undid a deletion: {what}");
+            let what = format!("{name} undid a deletion: {what}");
             let keys = self.openable_keys(|_, row| row.chat == id);
             self.model.undone_deletions.insert(what.clone(), keys);
             let due_ms = now_ms() + OVERDUE_MS;
             self.model.misdeeds.push(Misdeed {
                 what,
                 code: Some(UNFINISHED),
-                whom: vec!["home"],
+                whom: vec![name],
                 due_ms,
             });
         }
@@ -66,7 +67,8 @@ impl World {
         // The home forgets a deletion after a year, also one whose key the custodians have kept.
         let waiting = &mut self.model.waiting_deletions;
         waiting.retain(|_, keys| keys.iter().any(|key| openable.contains(key)));
-        let nodes = self.deployment.nodes.iter().filter(|node| node.cluster == HOME);
+        let homes = self.homes();
+        let nodes = self.deployment.nodes.iter().filter(|node| homes.contains(&node.cluster));
         let shards = nodes.filter_map(|node| node.inspect(|node| node.cluster().groups()));
         let waiting = shards.flatten().filter_map(|shard| shard.view(waiting_in).ok());
         self.model.waiting_deletions.extend(waiting.flatten());

@@ -1,6 +1,6 @@
 //! Real nodes and real commands on simulated machines, with their files in the working directory.
 
-use crate::machine::{self, HOME_SITE, Host, Machines, Pid, Returned, now_ms};
+use crate::machine::{self, Host, Machines, Pid, Returned, now_ms};
 use clap::CommandFactory;
 use quorate_cli::commands::Cli;
 use quorate_core::types::kv::KvRead;
@@ -22,7 +22,8 @@ pub const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// The directory of the deployment.
 pub const DIR: &str = "deployment";
-pub const HOME: &str = "ae";
+/// A run begins with the first home, or with both.
+pub const HOMES: [&str; 2] = ["ae", "us"];
 /// The custodians of the first policy, of which any two open a key.
 pub const FIRST_CUSTODIANS: [&str; 3] = ["ch", "is", "sg"];
 pub const THRESHOLD: usize = 2;
@@ -87,6 +88,8 @@ impl std::fmt::Display for SimulatedNode {
 pub struct Reply {
     /// Whether the exit code was 0, or 6 for "done, with losses that are named".
     pub is_done: bool,
+    /// Whether the exit code was 0.
+    pub is_whole: bool,
     /// Standard error, standard output and the error message.
     pub text: String,
 }
@@ -130,12 +133,12 @@ pub struct Deployment {
 
 impl Deployment {
     /// Creates a deployment whose cluster sizes and shards depend on the seed. No node runs yet.
-    pub fn draw(seed: u64, transcript: Option<File>) -> Self {
+    pub fn draw(seed: u64, homes: &[&str], transcript: Option<File>) -> Self {
         let (machines, mut topology) = (Machines::new(seed), String::new());
-        for name in [HOME].into_iter().chain(FIRST_CUSTODIANS).chain([SPARE]) {
-            let chance_of_three = if name == HOME { 0.7 } else { 0.2 };
+        for name in homes.iter().copied().chain(FIRST_CUSTODIANS).chain([SPARE]) {
+            let chance_of_three = if name == homes[0] { 0.7 } else { 0.2 };
             let count = if rand::random_bool(chance_of_three) { 3 } else { 1 };
-            topology += if name == HOME { "[home]\n" } else { "[[custodian]]\n" };
+            topology += if homes.contains(&name) { "[[home]]\n" } else { "[[custodian]]\n" };
             topology += &format!(
                 "name = {name:?}\njurisdiction = {name:?}\nentity = {name:?}\nprovider = {name:?}\n\
                  network = {name:?}\nnodes = {count}\n"
@@ -152,8 +155,10 @@ impl Deployment {
     /// Creates the deployment in [`DIR`], with a site for each cluster. No node runs yet.
     pub fn lay_out(machines: Machines, mut topology: Topology, transcript: Option<File>) -> Self {
         let mut nodes = Vec::new();
-        let clusters = topology.homes.iter_mut().chain(&mut topology.custodians);
-        for (site, cluster) in (HOME_SITE..).zip(clusters) {
+        // Further homes come last, so that they get the same site as one that joins later.
+        let (first, further) = topology.homes.split_at_mut(1);
+        let clusters = first.iter_mut().chain(&mut topology.custodians).chain(further);
+        for (site, cluster) in (0..).zip(clusters) {
             let name = &*cluster.name.clone().leak();
             for id in 1..=cluster.nodes as u8 {
                 let node = SimulatedNode::new(name, site, id);
@@ -362,15 +367,32 @@ impl Deployment {
         (exit, out, err)
     }
 
-    /// Runs `quorate --json LINE` on `host`. Spaces separate the arguments.
-    pub fn quorate_at(&mut self, host: Host, line: &str) -> Reply {
+    fn parse(&mut self, line: &str) -> clap::ArgMatches {
         let mut arguments = vec!["quorate", "--json"];
         if !line.contains("--deployment ") {
             arguments.extend(["--deployment", DIR]);
         }
         arguments.extend(line.split_whitespace());
-        let parsed = self.parser.try_get_matches_from_mut(arguments);
-        let parsed = parsed.unwrap_or_else(|e| panic!("{line}: {e}"));
+        self.parser.try_get_matches_from_mut(arguments).unwrap_or_else(|e| panic!("{line}: {e}"))
+    }
+
+    /// Runs several commands at the same time, and returns which of them succeeded.
+    pub fn quorate_at_once(&mut self, lines: &[String]) -> Vec<bool> {
+        let parsed = Vec::from_iter(lines.iter().map(|line| self.parse(line)));
+        let ended = self.run_process(CLIENT, async move {
+            futures::future::join_all(parsed.iter().map(quorate_cli::run)).await
+        });
+        let mut ended = ended.into_iter().flatten();
+        Vec::from_iter(lines.iter().map(|line| {
+            let exit = ended.next().map(|end| end.map(|exit| exit as u8).map_err(|e| e.what));
+            self.note(&format!("    $ quorate {line} &\n      {exit:?}"));
+            exit == Some(Ok(0))
+        }))
+    }
+
+    /// Runs `quorate --json LINE` on `host`. Spaces separate the arguments.
+    pub fn quorate_at(&mut self, host: Host, line: &str) -> Reply {
+        let parsed = self.parse(line);
         self.take_output();
         let began_ms = now_ms();
         let ended = self.run_process(host, async move { quorate_cli::run(&parsed).await });
@@ -385,8 +407,9 @@ impl Deployment {
         }
         let text = text.replace(std::env::current_dir().unwrap().to_str().unwrap(), ".");
         self.machines.trace(text.as_bytes());
-        let is_done = matches!(ended.and_then(Result::ok).map(|exit| exit as u8), Some(0 | 6));
-        let reply = Reply { is_done, text };
+        let exit = ended.and_then(Result::ok).map(|exit| exit as u8);
+        let is_done = matches!(exit, Some(0 | 6));
+        let reply = Reply { is_done, is_whole: exit == Some(0), text };
         let (mark, took_ms) = (if is_done { "done" } else { "FAILED" }, now_ms() - began_ms);
         self.note(&format!(
             "    $ quorate {line}\n      {mark} in {took_ms} ms: {}",

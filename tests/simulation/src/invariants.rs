@@ -1,6 +1,6 @@
 //! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
 
-use crate::deployment::{DAY_MS, FIRST_CUSTODIANS, HOME, HOUR_MS, Reply, SPARE, THRESHOLD};
+use crate::deployment::{DAY_MS, FIRST_CUSTODIANS, HOUR_MS, Reply, SPARE, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Misdeed, MoveStage, UserNo};
 use crate::planted;
@@ -38,7 +38,8 @@ impl World {
                 item.fate = Fate::Unsure;
                 let what =
                     format!("{shown_to} sees {} of chat {chat}, which was deleted", item.text);
-                if self.model.home_rolled_back_ms.is_none_or(|back_ms| back_ms < at_ms) {
+                let back_ms = self.model.homes[self.home_of(chat)].rolled_back_ms;
+                if back_ms.is_none_or(|back_ms| back_ms < at_ms) {
                     self.violate(Invariant::Deletion, Some(chat), what);
                 } else {
                     self.note_undone_deletion(chat, at_ms, &what);
@@ -63,7 +64,7 @@ impl World {
         let mut reply = self.as_user(user, format!("message history {id} --from 0 --limit 1000"));
         if reply.is_done && self.model.chats[chat].items.iter().any(|item| item.is_file) {
             let files = self.as_user(user, format!("object list {id}"));
-            reply = Reply { is_done: files.is_done, text: reply.text + &files.text };
+            reply = Reply { text: reply.text + &files.text, ..files };
         }
         self.check_deleted_is_hidden(&self.name(user), &reply.text, now_ms());
         reply
@@ -301,22 +302,21 @@ impl World {
         }
     }
 
-    /// Notes it as a misdeed of the home if a replaced custodian has got a new share.
+    /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.
     pub fn look_at_replaced_custodian(&mut self) {
-        let Some(back_ms) = self.model.home_rolled_back_ms else { return };
         let replacement = self.model.replacement.as_ref();
         let Some(old) = replacement.filter(|r| r.stage == MoveStage::Finished).map(|r| r.old)
         else {
             return;
         };
-        if self.stored_shares(old).iter().any(|(_, row)| row.stored_ms > back_ms) {
-            let what = format!("the home gave a new share to the replaced custodian {old}");
-            self.model.misdeeds.push(Misdeed {
-                what,
-                code: None,
-                whom: vec!["home"],
-                due_ms: now_ms(),
-            });
+        for home in self.homes() {
+            let Some(back_ms) = self.model.homes[home].rolled_back_ms else { continue };
+            let is_new = |row: &ShareRow| row.home.as_str() == home && row.stored_ms > back_ms;
+            if self.stored_shares(old).iter().any(|(_, row)| is_new(row)) {
+                let what = format!("{home} gave a new share to the replaced custodian {old}");
+                let (whom, due_ms) = (vec![home], now_ms());
+                self.model.misdeeds.push(Misdeed { what, code: None, whom, due_ms });
+            }
         }
     }
 
@@ -377,13 +377,17 @@ impl World {
         {
             self.violate(Invariant::DishonestAudit, None, "the audit does not list a drill");
         }
-        let mut restores = report["home"]["restores"].as_array().into_iter().flatten();
-        if self.model.restore_ms.take().is_some_and(|ms| now_ms() < ms + EVIDENCE_KEPT_MS)
-            && self.model.home_rolled_back_ms.is_none()
-            && gaps.is_empty()
-            && !restores.any(|restore| restore["backup_ms"].is_u64())
-        {
-            self.violate(Invariant::DishonestAudit, None, "the audit does not list a restore");
+        for name in self.homes() {
+            let mut restores = report["homes"][name]["restores"].as_array().into_iter().flatten();
+            let home = self.model.home_mut(name);
+            if home.restore_ms.take().is_some_and(|ms| now_ms() < ms + EVIDENCE_KEPT_MS)
+                && home.rolled_back_ms.is_none()
+                && gaps.is_empty()
+                && !restores.any(|restore| restore["backup_ms"].is_u64())
+            {
+                let what = format!("the audit does not list a restore of {name}");
+                self.violate(Invariant::DishonestAudit, None, what);
+            }
         }
         let due = self.model.misdeeds.extract_if(.., |misdeed| misdeed.due_ms <= now_ms());
         for misdeed in Vec::from_iter(due) {
@@ -408,16 +412,15 @@ impl World {
                 self.violate(Invariant::HonestAudit, None, what);
             }
         }
-        // A home with old disks causes many findings, but none may blame an honest custodian.
-        let blames_custodian = |finding: &&Value| {
-            let mut all = FIRST_CUSTODIANS.into_iter().chain([SPARE]);
-            finding["severity"] == "breach" && all.any(|name| finding["whom"] == name)
+        // A home with old disks causes many findings, but none may blame an honest party.
+        let blames_honest = |finding: &&Value| {
+            let homes = self.homes().into_iter().filter(|home| !self.model.is_rolled_back(home));
+            let mut honest = homes.chain(FIRST_CUSTODIANS).chain([SPARE]);
+            finding["severity"] == "breach" && honest.any(|name| finding["whom"] == name)
         };
-        let complaints = match self.model.home_rolled_back_ms {
-            None => [findings, gaps].concat(),
-            Some(_) => {
-                unexpected.into_iter().filter(blames_custodian).map(|f| describe(&f)).collect()
-            }
+        let complaints = match self.model.has_rolled_back_home() {
+            false => [findings, gaps].concat(),
+            true => unexpected.into_iter().filter(blames_honest).map(|f| describe(&f)).collect(),
         };
         for complaint in complaints {
             self.violate(Invariant::HonestAudit, None, format!("the audit says: {complaint}"));
@@ -426,7 +429,7 @@ impl World {
 
     /// Checks that the status names the workers that have made no progress for weeks.
     pub fn check_workers(&mut self) {
-        for cluster in self.custodians().into_iter().chain([HOME]) {
+        for cluster in [self.custodians(), self.homes()].concat() {
             let nodes = self.deployment.nodes.iter().filter(|node| node.cluster == cluster);
             let workers = nodes.filter_map(|node| node.inspect(Node::workers)).flatten();
             let stuck = Vec::from_iter(workers.filter(|worker| match worker.state {
@@ -439,8 +442,8 @@ impl World {
             if stuck.is_empty() {
                 continue;
             }
-            let command = if cluster == HOME {
-                "status".into()
+            let command = if self.homes().contains(&cluster) {
+                format!("--home {cluster} status")
             } else {
                 format!("custodian status {cluster}")
             };

@@ -58,11 +58,14 @@ struct Options {
     /// Start further seeds for this long
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: Option<u32>,
+    /// Begin each run with this many homes [default: the seed draws 1 or 2]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=2))]
+    homes: Option<u8>,
     /// Runs at the same time [default: the number of processors]
     #[arg(long, value_name = "COUNT")]
     jobs: Option<std::num::NonZeroUsize>,
     /// Run the steps in a file that a failed run wrote
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "runs", "minutes"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "runs", "minutes", "homes"])]
     replay: Option<PathBuf>,
     /// Treat this known failure as a new one, to get a short run that shows it
     #[arg(long, value_name = "NAME")]
@@ -156,8 +159,8 @@ fn run_suite(options: &Options) -> anyhow::Result<bool> {
             eprintln!("A fault is planted: {variable}={value}. A replay needs this variable, too.");
         }
     }
-    let plans =
-        (0..count).map(|n| replayed.clone().unwrap_or_else(|| Plan::draw(first.wrapping_add(n))));
+    let draw = |n| Plan::draw(first.wrapping_add(n), options.homes.map(usize::from));
+    let plans = (0..count).map(|n| replayed.clone().unwrap_or_else(|| draw(n)));
     let (plans, totals, began) = (Mutex::new(plans), Mutex::new(Totals::default()), Instant::now());
     let work = || {
         loop {
@@ -204,15 +207,16 @@ fn print_run(plan: &Plan, report: &Report, options: &Options) {
         }
     }
     let Report { failure, known, days, trace, steps, .. } = report;
-    let (seed, steps) = (plan.seed, steps.len());
+    let (seed, homes, steps) = (plan.seed, plan.homes, steps.len());
     if options.json {
-        let line = json!({"seed": seed, "steps": steps, "days": days, "trace": trace, "known_failures": known, "failure": failure});
+        let line = json!({"seed": seed, "homes": homes, "steps": steps, "days": days, "trace": trace, "known_failures": known, "failure": failure});
         return println!("{line}");
     }
     let verdict =
         failure.as_ref().map_or("passed".into(), |f| format!("FAILED {}: {}", f.invariant, f.what));
     let known = String::from_iter(known.iter().map(|name| format!("; known failure {name}")));
-    println!("seed {seed}: {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}");
+    let homes = if homes == 1 { "one home" } else { "two homes" };
+    println!("seed {seed}: {homes}, {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}");
 }
 
 impl Totals {

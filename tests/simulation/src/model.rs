@@ -17,12 +17,36 @@ pub type ChatNo = usize;
 pub struct User {
     pub name: String,
     pub account: String,
+    /// The home of the account's region, which has its drafts and contacts.
+    pub home: &'static str,
     /// The directory with the key of the device in use.
     pub keystore: String,
     /// Whether the account can still act.
     pub is_active: bool,
     /// The keystore of a recovery that waits, and when it began.
     pub recovery: Option<(String, u64)>,
+}
+
+/// What has happened to one home.
+#[derive(Default)]
+pub struct Home {
+    /// When the newest complete backup began.
+    pub backup_ms: Option<u64>,
+    /// Whether custodians may know of a takeover.
+    pub has_takeover: bool,
+    /// When it last got old disks.
+    pub rolled_back_ms: Option<u64>,
+    /// When the latest restore ended, unless an audit has listed it.
+    pub restore_ms: Option<u64>,
+    /// The commands that entered disclosures of metadata.
+    pub disclosures: Vec<String>,
+}
+
+impl Home {
+    /// Whether it has a backup, and has not gone back to old disks.
+    pub fn is_restorable(&self) -> bool {
+        self.backup_ms.is_some() && self.rolled_back_ms.is_none()
+    }
 }
 
 /// An account with a recovery code. It has no chats, and its device is never renewed.
@@ -99,6 +123,7 @@ pub struct PendingDeletion {
 pub struct Chat {
     pub id: String,
     pub title: String,
+    pub home: &'static str,
     /// Never leaves and hides nothing, and so must be able to read everything.
     pub creator: UserNo,
     pub is_group: bool,
@@ -154,6 +179,11 @@ impl Chat {
         }
     }
 
+    pub fn forfeit(&mut self) {
+        self.is_forfeit = true;
+        self.doubt(|_| true);
+    }
+
     /// Returns the items, and what a cancellation would make of them.
     fn all_items(&mut self) -> impl Iterator<Item = &mut Item> {
         self.items.iter_mut().chain(self.pending.iter_mut().flat_map(|p| &mut p.items))
@@ -192,6 +222,8 @@ pub struct Replacement {
     /// Its officers have decided to leave, and an audit has fetched its log since.
     pub has_ended_log: bool,
     pub stage: MoveStage,
+    /// The homes whose move has not been seen to finish.
+    pub moving: BTreeSet<&'static str>,
     /// At how many inspections the move has been found waiting.
     pub waits: u32,
 }
@@ -211,7 +243,7 @@ pub struct DiskImage {
     pub cluster: &'static str,
     pub dir: String,
     pub taken_ms: u64,
-    /// The entries in a custodian's log then. `None` for the home, or without a leader.
+    /// The entries in a custodian's log then. `None` for a home, or without a leader.
     pub log_size: Option<u64>,
 }
 
@@ -228,16 +260,24 @@ pub struct Misdeed {
     pub what: String,
     /// The finding that reports it. `None` accepts any that nothing else explains.
     pub code: Option<&'static str>,
-    /// The finding's subject must be one of these: `home`, or custodians.
+    /// The finding's subject must be one of these homes or custodians.
     pub whom: Vec<&'static str>,
     /// Audits before this time need not report it.
     pub due_ms: u64,
+}
+
+impl Misdeed {
+    pub fn hidden_release(home: &str) -> String {
+        format!("{home} hid a release")
+    }
 }
 
 /// A block, a ban or a takedown.
 #[derive(Clone, Default)]
 pub struct Restriction {
     pub name: String,
+    /// The homes that must keep it.
+    pub homes: Vec<&'static str>,
     /// The user who imposed it, or `None` for the home's operator.
     pub by: Option<UserNo>,
     pub target: UserNo,
@@ -274,12 +314,15 @@ impl Charters {
 #[derive(Default)]
 pub struct Model {
     pub charters: Charters,
+    pub homes: BTreeMap<&'static str, Home>,
     pub users: Vec<User>,
+    /// The accounts whose closing was acknowledged, and when. An inspection checks each once.
+    pub closed: Vec<(UserNo, u64)>,
     pub dormant: Option<DormantAccount>,
     pub lost_devices: Vec<LostDevice>,
     pub chats: Vec<Chat>,
-    /// The rows that one device of a user keeps between syncs.
-    pub inboxes: BTreeMap<UserNo, Inbox>,
+    /// The rows of each home that one device of a user keeps between syncs.
+    pub inboxes: BTreeMap<(UserNo, &'static str), Inbox>,
     pub settings: Vec<Setting>,
     /// Freezes that were confirmed, and that nobody has tried to end. `None` means all chats.
     pub freezes: BTreeSet<(&'static str, Option<ChatNo>)>,
@@ -290,19 +333,11 @@ pub struct Model {
     pub replacement: Option<Replacement>,
     /// The one custodian that may have lost shares. A second one would lose data by design.
     pub damaged_custodian: Option<&'static str>,
-    /// When the newest complete backup began.
-    pub backup_ms: Option<u64>,
     /// When a restore drill decrypted messages, unless an audit has followed.
     pub drill_ms: Option<u64>,
-    /// Whether custodians may know of a takeover.
-    pub has_takeover: bool,
     pub images: Vec<DiskImage>,
-    /// When the home last got old disks.
-    pub home_rolled_back_ms: Option<u64>,
-    /// When the latest restore ended, unless an audit has listed it.
-    pub restore_ms: Option<u64>,
-    /// The commands that entered disclosures of metadata.
-    pub disclosures: Vec<String>,
+    /// The home that the nodes of its restored copy belong to.
+    pub copied_home: &'static str,
     /// The party that is hostile until the next repair.
     pub hostile: Option<&'static str>,
     /// Grants that the hostile home has seen, with their chats and the time.
@@ -311,7 +346,7 @@ pub struct Model {
     pub misdeeds: Vec<Misdeed>,
     /// Findings that an event of this run explains, as the documentation says.
     pub expected_findings: BTreeSet<&'static str>,
-    /// Like `expected_findings`, but each is explained only if it names this custodian.
+    /// Like `expected_findings`, but each is explained only if it names this party.
     pub expected_accusations: BTreeSet<(&'static str, &'static str)>,
     /// The deletions that the home has not finished, each with the keys that still open it.
     pub waiting_deletions:
@@ -329,23 +364,45 @@ pub struct Model {
 }
 
 impl Model {
-    /// Withdraws the promise that drafts and contacts from after `state_ms` are still there.
-    pub fn doubt_settings(&mut self, state_ms: u64) {
-        let is_affected = |s: &&mut Setting| s.fate == Fate::Kept && s.written_ms > state_ms;
+    pub fn home_mut(&mut self, home: &str) -> &mut Home {
+        self.homes.get_mut(home).unwrap()
+    }
+
+    pub fn is_rolled_back(&self, home: &str) -> bool {
+        self.homes[home].rolled_back_ms.is_some()
+    }
+
+    pub fn has_rolled_back_home(&self) -> bool {
+        self.homes.keys().any(|home| self.is_rolled_back(home))
+    }
+
+    pub fn chats_of(&mut self, home: &'static str) -> impl Iterator<Item = &mut Chat> {
+        self.chats.iter_mut().filter(move |chat| chat.home == home)
+    }
+
+    /// Ends the restrictions that `home` has lost by going back to its state at `state_ms`.
+    pub fn doubt_restrictions(&mut self, home: &'static str, state_ms: u64) {
+        let of_home = self.restrictions.iter_mut().filter(|r| r.homes.contains(&home));
+        of_home.for_each(|r| r.is_in_force &= r.since_ms < state_ms);
+    }
+
+    /// Withdraws the promise that `home` still has the drafts and contacts from after `state_ms`.
+    pub fn doubt_settings(&mut self, home: &str, state_ms: u64) {
+        let is_affected = |s: &&mut Setting| {
+            s.fate == Fate::Kept && s.written_ms > state_ms && self.users[s.user].home == home
+        };
         self.settings.iter_mut().filter(is_affected).for_each(|s| s.fate = Fate::Unsure);
     }
-}
 
-impl Model {
     /// Stops expecting the findings that need entries of this custodian's log, which it has lost.
     pub fn forget_misdeeds_of(&mut self, custodian: &'static str) {
         self.misdeeds.retain(|misdeed| misdeed.whom != [custodian]);
     }
 
     /// Stops expecting a finding for hidden releases whose receipts would be lost anyway.
-    pub fn forget_hidden_releases(&mut self, lost_from_ms: u64) {
+    pub fn forget_hidden_releases(&mut self, home: &str, lost_from_ms: u64) {
         // They are due after a day, and the audit allows for clocks that differ.
         let due_ms = lost_from_ms + crate::deployment::DAY_MS - 3 * crate::deployment::HOUR_MS;
-        self.misdeeds.retain(|m| m.code != Some("release_without_receipt") || m.due_ms < due_ms);
+        self.misdeeds.retain(|m| m.what != Misdeed::hidden_release(home) || m.due_ms < due_ms);
     }
 }

@@ -1,7 +1,8 @@
 //! The list of steps of one run: drawn from a seed, shrunk, and kept in a file.
 
 use crate::actions::{Action, EVERYDAY, FEATURES, PASS_WEEKS};
-use anyhow::{Context, bail};
+use crate::deployment::HOMES;
+use anyhow::{Context, bail, ensure};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -28,15 +29,17 @@ pub struct Step {
 pub struct Plan {
     /// Determines the cluster sizes, all keys, and the delay of each packet.
     pub seed: u64,
+    /// How many homes the first charter has.
+    pub homes: usize,
     pub steps: Vec<Step>,
 }
 
 impl Plan {
-    /// Draws the steps of a whole life.
+    /// Draws the steps of a whole life, which begins with `homes` or with a drawn number of them.
     ///
     /// Each period uses only a few features, because an even mix rarely makes two of them meet
     /// (Groce et al., "Swarm testing", ISSTA 2012).
-    pub fn draw(seed: u64) -> Self {
+    pub fn draw(seed: u64, homes: Option<usize>) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut actions = Vec::new();
         for period in 0..PERIODS {
@@ -54,14 +57,15 @@ impl Plan {
         }
         let steps =
             actions.into_iter().map(|action| Step { action, choice: rng.random_range(0..100_000) });
-        Self { seed, steps: steps.collect() }
+        let steps = steps.collect();
+        Self { seed, homes: homes.unwrap_or(rng.random_range(1..=HOMES.len())), steps }
     }
 }
 
-/// Writes `seed NUMBER`, and then one line `ACTION CHOICE` for each step.
+/// Writes `seed NUMBER` and `homes NUMBER`, and then one line `ACTION CHOICE` for each step.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}", self.seed)?;
+        writeln!(f, "seed {}\nhomes {}", self.seed, self.homes)?;
         self.steps.iter().try_for_each(|step| writeln!(f, "{} {}", step.action.name, step.choice))
     }
 }
@@ -87,8 +91,14 @@ fn read_step(plan: &mut Option<Plan>, step: &str) -> anyhow::Result<()> {
         bail!("write a name, a space and a number, and separate steps with commas");
     };
     match plan {
-        None if name == "seed" => *plan = Some(Plan { seed: number.parse()?, steps: Vec::new() }),
+        None if name == "seed" => {
+            *plan = Some(Plan { seed: number.parse()?, homes: 1, steps: Vec::new() });
+        }
         None => bail!("begin with `seed NUMBER`"),
+        Some(plan) if name == "homes" && plan.steps.is_empty() => {
+            plan.homes = number.parse()?;
+            ensure!((1..=HOMES.len()).contains(&plan.homes), "a run has one or two homes");
+        }
         Some(plan) => {
             let action =
                 Action::named(name).context("no such action; --list-actions shows them")?;

@@ -1,7 +1,7 @@
 //! Carries out one plan. It takes the whole process over, so each run has a process of its own.
 
 use crate::actions;
-use crate::deployment::{DAY_MS, Deployment, STACK_BYTES};
+use crate::deployment::{DAY_MS, Deployment, HOMES, STACK_BYTES};
 use crate::known::KnownFailure;
 use crate::machine::{START_MS, end_with_parent, now_ms, running_host};
 use crate::plan::Plan;
@@ -72,7 +72,9 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
     quorate_net::failpoints::set_up();
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     let simulate = move || {
-        let world = World::new(Deployment::draw(plan.seed, is_verbose.then_some(stderr)));
+        let homes = &HOMES[..plan.homes];
+        let deployment = Deployment::draw(plan.seed, homes, is_verbose.then_some(stderr));
+        let world = World::new(deployment, homes);
         let mut run = Run { world, tolerated, report: Report::default() };
         run.live(&plan);
         run.report.days = (now_ms() - START_MS) / DAY_MS;

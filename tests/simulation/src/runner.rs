@@ -131,7 +131,7 @@ impl Shrinking<'_> {
             .iter()
             .enumerate()
             .filter(|(at, step)| !is_removed(*at, step.action.name));
-        let plan = Plan { seed: self.plan.seed, steps: steps.map(|(_, step)| *step).collect() };
+        let plan = Plan { steps: steps.map(|(_, step)| *step).collect(), ..self.plan };
         if plan.steps.len() == self.plan.steps.len() || Instant::now() > self.until {
             return Ok(false);
         }

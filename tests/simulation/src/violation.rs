@@ -20,6 +20,12 @@ pub enum Invariant {
     Sync,
     /// Every share that leaves a custodian has an entry in its log.
     Logging,
+    /// No entry of a log is lost or changed on its way into a bucket and back.
+    Archive,
+    /// A home can neither reach another home's chats, nor stop them by being down.
+    Isolation,
+    /// Whatever concerns all homes covers each of them, or names those that it lacks.
+    Coverage,
     /// Revisions take effect only with the officers' signatures, in order, and one for each number.
     Charter,
     /// Once faults end, nodes become ready, and restores, revisions, moves and renewals end.

@@ -1,8 +1,8 @@
 //! The state of one run, and the helpers that its actions share.
 
-use crate::deployment::{CLIENT, DAY_MS, DIR, Deployment, FIRST_CUSTODIANS, HOME, Reply, SPARE};
+use crate::deployment::{CLIENT, DAY_MS, DIR, Deployment, FIRST_CUSTODIANS, Reply, SPARE};
 use crate::machine::{Host, START_MS, now_ms};
-use crate::model::{ChatNo, Model, MoveStage, UserNo};
+use crate::model::{ChatNo, Home, Model, MoveStage, UserNo};
 use crate::violation::{Invariant, Violation};
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
@@ -26,8 +26,10 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(deployment: Deployment) -> Self {
-        let (model, story, violations, last_chat, last_user) = Default::default();
+    pub fn new(deployment: Deployment, homes: &[&'static str]) -> Self {
+        let (story, violations, last_chat, last_user) = Default::default();
+        let homes = homes.iter().map(|home| (*home, Home::default())).collect();
+        let model = Model { homes, ..Model::default() };
         let choices = ChaCha8Rng::seed_from_u64(0);
         Self { deployment, model, story, violations, choices, last_chat, last_user, names: 0 }
     }
@@ -83,13 +85,37 @@ impl World {
         self.pick(self.custodians())
     }
 
+    /// Picks a home for which `fits` holds. A single candidate uses up no choice.
+    pub fn pick_home(&mut self, fits: impl Fn(&Home) -> bool) -> Option<&'static str> {
+        let mut homes = self.homes();
+        homes.retain(|home| fits(&self.model.homes[home]));
+        if homes.len() > 1 { self.pick(homes) } else { homes.pop() }
+    }
+
+    pub fn pick_any_home(&mut self) -> &'static str {
+        self.pick_home(|_| true).unwrap()
+    }
+
     pub fn pick_host(&mut self) -> Option<Host> {
-        let cluster = if self.chance(0.5) { HOME } else { self.pick_custodian()? };
+        let cluster = if self.chance(0.5) { self.pick_any_home() } else { self.pick_custodian()? };
         self.pick(self.deployment.hosts_of(cluster))
     }
 
     pub fn live_chats(&self) -> Vec<ChatNo> {
         (0..self.model.chats.len()).filter(|chat| self.model.chats[*chat].is_live).collect()
+    }
+
+    pub fn homes(&self) -> Vec<&'static str> {
+        self.model.homes.keys().copied().collect()
+    }
+
+    /// Returns a home other than `home`, if the deployment has several.
+    pub fn other_home(&self, home: &str) -> Option<&'static str> {
+        self.homes().into_iter().find(|other| *other != home)
+    }
+
+    pub fn home_of(&self, chat: ChatNo) -> &'static str {
+        self.model.chats[chat].home
     }
 
     /// Lists the custodians that have neither left nor been lost.
@@ -124,6 +150,11 @@ impl World {
     /// Runs a command as an operator, officer, authority or auditor.
     pub fn quorate(&mut self, line: impl Display) -> Reply {
         self.deployment.quorate_at(CLIENT, &line.to_string())
+    }
+
+    /// Runs a command that concerns one home.
+    pub fn at_home(&mut self, home: &str, line: impl Display) -> Reply {
+        self.quorate(format!("--home {home} {line}"))
     }
 
     /// Runs a command in a company's own directory.

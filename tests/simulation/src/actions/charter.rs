@@ -2,7 +2,7 @@
 
 use super::AUTHORITIES;
 use super::repair::repair;
-use crate::deployment::{DIR, HOME, MINUTE_MS, Reply, SECOND_MS};
+use crate::deployment::{DIR, HOMES, MINUTE_MS, Reply, SECOND_MS};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_net::pki::charter::Charter;
@@ -14,20 +14,20 @@ const SIGNERS: [&str; 2] = ["anna", "bo"];
 const EFFECT_MS_MAX: u64 = 2 * MINUTE_MS;
 
 fn companies(w: &World) -> Vec<&'static str> {
-    let all = w.custodians().into_iter().chain([HOME]).chain(AUTHORITIES);
+    let all = w.custodians().into_iter().chain(HOMES).chain(AUTHORITIES);
     all.filter(|name| w.model.charters.newest().members.contains_key(*name)).collect()
 }
 
 /// Records the charter that all companies accepted when the deployment was created.
 pub fn record_first(w: &mut World) {
-    let first = Charter::in_dir(&Path::new(DIR).join(HOME).join("trust")).unwrap();
+    let first = Charter::in_dir(&Path::new(DIR).join(HOMES[0]).join("trust")).unwrap();
     w.model.charters.signed = w.custodians().into_iter().map(|at| (at, first.hash())).collect();
     w.model.charters.revisions.push(first);
 }
 
 /// Has the home write the next revision, with the `options` of `setup revise`.
 pub fn write_revision(w: &mut World, options: &str) -> Reply {
-    let reply = w.as_company(HOME, format!("setup revise {options} --out {NEWEST_FILE}"));
+    let reply = w.as_company(HOMES[0], format!("setup revise {options} --out {NEWEST_FILE}"));
     let what = format!("the home revises the charter {options}");
     if w.tell_result(what.trim_end(), &reply).is_some() {
         w.model.charters.revisions.push(Charter::load(Path::new(NEWEST_FILE)).unwrap());
@@ -59,7 +59,7 @@ fn accept(w: &mut World, company: &'static str) -> Reply {
 
 /// Renews the charter without changes, while faults go on. One company does not accept it yet.
 pub fn revise_charter(w: &mut World) -> Option<()> {
-    w.model.home_rolled_back_ms.is_none().then_some(())?;
+    (!w.model.has_rolled_back_home()).then_some(())?;
     let absent = w.pick(w.model.charters.behind.clone()).or_else(|| w.pick(companies(w)))?;
     write_revision(w, "").is_done.then_some(())?;
     for company in companies(w).into_iter().filter(|company| *company != absent) {

@@ -1,8 +1,9 @@
 //! A restore drill beside the running home.
 
+use super::operators::{backups_of, takeover_options};
 use super::repair::repair;
 use super::users;
-use crate::deployment::{DIR, DRILL_DIR, HOME, MINUTE_MS, Reply, SECOND_MS};
+use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, Reply, SECOND_MS};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
@@ -12,18 +13,18 @@ use std::path::{Path, PathBuf};
 
 /// Proves the newest backup. The drill must change nothing, and show nothing that was deleted.
 pub fn restore_drill(w: &mut World) -> Option<()> {
-    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
     let chat =
         w.pick_chat().filter(|chat| w.model.users[w.model.chats[*chat].creator].is_active)?;
+    let home = Some(w.home_of(chat)).filter(|home| w.model.homes[home].is_restorable())?;
     // A drill learns of deletions from the custodians, as a restore does.
     repair(w);
     w.deployment.run_for(MINUTE_MS / 4);
-    let created = w.quorate(format!("home new-drill {DIR}/{HOME} {DRILL_DIR}"));
+    let created = w.at_home(home, format!("home new-drill {DIR}/{home} {DRILL_DIR}"));
     w.tell_result("an operator creates a drill's node", &created)?;
     w.deployment.start_drill();
-    let backups = files_in(Path::new("backups"));
+    let backups = files_in(Path::new(&backups_of(home)));
     let result = run(w, chat);
-    if files_in(Path::new("backups")) != backups {
+    if files_in(Path::new(&backups_of(home))) != backups {
         w.violate(Invariant::Durability, None, "a drill changes the backup target");
     }
     w.deployment.end_drill();
@@ -31,9 +32,10 @@ pub fn restore_drill(w: &mut World) -> Option<()> {
 }
 
 fn run(w: &mut World, chat: ChatNo) -> Option<()> {
+    let (home, backups) = (w.home_of(chat), backups_of(w.home_of(chat)));
     // A drill that ends and fails is no reason to repeat it.
     let reply = w.insist(|w| {
-        let reply = as_creator(w, chat, "home restore backups --drill");
+        let reply = as_creator(w, chat, &format!("home restore {backups} --drill"));
         Reply { is_done: reply.json()["drill_passed"].is_boolean(), ..reply }
     });
     if w.tell_result("the operator runs a drill", &reply).is_none() {
@@ -56,15 +58,15 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
 
     users::delete(w);
     w.deployment.run_for(5 * SECOND_MS);
-    for chat in w.live_chats() {
+    for chat in Vec::from_iter(w.live_chats().into_iter().filter(|chat| w.home_of(*chat) == home)) {
         let line = format!("message history {} --from 1 --limit 1000", w.chat_id(chat));
         let shown = as_creator(w, chat, &line).text;
         w.check_deleted_is_hidden("a drill", &shown, now_ms());
     }
     for line in [
         format!("message send {} trial", w.chat_id(chat)),
-        "home backup backups".into(),
-        format!("home take-over --identity-key {DIR}/{HOME}/identity.key --yes"),
+        format!("home backup {backups}"),
+        format!("home take-over {}", takeover_options(home)),
     ] {
         if as_creator(w, chat, &line).is_done {
             w.violate(Invariant::Permission, Some(chat), format!("a drill carries out `{line}`"));

@@ -2,7 +2,7 @@
 
 use super::charter::revise_everywhere;
 use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
-use crate::deployment::{HOME, MINUTE_MS, replace_dir};
+use crate::deployment::{HOMES, MINUTE_MS, replace_dir};
 use crate::machine::now_ms;
 use crate::model::{DiskImage, Misdeed};
 use crate::violation::Invariant;
@@ -36,7 +36,8 @@ pub fn outage(w: &mut World) -> Option<()> {
     hosts.retain(|host| w.deployment.node(*host).is_running());
     hosts.iter().for_each(|host| w.deployment.crash(*host));
     w.deployment.run_for(MINUTE_MS / 2);
-    let status = w.quorate("status").json_lines().find(|line| line["clusters"].is_array());
+    let home = w.pick_any_home();
+    let status = w.at_home(home, "status").json_lines().find(|line| line["clusters"].is_array());
     let clusters = status.iter().flat_map(|status| status["clusters"].as_array()).flatten();
     for name in stopped {
         w.tell(format!("{name} was stopped for 30 s"));
@@ -103,12 +104,12 @@ pub fn wrong_clock(w: &mut World) -> Option<()> {
 
 /// Takes a snapshot of a running cluster's disks, as a hosting provider can.
 pub fn copy_disks(w: &mut World) -> Option<()> {
-    let cluster = if w.chance(0.6) { HOME } else { w.pick_custodian()? };
+    let cluster = if w.chance(0.6) { w.pick_any_home() } else { w.pick_custodian()? };
     copy_disks_of(w, cluster)
 }
 
 pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
-    let log_size = if cluster == HOME { None } else { log_size(w, cluster) };
+    let log_size = if HOMES.contains(&cluster) { None } else { log_size(w, cluster) };
     let image = DiskImage { cluster, dir: w.new_name("image"), taken_ms: now_ms(), log_size };
     for (node_dir, copy) in node_dirs(w, &image) {
         replace_dir(&node_dir, &copy);
@@ -118,7 +119,7 @@ pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
     Some(())
 }
 
-fn log_size(w: &World, custodian: &str) -> Option<u64> {
+pub(super) fn log_size(w: &World, custodian: &str) -> Option<u64> {
     w.deployment.custodian_state(custodian, |kv| quorate_log::Log::load(kv).unwrap().size())
 }
 
@@ -139,7 +140,7 @@ pub fn put_back(w: &mut World, image: &DiskImage) {
 
 /// Rolls a custodian back, and has all officers accept the loss as the runbook says.
 pub fn old_custodian_disks(w: &mut World) -> Option<()> {
-    let image = w.model.images.iter().rfind(|image| image.cluster != HOME)?.clone();
+    let image = w.model.images.iter().rfind(|image| !HOMES.contains(&image.cluster))?.clone();
     let custodian = image.cluster;
     (w.model.damaged_custodian.is_none() && w.model.replacement.is_none()).then_some(())?;
     repair(w);

@@ -4,12 +4,13 @@ use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
 use super::repair::repair;
 use super::users::{pick_item, read_all_files};
-use crate::deployment::{CLIENT, DAY_MS, DIR, HOME, MINUTE_MS, THRESHOLD};
+use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
 use quorate_client::{Keystore, operation::Access};
 use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, deal_info};
@@ -56,7 +57,7 @@ pub(super) fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
     }
 }
 
-fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
+pub(super) fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
     w.pick_chat().filter(|chat| !w.model.chats[*chat].is_forfeit)
 }
 
@@ -168,19 +169,24 @@ pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Sends `request` to each custodian with the home's certificate, and returns the leaders' replies.
-fn ask_as_home(w: &mut World, request: &CustodianRequest) -> Vec<(&'static str, CustodianReply)> {
-    ask_some(w, &w.custodians(), request)
+/// Sends `request` to each custodian with a home's certificate, and returns the leaders' replies.
+pub(super) fn ask_as(
+    w: &mut World,
+    home: &str,
+    request: &CustodianRequest,
+) -> Vec<(&'static str, CustodianReply)> {
+    ask_some(w, home, &w.custodians(), request)
 }
 
 fn ask_some(
     w: &mut World,
+    home: &str,
     custodians: &[&str],
     request: &CustodianRequest,
 ) -> Vec<(&'static str, CustodianReply)> {
-    let host = w.deployment.hosts_of(HOME)[0];
+    let host = w.deployment.hosts_of(home)[0];
     let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
-    let token = w.deployment.hosts_of(HOME).into_iter().find_map(|host| {
+    let token = w.deployment.hosts_of(home).into_iter().find_map(|host| {
         let first_shard = w.deployment.node(host).inspect(|node| node.cluster().group(0))??;
         first_shard.view(Incarnation::read).ok()?.ok()?.token
     });
@@ -204,10 +210,11 @@ fn ask_some(
 }
 
 /// Asks the custodians for the keys of a chat.
-fn keys_of(w: &mut World, chat: ChatId) -> Option<Vec<(EpochNo, KeyId)>> {
+pub(super) fn keys_of(w: &mut World, chat: ChatNo) -> Option<Vec<(EpochNo, KeyId)>> {
+    let (home, chat) = (w.home_of(chat), w.chat_id(chat).parse().unwrap());
     let request =
         InventoryRequest { chat, keys: Vec::new(), since_ms: 0, from_statement: u64::MAX };
-    ask_as_home(w, &CustodianRequest::Inventory(request)).into_iter().find_map(
+    ask_as(w, home, &CustodianRequest::Inventory(request)).into_iter().find_map(
         |reply| match reply {
             (_, CustodianReply::Inventory(found)) if !found.recent.is_empty() => Some(found.recent),
             _ => None,
@@ -215,17 +222,17 @@ fn keys_of(w: &mut World, chat: ChatId) -> Option<Vec<(EpochNo, KeyId)>> {
     )
 }
 
-fn load(keystore: &str) -> Keystore {
+pub(super) fn load(keystore: &str) -> Keystore {
     Keystore::load(Path::new(keystore)).unwrap()
 }
 
-fn deployment_id(w: &World) -> DeploymentId {
+pub(super) fn deployment_id(w: &World) -> DeploymentId {
     load(&w.model.users[0].keystore).deployment
 }
 
-/// Signs a grant to read `chat`, as the home forwards it to custodians.
-fn grant_of(keystore: &str, chat: ChatId) -> String {
-    let signer = load(keystore).signer(HOME.parse().unwrap()).unwrap();
+/// Signs a grant to read `chat`, as `home` forwards it to custodians.
+pub(super) fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
+    let signer = load(keystore).signer(home.parse().unwrap()).unwrap();
     let token = signer.token(&Access::read(vec![chat])).unwrap();
     token.expose().split('~').next().unwrap().to_owned()
 }
@@ -234,19 +241,19 @@ fn grant_of(keystore: &str, chat: ChatId) -> String {
 pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
     let chat = pick_honest_chat(w)?;
     let id: ChatId = w.chat_id(chat).parse().unwrap();
-    let creator = w.model.chats[chat].creator;
+    let (creator, home) = (w.model.chats[chat].creator, w.home_of(chat));
     let (whose, grant, is_valid) = match w.pick(0..5)? {
         0 => {
             let user = w.pick_user(|model, user| !model.chats[chat].may_be_read_by(user))?;
             (
                 format!("of {}, who is no member", w.name(user)),
-                grant_of(&w.model.users[user].keystore, id),
+                grant_of(&w.model.users[user].keystore, home, id),
                 false,
             )
         }
         1 => {
             let keystore = pick_lost_device(w, chat, is_known_as_revoked)?.keystore;
-            (format!("of the revoked {keystore}"), grant_of(&keystore, id), false)
+            (format!("of the revoked {keystore}"), grant_of(&keystore, home, id), false)
         }
         2 => {
             let is_useless = |(_, of, at_ms): &(_, ChatNo, u64)| {
@@ -257,18 +264,18 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
         }
         _ => (
             "that a user has just sent".into(),
-            grant_of(&w.model.users[creator].keystore, id),
+            grant_of(&w.model.users[creator].keystore, home, id),
             true,
         ),
     };
-    w.turn_hostile(HOME)?;
+    w.turn_hostile(home)?;
     w.model.seen_grants.extend(is_valid.then(|| (grant.clone(), chat, now_ms())));
-    let ((_, key), request) = (*keys_of(w, id)?.last()?, RequestId(rand::random()));
+    let ((_, key), request) = (*keys_of(w, chat)?.last()?, RequestId(rand::random()));
     w.tell(format!("the hostile home asks for shares of chat {chat} with a grant {whose}"));
     w.model.expected_findings.insert("release_without_receipt");
     let release = ReleaseRequest {
         request,
-        home: HOME.parse().unwrap(),
+        home: home.parse().unwrap(),
         node: 1,
         deployment: deployment_id(w),
         lease_key: RecipientKey::generate(&mut rand::rng()).public(),
@@ -277,7 +284,7 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
         keys: vec![KeyRef { chat: id, key_id: key }],
     };
     let mut givers = Vec::new();
-    for (custodian, reply) in ask_as_home(w, &CustodianRequest::Release(release)) {
+    for (custodian, reply) in ask_as(w, home, &CustodianRequest::Release(release)) {
         let CustodianReply::Release(reply) = reply else { continue };
         if !matches!(reply.shares[0], ShareResult::Refused(_)) {
             w.model.releases.push(Release { custodian, key, request, entry: reply.receipt.entry });
@@ -285,8 +292,8 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
         }
     }
     // One custodian may lose its log later.
-    if givers.len() > 1 && w.model.home_rolled_back_ms.is_none() {
-        let (what, code) = ("the home hid a release".into(), Some("release_without_receipt"));
+    if givers.len() > 1 && !w.model.is_rolled_back(home) {
+        let (what, code) = (Misdeed::hidden_release(home), Some("release_without_receipt"));
         // Its subject is the custodian whose log has the entry. Its text names the home.
         w.model.misdeeds.push(Misdeed {
             what,
@@ -318,9 +325,9 @@ pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     let (chat, custodian) = (pick_honest_chat(w)?, w.pick_custodian()?);
     // While it answers with false shares, its real nodes are down and release nothing.
     w.deployment.custodian_state(custodian, |_| ())?;
-    let id: ChatId = w.chat_id(chat).parse().unwrap();
+    let (id, home): (ChatId, _) = (w.chat_id(chat).parse().unwrap(), w.home_of(chat));
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
-    let mut claims = Grant::parse(&grant_of(&keystore, id)).unwrap().claims().clone();
+    let mut claims = Grant::parse(&grant_of(&keystore, home, id)).unwrap().claims().clone();
     let (kind, signing_key, code) = if w.chance(0.5) {
         ("a forged", SigningKey::generate(&mut rand::rng()), "release_unjustified")
     } else {
@@ -330,11 +337,11 @@ pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     };
     let grant = Grant::sign(load(&keystore).device().unwrap(), &signing_key, claims).unwrap();
     w.turn_hostile(custodian)?;
-    let ((_, key_id), mut request) = (*keys_of(w, id)?.last()?, RequestId(rand::random()));
+    let ((_, key_id), mut request) = (*keys_of(w, chat)?.last()?, RequestId(rand::random()));
     request.0[..BACK_DOOR.len()].copy_from_slice(&BACK_DOOR);
     let release = ReleaseRequest {
         request,
-        home: HOME.parse().unwrap(),
+        home: home.parse().unwrap(),
         node: 1,
         deployment: deployment_id(w),
         lease_key: RecipientKey::generate(&mut rand::rng()).public(),
@@ -344,7 +351,7 @@ pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     };
     // The release may also happen without a reply.
     w.model.expected_accusations.extend([code, "release_without_receipt"].map(|c| (c, custodian)));
-    let (_, reply) = ask_some(w, &[custodian], &CustodianRequest::Release(release)).pop()?;
+    let (_, reply) = ask_some(w, home, &[custodian], &CustodianRequest::Release(release)).pop()?;
     let CustodianReply::Release(reply) = reply else { return None };
     (!matches!(reply.shares[0], ShareResult::Refused(_))).then_some(())?;
     let what = format!("{custodian} released a share of chat {chat} for {kind} grant");
@@ -377,7 +384,7 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
             (w.model.users[user].keystore.clone(), now_ms())
         }
     };
-    w.turn_hostile(HOME)?;
+    w.turn_hostile(w.home_of(chat))?;
     request_erasure(w, chat, &keystore, DeletionScope::Chat, at_ms)?;
     if device.is_some() && w.custodians().into_iter().any(|name| !is_frozen(w, name, chat)) {
         lose_keys(w, chat);
@@ -387,20 +394,46 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
 
 /// Splits a key without an expiry just after a timer was set, or with one in a chat that had none.
 pub fn home_ignores_timer(w: &mut World) -> Option<()> {
-    const EPOCH: EpochNo = 1 << 30;
+    
     let chat = pick_honest_chat(w)?;
     let has_timer = w.model.chats[chat].shortest_ttl_ms.is_some() || w.chance(0.5);
     if has_timer {
         // Before this statement, edits and new members may have exempted some epochs.
         change_timer(w, chat, Some(90))?;
     }
-    w.turn_hostile(HOME)?;
+    let home = w.home_of(chat);
+    w.turn_hostile(home)?;
     w.tell(format!("the hostile home splits a key against the timer of chat {chat}"));
+    let (key, takers) = store_new_key(w, home, chat, (!has_timer).then(|| now_ms() + DAY_MS));
+    if takers.len() >= THRESHOLD {
+        let invariant = if has_timer { Invariant::Deletion } else { Invariant::Durability };
+        w.violate(
+            invariant,
+            Some(chat),
+            format!("{takers:?} store a key against the chat's timer"),
+        );
+    } else if !takers.is_empty() {
+        // A custodian that lacks the statement must not keep a share that no deletion names.
+        let (deployment, keys) = (deployment_id(w), vec![key]);
+        let request = AbandonRequest { home: home.parse().unwrap(), deployment, keys };
+        ask_as(w, home, &CustodianRequest::Abandon(request));
+    }
+    Some(())
+}
+
+/// Has `home` offer each custodian a share of a new key of `chat`. Returns those that store it.
+pub(super) fn store_new_key(
+    w: &mut World,
+    home: &str,
+    chat: ChatNo,
+    key_expires_ms: Option<u64>,
+) -> (KeyRef, Vec<&'static str>) {
+    const EPOCH: EpochNo = 1 << 30;
     let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
     let (key_id, share) =
         (KeyId::generate(now_ms(), &mut rand::rng()), Share(Secret::take(&mut [1; 32])));
     let mut takers = Vec::new();
-    for (name, reply) in ask_as_home(w, &CustodianRequest::SealingKey) {
+    for (name, reply) in ask_as(w, home, &CustodianRequest::SealingKey) {
         let CustodianReply::SealingKey(statement) = reply else { continue };
         let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
         let Some(Some(policy)) = w.deployment.custodian_state(name, policy) else { continue };
@@ -423,7 +456,7 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
             commitment: commitment(&key_id, &custodian, &share),
             origin: [0; 16],
             sealed: sender.seal(&binding, None, rand::random(), &share),
-            expires_ms: (!has_timer).then(|| now_ms() + DAY_MS),
+            expires_ms: key_expires_ms,
             exemption: None,
         };
         let session = SealSession {
@@ -433,33 +466,21 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
             expires_ms,
             encapsulated,
         };
-        let (home, items) = (HOME.parse().unwrap(), vec![item]);
-        let request = CustodianRequest::Store(StoreRequest { home, deployment, session, items });
+        let store = StoreRequest { home: home.parse().unwrap(), deployment, session, items: vec![item] };
+        let request = CustodianRequest::Store(store);
         let stored = CustodianReply::Store(vec![StoreOutcome::Stored]);
         takers.extend(
-            ask_as_home(w, &request).iter().any(|(_, reply)| *reply == stored).then_some(name),
+            ask_as(w, home, &request).iter().any(|(_, reply)| *reply == stored).then_some(name),
         );
     }
-    if takers.len() >= THRESHOLD {
-        let invariant = if has_timer { Invariant::Deletion } else { Invariant::Durability };
-        w.violate(
-            invariant,
-            Some(chat),
-            format!("{takers:?} store a key against the chat's timer"),
-        );
-    } else if !takers.is_empty() {
-        // A custodian that lacks the statement must not keep a share that no deletion names.
-        let (home, keys) = (HOME.parse().unwrap(), vec![KeyRef { chat: id, key_id }]);
-        ask_as_home(w, &CustodianRequest::Abandon(AbandonRequest { home, deployment, keys }));
-    }
-    Some(())
+    (KeyRef { chat: id, key_id }, takers)
 }
 
 /// The home has erasures scheduled with a valid statement, and all officers cancel them.
 pub fn cancel_erasures(w: &mut World) -> Option<()> {
     let chat = pick_honest_chat(w)?;
     repair(w);
-    w.turn_hostile(HOME)?;
+    w.turn_hostile(w.home_of(chat))?;
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     request_erasure(w, chat, &keystore, DeletionScope::Anyone, now_ms())?;
     w.model.chats[chat].incidents.insert("officers cancelled its erasures");
@@ -475,26 +496,23 @@ pub fn cancel_erasures(w: &mut World) -> Option<()> {
     result
 }
 
-/// Signs a deletion in `chat`, and asks all custodians to erase its keys without successors.
-fn request_erasure(
-    w: &mut World,
-    chat: ChatNo,
-    keystore: &str,
+/// Signs a deletion for `home` that covers `keys` of a chat.
+pub(super) fn sign_deletion(
+    signer: &Keystore,
+    (home, chat): (&str, ChatId),
+    keys: &[(EpochNo, KeyId)],
     what: DeletionScope,
     at_ms: u64,
-) -> Option<()> {
-    let (signer, id) = (load(keystore), w.chat_id(chat).parse().unwrap());
-    let (home, deployment) = (HOME.parse().unwrap(), signer.deployment);
-    let keys = keys_of(w, id)?;
+) -> Envelope {
     let epochs = BTreeSet::from_iter(keys.iter().map(|(epoch, _)| *epoch));
     let (messages, epochs) = match what {
         DeletionScope::Chat => (Vec::new(), Vec::new()),
         _ => (vec![1], Vec::from_iter(epochs)),
     };
     let deletion = Deletion {
-        deployment,
-        home,
-        chat: id,
+        deployment: signer.deployment,
+        home: home.parse().unwrap(),
+        chat,
         account: signer.account,
         device: signer.device().unwrap(),
         what,
@@ -506,40 +524,52 @@ fn request_erasure(
         at_ms,
         nonce: Nonce(rand::random()),
     };
-    let statement = deletion.sign(&signer.key().unwrap()).unwrap();
+    deletion.sign(&signer.key().unwrap()).unwrap()
+}
+
+pub(super) fn without_successors(keys: &[(EpochNo, KeyId)]) -> Vec<EraseKey> {
+    let erase = |&(epoch, key_id)| EraseKey { epoch: KeyEpoch::Content(epoch), key_id, successor: None };
+    keys.iter().map(erase).collect()
+}
+
+/// Signs a deletion in `chat`, and asks all custodians to erase its keys without successors.
+fn request_erasure(
+    w: &mut World,
+    chat: ChatNo,
+    keystore: &str,
+    what: DeletionScope,
+    at_ms: u64,
+) -> Option<()> {
+    let (signer, id, home) = (load(keystore), w.chat_id(chat).parse().unwrap(), w.home_of(chat));
+    let keys = keys_of(w, chat)?;
+    let statement = sign_deletion(&signer, (home, id), &keys, what, at_ms);
     w.model.misused_deletions.insert(quorate_core::types::StatementHash(statement.hash()));
-    let cause = EraseCause::Statement(statement);
-    let keys = keys.into_iter().map(|(epoch, key_id)| EraseKey {
-        epoch: KeyEpoch::Content(epoch),
-        key_id,
-        successor: None,
-    });
-    let request =
-        EraseRequest { home: deletion.home, deployment, chat: id, cause, keys: keys.collect() };
+    let request = EraseRequest {
+        home: home.parse().unwrap(),
+        deployment: signer.deployment,
+        chat: id,
+        cause: EraseCause::Statement(statement),
+        keys: without_successors(&keys),
+    };
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
-    ask_as_home(w, &CustodianRequest::Erase(request));
+    ask_as(w, home, &CustodianRequest::Erase(request));
     Some(())
 }
 
 fn lose_keys(w: &mut World, chat: ChatNo) {
     w.model.incidents.insert("the home misused a deletion statement");
     w.model.expected_findings.extend(["deletion_overdue", "margin_lost", "key_lost"]);
-    forfeit(w, chat);
-}
-
-fn forfeit(w: &mut World, chat: ChatNo) {
-    w.model.chats[chat].is_forfeit = true;
-    w.model.chats[chat].doubt(|_| true);
+    w.model.chats[chat].forfeit();
 }
 
 /// Returns the time of the newest entry of the home's register that all custodians have recorded.
 ///
 /// One of them may lose its log later, and a finding needs two.
-fn recorded_checkpoint(w: &mut World) -> Option<u64> {
-    let reply = w.quorate("audit journal --out journal.json");
+fn recorded_checkpoint(w: &mut World, home: &str) -> Option<u64> {
+    let reply = w.at_home(home, "audit journal --out journal.json");
     let file = std::fs::read("journal.json").ok().filter(|_| reply.is_done)?;
     let journal: serde_json::Value = serde_json::from_slice(&file).unwrap();
-    let home = HOME.parse().unwrap();
+    let home = home.parse().unwrap();
     let number = |at| {
         let row = w
             .deployment
@@ -550,46 +580,40 @@ fn recorded_checkpoint(w: &mut World) -> Option<u64> {
     journal["register"][oldest - 1]["time_ms"].as_u64()
 }
 
-/// The home goes back to earlier disks, and to the policy of that time.
+/// A home goes back to earlier disks, and to the policy of that time.
+///
+/// All promises about the chats of the other home remain.
 pub fn old_home_disks(w: &mut World) -> Option<()> {
     let among = if w.chance(0.5) { 1 } else { usize::MAX };
-    let images = w.model.images.clone().into_iter().rev().filter(|image| image.cluster == HOME);
-    let image = w.pick(images.take(among))?;
-    w.turn_hostile(HOME)?;
+    let images = w.model.images.clone().into_iter().rev();
+    let image = w.pick(images.filter(|image| HOMES.contains(&image.cluster)).take(among))?;
+    let home = image.cluster;
+    w.turn_hostile(home)?;
     super::operators::follow_move(w, false);
-    let recorded = recorded_checkpoint(w);
+    let recorded = recorded_checkpoint(w, home);
     put_back(w, &image);
-    w.model.home_rolled_back_ms = Some(now_ms());
-    w.model.forget_hidden_releases(0);
-    w.model.restrictions.iter_mut().for_each(|r| r.is_in_force = false);
-    w.model.incidents.insert("the home got old disks");
+    w.model.home_mut(home).rolled_back_ms = Some(now_ms());
+    w.model.forget_hidden_releases(home, 0);
+    w.model.doubt_restrictions(home, 0);
+    w.model.incidents.insert("a home got old disks");
     // These follow from the lost state and the old policy, and report no other misdeed.
-    w.model.expected_findings.extend(["release_without_receipt", "margin_lost"]);
-    w.model.expected_findings.extend([
-        "home_rolled_back",
-        "register_withdrawn",
-        "register_disputed",
-    ]);
-    for chat in 0..w.model.chats.len() {
-        forfeit(w, chat);
-        w.model.chats[chat].rewind_to(image.taken_ms);
+    w.model.expected_findings.extend(["release_without_receipt", "margin_lost", "register_disputed"]);
+    w.model.expected_accusations.extend(["home_rolled_back", "register_withdrawn"].map(|code| (code, home)));
+    for chat in w.model.chats_of(home) {
+        chat.forfeit();
+        chat.rewind_to(image.taken_ms);
     }
     repair(w);
-    if w.model.has_takeover {
+    if w.model.homes[home].has_takeover {
         // The disks may be those of a cluster that a restore has replaced.
-        super::operators::take_over(w);
+        super::operators::take_over(w, home);
     } else if recorded.is_some_and(|ms| ms > image.taken_ms + DAY_MS) {
-        let (what, code) = ("the home went back to old disks".into(), Some("home_rolled_back"));
-        w.model.misdeeds.push(Misdeed {
-            what,
-            code,
-            whom: vec!["home"],
-            due_ms: now_ms() + DAY_MS,
-        });
+        let (what, code) = (format!("{home} went back to old disks"), Some("home_rolled_back"));
+        w.model.misdeeds.push(Misdeed { what, code, whom: vec![home], due_ms: now_ms() + DAY_MS });
     }
     w.check_chats();
     // Users move on, and the promises hold again for their new chats.
-    w.model.chats.iter_mut().for_each(|chat| chat.is_live = false);
+    w.model.chats_of(home).for_each(|chat| chat.is_live = false);
     super::users::create_chat(w);
     Some(())
 }

@@ -6,7 +6,7 @@
 use super::AUTHORITIES;
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
 use super::repair::repair;
-use crate::deployment::{DIR, HOME, SECOND_MS, THRESHOLD};
+use crate::deployment::{DIR, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::violation::Invariant;
 use crate::world::World;
@@ -33,10 +33,11 @@ struct Victim {
 impl Victim {
     /// Ends all faults first, so that no refusal has another cause than the forgery.
     fn pick(w: &mut World) -> Option<Self> {
-        w.model.home_rolled_back_ms.is_none().then_some(())?;
+        (!w.model.has_rolled_back_home()).then_some(())?;
         repair(w);
         accept_everywhere(w)?;
-        w.turn_hostile(HOME)?;
+        let home = w.pick_any_home();
+        w.turn_hostile(home)?;
         let name = w.pick_custodian()?;
         let deployment = quorate_client::Deployment::find(Some(Path::new(DIR))).unwrap();
         let signers = quorate_cli::commands::local_keyring(&deployment, name).unwrap();
@@ -122,10 +123,11 @@ pub fn fork(w: &mut World) -> Option<()> {
     victim.attack(w, &forged, "a revision with another ancestor")
 }
 
-/// Replaces a custodian's identity key with one that the home controls.
+/// Replaces the identity key of a custodian or of the other home with one that the home controls.
 pub fn swap_key(w: &mut World) -> Option<()> {
     let mut victim = Victim::pick(w)?;
-    let (mut terms, swapped) = (victim.next(), w.pick_custodian()?);
+    let others = w.custodians().into_iter().chain(w.other_home(w.model.hostile?));
+    let (mut terms, swapped) = (victim.next(), w.pick(others)?);
     let path = Path::new("forged-identity.key");
     files::replace_secret32(path, &SigningKey::generate(&mut rand::rng()).seed()).unwrap();
     let key = files::read_signing_key(path).unwrap();

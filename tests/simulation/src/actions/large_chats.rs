@@ -2,7 +2,7 @@
 
 use super::hostile::intrude;
 use super::members::{pick_outsider, record_entry};
-use super::users::{create_with, pick_item, send_as};
+use super::users::{create_with, pick_home_for, pick_item, send_as};
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
@@ -20,7 +20,8 @@ fn pick_stranger(w: &mut World, chat: ChatNo) -> Option<UserNo> {
 pub fn allow_subscribers(w: &mut World) -> Option<()> {
     if pick_public(w).is_none() {
         let creator = w.pick_user(|_, _| true)?;
-        create_with(w, creator, None, true)?;
+        let home = pick_home_for(w, creator);
+        create_with(w, home, creator, None, true)?;
         send_as(w, w.model.chats.len() - 1, creator);
     }
     let chat = pick_public(w)?;

@@ -50,6 +50,7 @@ pub fn block(w: &mut World) -> Option<()> {
         vec![format!("message send {dialogue} spam"), format!("chat create spam --with {blocker}")];
     let (by, lift) = (Some(by), format!("account unblock {blocked}"));
     let restriction = Restriction { name, by, target, forbidden, lift, ..Restriction::default() };
+    let restriction = Restriction { homes: w.homes(), ..restriction };
     impose(w, &format!("account block {blocked}"), restriction)
 }
 
@@ -62,8 +63,9 @@ pub fn ban(w: &mut World) -> Option<()> {
         forbidden = vec![format!("message send {chat} spam")];
     }
     let name = format!("the ban of {}", w.name(target));
+    let homes = vec![w.model.users[by].home];
     let (by, lift) = (Some(by), format!("chat unban {chat} {banned}"));
-    let restriction = Restriction { name, by, target, forbidden, lift, ..Restriction::default() };
+    let restriction = Restriction { name, homes, by, target, forbidden, lift, ..Restriction::default() };
     impose(w, &format!("chat ban {chat} {banned}"), restriction)
 }
 
@@ -72,9 +74,11 @@ pub fn take_down(w: &mut World) -> Option<()> {
     let chat = create_chat(w, target, "--public")?;
     let forbidden = vec![format!("message get {chat} 0"), format!("message send {chat} spam")];
     let name = format!("the takedown of a chat of {}", w.name(target));
-    let lift = format!("home takedown lift {chat}");
-    let restriction = Restriction { name, target, forbidden, lift, ..Restriction::default() };
-    impose(w, &format!("home takedown add {chat} --reason simulation"), restriction)?;
+    let home = w.model.users[target].home;
+    let (homes, lift) = (vec![home], format!("--home {home} home takedown lift {chat}"));
+    let restriction = Restriction { name, homes, target, forbidden, lift, ..Restriction::default() };
+    let line = format!("--home {home} home takedown add {chat} --reason simulation");
+    impose(w, &line, restriction)?;
     if w.chance(0.5) {
         let line = format!("chat make-private {chat}");
         run_as(w, Some(target), &line, "its creator makes the chat private");

@@ -6,11 +6,11 @@ use super::officers::DOCUMENTS;
 use super::repair::{repair, wait_until_ready};
 use super::users::pick_item;
 use crate::deployment::{
-    DAY_MS, DIR, FIRST_CUSTODIANS, HOME, MINUTE_MS, SPARE, SimulatedNode, empty_dir, replace_dir,
+    DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, Reply, SPARE, SimulatedNode, empty_dir, replace_dir,
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{COPY_SITE, Host, now_ms};
-use crate::model::{MoveStage, Replacement};
+use crate::model::{Home, MoveStage, Replacement};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::deployment::ClientFile;
@@ -24,8 +24,21 @@ const COPY_CLIENT: Host = Host { site: COPY_SITE, number: 100 };
 const AUDITOR_DIR: &str = "auditor";
 pub const AUDITOR: &str = "audrey";
 
-fn takeover_options() -> String {
-    format!("--identity-key {DIR}/{HOME}/identity.key --yes")
+pub(super) fn takeover_options(home: &str) -> String {
+    format!("--identity-key {DIR}/{home}/identity.key --yes")
+}
+
+/// Returns the directory with a home's backups.
+pub(super) fn backups_of(home: &str) -> String {
+    format!("backups-{home}")
+}
+
+fn backup_command(home: &str) -> String {
+    format!("--home {home} home backup {}", backups_of(home))
+}
+
+fn restore_command(home: &str) -> String {
+    format!("--home {home} home restore {} {}", backups_of(home), takeover_options(home))
 }
 
 pub fn restart(w: &mut World) -> Option<()> {
@@ -51,34 +64,47 @@ pub fn rotate_keys(w: &mut World) -> Option<()> {
 }
 
 pub fn back_up(w: &mut World) -> Option<()> {
+    let home = w.pick_any_home();
+    back_up_at(w, home)
+}
+
+pub fn back_up_at(w: &mut World, home: &str) -> Option<()> {
     let began_ms = now_ms();
-    let reply = w.quorate("home backup backups");
-    w.tell_result("the home makes a backup", &reply)?;
-    w.model.backup_ms = Some(began_ms);
+    let reply = w.quorate(backup_command(home));
+    w.tell_result(format!("{home} makes a backup"), &reply)?;
+    w.model.home_mut(home).backup_ms = Some(began_ms);
     Some(())
+}
+
+/// Makes the backup that must follow a takeover.
+fn back_up_again(w: &mut World, home: &str) {
+    w.insist(|w| w.quorate(backup_command(home)));
+    w.model.home_mut(home).backup_ms = Some(now_ms());
 }
 
 /// Enters a disclosure of metadata, which every custodian must then record.
 pub fn disclose_metadata(w: &mut World) -> Option<()> {
+    let home = w.pick_any_home();
     fs::write("demand.pdf", "a demand").unwrap();
     let line = format!(
         "home disclosure enter --legal-basis law --document demand.pdf --category times \
          --accounts 1 --records {} --date 2026-01-01",
-        w.model.disclosures.len()
+        w.model.homes[home].disclosures.len()
     );
-    w.model.disclosures.push(line.clone());
-    let reply = w.quorate(line);
-    w.tell_result("the home's operator enters a disclosure of metadata", &reply)
+    w.model.home_mut(home).disclosures.push(line.clone());
+    let reply = w.at_home(home, line);
+    w.tell_result(format!("the operator of {home} enters a disclosure of metadata"), &reply)
 }
 
 /// Runs a backup while the target's disk is not mounted.
 pub fn back_up_unmounted(w: &mut World) -> Option<()> {
-    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
-    fs::rename("backups", "unmounted").unwrap();
-    let reply = w.quorate("home backup backups");
-    fs::remove_dir_all("backups").ok();
-    fs::rename("unmounted", "backups").unwrap();
-    if w.tell_result("the home makes a backup while its target is not mounted", &reply).is_some() {
+    let home = w.pick_home(Home::is_restorable)?;
+    fs::rename(backups_of(home), "unmounted").unwrap();
+    let reply = w.quorate(backup_command(home));
+    fs::remove_dir_all(backups_of(home)).ok();
+    fs::rename("unmounted", backups_of(home)).unwrap();
+    let what = format!("{home} makes a backup while its target is not mounted");
+    if w.tell_result(what, &reply).is_some() {
         let what = "a backup that nobody keeps lets custodians destroy keys";
         w.violate(Invariant::Durability, None, what);
     }
@@ -90,32 +116,33 @@ fn delete_data(w: &mut World, host: Host) {
     empty_dir(&w.deployment.node(host).dir.join("data"));
 }
 
-/// Loses all disks of the home, and restores its newest backup.
+/// Loses all disks of a home, and restores its newest backup.
 pub fn restore(w: &mut World) -> Option<()> {
-    let backup_ms = w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    let home = w.pick_home(Home::is_restorable)?;
+    let backup_ms = w.model.homes[home].backup_ms?;
     // The custodians must have heard of every deletion, or the restore may undo it by design.
     repair(w);
     w.deployment.run_for(MINUTE_MS / 4);
     // The audit must give the receipts that this loses to the restore, so it excuses none.
     let has_ended_a_node = w.deployment.has_ended_a_node;
-    for host in w.deployment.hosts_of(HOME) {
+    for host in w.deployment.hosts_of(home) {
         delete_data(w, host);
         w.deployment.start(host);
     }
     w.deployment.has_ended_a_node = has_ended_a_node;
-    w.tell("the home loses all its disks");
+    w.tell(format!("{home} loses all its disks"));
     w.model.incidents.insert("a restore");
-    w.model.forget_hidden_releases(backup_ms);
+    w.model.forget_hidden_releases(home, backup_ms);
     if w.chance(0.5) {
-        let sites = w.deployment.nodes.iter().filter(|node| node.cluster != HOME);
+        let sites = w.deployment.nodes.iter().filter(|node| node.cluster != home);
         for site in Vec::from_iter(sites.map(|node| node.host.site)) {
             w.deployment.machines.delay(site, 100);
         }
     }
     w.deployment.run_for(MINUTE_MS / 10);
-    w.model.has_takeover = true;
-    let reply = w.insist(|w| w.quorate(format!("home restore backups {}", takeover_options())));
-    if w.tell_result("the home's operator restores the newest backup", &reply).is_none() {
+    w.model.home_mut(home).has_takeover = true;
+    let reply = w.insist(|w| w.quorate(restore_command(home)));
+    if w.tell_result(format!("{home} restores its newest backup"), &reply).is_none() {
         w.violate(
             Invariant::Progress,
             None,
@@ -123,9 +150,9 @@ pub fn restore(w: &mut World) -> Option<()> {
         );
         return None;
     }
-    w.model.restore_ms = Some(now_ms());
-    w.model.restrictions.iter_mut().for_each(|r| r.is_in_force &= r.since_ms < backup_ms);
-    for chat in &mut w.model.chats {
+    w.model.home_mut(home).restore_ms = Some(now_ms());
+    w.model.doubt_restrictions(home, backup_ms);
+    for chat in w.model.chats_of(home) {
         chat.incidents.insert("a restore");
         chat.rewind_to(backup_ms);
         let is_loss =
@@ -135,20 +162,22 @@ pub fn restore(w: &mut World) -> Option<()> {
         }
     }
     let has_loss = reply.json_lines().any(|line| line["loss"]["destroyed"].as_u64() > Some(0));
-    w.model.doubt_settings(if has_loss { 0 } else { backup_ms });
-    for line in w.model.disclosures.clone() {
-        w.insist(|w| w.quorate(line.clone()));
+    w.model.doubt_settings(home, if has_loss { 0 } else { backup_ms });
+    for line in w.model.homes[home].disclosures.clone() {
+        w.insist(|w| w.at_home(home, &line));
     }
-    w.insist(|w| w.quorate("home backup backups"));
-    w.model.backup_ms = Some(now_ms());
+    back_up_again(w, home);
     Some(())
 }
 
 /// Restores the newest backup into new nodes while the home still runs, and reverses that mistake.
 pub fn restore_beside_home(w: &mut World) -> Option<()> {
-    w.model.backup_ms.filter(|_| w.model.home_rolled_back_ms.is_none())?;
+    let home = w.pick_home(Home::is_restorable)?;
     w.deployment.hosts_of(HOME_COPY).is_empty().then_some(())?;
-    for host in w.deployment.hosts_of(HOME) {
+    w.model.copied_home = home;
+    let site = w.deployment.hosts_of(home)[0].site;
+    w.deployment.machines.copy_site(site);
+    for host in w.deployment.hosts_of(home) {
         let node = SimulatedNode::new(HOME_COPY, COPY_SITE, host.number);
         replace_dir(&w.deployment.node(host).dir, &node.dir);
         let host = node.host;
@@ -157,31 +186,29 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
         w.deployment.start(host);
     }
     w.deployment.run_for(MINUTE_MS / 10);
-    w.model.has_takeover = true;
+    w.model.home_mut(home).has_takeover = true;
     w.model.incidents.insert("a copy of the home ran");
-    w.model.chats.iter_mut().for_each(|chat| _ = chat.incidents.insert("a copy of the home ran"));
-    let command = format!("home restore backups {}", takeover_options());
-    let reply = w.deployment.quorate_at(COPY_CLIENT, &command);
+    w.model.chats_of(home).for_each(|chat| _ = chat.incidents.insert("a copy of the home ran"));
+    let reply = w.deployment.quorate_at(COPY_CLIENT, &restore_command(home));
     let result =
-        w.tell_result("an operator restores the newest backup into a copy of the home", &reply);
+        w.tell_result(format!("an operator restores a backup into a copy of {home}"), &reply);
     if result.is_some() {
         w.deployment.run_for(MINUTE_MS / 10);
-        if w.quorate("home backup backups").is_done {
+        if w.quorate(backup_command(home)).is_done {
             w.violate(Invariant::Permission, None, "the replaced home writes a backup");
         }
     }
     // A restore that failed may have taken over, too.
     repair(w);
-    take_over(w)?;
-    w.insist(|w| w.quorate("home backup backups"));
-    w.model.backup_ms = Some(now_ms());
+    take_over(w, home)?;
+    back_up_again(w, home);
     result
 }
 
-/// Makes the custodians serve the first home again.
-pub fn take_over(w: &mut World) -> Option<()> {
-    let reply = w.insist(|w| w.quorate(format!("home take-over {}", takeover_options())));
-    if w.tell_result("the home's operator reverses the takeover", &reply).is_none() {
+/// Makes the custodians serve a home's original nodes again.
+pub fn take_over(w: &mut World, home: &str) -> Option<()> {
+    let reply = w.insist(|w| w.at_home(home, format!("home take-over {}", takeover_options(home))));
+    if w.tell_result(format!("the operator of {home} reverses the takeover"), &reply).is_none() {
         w.violate(Invariant::Progress, None, format!("a takeover fails: {}", reply.last_line()));
         return None;
     }
@@ -196,21 +223,22 @@ pub fn take_over(w: &mut World) -> Option<()> {
 /// Tries the replaced copy out. It must refuse everything, and the home must lose nothing.
 pub fn use_home_copy(w: &mut World) -> Option<()> {
     w.deployment.hosts_of(HOME_COPY).first()?;
-    let chat = w.pick_chat()?;
+    let home = w.model.copied_home;
+    let chat = w.pick_chat().filter(|chat| w.home_of(*chat) == home)?;
     let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     let chat_id = w.chat_id(chat);
     let (line, what) = match w.pick(0..5)? {
         0 => (format!("message history {chat_id}"), format!("reads chat {chat}")),
         1 => (format!("message send {chat_id} trial"), format!("writes to chat {chat}")),
-        2 => ("home backup backups".into(), "has a backup made".into()),
+        2 => (backup_command(home), "has a backup made".into()),
         _ => (
             format!("message delete {chat_id} {id} --now"),
             format!("deletes {} in chat {chat}", item.text),
         ),
     };
     let reply = w.deployment.quorate_at(COPY_CLIENT, &format!("--keystore {keystore} {line}"));
-    if w.tell_result(format!("in the copy of the home, the creator {what}"), &reply).is_some() {
+    if w.tell_result(format!("in the copy of {home}, the creator {what}"), &reply).is_some() {
         w.violate(Invariant::Permission, Some(chat), "a replaced home still works");
     }
     Some(())
@@ -218,21 +246,25 @@ pub fn use_home_copy(w: &mut World) -> Option<()> {
 
 pub fn refresh_shares(w: &mut World) -> Option<()> {
     (w.move_stage() != Some(MoveStage::Started)).then_some(())?;
-    let reply = w.quorate("custodian refresh --yes --no-wait");
+    let home = w.pick_any_home();
+    let reply = w.at_home(home, "custodian refresh --yes --no-wait");
     w.model.incidents.insert("a refresh");
-    w.tell_result("the home starts to refresh all shares", &reply)
+    w.tell_result(format!("{home} starts to refresh all shares"), &reply)
 }
 
 pub fn replace_custodian(w: &mut World) -> Option<()> {
-    start_move(w, false)
+    revise_policy(w, false)?;
+    w.homes().into_iter().try_for_each(|home| start_move(w, home))
 }
 
 pub fn lose_custodian(w: &mut World) -> Option<()> {
-    start_move(w, true)
+    revise_policy(w, true)?;
+    w.homes().into_iter().try_for_each(|home| start_move(w, home))
 }
 
-fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
-    (w.model.replacement.is_none() && w.model.home_rolled_back_ms.is_none()).then_some(())?;
+/// Gives the spare custodian the place of another in the charter, and returns that one.
+pub(super) fn revise_policy(w: &mut World, is_lost: bool) -> Option<&'static str> {
+    (w.model.replacement.is_none() && !w.model.has_rolled_back_home()).then_some(())?;
     let damaged = w.model.damaged_custodian.filter(|name| *name != SPARE);
     let old = damaged.or_else(|| w.pick(FIRST_CUSTODIANS))?;
     repair(w);
@@ -253,17 +285,21 @@ fn start_move(w: &mut World, is_lost: bool) -> Option<()> {
         is_lost,
         has_ended_log: false,
         stage: MoveStage::Started,
+        moving: w.homes().into_iter().collect(),
         waits: 0,
     });
-    revise_everywhere(w, &change)?;
-    let reply = w.insist(|w| w.quorate("move start --yes --no-wait"));
-    w.tell_result(format!("the home starts to move shares from {old} to {SPARE}"), &reply);
+    revise_everywhere(w, &change).map(|()| old)
+}
+
+pub(super) fn start_move(w: &mut World, home: &str) -> Option<()> {
+    let reply = w.insist(|w| w.at_home(home, "move start --yes --no-wait"));
+    w.tell_result(format!("{home} starts to move shares to {SPARE}"), &reply);
     w.require_done("a move cannot start", &reply)
 }
 
 /// Follows the status's advice if keys wait because a custodian has lost its shares of them.
-fn declare_lost_shares(w: &mut World) {
-    let status = w.quorate("move status").text;
+fn declare_lost_shares(w: &mut World, home: &str) {
+    let status = w.at_home(home, "move status").text;
     let mut advice = status.split(['…', '`']);
     let Some(action) = advice.find(|text| text.starts_with(" declare-lost")) else { return };
     for at in w.custodians() {
@@ -272,30 +308,41 @@ fn declare_lost_shares(w: &mut World) {
     w.tell(format!("the officers decide{action}"));
 }
 
-/// Looks whether the move has finished. More than a day must pass between calls that `count`.
+/// Looks whether all homes have finished the move. More than a day must pass between calls that count.
 pub fn follow_move(w: &mut World, counts: bool) {
     if counts && ["a move", "a refresh"].iter().any(|what| w.model.incidents.contains(what)) {
-        declare_lost_shares(w);
+        w.homes().into_iter().for_each(|home| declare_lost_shares(w, home));
     }
-    if w.move_stage() != Some(MoveStage::Started) || w.model.home_rolled_back_ms.is_some() {
+    let Some(mut replacement) = w.model.replacement.take_if(|r| r.stage == MoveStage::Started)
+    else {
         return;
-    }
-    let status = w.quorate("move status").json();
-    let is_held = w.model.chats.iter().any(|chat| chat.held_until_ms > now_ms());
-    let Some(replacement) = &mut w.model.replacement else { return };
-    if status["state"] == "finished" {
-        replacement.stage = MoveStage::Finished;
-        w.tell("the move has finished");
-    } else if counts && !is_held {
-        replacement.waits += 1;
-        if replacement.waits == INSPECTIONS_WAITING_MAX {
-            w.violate(Invariant::Progress, None, format!("a move does not end: {status}"));
+    };
+    let mut waiting = None;
+    for home in replacement.moving.clone() {
+        if w.model.is_rolled_back(home) {
+            continue;
+        }
+        let status = w.at_home(home, "move status").json();
+        if status["state"] == "finished" {
+            replacement.moving.remove(home);
+            w.tell(format!("{home} has finished the move"));
+        } else if w.model.chats_of(home).all(|chat| chat.held_until_ms <= now_ms()) {
+            waiting = Some(format!("the move of {home} does not end: {status}"));
         }
     }
+    if replacement.moving.is_empty() {
+        replacement.stage = MoveStage::Finished;
+    } else if let Some(what) = waiting.filter(|_| counts) {
+        replacement.waits += 1;
+        if replacement.waits == INSPECTIONS_WAITING_MAX {
+            w.violate(Invariant::Progress, None, what);
+        }
+    }
+    w.model.replacement = Some(replacement);
 }
 
 pub fn custodian_leaves(w: &mut World) -> Option<()> {
-    w.model.home_rolled_back_ms.is_none().then_some(())?;
+    (!w.model.has_rolled_back_home()).then_some(())?;
     follow_move(w, false);
     let replacement = w.model.replacement.as_ref().filter(|r| r.stage == MoveStage::Finished)?;
     let (old, is_lost) = (replacement.old, replacement.is_lost);
@@ -321,18 +368,22 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
 
 /// Gives the auditor a key, the descriptors, and the addresses of the public planes.
 pub fn set_up_auditor(w: &mut World) {
-    w.quorate(format!("login --name {AUDITOR}"));
+    w.at_home(HOMES[0], format!("login --name {AUDITOR}"));
     let key = w.quorate("audit init-key --out auditor.key").field("public").unwrap();
     fs::write("auditor.pub", key).unwrap();
     empty_dir(&Path::new(AUDITOR_DIR).join("trust"));
     update_auditor(w);
+    write_auditors_addresses();
+}
+
+pub(super) fn write_auditors_addresses() {
     let mut file = ClientFile::from_layout(&Layout::load(&fs::canonicalize(DIR).unwrap()).unwrap());
     (file.trust, file.operator) = (Some("trust".into()), Default::default());
     file.write(Path::new(AUDITOR_DIR)).unwrap();
 }
 
 /// Gives the auditor the charter and its members' descriptors. Those of former members may stay.
-fn update_auditor(w: &mut World) {
+pub(super) fn update_auditor(w: &mut World) {
     let trust = Path::new(AUDITOR_DIR).join("trust");
     if w.move_stage() == Some(MoveStage::Left) && w.chance(0.3) {
         empty_dir(&trust);
@@ -345,8 +396,8 @@ fn update_auditor(w: &mut World) {
     }
 }
 
-pub fn audit(w: &mut World) -> Option<()> {
-    repair(w);
+/// Has the officers admit the auditor, unless the last admission is still valid.
+pub(super) fn admit_auditor(w: &mut World) {
     if w.model.auditor_admitted_ms + 80 * DAY_MS < now_ms() {
         w.model.auditor_admitted_ms = now_ms();
         let key = fs::read_to_string("auditor.pub").unwrap();
@@ -356,19 +407,32 @@ pub fn audit(w: &mut World) -> Option<()> {
             ));
         }
     }
+    }
+
+/// Audits with the journals of `homes`, and keeps what it has fetched in the directory `keep`.
+pub(super) fn run_audit(w: &mut World, homes: &[&str], keep: &str, mut options: String) -> Reply {
+    for home in homes {
+        w.insist(|w| w.at_home(home, format!("audit journal --out journal-{home}.json")));
+        options += &format!(" --journal journal-{home}.json");
+    }
+    w.look_at_deletions();
+    w.quorate(format!(
+        "--deployment {AUDITOR_DIR} --keystore {DIR}/keystores/{AUDITOR} audit run --key auditor.key \
+         --keep {keep} --documents {DOCUMENTS}{options}"
+    ))
+}
+
+pub fn audit(w: &mut World) -> Option<()> {
+    repair(w);
+    admit_auditor(w);
     follow_move(w, false);
     w.look_at_replaced_custodian();
     update_auditor(w);
     // Lets the outbox deliver the shares that faults held back.
     w.deployment.run_for(MINUTE_MS / 2);
-    w.insist(|w| w.quorate("audit journal --out journal.json"));
-    w.look_at_deletions();
     let results =
         String::from_iter(w.model.order_results.drain(..).map(|dir| format!(" --result {dir}")));
-    let reply = w.quorate(format!(
-        "--deployment {AUDITOR_DIR} --keystore {DIR}/keystores/{AUDITOR} audit run --key auditor.key \
-         --keep audits --journal journal.json --documents {DOCUMENTS}{results}"
-    ));
+    let reply = run_audit(w, &w.homes(), "audits", results);
     w.tell(format!(
         "the auditor finds the deployment {}clean",
         if reply.is_done { "" } else { "not " }

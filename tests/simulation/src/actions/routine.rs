@@ -4,7 +4,7 @@ use super::faults::copy_disks_of;
 use super::operators::{self, AUDITOR};
 use super::repair::{jump, let_hours_pass, repair, start_nodes, wait_until_ready};
 use super::{AUTHORITIES, HOME_COPY, charter, inbox, members, officers, settings, users};
-use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, SECOND_MS};
+use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
 use crate::model::Fate;
@@ -14,7 +14,7 @@ use crate::world::World;
 const CERTIFICATE_LIFE_MS: u64 = 85 * DAY_MS;
 const STATEMENT_KEY_LIFE_MS: u64 = 330 * DAY_MS;
 
-/// Starts all nodes, and creates three users with one group.
+/// Starts all nodes, and creates three users, who have a group at each home.
 pub fn set_up(w: &mut World) -> Option<()> {
     start_nodes(w);
     wait_until_ready(w)?;
@@ -25,9 +25,14 @@ pub fn set_up(w: &mut World) -> Option<()> {
     operators::set_up_auditor(w);
     std::fs::create_dir(officers::DOCUMENTS).unwrap();
     w.quorate("order recipient-key --out court.key");
-    ["anna", "bo", "cy"].into_iter().try_for_each(|name| users::sign_up_as(w, name))?;
-    users::create_chat_of(w, 0, None)?;
-    [1, 2].into_iter().try_for_each(|user| members::add_to(w, 0, user))
+    for (name, home) in ["anna", "bo", "cy"].into_iter().zip(w.homes().into_iter().cycle()) {
+        users::sign_up_as(w, name, home)?;
+    }
+    for (chat, home) in w.homes().into_iter().enumerate() {
+        users::create_with(w, home, chat, None, false)?;
+        (0..3).filter(|user| *user != chat).try_for_each(|user| members::add_to(w, chat, user))?;
+    }
+    Some(())
 }
 
 pub fn wait(w: &mut World) -> Option<()> {
@@ -57,13 +62,16 @@ fn inspect(w: &mut World) -> bool {
     super::moderation::check(w);
     inbox::check_inboxes(w);
     settings::check_settings(w);
+    w.check_closed_accounts();
     let has_deleters = |chat: usize| !w.model.chats[chat].deleters.is_empty();
     if w.live_chats().into_iter().any(has_deleters) || !w.model.settings.is_empty() {
         // After a day, the home can replace a key only while a member's read has leased it.
         w.deployment.run_for(5 * SECOND_MS);
     }
-    if w.model.backup_ms.is_some() {
-        operators::back_up(w);
+    for home in w.homes() {
+        if w.model.homes[home].backup_ms.is_some() {
+            operators::back_up_at(w, home);
+        }
     }
     operators::follow_move(w, true);
     w.check_releases_are_logged();
@@ -75,7 +83,8 @@ fn inspect(w: &mut World) -> bool {
 pub fn pass_weeks(w: &mut World) -> Option<()> {
     inspect(w);
     if w.chance(0.3) {
-        copy_disks_of(w, HOME);
+        let home = w.pick_any_home();
+        copy_disks_of(w, home);
     }
     let ms = w.pick(23 * 24..25 * 24)? * HOUR_MS;
     renew(w, ms);
@@ -99,7 +108,7 @@ fn renew(w: &mut World, ms: u64) {
             .then(|| *renewed_ms = now_ms())
             .is_some()
     };
-    let clusters = Vec::from_iter(w.custodians().into_iter().chain([HOME]));
+    let clusters = [w.custodians(), w.homes()].concat();
     let mut replies = Vec::new();
     if is_due(&mut w.model.operators_renewed_ms, CERTIFICATE_LIFE_MS) {
         replies.extend(clusters.iter().map(|name| w.as_company(name, "person renew operator")));
@@ -110,8 +119,8 @@ fn renew(w: &mut World, ms: u64) {
             AUTHORITIES.map(|name| w.quorate(format!("identity rotate --dir {DIR}/{name}"))),
         );
         w.deployment.run_for(10 * SECOND_MS);
-        // The users read the descriptors in the home's directory, which this updates.
-        replies.push(w.as_company(HOME, "setup push"));
+        // The users read the descriptors in a home's directory, which this updates.
+        replies.extend(w.homes().into_iter().map(|home| w.as_company(home, "setup push")));
         w.tell("the authorities rotate their statement keys");
     }
     w.model.devices_renewed_ms = now_ms();

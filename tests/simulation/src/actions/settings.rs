@@ -55,7 +55,8 @@ pub fn end_setting(w: &mut World) -> Option<()> {
 pub fn check_settings(w: &mut World) {
     for user in 0..w.model.users.len() {
         let own = Vec::from_iter(w.model.settings.iter().filter(|s| s.user == user).cloned());
-        let is_promised = w.model.users[user].is_active && w.model.home_rolled_back_ms.is_none();
+        let of_user = &w.model.users[user];
+        let is_promised = of_user.is_active && !w.model.is_rolled_back(of_user.home);
         for kind in KINDS.into_iter().filter(|_| is_promised) {
             let own = Vec::from_iter(own.iter().filter(|s| s.value.starts_with(kind)));
             if own.is_empty() {

@@ -15,16 +15,18 @@ const RECOVERY_WAIT_MS: u64 = 8 * DAY_MS;
 
 pub fn sign_up(w: &mut World) -> Option<()> {
     let name = w.new_name("user");
-    (w.model.users.len() < USERS_MAX).then(|| sign_up_as(w, &name))?
+    let home = w.pick_any_home();
+    (w.model.users.len() < USERS_MAX).then(|| sign_up_as(w, &name, home))?
 }
 
-pub fn sign_up_as(w: &mut World, name: &str) -> Option<()> {
-    let reply = w.quorate(format!("login --name {name}"));
-    w.tell_result(format!("{name} signs up"), &reply)?;
+pub fn sign_up_as(w: &mut World, name: &str, home: &'static str) -> Option<()> {
+    let reply = w.at_home(home, format!("login --name {name}"));
+    w.tell_result(format!("{name} signs up at {home}"), &reply)?;
     let (account, keystore) = (reply.field("account")?, format!("{DIR}/keystores/{name}"));
     w.model.users.push(User {
         name: name.into(),
         account,
+        home,
         keystore,
         is_active: true,
         recovery: None,
@@ -36,7 +38,8 @@ pub fn create_chat(w: &mut World) -> Option<()> {
     (w.live_chats().len() < LIVE_CHATS_MAX).then_some(())?;
     let creator = w.pick_user(|_, _| true)?;
     let partner = if w.chance(0.25) { w.pick_user(|_, user| user != creator) } else { None };
-    create_chat_of(w, creator, partner)?;
+    let home = pick_home_for(w, creator);
+    create_with(w, home, creator, partner, false)?;
     if partner.is_none()
         && let Some(member) = w.pick_user(|_, user| user != creator)
     {
@@ -45,13 +48,16 @@ pub fn create_chat(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Creates a dialogue with `partner`, or else a group.
-pub fn create_chat_of(w: &mut World, creator: UserNo, partner: Option<UserNo>) -> Option<()> {
-    create_with(w, creator, partner, false)
+/// Picks the home of a new chat, which is usually that of its creator's region.
+pub(super) fn pick_home_for(w: &mut World, creator: UserNo) -> &'static str {
+    let own = w.model.users[creator].home;
+    w.other_home(own).filter(|_| w.chance(0.3)).unwrap_or(own)
 }
 
+/// Creates a dialogue with `partner`, or else a group.
 pub(super) fn create_with(
     w: &mut World,
+    home: &'static str,
     creator: UserNo,
     partner: Option<UserNo>,
     is_public: bool,
@@ -60,16 +66,21 @@ pub(super) fn create_with(
     let with = with.or(is_public.then(|| "--public".into()));
     // A command that fails may still create its chat, so no title is used twice.
     let title = format!("title-{}", now_ms());
-    let reply = w.as_user(creator, format!("chat create {title} {}", with.unwrap_or_default()));
+    let mut line = format!("chat create {title} {}", with.unwrap_or_default());
+    if home != w.model.users[creator].home {
+        line += &format!(" --home {home}");
+    }
+    let reply = w.as_user(creator, line);
     let kind = partner.map_or("a group".into(), |user| format!("a dialogue with {}", w.name(user)));
     w.tell_result(
-        format!("{} creates chat {}, {kind}", w.name(creator), w.model.chats.len()),
+        format!("{} creates chat {} at {home}, {kind}", w.name(creator), w.model.chats.len()),
         &reply,
     )?;
     let id = reply.field("id").filter(|id| w.model.chats.iter().all(|chat| chat.id != *id))?;
     w.model.chats.push(Chat {
         id,
         title,
+        home,
         creator,
         is_group: partner.is_none(),
         is_public,
@@ -220,6 +231,9 @@ pub fn export(w: &mut World) -> Option<()> {
     let result = w.tell_result(format!("{} exports the account", w.name(user)), &reply);
     let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
     w.check_deleted_is_hidden("an export", &exported, now_ms());
+    if reply.is_whole {
+        w.check_has_messages("an export", user, &exported);
+    }
     for chat in 0..w.model.chats.len() {
         if !w.model.chats[chat].may_be_read_by(user) {
             w.check_shows_nothing(&format!("the export of {}", w.name(user)), chat, &exported);
@@ -283,7 +297,11 @@ pub fn close_account(w: &mut World) -> Option<()> {
     let user = w.pick_user(|_, user| user > 1)?;
     let reply = w.as_user(user, "account close --yes");
     give_up_account(w, user);
-    w.tell_result(format!("{} closes the account", w.name(user)), &reply)
+    w.tell_result(format!("{} closes the account", w.name(user)), &reply)?;
+    if reply.is_whole {
+        w.model.closed.push((user, now_ms()));
+    }
+    Some(())
 }
 
 pub fn give_up_account(w: &mut World, user: UserNo) {

@@ -7,7 +7,7 @@ mod process;
 pub use libc_overrides::{
     START_MS, catch_interrupts, end_with_parent, is_interrupted, now_ms, redirect_output,
 };
-pub use network::{COPY_SITE, HOME_SITE, Host};
+pub use network::{COPY_SITE,  Host};
 
 use futures::FutureExt;
 use network::NETWORK;
@@ -121,6 +121,11 @@ impl Machines {
     /// Delays each packet to and from `site` by up to `ms`.
     pub fn delay(&mut self, site: u8, ms: u64) {
         NETWORK.lock().delays_ms.insert(site, ms);
+    }
+
+    /// Lets the machines in [`COPY_SITE`] take the place of those in `site`, for each other.
+    pub fn copy_site(&mut self, site: u8) {
+        NETWORK.lock().copied_site = site;
     }
 
     /// Ends all partitions and delays. Returns whether there were any.

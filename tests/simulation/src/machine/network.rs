@@ -21,9 +21,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const SAME_SITE_MS: u64 = 1;
 const OTHER_SITE_MS: u64 = 8;
 
-/// Machines in this site reach each other under the addresses of [`HOME_SITE`].
+/// Machines in this site reach each other under the addresses of the site that it copies.
 pub const COPY_SITE: u8 = 9;
-pub const HOME_SITE: u8 = 0;
 
 pub(super) static NETWORK: LazyLock<Mutex<Network>> = LazyLock::new(Mutex::default);
 
@@ -40,13 +39,13 @@ impl Host {
     }
 
     /// Returns the machine that this one reaches at `address`.
-    fn resolve(self, address: SocketAddr) -> io::Result<Self> {
+    fn resolve(self, address: SocketAddr, copied_site: u8) -> io::Result<Self> {
         if address.ip().is_loopback() {
             return Ok(self);
         }
         let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::HostUnreachable.into()) };
         let [.., site, number] = ip.octets();
-        let is_redirected = (self.site, site) == (COPY_SITE, HOME_SITE);
+        let is_redirected = (self.site, site) == (COPY_SITE, copied_site);
         Ok(Self { site: if is_redirected { self.site } else { site }, number })
     }
 }
@@ -100,6 +99,8 @@ pub(super) struct Network {
     pub trace: blake3::Hasher,
     /// One-way delays to and from sites.
     pub delays_ms: BTreeMap<u8, u64>,
+    /// The site whose addresses lead to [`COPY_SITE`] for the machines there.
+    pub copied_site: u8,
     /// Directions in which no packet passes.
     cuts: BTreeSet<(Host, Host)>,
     ends: BTreeMap<EndId, End>,
@@ -285,7 +286,8 @@ impl Stream {
     fn open(address: SocketAddr) -> io::Result<Self> {
         let mut network = NETWORK.lock();
         let (owner, local) = network.running;
-        let end = End { owner, local, remote: local.resolve(address)?, ..End::default() };
+        let remote = local.resolve(address, network.copied_site)?;
+        let end = End { owner, local, remote, ..End::default() };
         network.connections += 1;
         let id = 2 * network.connections;
         network.ends.insert(id, end);
