@@ -4,7 +4,6 @@ mod charter;
 mod drill;
 mod faults;
 mod hostile;
-mod hostile_charter;
 mod inbox;
 mod large_chats;
 mod members;
@@ -147,14 +146,14 @@ pub static FEATURES: &[&[Action]] = &[
     &[
         action("revise-charter", 4, charter::revise_charter),
         action("catch-up", 2, charter::catch_up),
-        action("home-replays-revision", 2, hostile_charter::replay_revision),
-        action("home-replays-signatures", 2, hostile_charter::replay_signatures),
-        action("home-reuses-number", 2, hostile_charter::reuse_number),
-        action("home-forks-charter", 2, hostile_charter::fork),
-        action("home-swaps-key", 2, hostile_charter::swap_key),
-        action("home-slips-in-officers", 2, hostile_charter::slip_in_officers),
-        action("home-weakens-policy", 2, hostile_charter::weaken_policy),
-        action("home-brings-back-authority", 1, hostile_charter::bring_back_authority),
+        action("home-replays-revision", 2, hostile::charter::replay_revision),
+        action("home-replays-signatures", 2, hostile::charter::replay_signatures),
+        action("home-reuses-number", 2, hostile::charter::reuse_number),
+        action("home-forks-charter", 2, hostile::charter::fork),
+        action("home-swaps-key", 2, hostile::charter::swap_key),
+        action("home-slips-in-officers", 2, hostile::charter::slip_in_officers),
+        action("home-weakens-policy", 2, hostile::charter::weaken_policy),
+        action("home-brings-back-authority", 1, hostile::charter::bring_back_authority),
     ],
     // Officers
     &[

@@ -1,5 +1,7 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
+pub mod charter;
+
 use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
 use super::repair::repair;

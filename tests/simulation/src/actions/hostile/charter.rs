@@ -3,9 +3,9 @@
 //! Each one goes to the operator's command, and then directly to the custodian's nodes. If the nodes
 //! can see what is wrong with it, all officers are deceived into signing. Otherwise one of them signs.
 
-use super::AUTHORITIES;
-use super::charter::{accept_everywhere, revise_everywhere, write_revision};
-use super::repair::repair;
+use crate::actions::AUTHORITIES;
+use crate::actions::charter::{accept_everywhere, revise_everywhere, write_revision};
+use crate::actions::repair::repair;
 use crate::deployment::{DIR, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::violation::Invariant;
