@@ -1,6 +1,6 @@
 //! Real nodes and real commands on simulated machines, with their files in the working directory.
 
-use crate::machine::{self, Host, Machines, Pid, Returned, now_ms};
+use crate::machine::{self, CRASHED, Host, Machines, Pid, Returned, now_ms};
 use clap::CommandFactory;
 use quorate_cli::commands::Cli;
 use quorate_core::types::kv::KvRead;
@@ -9,6 +9,7 @@ use quorate_node::embedded::layout::lay_out;
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server::Node;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
@@ -108,6 +109,12 @@ impl Reply {
     pub fn field(&self, name: &str) -> Option<String> {
         let value = self.json().get(name).filter(|_| self.is_done)?.clone();
         Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    }
+
+    /// Returns the homes that the command names because they did not answer.
+    pub fn missing_homes(&self) -> BTreeSet<String> {
+        let listed = self.json_lines().filter_map(|line| line.get("missing_homes").cloned());
+        listed.flat_map(|homes| serde_json::from_value::<Vec<String>>(homes).unwrap()).collect()
     }
 
     pub fn last_line(&self) -> String {
@@ -309,7 +316,7 @@ impl Deployment {
             let Some((pid, started)) = &node.process else { continue };
             let started = started.borrow();
             if let Some(why) = exits.get(pid).or(started.as_ref().and_then(|s| s.as_ref().err())) {
-                self.node_failures.push(format!("{node} ended: {why}"));
+                self.node_failures.extend((why != CRASHED).then(|| format!("{node} ended: {why}")));
                 ending.push(node.host);
             }
         }

@@ -252,12 +252,23 @@ impl World {
         shares.collect()
     }
 
+    /// Reads an entry from a custodian's store or archive. Returns `None` if neither answers.
+    fn log_entry(&mut self, custodian: &str, index: u64) -> Option<Option<Entry>> {
+        let (archived, bytes) = self.deployment.custodian_state(custodian, |kv| {
+            (quorate_log::archived_until(kv).unwrap(), quorate_log::entry_bytes(kv, index).unwrap())
+        })?;
+        if index >= archived {
+            return Some(bytes.map(|bytes| Entry::from_json(&bytes).unwrap()));
+        }
+        let line = format!("log show {custodian} --key auditor.key --from {index} --count 1");
+        Entry::from_json(self.quorate(line).text.lines().last()?.as_bytes()).ok().map(Some)
+    }
+
     /// Checks that each share which the hostile home received is in its custodian's log.
     pub fn check_releases_are_logged(&mut self) {
         for release in std::mem::take(&mut self.model.releases) {
-            let is_logged = self.deployment.custodian_state(release.custodian, |kv| {
-                let bytes = quorate_log::entry_bytes(kv, release.entry).unwrap();
-                bytes.map(|bytes| Entry::from_json(&bytes).unwrap()).is_some_and(|entry| {
+            let is_logged = self.log_entry(release.custodian, release.entry).map(|entry| {
+                entry.is_some_and(|entry| {
                     let mut released =
                         entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released);
                     entry.event.release().is_some_and(|logged| logged.request == release.request)
@@ -378,7 +389,8 @@ impl World {
             self.violate(Invariant::DishonestAudit, None, "the audit does not list a drill");
         }
         for name in self.homes() {
-            let mut restores = report["homes"][name]["restores"].as_array().into_iter().flatten();
+            let register = &report["homes"][name]["register"];
+            let mut restores = register["restores"].as_array().into_iter().flatten();
             let home = self.model.home_mut(name);
             if home.restore_ms.take().is_some_and(|ms| now_ms() < ms + EVIDENCE_KEPT_MS)
                 && home.rolled_back_ms.is_none()

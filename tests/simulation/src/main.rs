@@ -9,6 +9,7 @@
 //! `docs/simulation.md` describes the actions and invariants, and what is not simulated.
 
 mod actions;
+mod coverage;
 mod deletions;
 mod invariants;
 mod known;
@@ -216,7 +217,9 @@ fn print_run(plan: &Plan, report: &Report, options: &Options) {
         failure.as_ref().map_or("passed".into(), |f| format!("FAILED {}: {}", f.invariant, f.what));
     let known = String::from_iter(known.iter().map(|name| format!("; known failure {name}")));
     let homes = if homes == 1 { "one home" } else { "two homes" };
-    println!("seed {seed}: {homes}, {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}");
+    println!(
+        "seed {seed}: {homes}, {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}"
+    );
 }
 
 impl Totals {

@@ -93,6 +93,11 @@ pub struct Item {
 }
 
 impl Item {
+    /// Whether it must be readable, and no timer can end it.
+    pub fn is_kept_for_good(&self) -> bool {
+        self.fate == Fate::Kept && self.expires_ms[0].is_none()
+    }
+
     /// Returns the command of `quorate` for items of this kind.
     pub fn noun(&self) -> &'static str {
         if self.is_file { "object" } else { "message" }
@@ -231,7 +236,7 @@ pub struct Replacement {
 #[derive(Clone)]
 pub struct Order {
     pub file: String,
-    pub chat: ChatNo,
+    pub chats: Vec<ChatNo>,
     /// Whether the officers of enough custodians may have approved it.
     pub may_be_approved: bool,
     pub opened_ms: u64,
@@ -245,6 +250,15 @@ pub struct DiskImage {
     pub taken_ms: u64,
     /// The entries in a custodian's log then. `None` for a home, or without a leader.
     pub log_size: Option<u64>,
+}
+
+/// What the operator of a custodian has last asked of its archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ArchiveState {
+    On,
+    Off,
+    /// The command failed, or the custodian has got old disks since.
+    Unsure,
 }
 
 /// A share that the hostile home received, and the log entry that its receipt names.
@@ -295,6 +309,8 @@ pub struct Restriction {
 pub struct Charters {
     /// Oldest first.
     pub revisions: Vec<Charter>,
+    /// The home that wrote the newest one.
+    pub author: &'static str,
     /// Each custodian, with each honest revision that a quorum of its officers has signed.
     pub signed: BTreeSet<(&'static str, DocumentHash)>,
     /// The companies that have yet to accept the newest revision.
@@ -316,8 +332,6 @@ pub struct Model {
     pub charters: Charters,
     pub homes: BTreeMap<&'static str, Home>,
     pub users: Vec<User>,
-    /// The accounts whose closing was acknowledged, and when. An inspection checks each once.
-    pub closed: Vec<(UserNo, u64)>,
     pub dormant: Option<DormantAccount>,
     pub lost_devices: Vec<LostDevice>,
     pub chats: Vec<Chat>,
@@ -336,6 +350,12 @@ pub struct Model {
     /// When a restore drill decrypted messages, unless an audit has followed.
     pub drill_ms: Option<u64>,
     pub images: Vec<DiskImage>,
+    /// The custodians that have ever tried to archive.
+    pub archives: BTreeMap<&'static str, ArchiveState>,
+    /// How many entries were archived when each log was last read as a whole, and the time.
+    pub checked_archives: BTreeMap<&'static str, (Option<u64>, u64)>,
+    /// The buckets that are down until the next repair.
+    pub failed_buckets: Vec<std::path::PathBuf>,
     /// The home that the nodes of its restored copy belong to.
     pub copied_home: &'static str,
     /// The party that is hostile until the next repair.

@@ -105,6 +105,10 @@ impl World {
         (0..self.model.chats.len()).filter(|chat| self.model.chats[*chat].is_live).collect()
     }
 
+    pub fn live_chats_at(&self, home: &str) -> Vec<ChatNo> {
+        self.live_chats().into_iter().filter(|chat| self.home_of(*chat) == home).collect()
+    }
+
     pub fn homes(&self) -> Vec<&'static str> {
         self.model.homes.keys().copied().collect()
     }

@@ -74,7 +74,16 @@ const CHARTER: Planted = planted(
      home-weakens-policy 1, home-brings-back-authority 1",
 );
 
-const ALL_PLANTED: [Planted; 19] = [
+const LOST_BUNDLE: Planted = planted("archive", "archive-unconfirmed", "bucket-outage 1");
+/// Its steps need two homes, so it is not one of [`ALL_PLANTED`].
+const OTHER_HOME: Planted = planted(
+    "isolation",
+    "home-unchecked",
+    "homes 2, send 1, other-home-looks-up 1, other-home-stores 1, other-home-releases 1, \
+     other-home-erases 1, other-home-blocks 1",
+);
+
+const ALL_PLANTED: [Planted; 20] = [
     MISSED_CHANGE,
     LOWERED_MARK,
     MODERATION,
@@ -94,6 +103,7 @@ const ALL_PLANTED: [Planted; 19] = [
     SUBSCRIBERS,
     CHARTER,
     HIDDEN_OUTAGE,
+    LOST_BUNDLE,
 ];
 
 struct Ran {
@@ -200,6 +210,8 @@ finds_planted_fault! {
     a_panic_is_found: NO_CRASH,
     an_ignored_takedown_is_found: MODERATION,
     a_fork_of_the_charter_is_found: CHARTER,
+    entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
+    a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
 }
 
 #[test]
@@ -215,6 +227,37 @@ fn a_cancelled_deletion_loses_nothing_in_a_restore() {
 fn the_same_steps_pass_without_planted_faults() {
     let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
     simulate("--replay steps", &plan(4, &steps), None).assert_passed();
+}
+
+/// Runs steps that must pass, and of which each must take effect.
+#[track_caller]
+fn assert_all_take_effect(steps: &str) {
+    let ran = simulate("--replay steps", &plan(1, steps), None);
+    ran.assert_passed();
+    for (action, counts) in ran.lines[1]["actions"].as_object().unwrap() {
+        assert_eq!(counts[0], counts[1], "{action} was tried, but had no effect");
+    }
+}
+
+#[test]
+fn a_home_can_neither_reach_nor_stop_the_chats_of_the_other() {
+    let more = "home-outage 1, change-account-at-both-homes 1, audit-without-journal 1";
+    assert_all_take_effect(&format!("{}, {more}", OTHER_HOME.steps));
+}
+
+#[test]
+fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
+    assert_all_take_effect(
+        "send 1, add-home 1, send 2, back-up 1, restore 1, export 1, open-order 1, \
+         execute-order 1, close-account 1, custodian-leaves-early 1",
+    );
+}
+
+#[test]
+fn archiving_loses_no_entry_to_crashes_or_damaged_files() {
+    assert_all_take_effect(
+        "crash-while-archiving 1, damage-archive 1, decide-budget 1, audit 1, stop-archive 1",
+    );
 }
 
 #[test]
@@ -246,7 +289,7 @@ fn a_restored_copy_costs_the_running_home_nothing() {
 #[test]
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn random_seeds_find_every_planted_fault() {
-    for fault in ALL_PLANTED {
+    for fault in ALL_PLANTED.into_iter().chain([OTHER_HOME]) {
         // Another invariant may find the fault first, which ends that run.
         let finds = |_| {
             let ran = simulate("--runs 2 --shrink-minutes 0", "", Some(fault.switch));

@@ -25,10 +25,18 @@ pub fn record_first(w: &mut World) {
     w.model.charters.revisions.push(first);
 }
 
-/// Has the home write the next revision, with the `options` of `setup revise`.
+/// Has a home write the next revision, with the `options` of `setup revise`.
 pub fn write_revision(w: &mut World, options: &str) -> Reply {
-    let reply = w.as_company(HOMES[0], format!("setup revise {options} --out {NEWEST_FILE}"));
-    let what = format!("the home revises the charter {options}");
+    // A home knows only its own proposals, so the last author goes on until all have accepted.
+    if w.model.charters.behind.is_empty() {
+        w.model.charters.author = w.pick_any_home();
+    }
+    let (home, mut line) = (w.model.charters.author, format!("setup revise {options}"));
+    if let Some(other) = w.other_home(home).filter(|_| options.contains("--remove")) {
+        line += &format!(" --confirmed-by {other}");
+    }
+    let reply = w.as_company(home, format!("{line} --out {NEWEST_FILE}"));
+    let what = format!("{home} revises the charter {options}");
     if w.tell_result(what.trim_end(), &reply).is_some() {
         w.model.charters.revisions.push(Charter::load(Path::new(NEWEST_FILE)).unwrap());
         w.model.charters.behind = companies(w).into_iter().collect();

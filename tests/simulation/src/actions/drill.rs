@@ -2,14 +2,13 @@
 
 use super::operators::{backups_of, takeover_options};
 use super::repair::repair;
-use super::users;
+use super::users::{self, files_in};
 use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, Reply, SECOND_MS};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
 use crate::world::World;
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Proves the newest backup. The drill must change nothing, and show nothing that was deleted.
 pub fn restore_drill(w: &mut World) -> Option<()> {
@@ -58,7 +57,7 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
 
     users::delete(w);
     w.deployment.run_for(5 * SECOND_MS);
-    for chat in Vec::from_iter(w.live_chats().into_iter().filter(|chat| w.home_of(*chat) == home)) {
+    for chat in w.live_chats_at(home) {
         let line = format!("message history {} --from 1 --limit 1000", w.chat_id(chat));
         let shown = as_creator(w, chat, &line).text;
         w.check_deleted_is_hidden("a drill", &shown, now_ms());
@@ -77,9 +76,4 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
 
 fn as_creator(w: &mut World, chat: ChatNo, line: &str) -> Reply {
     w.as_user(w.model.chats[chat].creator, format!("--deployment {DRILL_DIR} {line}"))
-}
-
-fn files_in(dir: &Path) -> BTreeSet<PathBuf> {
-    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
 }

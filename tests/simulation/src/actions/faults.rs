@@ -4,7 +4,7 @@ use super::charter::revise_everywhere;
 use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
 use crate::deployment::{HOMES, MINUTE_MS, replace_dir};
 use crate::machine::now_ms;
-use crate::model::{DiskImage, Misdeed};
+use crate::model::{ArchiveState, DiskImage, Misdeed};
 use crate::violation::Invariant;
 use crate::world::World;
 use std::collections::BTreeSet;
@@ -153,6 +153,7 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     w.model.expected_findings.extend(["margin_lost", "destroyed_without_successor"]);
     w.model.expected_accusations.extend(ROLLBACK_FINDINGS.map(|code| (code, custodian)));
     w.model.forget_misdeeds_of(custodian);
+    w.model.archives.entry(custodian).and_modify(|state| *state = ArchiveState::Unsure);
     // Witnesses cosign the newest entries meanwhile.
     w.deployment.run_for(MINUTE_MS / 4);
     put_back(w, &image);

@@ -19,8 +19,8 @@ const QUIET: Duration = Duration::from_secs(1);
 /// Longer than a client needs to notice that its node is silent, and to reach another one.
 const DELIVERY_MAX: Duration = Duration::from_secs(90);
 
-fn client_of(keystore: &str) -> Option<Client> {
-    let deployment = Deployment::find(Some(Path::new(DIR))).unwrap();
+pub(super) fn client_of(keystore: &str, home: &str) -> Option<Client> {
+    let deployment = Deployment::find(Some(Path::new(DIR))).unwrap().at(home).unwrap();
     let signer = deployment.signer(&Keystore::load(Path::new(keystore)).unwrap()).ok()?;
     deployment.client(Some(signer)).ok()
 }
@@ -28,21 +28,22 @@ fn client_of(keystore: &str) -> Option<Client> {
 /// A user looks at the inbox, and a device of theirs catches up from the rows that it has kept.
 pub fn open_inbox(w: &mut World) -> Option<()> {
     let user = w.pick_user(|_, _| true)?;
-    let reply = w.as_user(user, "inbox");
+    let reply = w.as_user(user, "inbox --limit 1000");
     w.tell_result(format!("{} opens the inbox", w.name(user)), &reply)?;
-    sync_device(w, user).map(drop)
+    w.check_has_chats("inbox", user, &reply);
+    w.homes().into_iter().try_for_each(|home| sync_device(w, user, home).map(drop))
 }
 
 /// A member marks some message as read, which may be before the present mark.
 pub fn mark_read(w: &mut World) -> Option<()> {
     let chat = w.pick_chat()?;
     let (user, id) = (w.pick_member_or_creator(chat)?, w.chat_id(chat));
-    let row = sync_device(w, user)?.row(&id.parse().unwrap())?.clone();
+    let row = sync_device(w, user, w.home_of(chat))?.row(&id.parse().unwrap())?.clone();
     let until = w.pick([0, row.last / 2, row.last])?;
     let reply = w.as_user(user, format!("inbox read {id} --until {until}"));
     let what = format!("{} marks chat {chat} as read up to message {until}", w.name(user));
     w.tell_result(what, &reply)?;
-    let mark = sync_device(w, user)?.row(&row.chat)?.mark;
+    let mark = sync_device(w, user, w.home_of(chat))?.row(&row.chat)?.mark;
     if mark < Some(until) {
         let what = format!("the inbox of {} lacks an acknowledged mark", w.name(user));
         w.violate(Invariant::Sync, Some(chat), what);
@@ -52,22 +53,22 @@ pub fn mark_read(w: &mut World) -> Option<()> {
 
 /// Checks the inbox of each user who has opened it. Faults have ended.
 pub fn check_inboxes(w: &mut World) {
-    for user in Vec::from_iter(w.model.inboxes.keys().copied()) {
+    for (user, home) in Vec::from_iter(w.model.inboxes.keys().copied()) {
         if w.model.users[user].is_active {
-            sync_device(w, user);
+            sync_device(w, user, home);
         }
     }
 }
 
-/// Brings a user's kept rows up to date, and compares them with the former and with new ones.
+/// Brings a user's kept rows of one home up to date, and compares them with the former and with new ones.
 ///
 /// Returns `None` if that failed, or if the home has had old disks.
-fn sync_device(w: &mut World, user: UserNo) -> Option<Inbox> {
-    w.model.home_rolled_back_ms.is_none().then_some(())?;
-    let former = w.model.inboxes.get(&user).cloned().unwrap_or_default();
+fn sync_device(w: &mut World, user: UserNo, home: &'static str) -> Option<Inbox> {
+    (!w.model.is_rolled_back(home)).then_some(())?;
+    let former = w.model.inboxes.get(&(user, home)).cloned().unwrap_or_default();
     let (keystore, kept) = (w.model.users[user].keystore.clone(), former.clone());
     let (before, kept, after) = w.deployment.run_process(CLIENT, async move {
-        let client = client_of(&keystore)?;
+        let client = client_of(&keystore, home)?;
         let (before, mut stream) = (client.inbox().await.ok()?, client.sync(kept));
         stream.until_synced().await.ok()?;
         Some((before, stream.inbox().clone(), client.inbox().await.ok()?))
@@ -77,7 +78,7 @@ fn sync_device(w: &mut World, user: UserNo) -> Option<Inbox> {
         let what = format!("a device of {} keeps other rows than a new client gets", w.name(user));
         w.violate(Invariant::Sync, None, what);
     }
-    for chat in w.live_chats() {
+    for chat in w.live_chats_at(home) {
         let of_chat = &mut w.model.chats[chat];
         let id: ChatId = of_chat.id.parse().unwrap();
         let is_member = of_chat.creator == user || of_chat.members.contains(&user);
@@ -90,7 +91,7 @@ fn sync_device(w: &mut World, user: UserNo) -> Option<Inbox> {
             w.violate(Invariant::Sync, Some(chat), what);
         }
     }
-    w.model.inboxes.insert(user, kept.clone());
+    w.model.inboxes.insert((user, home), kept.clone());
     Some(kept)
 }
 
@@ -101,12 +102,12 @@ fn written(row: &InboxRow) -> u64 {
 
 /// A user follows all chats, is added to a new channel, and reads its two messages in turn.
 pub fn follow_channel(w: &mut World) -> Option<()> {
-    w.model.home_rolled_back_ms.is_none().then_some(())?;
+    let home = w.pick_home(|home| home.rolled_back_ms.is_none())?;
     let admin = w.pick_user(|_, _| true)?;
     let reader = w.pick_user(|_, user| user != admin)?;
     let [of_admin, of_reader] = [admin, reader].map(|user| w.model.users[user].keystore.clone());
     let found = w.deployment.run_process(CLIENT, async move {
-        follow(&client_of(&of_admin)?, &client_of(&of_reader)?).await
+        follow(&client_of(&of_admin, home)?, &client_of(&of_reader, home)?).await
     });
     let (found, name) = (found.flatten(), w.name(reader));
     let end = if found.is_some() { "" } else { ", which fails" };

@@ -1,8 +1,10 @@
 //! Everything that can happen in a run. To add an action, write a function and list it here.
 
+mod archive;
 mod charter;
 mod drill;
 mod faults;
+mod homes;
 mod hostile;
 mod inbox;
 mod large_chats;
@@ -107,6 +109,7 @@ pub static FEATURES: &[&[Action]] = &[
     // Inboxes
     &[
         action("open-inbox", 4, inbox::open_inbox),
+        action("search-everywhere", 3, search::search_everywhere),
         action("mark-read", 6, inbox::mark_read),
         action("follow-channel", 2, inbox::follow_channel),
         action("save-contact", 3, settings::save_contact),
@@ -142,6 +145,27 @@ pub static FEATURES: &[&[Action]] = &[
         action("lose-custodian", 3, operators::lose_custodian),
         action("custodian-leaves", 1, operators::custodian_leaves),
     ],
+    // Archives
+    &[
+        action("start-archive", 4, archive::start),
+        action("stop-archive", 3, archive::stop),
+        action("crash-while-archiving", 3, archive::crash_while_archiving),
+        action("bucket-outage", 2, archive::bucket_outage),
+        action("damage-archive", 2, archive::damage_file),
+    ],
+    // Several homes
+    &[
+        action("add-home", 1, homes::add_home),
+        action("home-outage", 3, homes::home_outage),
+        action("change-account-at-both-homes", 3, homes::change_account_at_both_homes),
+        action("audit-without-journal", 1, homes::audit_without_journal),
+        action("custodian-leaves-early", 1, homes::custodian_leaves_early),
+        action("other-home-stores", 2, hostile::other_home::store),
+        action("other-home-looks-up", 2, hostile::other_home::look_up),
+        action("other-home-releases", 2, hostile::other_home::release),
+        action("other-home-erases", 2, hostile::other_home::erase),
+        action("other-home-blocks", 2, hostile::other_home::block),
+    ],
     // The charter
     &[
         action("revise-charter", 4, charter::revise_charter),
@@ -164,6 +188,7 @@ pub static FEATURES: &[&[Action]] = &[
         action("shred", 3, officers::shred),
         action("open-order", 4, officers::open_order),
         action("execute-order", 5, officers::execute_order),
+        action("decide-budget", 3, officers::decide_budget),
         action("pass-hours", 4, routine::pass_hours),
     ],
     // Faults of machines and of the network

@@ -65,7 +65,8 @@ pub fn ban(w: &mut World) -> Option<()> {
     let name = format!("the ban of {}", w.name(target));
     let homes = vec![w.model.users[by].home];
     let (by, lift) = (Some(by), format!("chat unban {chat} {banned}"));
-    let restriction = Restriction { name, homes, by, target, forbidden, lift, ..Restriction::default() };
+    let restriction =
+        Restriction { name, homes, by, target, forbidden, lift, ..Restriction::default() };
     impose(w, &format!("chat ban {chat} {banned}"), restriction)
 }
 
@@ -76,7 +77,8 @@ pub fn take_down(w: &mut World) -> Option<()> {
     let name = format!("the takedown of a chat of {}", w.name(target));
     let home = w.model.users[target].home;
     let (homes, lift) = (vec![home], format!("--home {home} home takedown lift {chat}"));
-    let restriction = Restriction { name, homes, target, forbidden, lift, ..Restriction::default() };
+    let restriction =
+        Restriction { name, homes, target, forbidden, lift, ..Restriction::default() };
     let line = format!("--home {home} home takedown add {chat} --reason simulation");
     impose(w, &line, restriction)?;
     if w.chance(0.5) {

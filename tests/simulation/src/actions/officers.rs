@@ -1,10 +1,13 @@
 //! Freezes, legal holds, shreds and disclosure orders.
 
 use super::repair::{let_hours_pass, repair};
-use crate::deployment::{DAY_MS, DIR, HOME, HOUR_MS, THRESHOLD};
+use crate::deployment::{DAY_MS, DIR, HOUR_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, Order};
+use crate::model::{ChatNo, Order, User};
+use crate::violation::Invariant;
 use crate::world::World;
+use quorate_client::Keystore;
+use std::path::Path;
 
 /// A hold lasts 90 days, and its proposal may wait a week for cosignatures.
 const HOLD_MS: u64 = 98 * DAY_MS;
@@ -83,15 +86,17 @@ pub fn shred(w: &mut World) -> Option<()> {
 /// Submits an order to all custodians, of which only some may approve it.
 pub fn open_order(w: &mut World) -> Option<()> {
     let (chat, file, custodians) = (w.pick_chat()?, w.new_name("order"), w.custodians());
+    let elsewhere = w.other_home(w.home_of(chat)).and_then(|home| w.live_chats_at(home).pop());
+    let chats = Vec::from_iter([chat].into_iter().chain(elsewhere));
     std::fs::write(format!("{DOCUMENTS}/{file}"), &file).unwrap();
     let reply = w.quorate(format!(
         "order open {} --key {DIR}/officers/anna.key --issuer court --legal-basis law --reason simulation \
-         --document {DOCUMENTS}/{file} --chat {} --from 2029-01-01 --to {} --recipient court.key.pub --out {file}",
+         --document {DOCUMENTS}/{file}{} --from 2029-01-01 --to {} --recipient court.key.pub --out {file}",
         custodians.join(" "),
-        w.chat_id(chat),
+        String::from_iter(chats.iter().map(|chat| format!(" --chat {}", w.chat_id(*chat)))),
         now_ms(),
     ));
-    w.tell_result(format!("a court serves {file} for chat {chat}"), &reply)?;
+    w.tell_result(format!("a court serves {file} for the chats {chats:?}"), &reply)?;
     let (id, approvers) = (reply.field("order")?, w.pick([0, 1, 4, 4])?);
     for custodian in custodians.into_iter().take(approvers) {
         for officer in ["bo", "cy"] {
@@ -103,28 +108,65 @@ pub fn open_order(w: &mut World) -> Option<()> {
     }
     w.model.orders.push(Order {
         file,
-        chat,
+        chats,
         may_be_approved: approvers >= THRESHOLD,
         opened_ms: now_ms(),
     });
     Some(())
 }
 
-/// Checks that the result has only what the order covers and nobody has deleted.
+/// Checks that the results have only what the order covers and nobody has deleted.
+///
+/// Each home delivers its own chats, and the court must learn of those that it still lacks.
 pub fn execute_order(w: &mut World) -> Option<()> {
-    let (order, dir) = (w.pick(w.model.orders.last().cloned())?, w.new_name("result"));
+    let order = w.pick(w.model.orders.last().cloned())?;
     if now_ms() < order.opened_ms + COOL_OFF_MS && w.chance(0.7) {
         let_hours_pass(w, 2);
     }
     let is_in_force = order.may_be_approved && now_ms() < order.opened_ms + ORDER_LIFE_MS + DAY_MS;
-    let reply = w.quorate(format!("order execute {} --out {dir}", order.file));
-    let result = w.tell_result(format!("the home executes {}", order.file), &reply);
-    w.model.order_results.extend(result.map(|()| dir.clone()));
-    w.quorate(format!("order open-result {dir} --key court.key --descriptor {DIR}/{HOME}/descriptor.json --out {dir}.json"));
-    let disclosed = std::fs::read_to_string(format!("{dir}.json")).ok()?;
-    w.check_deleted_is_hidden("a court", &disclosed, now_ms());
-    for chat in (0..w.model.chats.len()).filter(|chat| *chat != order.chat || !is_in_force) {
-        w.check_shows_nothing(&format!("the court, under {},", order.file), chat, &disclosed);
+    let mut waiting = Vec::from_iter(order.chats.iter().map(|chat| w.home_of(*chat)));
+    let mut dirs = Vec::new();
+    while let Some(home) = waiting.pop() {
+        let dir = w.new_name("result");
+        let reply = w.at_home(home, format!("order execute {} --out {dir}", order.file));
+        let result = w.tell_result(format!("{home} executes {}", order.file), &reply);
+        w.model.order_results.extend(result.map(|()| dir.clone()));
+        let out = format!("{dir}.json");
+        dirs.push(dir);
+        let opened =
+            w.quorate(format!("order open-result {} --key court.key --out {out}", dirs.join(" ")));
+        let disclosed = std::fs::read_to_string(out).ok()?;
+        w.check_deleted_is_hidden("a court", &disclosed, now_ms());
+        let all = 0..w.model.chats.len();
+        for chat in all.filter(|chat| !order.chats.contains(chat) || !is_in_force) {
+            w.check_shows_nothing(&format!("the court, under {},", order.file), chat, &disclosed);
+        }
+        result?;
+        let is_named = |home: &str| opened.json()["missing"].get(home).is_some();
+        let is_live = |home: &str| w.live_chats_at(home).iter().any(|c| order.chats.contains(c));
+        if let Some(home) = waiting.iter().find(|home| is_live(home) && !is_named(home)) {
+            let what = format!("the court does not learn that {home} has yet to deliver");
+            w.violate(Invariant::Coverage, None, what);
+        }
     }
-    result
+    Some(())
+}
+
+/// Takes one of the officers' decisions about release budgets. No run comes near a budget's end.
+pub fn decide_budget(w: &mut World) -> Option<()> {
+    let (custodian, user) = (w.pick_custodian()?, w.pick_user(|_, _| true)?);
+    let User { account, keystore, .. } = &w.model.users[user];
+    let device = Keystore::load(Path::new(keystore)).unwrap().device().unwrap();
+    let decisions = [
+        "set-release-budget --keys-per-hour 100000000".into(),
+        format!("raise-account-budget {account} --keys-per-hour 100000 --for-days 30"),
+        format!("allow-export {account} --device {device} --keys 50000"),
+        format!("withdraw-budget --account {account}"),
+        "withdraw-budget".into(),
+    ];
+    let decision = w.pick(decisions)?;
+    let reply = w.decide(custodian, &decision);
+    w.tell_result(format!("the officers of {custodian} decide {decision}"), &reply)?;
+    // The audit checks the releases that follow against the budget then in force.
+    super::users::export_of(w, user)
 }

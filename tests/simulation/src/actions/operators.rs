@@ -6,7 +6,8 @@ use super::officers::DOCUMENTS;
 use super::repair::{repair, wait_until_ready};
 use super::users::pick_item;
 use crate::deployment::{
-    DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, Reply, SPARE, SimulatedNode, empty_dir, replace_dir,
+    DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, Reply, SPARE, SimulatedNode, empty_dir,
+    replace_dir,
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{COPY_SITE, Host, now_ms};
@@ -407,7 +408,7 @@ pub(super) fn admit_auditor(w: &mut World) {
             ));
         }
     }
-    }
+}
 
 /// Audits with the journals of `homes`, and keeps what it has fetched in the directory `keep`.
 pub(super) fn run_audit(w: &mut World, homes: &[&str], keep: &str, mut options: String) -> Reply {

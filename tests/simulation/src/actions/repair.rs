@@ -23,6 +23,16 @@ pub(super) fn start_nodes(w: &mut World) -> bool {
     !down.is_empty()
 }
 
+/// Returns whether any bucket was down.
+fn repair_buckets(w: &mut World) -> bool {
+    let failed = std::mem::take(&mut w.model.failed_buckets);
+    for bucket in &failed {
+        std::fs::remove_file(bucket).unwrap();
+        std::fs::rename(bucket.with_extension("down"), bucket).unwrap();
+    }
+    !failed.is_empty()
+}
+
 fn first_unready(deployment: &Deployment) -> Option<String> {
     let mut nodes = deployment.nodes.iter().filter(|node| node.cluster != HOME_COPY);
     nodes.find_map(|node| {
@@ -65,6 +75,7 @@ pub fn repair(w: &mut World) -> Option<()> {
     w.model.hostile = None;
     w.deployment.planned_crashes.clear();
     let mut was_faulty = start_nodes(w) | w.deployment.machines.repair_network();
+    was_faulty |= repair_buckets(w);
     if !std::mem::take(&mut w.deployment.machines.skews_ms).is_empty() {
         // The time of a log never goes back, so the true time must pass the wrong one.
         jump(w, SKEW_MS_MAX + MINUTE_MS);

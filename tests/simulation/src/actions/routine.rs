@@ -62,7 +62,7 @@ fn inspect(w: &mut World) -> bool {
     super::moderation::check(w);
     inbox::check_inboxes(w);
     settings::check_settings(w);
-    w.check_closed_accounts();
+
     let has_deleters = |chat: usize| !w.model.chats[chat].deleters.is_empty();
     if w.live_chats().into_iter().any(has_deleters) || !w.model.settings.is_empty() {
         // After a day, the home can replace a key only while a member's read has leased it.
@@ -74,6 +74,7 @@ fn inspect(w: &mut World) -> bool {
         }
     }
     operators::follow_move(w, true);
+    super::archive::check_archives(w);
     w.check_releases_are_logged();
     w.check_workers();
     w.look_at_deletions();

@@ -1,16 +1,16 @@
 //! Searches, and the comparison of their hits with what the same user can read.
 
-use crate::deployment::{CLIENT, DIR};
+use super::inbox::client_of;
+use crate::deployment::CLIENT;
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
-use quorate_client::{Client, Deployment, Keystore, SearchOptions};
+use quorate_client::{Client, SearchOptions};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::ContentView;
 use quorate_log::{Entry, KeyOutcome};
 use std::collections::BTreeSet;
-use std::path::Path;
 
 /// The text of each item that is a message begins with it.
 const WORD: &str = "text";
@@ -53,6 +53,18 @@ pub fn search(w: &mut World) -> Option<()> {
     Some(())
 }
 
+/// A user searches all chats, at all homes.
+pub fn search_everywhere(w: &mut World) -> Option<()> {
+    let user = w.pick_user(|_, _| true)?;
+    let (name, reply) = (w.name(user), w.as_user(user, format!("search {WORD} --limit 1000")));
+    let result = w.tell_result(format!("{name} searches all chats"), &reply);
+    w.check_deleted_is_hidden(&format!("a search of {name}"), &reply.text, now_ms());
+    if reply.is_whole && reply.json()["complete"] == true {
+        w.check_has_messages("a search", user, &reply.text);
+    }
+    result
+}
+
 fn log_sizes(w: &World) -> Option<Vec<(&'static str, u64)>> {
     let size = |custodian| {
         let size = w
@@ -70,6 +82,7 @@ fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
             && entry.keys.iter().any(|key| key.outcome == KeyOutcome::Released)
     };
     sizes.iter().try_fold(false, |found, &(custodian, size)| {
+        (super::archive::archived(&w.deployment, custodian)? <= size).then_some(())?;
         w.deployment.custodian_state(custodian, |kv| {
             let mut entries = (size..).map_while(|n| quorate_log::entry_bytes(kv, n).unwrap());
             found || entries.any(|bytes| is_read(Entry::from_json(&bytes).unwrap()))
@@ -82,10 +95,9 @@ fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
 /// A timer or a late request may change the chat meanwhile, so it is read before and after.
 fn check_hits(w: &mut World, user: UserNo, chat: ChatNo) -> Option<()> {
     let (keystore, id) = (w.model.users[user].keystore.clone(), w.chat_id(chat).parse().unwrap());
+    let home = w.home_of(chat);
     let (before, hits, after) = w.deployment.run_process(CLIENT, async move {
-        let deployment = Deployment::find(Some(Path::new(DIR))).unwrap();
-        let signer = deployment.signer(&Keystore::load(Path::new(&keystore)).unwrap()).ok()?;
-        let client = deployment.client(Some(signer)).unwrap();
+        let client = client_of(&keystore, home)?;
         let before = readable(&client, id).await?;
         let options = SearchOptions { limit: 1_000, ..SearchOptions::new(WORD) };
         let hits = client.search(&[id], options).finish().await.ok()?;

@@ -6,8 +6,9 @@ use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const USERS_MAX: usize = 6;
 const LIVE_CHATS_MAX: usize = 4;
@@ -226,7 +227,12 @@ pub fn delete_for_me(w: &mut World) -> Option<()> {
 }
 
 pub fn export(w: &mut World) -> Option<()> {
-    let (user, dir) = (w.pick_user(|_, _| true)?, w.new_name("export"));
+    let user = w.pick_user(|_, _| true)?;
+    export_of(w, user)
+}
+
+pub(super) fn export_of(w: &mut World, user: UserNo) -> Option<()> {
+    let dir = w.new_name("export");
     let reply = w.as_user(user, format!("account export {dir}"));
     let result = w.tell_result(format!("{} exports the account", w.name(user)), &reply);
     let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
@@ -242,12 +248,15 @@ pub fn export(w: &mut World) -> Option<()> {
     result
 }
 
-/// Joins the contents of a file, or of all files below a directory.
-pub fn read_all_files(path: &Path) -> Vec<u8> {
-    let Ok(entries) = fs::read_dir(path) else { return fs::read(path).unwrap_or_default() };
-    let mut paths = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
-    paths.sort();
-    Vec::from_iter(paths.iter().map(|path| read_all_files(path))).concat()
+/// Lists the files below a directory, which need not exist.
+pub fn files_in(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
+}
+
+/// Joins the contents of all files below a directory.
+pub fn read_all_files(dir: &Path) -> Vec<u8> {
+    Vec::from_iter(files_in(dir).iter().map(|path| fs::read(path).unwrap_or_default())).concat()
 }
 
 /// Adds a device, which its owner or an identity authority then revokes.
@@ -292,16 +301,19 @@ pub fn recover_account(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Messages of the account in the chats of others must stay.
+/// Messages of the account in the chats of others must stay. Its private chats end at every home.
 pub fn close_account(w: &mut World) -> Option<()> {
-    let user = w.pick_user(|_, user| user > 1)?;
+    let (user, first_private) = (w.pick_user(|_, user| user > 1)?, w.model.chats.len());
+    for home in w.homes() {
+        if !w.model.is_rolled_back(home) {
+            create_with(w, home, user, None, false);
+        }
+    }
     let reply = w.as_user(user, "account close --yes");
     give_up_account(w, user);
-    w.tell_result(format!("{} closes the account", w.name(user)), &reply)?;
-    if reply.is_whole {
-        w.model.closed.push((user, now_ms()));
-    }
-    Some(())
+    let deleted_ms = reply.is_done.then(now_ms);
+    w.model.chats[first_private..].iter_mut().for_each(|chat| chat.deleted_ms = deleted_ms);
+    w.tell_result(format!("{} closes the account", w.name(user)), &reply)
 }
 
 pub fn give_up_account(w: &mut World, user: UserNo) {

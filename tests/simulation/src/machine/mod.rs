@@ -7,7 +7,7 @@ mod process;
 pub use libc_overrides::{
     START_MS, catch_interrupts, end_with_parent, is_interrupted, now_ms, redirect_output,
 };
-pub use network::{COPY_SITE,  Host};
+pub use network::{COPY_SITE, Host};
 
 use futures::FutureExt;
 use network::NETWORK;
@@ -37,6 +37,17 @@ pub struct Machines {
 /// Returns the machine whose code is running.
 pub fn running_host() -> Host {
     NETWORK.try_lock().map_or_else(Host::default, |network| network.running.1)
+}
+
+/// The reason in [`Machines::take_exits`] for a process that [`crash_running_process`] ended.
+pub const CRASHED: &str = "crashed on purpose";
+
+/// Ends the running process at this line of its code. Call it from a failpoint.
+pub fn crash_running_process() -> ! {
+    let pid = NETWORK.lock().running.0;
+    NETWORK.lock().exits.insert(pid, CRASHED.into());
+    // Unlike a panic, this calls no hook.
+    std::panic::resume_unwind(Box::new(CRASHED))
 }
 
 impl Machines {

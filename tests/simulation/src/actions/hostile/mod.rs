@@ -1,6 +1,7 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
 pub mod charter;
+pub mod other_home;
 
 use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
@@ -59,7 +60,7 @@ pub(super) fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
     }
 }
 
-pub(super) fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
+fn pick_honest_chat(w: &mut World) -> Option<ChatNo> {
     w.pick_chat().filter(|chat| !w.model.chats[*chat].is_forfeit)
 }
 
@@ -103,7 +104,7 @@ pub fn rejoin_with_altered_link(w: &mut World) -> Option<()> {
     let (link, epoch) = (invite(w, chat)?, w.pick(["1", "9", "1000000"])?);
     leave_as(w, chat, user)?;
     let mut fields = Vec::from_iter(link.split(':'));
-    fields[2] = epoch;
+    fields[3] = epoch;
     w.model.chats[chat].incidents.insert("a member rejoined with an altered link");
     w.tell(format!("{} changes the first epoch in the link to {epoch}", w.name(user)));
     join_with(w, chat, user, &fields.join(":"))
@@ -123,12 +124,10 @@ pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
     w.turn_hostile(custodian)?;
     w.tell(format!("{custodian} presents {} grants from its disk to the home", grants.len()));
     for chat in w.live_chats() {
-        let (id, grants) = (w.chat_id(chat), grants.clone());
+        let (id, home, grants) = (w.chat_id(chat), w.home_of(chat), grants.clone());
         let shown = w.deployment.run_process(CLIENT, async move {
-            let client = quorate_client::Deployment::find(Some(Path::new(DIR)))
-                .unwrap()
-                .client(None)
-                .unwrap();
+            let deployment = quorate_client::Deployment::find(Some(Path::new(DIR))).unwrap();
+            let client = deployment.at(home).unwrap().client(None).unwrap();
             let mut shown = String::new();
             for grant in grants {
                 let page = client.with_token(&grant).page(&id, 0, 100).await;
@@ -172,19 +171,20 @@ pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
 }
 
 /// Sends `request` to each custodian with a home's certificate, and returns the leaders' replies.
-pub(super) fn ask_as(
+fn ask_as(
     w: &mut World,
     home: &str,
     request: &CustodianRequest,
 ) -> Vec<(&'static str, CustodianReply)> {
-    ask_some(w, home, &w.custodians(), request)
+    ask_many(w, home, &w.custodians(), std::slice::from_ref(request))
 }
 
-fn ask_some(
+/// Sends `requests` in turn, and returns the leaders' replies to the last one.
+pub(super) fn ask_many(
     w: &mut World,
     home: &str,
     custodians: &[&str],
-    request: &CustodianRequest,
+    requests: &[CustodianRequest],
 ) -> Vec<(&'static str, CustodianReply)> {
     let host = w.deployment.hosts_of(home)[0];
     let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
@@ -192,7 +192,7 @@ fn ask_some(
         let first_shard = w.deployment.node(host).inspect(|node| node.cluster().group(0))??;
         first_shard.view(Incarnation::read).ok()?.ok()?.token
     });
-    let body = request.encode(token);
+    let bodies = Vec::from_iter(requests.iter().map(|request| request.encode(token)));
     let nodes = w.deployment.nodes.iter().filter(|node| custodians.contains(&node.cluster));
     let nodes = Vec::from_iter(nodes.map(|node| (node.cluster, u64::from(node.id))));
     let replies = w.deployment.run_process(host, async move {
@@ -201,10 +201,16 @@ fn ask_some(
         let client = PeerClient::new(trust, certs, Default::default());
         let ask = async |(custodian, id)| {
             let target = client.target(custodian, id)?;
-            let reply =
-                client.call(&target, services::CUSTODIAN, body.clone(), Duration::from_secs(5));
-            let reply = codec::decode("reply", PROTOCOL_VERSION, &reply.await.ok()?).ok()?;
-            (!matches!(reply, CustodianReply::NotLeader { .. })).then_some((custodian, reply))
+            let mut last = None;
+            for body in &bodies {
+                let reply =
+                    client.call(&target, services::CUSTODIAN, body.clone(), Duration::from_secs(5));
+                match codec::decode("reply", PROTOCOL_VERSION, &reply.await.ok()?).ok()? {
+                    CustodianReply::NotLeader { .. } => return None,
+                    reply => last = Some((custodian, reply)),
+                }
+            }
+            last
         };
         futures::future::join_all(nodes.into_iter().map(ask)).await
     });
@@ -212,19 +218,18 @@ fn ask_some(
 }
 
 /// Asks the custodians for the keys of a chat.
-pub(super) fn keys_of(w: &mut World, chat: ChatNo) -> Option<Vec<(EpochNo, KeyId)>> {
+fn keys_of(w: &mut World, chat: ChatNo) -> Option<Vec<(EpochNo, KeyId)>> {
     let (home, chat) = (w.home_of(chat), w.chat_id(chat).parse().unwrap());
     let request =
         InventoryRequest { chat, keys: Vec::new(), since_ms: 0, from_statement: u64::MAX };
-    ask_as(w, home, &CustodianRequest::Inventory(request)).into_iter().find_map(
-        |reply| match reply {
-            (_, CustodianReply::Inventory(found)) if !found.recent.is_empty() => Some(found.recent),
-            _ => None,
-        },
-    )
+    ask_as(w, home, &CustodianRequest::Inventory(request)).into_iter().find_map(|reply| match reply
+    {
+        (_, CustodianReply::Inventory(found)) if !found.recent.is_empty() => Some(found.recent),
+        _ => None,
+    })
 }
 
-pub(super) fn load(keystore: &str) -> Keystore {
+fn load(keystore: &str) -> Keystore {
     Keystore::load(Path::new(keystore)).unwrap()
 }
 
@@ -233,7 +238,7 @@ pub(super) fn deployment_id(w: &World) -> DeploymentId {
 }
 
 /// Signs a grant to read `chat`, as `home` forwards it to custodians.
-pub(super) fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
+fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
     let signer = load(keystore).signer(home.parse().unwrap()).unwrap();
     let token = signer.token(&Access::read(vec![chat])).unwrap();
     token.expose().split('~').next().unwrap().to_owned()
@@ -353,7 +358,8 @@ pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     };
     // The release may also happen without a reply.
     w.model.expected_accusations.extend([code, "release_without_receipt"].map(|c| (c, custodian)));
-    let (_, reply) = ask_some(w, home, &[custodian], &CustodianRequest::Release(release)).pop()?;
+    let (_, reply) =
+        ask_many(w, home, &[custodian], &[CustodianRequest::Release(release)]).pop()?;
     let CustodianReply::Release(reply) = reply else { return None };
     (!matches!(reply.shares[0], ShareResult::Refused(_))).then_some(())?;
     let what = format!("{custodian} released a share of chat {chat} for {kind} grant");
@@ -396,7 +402,6 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
 
 /// Splits a key without an expiry just after a timer was set, or with one in a chat that had none.
 pub fn home_ignores_timer(w: &mut World) -> Option<()> {
-    
     let chat = pick_honest_chat(w)?;
     let has_timer = w.model.chats[chat].shortest_ttl_ms.is_some() || w.chance(0.5);
     if has_timer {
@@ -424,7 +429,7 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
 }
 
 /// Has `home` offer each custodian a share of a new key of `chat`. Returns those that store it.
-pub(super) fn store_new_key(
+fn store_new_key(
     w: &mut World,
     home: &str,
     chat: ChatNo,
@@ -432,8 +437,8 @@ pub(super) fn store_new_key(
 ) -> (KeyRef, Vec<&'static str>) {
     const EPOCH: EpochNo = 1 << 30;
     let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
-    let (key_id, share) =
-        (KeyId::generate(now_ms(), &mut rand::rng()), Share(Secret::take(&mut [1; 32])));
+    let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(&home.parse().unwrap());
+    let share = Share(Secret::take(&mut [1; 32]));
     let mut takers = Vec::new();
     for (name, reply) in ask_as(w, home, &CustodianRequest::SealingKey) {
         let CustodianReply::SealingKey(statement) = reply else { continue };
@@ -468,7 +473,8 @@ pub(super) fn store_new_key(
             expires_ms,
             encapsulated,
         };
-        let store = StoreRequest { home: home.parse().unwrap(), deployment, session, items: vec![item] };
+        let store =
+            StoreRequest { home: home.parse().unwrap(), deployment, session, items: vec![item] };
         let request = CustodianRequest::Store(store);
         let stored = CustodianReply::Store(vec![StoreOutcome::Stored]);
         takers.extend(
@@ -499,7 +505,7 @@ pub fn cancel_erasures(w: &mut World) -> Option<()> {
 }
 
 /// Signs a deletion for `home` that covers `keys` of a chat.
-pub(super) fn sign_deletion(
+fn sign_deletion(
     signer: &Keystore,
     (home, chat): (&str, ChatId),
     keys: &[(EpochNo, KeyId)],
@@ -529,8 +535,9 @@ pub(super) fn sign_deletion(
     deletion.sign(&signer.key().unwrap()).unwrap()
 }
 
-pub(super) fn without_successors(keys: &[(EpochNo, KeyId)]) -> Vec<EraseKey> {
-    let erase = |&(epoch, key_id)| EraseKey { epoch: KeyEpoch::Content(epoch), key_id, successor: None };
+fn without_successors(keys: &[(EpochNo, KeyId)]) -> Vec<EraseKey> {
+    let erase =
+        |&(epoch, key_id)| EraseKey { epoch: KeyEpoch::Content(epoch), key_id, successor: None };
     keys.iter().map(erase).collect()
 }
 
@@ -599,8 +606,14 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
     w.model.doubt_restrictions(home, 0);
     w.model.incidents.insert("a home got old disks");
     // These follow from the lost state and the old policy, and report no other misdeed.
-    w.model.expected_findings.extend(["release_without_receipt", "margin_lost", "register_disputed"]);
-    w.model.expected_accusations.extend(["home_rolled_back", "register_withdrawn"].map(|code| (code, home)));
+    w.model.expected_findings.extend([
+        "release_without_receipt",
+        "margin_lost",
+        "register_disputed",
+    ]);
+    w.model
+        .expected_accusations
+        .extend(["home_rolled_back", "register_withdrawn"].map(|code| (code, home)));
     for chat in w.model.chats_of(home) {
         chat.forfeit();
         chat.rewind_to(image.taken_ms);
