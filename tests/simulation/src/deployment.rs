@@ -46,7 +46,13 @@ pub const STACK_BYTES: usize = 64 << 20;
 pub fn child_command(dir: &Path) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.current_dir(dir).env("HOME", dir).stdin(Stdio::null());
-    for variable in ["QUORATE_DEPLOYMENT", "QUORATE_KEYSTORE", "XDG_STATE_HOME", "XDG_DATA_HOME"] {
+    for variable in [
+        "QUORATE_DEPLOYMENT",
+        "QUORATE_KEYSTORE",
+        "QUORATE_HOME",
+        "XDG_STATE_HOME",
+        "XDG_DATA_HOME",
+    ] {
         command.env_remove(variable);
     }
     command

@@ -39,7 +39,7 @@ fn fill_bundle(w: &mut World, custodian: &'static str) -> Option<()> {
     let (name, chat, deployment) = (w.home_of(chat), w.chat_id(chat), deployment_id(w));
     let home: HomeId = name.parse().unwrap();
     let requests = (log_size(w, custodian)? % BUNDLE_ENTRIES..=BUNDLE_ENTRIES).map(|_| {
-        let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(&home);
+        let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(home.tag());
         let keys = vec![KeyRef { chat: chat.parse().unwrap(), key_id }];
         CustodianRequest::Abandon(AbandonRequest { home: home.clone(), deployment, keys })
     });

@@ -22,7 +22,7 @@ use quorate_core::planted::BACK_DOOR;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    ChatId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
+    ChatId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
     SessionId, Share, codec,
 };
 use quorate_home::rows::Incarnation;
@@ -411,7 +411,8 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
     let home = w.home_of(chat);
     w.turn_hostile(home)?;
     w.tell(format!("the hostile home splits a key against the timer of chat {chat}"));
-    let (key, takers) = store_new_key(w, home, chat, (!has_timer).then(|| now_ms() + DAY_MS));
+    let (key, takers) =
+        store_new_key(w, home, &w.custodians(), chat, (!has_timer).then(|| now_ms() + DAY_MS));
     if takers.len() >= THRESHOLD {
         let invariant = if has_timer { Invariant::Deletion } else { Invariant::Durability };
         w.violate(
@@ -428,19 +429,21 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Has `home` offer each custodian a share of a new key of `chat`. Returns those that store it.
+/// Has `home` offer `custodians` a share of a new key of `chat`. Returns those that store it.
 fn store_new_key(
     w: &mut World,
     home: &str,
+    custodians: &[&str],
     chat: ChatNo,
     key_expires_ms: Option<u64>,
 ) -> (KeyRef, Vec<&'static str>) {
     const EPOCH: EpochNo = 1 << 30;
     let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
-    let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(&home.parse().unwrap());
+    let key_id =
+        KeyId::generate(now_ms(), &mut rand::rng()).tagged(HomeId::new(home).unwrap().tag());
     let share = Share(Secret::take(&mut [1; 32]));
     let mut takers = Vec::new();
-    for (name, reply) in ask_as(w, home, &CustodianRequest::SealingKey) {
+    for (name, reply) in ask_many(w, home, custodians, &[CustodianRequest::SealingKey]) {
         let CustodianReply::SealingKey(statement) = reply else { continue };
         let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
         let Some(Some(policy)) = w.deployment.custodian_state(name, policy) else { continue };
@@ -478,7 +481,10 @@ fn store_new_key(
         let request = CustodianRequest::Store(store);
         let stored = CustodianReply::Store(vec![StoreOutcome::Stored]);
         takers.extend(
-            ask_as(w, home, &request).iter().any(|(_, reply)| *reply == stored).then_some(name),
+            ask_many(w, home, &[name], &[request])
+                .iter()
+                .any(|(_, reply)| *reply == stored)
+                .then_some(name),
         );
     }
     (KeyRef { chat: id, key_id }, takers)

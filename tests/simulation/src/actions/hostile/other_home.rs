@@ -4,8 +4,8 @@
 //! home, and a member who signs whatever it asks for.
 
 use super::{
-    ask_as, deployment_id, grant_of, keys_of, load, pick_honest_chat, sign_deletion, store_new_key,
-    without_successors,
+    ask_as, ask_many, deployment_id, grant_of, keys_of, load, pick_honest_chat, sign_deletion,
+    store_new_key, without_successors,
 };
 use crate::machine::now_ms;
 use crate::model::ChatNo;
@@ -34,6 +34,8 @@ struct Attack {
     id: ChatId,
     deployment: DeploymentId,
     keys: Vec<(EpochNo, KeyId)>,
+    /// The custodians that had the chat's genesis, and so knew its home.
+    informed: Vec<&'static str>,
     /// The keystore of the chat's creator.
     member: Keystore,
 }
@@ -49,7 +51,10 @@ impl Attack {
         w.model.chats[chat].incidents.insert("the other home attacked it");
         let member = load(&w.model.users[w.model.chats[chat].creator].keystore);
         let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
-        Some(Self { attacker, victim, chat, id, deployment, keys, member })
+        let knows = |kv: &dyn KvRead| quorate_custody::chat_home(kv, &id).unwrap().is_some();
+        let mut informed = w.custodians();
+        informed.retain(|at| w.deployment.custodian_state(at, knows) == Some(true));
+        Some(Self { attacker, victim, chat, id, deployment, keys, informed, member })
     }
 
     /// Returns the names that the attacker writes into requests: its own, and the victim's.
@@ -82,7 +87,7 @@ impl Attack {
         request: CustodianRequest,
         has_worked: impl Fn(&CustodianReply) -> bool,
     ) {
-        let replies = ask_as(w, self.attacker, &request);
+        let replies = ask_many(w, self.attacker, &self.informed, &[request]);
         if let Some((custodian, _)) = replies.iter().find(|(_, reply)| has_worked(reply)) {
             self.report(w, custodian, verb);
         }
@@ -92,7 +97,8 @@ impl Attack {
 pub fn store(w: &mut World) -> Option<()> {
     let attack = Attack::begin(w, "store a key of")?;
     let expires_ms = w.model.chats[attack.chat].ttl_ms.map(|ttl_ms| now_ms() + ttl_ms);
-    if let Some(custodian) = store_new_key(w, attack.attacker, attack.chat, expires_ms).1.first() {
+    let (_, takers) = store_new_key(w, attack.attacker, &attack.informed, attack.chat, expires_ms);
+    if let Some(custodian) = takers.first() {
         attack.report(w, custodian, "store a share of");
     }
     Some(())
@@ -120,7 +126,7 @@ pub fn look_up(w: &mut World) -> Option<()> {
         }),
         ("find", CustodianRequest::HeldChats { after: None }),
         ("list the deletions of", CustodianRequest::KeptDeletions { chat, after }),
-        ("list the releases of", CustodianRequest::KeyReleases { account, from: 0 }),
+        ("list the releases of", CustodianRequest::KeyReleases { account, from: None }),
         ("see the shares of", {
             CustodianRequest::Reshare(Box::new(ReshareRequest::Holdings(attack.key_refs())))
         }),
@@ -260,7 +266,7 @@ pub fn block(w: &mut World) -> Option<()> {
     }
     // A tombstone would refuse the share of a key that is still on its way from the chat's home.
     let [_, victim] = attack.names();
-    let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(&victim);
+    let key_id = KeyId::generate(now_ms(), &mut rand::rng()).tagged(victim.tag());
     // The attacker can also claim that the key belongs to a chat that no custodian knows.
     for (home, chat) in attack
         .names()
