@@ -154,7 +154,7 @@ pub fn bucket_outage(w: &mut World) -> Option<()> {
         let what = format!("an auditor is not told that a bucket is down: {}", reply.last_line());
         w.violate(Invariant::VisibleFailure, None, what);
     }
-    if w.quorate(format!("custodian archive verify {custodian}")).is_done {
+    if w.quorate(format!("custodian archive verify {custodian}")).is_whole {
         let what = format!("{custodian} finds its archive sound while the bucket is down");
         w.violate(Invariant::VisibleFailure, None, what);
     }
@@ -189,7 +189,7 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     .unwrap();
     w.tell(format!("the bucket of {custodian} {verb} a file in {folder} of bundle {bundle}"));
     let checked = w.quorate(format!("custodian archive verify {custodian}"));
-    if checked.is_done || !checked.text.contains(&name) {
+    if checked.is_whole || !checked.text.contains(&name) {
         let what = format!("{custodian} does not name the damaged {name}: {}", checked.last_line());
         w.violate(Invariant::VisibleFailure, None, what);
     }
