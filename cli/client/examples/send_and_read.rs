@@ -16,8 +16,7 @@ async fn main() -> Result<(), Failure> {
     // The deployment of `quorate dev`, and the only keystore in it.
     let deployment = Deployment::find(None)?;
     let keystore = location::find(&KeystoreChoice::default(), Some(&deployment))?;
-    let signer = deployment.signer(&Keystore::load(&keystore)?)?;
-    let client = deployment.client(Some(signer))?;
+    let client = deployment.homes(&Keystore::load(&keystore)?, None)?.for_new_chats().await?;
 
     let profile = content::profile("Greetings");
     let chat = client.create_chat(&NewChat::new(idempotency_key(), profile)).await?;

@@ -20,8 +20,7 @@ async fn main() -> Result<(), Failure> {
     // The deployment of `quorate dev`, and the only keystore in it.
     let deployment = Deployment::find(None)?;
     let keystore = location::find(&KeystoreChoice::default(), Some(&deployment))?;
-    let signer = deployment.signer(&Keystore::load(&keystore)?)?;
-    let client = deployment.client(Some(signer))?;
+    let client = deployment.homes(&Keystore::load(&keystore)?, None)?.for_new_chats().await?;
 
     // The file's idempotency key names the chat as well, so a second run finds both.
     let source = Source::of(&path, &deployment.secret()?)?;

@@ -13,6 +13,7 @@ use crate::accounts::trust::{self, TrustedCustodians};
 use crate::client::transport::operator_tls_config;
 use crate::client::{Client, ClientOptions, Identity};
 use crate::exit::{Exit, Failure};
+use crate::homes::{Homes, unlisted_home};
 use crate::private_file;
 use crate::revocations::Revocations;
 use crate::small_file::read_limited;
@@ -437,12 +438,48 @@ impl Deployment {
     pub fn submitter(&self, trust: Option<&Path>) -> Result<Submitter, Failure> {
         let direct = self.trust(trust)?.map(|t| RegistryClient::of_device(&t, &self.file.audit));
         let (direct, trusted) = (direct.unwrap_or_default(), self.known(trust)?);
-        Ok(Submitter { home: self.client(None), direct, trusted })
+        Ok(Submitter { homes: self.anonymous_homes(), direct, trusted })
     }
 
-    /// Signs for the keystore's device at [`Self::default_home`]. Fails while a login is not finished.
+    /// Connects to all homes for the keystore's device. See [`Self::trust`] for `trust`.
+    ///
+    /// A home that only the charter lists counts as one that does not answer.
+    pub fn homes(&self, keystore: &Keystore, trust: Option<&Path>) -> Result<Homes, Failure> {
+        let (any, mut clients) = (self.signer(keystore)?, Vec::new());
+        for home in &self.file.homes {
+            let signer = self.at(&home.name)?.signer(keystore)?;
+            clients.push((home.id()?, self.client_at(home, Some(signer))));
+        }
+        // Commands that need the charter report its faults. Reading and writing go on without it.
+        let charter = self.charter(trust).ok().flatten();
+        let chartered = charter.iter().flat_map(|charter| charter.homes()).map(|home| &home.id);
+        let named = chartered.filter_map(|name| HomeId::new(name).ok()).chain(keystore.home());
+        for name in BTreeSet::from_iter(named.filter(|name| !self.file.is_home(name.as_str()))) {
+            let failure = unlisted_home(&name);
+            clients.push((name, Err(failure)));
+        }
+        let trusted = if clients.len() > 1 { self.known(trust).ok().flatten() } else { None };
+        Ok(Homes::new(clients, Some(any), trusted, keystore.home(), self.chosen_home.clone()))
+    }
+
+    /// Connects to all homes without a device, to submit statements. The chosen home is first.
+    pub fn anonymous_homes(&self) -> Result<Homes, Failure> {
+        let mut clients = Vec::new();
+        for home in &self.file.homes {
+            clients.push((home.id()?, self.client_at(home, None)));
+        }
+        Ok(Homes::new(clients, None, None, None, self.chosen_home.clone()))
+    }
+
+    /// Signs for the keystore's device at the chosen home, else the account's, else the first.
+    ///
+    /// Fails while a login is not finished. To reach all chats, use [`Self::homes`].
     pub fn signer(&self, keystore: &Keystore) -> Result<Arc<Signer>, Failure> {
-        let home = self.default_home()?.id()?;
+        let own = keystore.home().filter(|own| self.file.is_home(own.as_str()));
+        let home = match own.filter(|_| self.chosen_home.is_none()) {
+            Some(own) => own,
+            None => self.default_home()?.id()?,
+        };
         let (dir, its, this) = (keystore.dir.display(), keystore.deployment, &self.file.deployment);
         if *this != its.to_string() {
             let what = format!("the keystore in {dir} is for deployment {its}, not \"{this}\"");
@@ -495,6 +532,7 @@ impl Deployment {
         };
         let client =
             client.map_err(|e| self.invalid("client.toml", format!("home {name}: {e}")))?;
+        let client = if self.file.homes.len() > 1 { client.with_label(home.id()?) } else { client };
         Ok(self.remembering(client, &format!("last-node.{name}")))
     }
 
@@ -514,9 +552,9 @@ impl Deployment {
         Ok(dir)
     }
 
-    /// The directory for journals of an account's imports.
-    pub fn imports_dir(&self, account: &AccountId) -> Result<PathBuf, Failure> {
-        Ok(self.state_dir()?.join("imports").join(account.to_string()))
+    /// The directory for journals of an account's imports to one home.
+    pub fn imports_dir(&self, account: &AccountId, home: &HomeId) -> Result<PathBuf, Failure> {
+        Ok(self.state_dir()?.join("imports").join(format!("{account}-{home}")))
     }
 
     /// Returns this client's random secret, and creates it at first use.

@@ -6,6 +6,7 @@
 use crate::accounts::TrustedCustodians;
 use crate::client::{Client, ClientError, NewChat};
 use crate::exit::{Exit, Failure};
+use crate::homes::Homes;
 use crate::objects;
 use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
@@ -45,27 +46,29 @@ pub struct Forwarded {
     pub left_out: BTreeMap<BlobId, &'static str>,
 }
 
-/// Copies message `id` of the chat `from`, with its files, to the chat `to`.
+/// Copies message `id` of the chat `from`, with its files, to the chat `to`, at any home.
 ///
 /// Repeating the idempotency key `key` continues the uploads, and writes no second copy.
 pub async fn forward(
-    client: &Client,
+    homes: &Homes,
     from: ChatId,
     id: u64,
     to: ChatId,
     key: &str,
 ) -> Result<Forwarded, Failure> {
-    let message = read(client, from, id).await?;
+    let (source, target) = (homes.of_chat(from).await?, homes.of_chat(to).await?);
+    let message = read(&source, from, id).await?;
     if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {
         let what = format!("message {id} is empty, or only a part of an imported message");
         return Err(Failure::usage(what, "choose another message"));
     }
-    write(client, from, &message, to, content_of(&message), key).await
+    write((&source, from), &message, (&target, to), content_of(&message), key).await
 }
 
 /// Forwards a message to a dialogue with the account `moderators` that has a timer.
 ///
-/// It creates that dialogue if there is none, or if they have left it. `key` is as in [`forward`].
+/// `client` is that of the chat's home. The dialogue is there, too, so the message stays in its
+/// region. It is created if there is none, or if they have left it. `key` is as in [`forward`].
 pub async fn report(
     client: &Client,
     trusted: &TrustedCustodians,
@@ -94,7 +97,7 @@ pub async fn report(
     }
     copy.extend(attachment);
     copy.insert(REPORT.into(), report);
-    write(client, chat, &message, dialogue, copy, key).await
+    write((client, chat), &message, (client, dialogue), copy, key).await
 }
 
 /// Sends a command to a chat, and forwards it to a dialogue with one of the chat's bots.
@@ -122,7 +125,7 @@ pub async fn ask_bot(
     let message = read(client, chat, sent.id).await?;
     let mut copy = content_of(&message);
     copy.insert(COMMAND.into(), json!({"chat": chat, "message": sent.id}));
-    write(client, chat, &message, dialogue, copy, key).await
+    write((client, chat), &message, (client, dialogue), copy, key).await
 }
 
 async fn read(client: &Client, chat: ChatId, id: u64) -> Result<Message, Failure> {
@@ -150,10 +153,9 @@ fn content_of(message: &Message) -> Content {
 
 /// Copies the files of `original`, and appends `copy` with their new ids.
 async fn write(
-    client: &Client,
-    from: ChatId,
+    (reader, from): (&Client, ChatId),
     original: &Message,
-    to: ChatId,
+    (writer, to): (&Client, ChatId),
     mut copy: Content,
     key: &str,
 ) -> Result<Forwarded, Failure> {
@@ -165,7 +167,7 @@ async fn write(
             left_out.insert(id, "the message has too many files");
             continue;
         }
-        let reason = match client.object(&source, &id.to_string()).await {
+        let reason = match reader.object(&source, &id.to_string()).await {
             // A member could name files that they cannot read, to get them from the forwarder.
             Ok(object) if object.account != original.account.to_string() => {
                 "the message's sender did not upload it"
@@ -173,7 +175,7 @@ async fn write(
             Ok(object) if object.seen_ttl_s.is_some() => "it expires after it was seen",
             Ok(object) => {
                 let key = derive_key(&format!("{key} {from} {id}"));
-                match objects::copy(client, &source, &object, &target, key).await {
+                match objects::copy((reader, &source), &object, (writer, &target), key).await {
                     Ok(new) => {
                         copies.insert(id, new.id);
                         continue;
@@ -196,7 +198,7 @@ async fn write(
         }
     }
     let new = NewMessage { idempotency_key: key.to_owned(), content: copy };
-    let written = client.append(&target, vec![new]).await?.messages.pop();
+    let written = writer.append(&target, vec![new]).await?.messages.pop();
     let written = written.ok_or_else(|| Failure::bad_answer("the home named no message id"))?;
     Ok(Forwarded { chat: to, written, left_out })
 }

@@ -1,6 +1,7 @@
 //! Rust SDK of Quorate: send and read messages, upload files, watch chats.
 //!
-//! A [`Deployment`] says where the home is, a [`Keystore`] who you are. Together they make a [`Client`]:
+//! A [`Deployment`] says where the homes are, a [`Keystore`] who you are. Together they make
+//! [`Homes`], which has a [`Client`] for each home:
 //!
 //! ```no_run
 //! use quorate_client::{Deployment, Failure, Keystore, KeystoreChoice, NewChat, api, content, idempotency_key, location};
@@ -8,7 +9,7 @@
 //! # async fn example() -> Result<(), Failure> {
 //! let deployment = Deployment::find(None)?;
 //! let keystore = Keystore::load(&location::find(&KeystoreChoice::default(), Some(&deployment))?)?;
-//! let client = deployment.client(Some(deployment.signer(&keystore)?))?;
+//! let client = deployment.homes(&keystore, None)?.for_new_chats().await?;
 //!
 //! let title = content::profile("Greetings");
 //! let chat = client.create_chat(&NewChat::new(idempotency_key(), title)).await?;
@@ -39,6 +40,7 @@ pub mod directory;
 pub mod encrypted;
 pub mod exit;
 pub mod forward;
+pub mod homes;
 pub mod names;
 pub mod objects;
 pub mod private_file;
@@ -53,6 +55,7 @@ pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
 pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use deployment::Deployment;
 pub use exit::Failure;
+pub use homes::{Homes, Inboxes, MissingHomes};
 pub use quorate_authz::deletion::DeletionScope;
 pub use quorate_authz::membership::{ChatChange, ChatKind};
 pub use quorate_core::types::content;

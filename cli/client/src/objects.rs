@@ -243,10 +243,9 @@ async fn seal_piece(
 ///
 /// Repeating the idempotency key `key` continues the copy.
 pub async fn copy(
-    client: &Client,
-    from: &str,
+    (source, from): (&Client, &str),
     object: &Object,
-    to: &str,
+    (client, to): (&Client, &str),
     key: String,
 ) -> Result<Object, Failure> {
     let request = BeginUpload {
@@ -264,7 +263,7 @@ pub async fn copy(
         let at = u64::from(index) * u64::from(layout.chunk_bytes());
         let bytes = match layout.chunk_len(index).unwrap_or(0) as u64 {
             0 => Bytes::new(),
-            length => client.object_bytes(from, &object.id, (at, at + length)).await?,
+            length => source.object_bytes(from, &object.id, (at, at + length)).await?,
         };
         client.put_chunk(to, id, index, bytes).await.map_err(ended)
     };

@@ -165,7 +165,11 @@ async fn measure(
         BenchCase::Searches => {
             let missing = || Failure::usage("`searches` needs a chat", "name one with --chat");
             let chat = context.chat(args.chat.as_ref().ok_or_else(missing)?).await?;
-            let state = SearchBench { client: context.client()?, chat, words: args.words.clone() };
+            let state = SearchBench {
+                client: context.client_of(chat).await?,
+                chat,
+                words: args.words.clone(),
+            };
             bench::run("searches", load, state.into(), SearchBench::search).await
         }
         BenchCase::Deletions => {

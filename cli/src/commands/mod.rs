@@ -13,6 +13,7 @@ mod custodian;
 mod entity;
 mod help;
 mod home;
+mod homes;
 #[cfg_attr(not(feature = "embedded"), path = "local/unavailable.rs")]
 mod local;
 mod names;
@@ -29,6 +30,7 @@ use quorate_client::accounts::{Keystore, TrustedCustodians};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
+use quorate_client::homes::Homes;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
 
@@ -68,7 +70,7 @@ pub struct Global {
     #[arg(long, global = true, value_name = "DIR")]
     #[arg(env = "QUORATE_DEPLOYMENT", hide_env_values = true)]
     pub deployment: Option<PathBuf>,
-    /// Home for a new account or chat, or to operate; never needed with one home
+    /// Home for a new account, chat or import, to search, or to operate; never needed with one home
     #[arg(long, global = true, value_name = "NAME")]
     #[arg(env = "QUORATE_HOME", hide_env_values = true)]
     pub home: Option<HomeId>,
@@ -373,6 +375,8 @@ pub struct Context {
     opened_key: Arc<OnceLock<SigningKey>>,
     /// Set once the user has been warned of certificates that expire.
     warned: Arc<OnceLock<()>>,
+    /// Kept, so that one command waits only once for a home that is down.
+    homes: Arc<OnceLock<Homes>>,
 }
 
 impl Context {
@@ -382,6 +386,7 @@ impl Context {
             global,
             opened_key: Arc::default(),
             warned: Arc::default(),
+            homes: Arc::default(),
         }
     }
 
@@ -422,7 +427,7 @@ impl Context {
         Ok(keystore)
     }
 
-    /// A client of the home that acts for the keystore's account.
+    /// A client of the chosen home, or else of the account's. For a chat, use [`Self::client_of`].
     fn client(&self) -> Result<Client, Failure> {
         let deployment = self.deployment()?;
         let keystore = self.keystore(&deployment)?;

@@ -88,7 +88,7 @@ impl Context {
     }
 
     async fn find_chat(&self, name: &str) -> Result<(ChatId, NameBook), Failure> {
-        let mut book = NameBook::open(&self.client()?).await?;
+        let mut book = NameBook::open(&self.homes()?).await?;
         let Some(partner) = self.find_username(name).await? else {
             return Ok((book.find_chat(name).await?, book));
         };
@@ -160,15 +160,15 @@ impl Context {
         {
             return Ok(Keystore::load(&all.join(name))?.account);
         }
-        NameBook::open(&self.client()?).await?.find_account(name, chat, listed).await
+        NameBook::open(&self.homes()?).await?.find_account(name, chat, listed).await
     }
 
     /// Loads the contacts' names. With `--json`, or after a failure, there are only ids.
     pub(crate) async fn names(&self) -> Names {
-        let client = if self.global.json { None } else { self.client().ok() };
-        let Some(client) = client else { return Names::default() };
-        let book = Box::pin(NameBook::open(&client)).await.ok();
-        let own = client.signer().map(|signer| signer.account());
+        let homes = if self.global.json { None } else { self.homes().ok() };
+        let Some(homes) = homes else { return Names::default() };
+        let book = Box::pin(NameBook::open(&homes)).await.ok();
+        let own = homes.signer().ok().map(|signer| signer.account());
         Names { book, own }
     }
 }

@@ -147,7 +147,7 @@ impl Demo {
         let why = "Each chat gets its own key. The home encrypts the messages, splits the key into shares, and\n\
                    sends one share to each custodian. A single share reveals nothing about the key.";
         self.begin("Store chats", why)?;
-        let journals = at.imports_dir(&user.account())?;
+        let journals = at.imports_dir(&user.account(), user.home())?;
         let plan = ImportPlan { file, journals, part: Phase::All, files: true, copy: 0 };
         let progress = Arc::new(Progress::new("   storing", self.output, self.output.json));
         let done = import(&self.client, &at.secret()?, &plan, progress).await?;

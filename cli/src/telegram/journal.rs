@@ -1,7 +1,7 @@
 //! Records an import's progress, so that it can continue after an interruption.
 //!
 //! Idempotency keys make repeating an import safe for seven days. The journal makes it fast, and safe
-//! after that. Its file is `client/imports/ACCOUNT/ID.json`. It says what the home acknowledged,
+//! after that. Its file is `client/imports/ACCOUNT-HOME/ID.json`. It says what the home acknowledged,
 //! not what the home has now: a restore or a deletion may have come since.
 
 use quorate_client::exit::{Exit, Failure};

@@ -38,6 +38,7 @@ pub struct Room {
     pub keys: BTreeMap<(String, String), Written>,
     /// The number of deleted messages that the chat reports.
     pub deleted: u64,
+    pub genesis: String,
 }
 
 /// Faults to inject.
@@ -406,6 +407,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         epochs: 1,
         profile_epoch: Some(0),
         under_replicated: false,
+        genesis: Some(room.genesis.clone()),
         profile: profile.then(|| room.messages[0].content.clone()),
     }
 }
@@ -446,6 +448,7 @@ fn create(shared: &Shared, device: &str, request: CreateChat) -> Answer {
     let id = chat_id(&genesis).to_string();
     let room = store.rooms.entry(id.clone()).or_insert_with(|| Room {
         messages: vec![message(0, founding.creator, device, request.profile)],
+        genesis: genesis.payload.clone(),
         ..Room::default()
     });
     Ok(json!(chat_of(&id, room, false)))

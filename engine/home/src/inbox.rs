@@ -9,7 +9,7 @@ use crate::events::{Cursor, position};
 use crate::marks::mark;
 use crate::rows::{ChatRow, KvResult, records, table};
 use crate::{moderation, read};
-use quorate_authz::membership::{ChatKind, ChatPayload};
+use quorate_authz::membership::ChatPayload;
 use quorate_authz::standing::Role;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::TableId;
@@ -113,7 +113,7 @@ pub struct ChatPart {
     /// The two accounts of a dialogue, even if one has left.
     pub pair: Option<[AccountId; 2]>,
     takedown: Option<String>,
-    /// The payload of the genesis of a settings chat or a dialogue.
+    /// The payload of the genesis, which tells clients the kind and the home.
     genesis: Option<String>,
     position: Cursor,
     profile_revision: Revision,
@@ -151,13 +151,9 @@ impl ChatPart {
             true => whole_span(kv, &row)?,
             false => span(kv, &row, None, 1)?,
         };
-        let genesis = match row.summary.kind {
-            ChatKind::Settings | ChatKind::Dialogue { .. } => {
-                table::STATEMENT.get(kv, (chat, 0u64))?
-            }
-            _ => None,
-        };
-        let pair = match genesis.as_ref().map(|first| first.read("genesis")) {
+        let genesis = read::genesis(kv, chat)?;
+        let of_dialogue = genesis.as_ref().filter(|_| row.summary.kind.partner().is_some());
+        let pair = match of_dialogue.map(|first| first.read("genesis")) {
             Some(Ok(ChatPayload::Genesis(first))) => {
                 first.kind.partner().map(|with| [first.creator, with])
             }

@@ -149,6 +149,11 @@ pub fn chats_of(
     ids.filter_map(kv, limit, |(_, id), _| Ok(chat(kv, &id)?.map(|row| (id, row))))
 }
 
+/// The first statement of a chat's chain.
+pub fn genesis(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Envelope>> {
+    table::STATEMENT.get(kv, (chat, 0u64))
+}
+
 /// Statements of a chat's chain from number `from` on, in order, up to [`STATEMENTS_BYTES_MAX`].
 pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Vec<Envelope>> {
     let (mut out, mut bytes) = (Vec::new(), 0);

@@ -202,12 +202,21 @@ pub async fn log_in(
     name: &str,
     passphrase: Option<&Passphrase>,
 ) -> Result<(Keystore, Acceptance), Failure> {
-    let local = LocalAuthorities::of(layout)?;
+    log_in_with(&LocalAuthorities::of(layout)?, dir, name, passphrase).await
+}
+
+/// Like [`log_in`], for an account at [`LocalAuthorities::home`].
+pub async fn log_in_with(
+    local: &LocalAuthorities,
+    dir: &Path,
+    name: &str,
+    passphrase: Option<&Passphrase>,
+) -> Result<(Keystore, Acceptance), Failure> {
     let mut keystore = match Keystore::exists(dir) {
         true => unfinished(dir, passphrase)?,
         false => {
             let key = SigningKey::generate(&mut rand::rng());
-            let genesis = sign_genesis(&layout.deployment, &local.home, local.ids(), &key)?;
+            let genesis = sign_genesis(local.trusted.deployment(), &local.home, local.ids(), &key)?;
             Keystore::new(dir, name, genesis, key)?
         }
     };

@@ -28,6 +28,8 @@ use zeroize::Zeroizing;
 
 /// The file in the keystore's directory.
 pub const DEVICE_FILE: &str = "device.json";
+/// The file with the account's home, in a keystore that lacks the genesis.
+pub(crate) const HOME_FILE: &str = "home.json";
 /// Most statements that are stored. The oldest one after the genesis is dropped first.
 const STATEMENTS_MAX: usize = 64;
 
@@ -98,6 +100,14 @@ fn file(e: &FileError) -> Failure {
         _ => "check the file and the disk it is on".to_owned(),
     };
     Failure::new(Exit::Usage, "keystore", e, next)
+}
+
+/// Returns the home that `genesis` names, if it is the genesis of `account`.
+pub(crate) fn home_in_genesis(account: AccountId, genesis: &Envelope) -> Option<HomeId> {
+    match genesis.read("account statement") {
+        Ok(AccountPayload::Genesis(g)) if account_id(genesis) == account => Some(g.home),
+        _ => None,
+    }
 }
 
 /// Binds the encrypted key to its account.
@@ -258,8 +268,16 @@ impl Keystore {
 
     /// Signs for this device at `home`. Fails while the key is encrypted.
     pub fn signer(&self, home: HomeId) -> Result<Arc<Signer>, Failure> {
-        let signer = Signer::new(self.account, self.key()?, self.deployment, home);
-        Ok(signer.keeping(self.dir.join("founded")))
+        let geneses = self.dir.join(format!("founded-{home}"));
+        Ok(Signer::new(self.account, self.key()?, self.deployment, home).keeping(geneses))
+    }
+
+    /// The account's home, if this device has seen the genesis.
+    pub fn home(&self) -> Option<HomeId> {
+        let stored = || {
+            serde_json::from_slice(&small_file::read_limited(&self.dir.join(HOME_FILE)).ok()?).ok()
+        };
+        self.genesis().and_then(|genesis| home_in_genesis(self.account, genesis)).or_else(stored)
     }
 
     /// Stores the awaited statement, after the custodians have accepted it.

@@ -111,6 +111,11 @@ pub struct Service {
 }
 
 impl Service {
+    /// The home that has issued the credential.
+    pub fn home(&self) -> &HomeId {
+        &self.file.content.home
+    }
+
     /// Signs a token for appending to these chats, valid for some minutes. Fails for no chat, and for too many.
     pub fn token(&self, chats: &[ChatId]) -> Result<String, ServiceRefusal> {
         let not_before_s = (now_ms() / 1000).saturating_sub(BACKDATE_S);

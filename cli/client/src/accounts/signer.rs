@@ -131,6 +131,12 @@ impl Signer {
         BlobKey(Secret::take(&mut key))
     }
 
+    /// Returns a file name for a chat. Without the device's key, it does not show the chat.
+    pub(crate) fn file_name_of(&self, chat: ChatId) -> String {
+        let mut hasher = blake3::Hasher::new_derive_key("quorate 2026 file name of a chat");
+        hasher.update(self.key.seed().expose()).update(&chat.0).finalize().to_hex()[..32].to_owned()
+    }
+
     /// Makes grants expire after so many seconds, at most [`GRANT_LIFE_S`].
     #[must_use]
     pub fn with_grant_life(self: Arc<Self>, seconds: u64) -> Arc<Self> {

@@ -6,9 +6,10 @@
 use super::card::Tip;
 use super::registry::RegistryClient;
 use super::signer::now_ms;
-use super::trust::{Acceptance, TrustedCustodians};
-use crate::client::Client;
+use super::trust::{Acceptance, TrustedCustodians, unverified};
+use crate::client::{Client, ClientError};
 use crate::exit::{Exit, Failure};
+use crate::homes::{Homes, MissingHomes};
 use crate::small_file;
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
@@ -19,15 +20,18 @@ use quorate_protocol::api::{PostStatement, StatementAcks, SubmitAccountStatement
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long the home has to get a revocation or veto confirmed, before the client bypasses it.
 pub const HOME_WAIT: Duration = Duration::from_secs(10);
 
+/// Longest wait for all homes to confirm a statement that the custodians have already.
+const ALL_HOMES_WAIT: Duration = Duration::from_secs(15);
+
 /// The ways from this machine to the custodians.
 pub struct Submitter {
-    /// The home, or why it is not configured. It needs no signer.
-    pub home: Result<Client, Failure>,
+    /// The homes, or why they are not configured. They need no signer.
+    pub homes: Result<Homes, Failure>,
     /// The custodians themselves.
     pub direct: RegistryClient,
     /// Without the custodians' keys, the home's answer to a revocation is never enough.
@@ -50,11 +54,13 @@ pub fn payload_of(statement: &Envelope) -> Result<AccountStatement, Failure> {
     }
 }
 
-/// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
-pub fn unverified(name: &str) -> Failure {
-    let what = format!("cannot verify the custodians' signatures for {name}");
-    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and the charter";
-    Failure::new(Exit::Unavailable, "unverified", what, next)
+async fn post(
+    home: Client,
+    account: AccountId,
+    statement: &Envelope,
+) -> Result<StatementAcks, ClientError> {
+    let body = PostStatement { statement: statement.into() };
+    home.call(&SubmitAccountStatement { account, body }).await
 }
 
 impl Submitter {
@@ -70,6 +76,24 @@ impl Submitter {
         Ok(acceptance)
     }
 
+    /// Gives an accepted revocation or closing to every home, so that each acts on it at once.
+    ///
+    /// Returns the homes that did not confirm it. They get it from the custodians later.
+    pub async fn tell_all_homes(&self, statement: &Envelope) -> MissingHomes {
+        let (Ok(homes), Ok(s)) = (&self.homes, payload_of(statement)) else {
+            return MissingHomes::new();
+        };
+        if !homes.has_several() || !s.change.removes_rights() {
+            return MissingHomes::new();
+        }
+        let told = homes.ask_all(|home| post(home, s.account, statement));
+        let late = || Failure::new(Exit::Unavailable, "outcome_unknown", "no home answered", "");
+        match timeout(ALL_HOMES_WAIT, told).await.unwrap_or_else(|_| Err(late())) {
+            Ok(answers) => answers.missing,
+            Err(e) => homes.names().map(|name| (name.clone(), e.clone())).collect(),
+        }
+    }
+
     /// Submits a statement. [`HOME_WAIT`] counts from `started`.
     pub async fn submit(
         &self,
@@ -78,10 +102,9 @@ impl Submitter {
     ) -> Result<Submitted, Failure> {
         let AccountStatement { account, number, change, .. } = payload_of(statement)?;
         let through_home = async {
-            let body = PostStatement { statement: statement.into() };
-            let answer = self.home.clone()?.call(&SubmitAccountStatement { account, body }).await;
+            let answer = self.homes.clone()?.ask_any(|home| post(home, account, statement)).await;
             // A refusal has the same exit code through the home as straight from the custodians.
-            let acks = answer.map_err(|e| match Failure::from(e) {
+            let acks = answer.map_err(|e| match e {
                 e if e.exit == Exit::Usage && matches!(e.code, ErrorCode::Statement(_)) => {
                     Failure { exit: Exit::Denied, ..e }
                 }

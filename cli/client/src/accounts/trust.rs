@@ -64,6 +64,13 @@ fn unusable(what: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Usage, "trust", what.to_string(), TRUST_NEXT)
 }
 
+/// Makes the error for a statement called `name` whose acknowledgements cannot be verified.
+pub fn unverified(name: &str) -> Failure {
+    let what = format!("cannot verify the custodians' signatures for {name}");
+    let next = "run it again with --trust DIR, a directory with the custodians' descriptors and the charter";
+    Failure::new(Exit::Unavailable, "unverified", what, next)
+}
+
 /// Reads the descriptors of a local deployment, and returns their directory.
 pub(crate) fn trust_of_layout(layout: &Layout) -> Result<(Arc<TrustStore>, PathBuf), Failure> {
     let place = layout.home().nodes.first();
@@ -182,6 +189,14 @@ impl TrustedCustodians {
             missing: unblocked
                 .map_or_else(Vec::new, |policy| missing_sets(policy, &(&confirmed | &self.lost))),
         }
+    }
+
+    /// Whether a blocking set or a quorum of custodians has signed any tip of `chain`.
+    pub fn confirms_existence(&self, chain: ChainId, acks: &[StatementAck]) -> bool {
+        let signers = BTreeSet::from_iter(acks.iter().filter_map(|ack| self.verify(chain, ack)));
+        let is_enough =
+            |policy: &Policy| policy.satisfied_by(&signers) || self.unblocked(&signers).is_none();
+        !signers.is_empty() && self.policies.first().is_some_and(is_enough)
     }
 
     /// Verifies a proof offline. Returns the deletion with the level that its attestations support.

@@ -38,6 +38,8 @@ pub(super) struct Connection {
     pub client: Client,
     /// Whether it tries longer than a request does, and also while custodians are missing.
     pub is_persistent: bool,
+    /// Whether it stops trying once no node accepts a connection.
+    pub is_impatient: bool,
     access: Access,
     event_bytes_max: usize,
     /// Id of the last event.
@@ -53,6 +55,7 @@ impl Connection {
         Self {
             client: client.clone(),
             is_persistent: true,
+            is_impatient: false,
             access,
             event_bytes_max,
             last: None,
@@ -74,7 +77,14 @@ impl Connection {
         uri: impl FnOnce() -> String,
     ) -> Result<Option<String>, ClientError> {
         if self.open.is_none() {
-            self.open = Some(self.connect(&uri()).await?);
+            let (client, uri, is_impatient) = (self.client.clone(), uri(), self.is_impatient);
+            let open = tokio::select! {
+                biased;
+                open = self.connect(&uri) => open,
+                error = client.until_unreachable(), if is_impatient => Err(error),
+            };
+            // The caller may try again.
+            self.open = Some(open.inspect_err(|_| self.attempts = 0)?);
         }
         let data = self.read().await;
         if data.is_none() {
@@ -130,9 +140,7 @@ impl Connection {
                 break;
             }
         }
-        // The caller may try again.
-        self.attempts = 0;
-        Err(error)
+        Err(self.client.labelled(error))
     }
 
     async fn attempt(&self, uri: &str) -> Result<Open, ClientError> {

@@ -18,6 +18,8 @@ const PROBE_AFTER: Duration = Duration::from_millis(500);
 const COMPARE_AFTER: Duration = Duration::from_millis(300);
 /// The least time that a node is given after another node has answered its probe.
 const GRACE: Duration = Duration::from_millis(500);
+/// How often a home is probed while other homes wait for it.
+const PROBE_ALL_EVERY: Duration = Duration::from_secs(2);
 /// Forwarded requests before the leader is searched. A short command would gain nothing.
 const SEARCH_AFTER_REQUESTS: usize = 16;
 /// The least time between two searches, because the leader may be out of this client's reach.
@@ -115,6 +117,18 @@ impl NodeChoice {
                 }
             }
         }
+    }
+}
+
+/// Returns the last error once no node completes a TLS handshake.
+pub(super) async fn until_unreachable(transport: &Transport) -> SendError {
+    sleep(PROBE_AFTER).await;
+    loop {
+        let probes = (0..transport.nodes()).map(|node| Box::pin(transport.probe(node)));
+        if let Err(error) = select_ok(Vec::from_iter(probes)).await.map(drop) {
+            return error;
+        }
+        sleep(PROBE_ALL_EVERY).await;
     }
 }
 

@@ -3,10 +3,9 @@
 //! The cursor is computed from the rows, so any node can continue from any copy.
 
 use super::connection::Connection;
-use super::{Client, ClientError};
-use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::{ChatPayload, chat_id};
-use quorate_core::types::{AccountId, ChatId, Outcome};
+use super::{Client, ClientError, genesis};
+use crate::accounts::signer::Signer;
+use quorate_core::types::{ChatId, Outcome};
 use quorate_protocol::api::sync::{
     GENESIS_BYTES_MAX, InboxRow, MARKED_CHATS_MAX, ReadMark, SYNC_PATH, SetMark, SyncCursor,
     SyncEvent, UNMARKED_CHATS_MAX, slice_of,
@@ -91,6 +90,16 @@ impl Inbox {
     /// Whether the account had more chats than an inbox holds at the last sync.
     pub fn has_more(&self) -> bool {
         self.has_more
+    }
+
+    /// Takes one change from `source`, which has it already, without copying all its rows.
+    pub(crate) fn copy_change(&mut self, change: &InboxChange, source: &Self) {
+        (self.restored_ms, self.has_more) = (source.restored_ms, source.has_more);
+        match change {
+            InboxChange::Chat(row) => drop(self.rows.insert(row.chat, row.clone())),
+            InboxChange::Left(row) => drop(self.rows.remove(&row.chat)),
+            _ => {}
+        }
     }
 
     fn apply(&mut self, event: SyncEvent) -> Vec<InboxChange> {
@@ -181,6 +190,12 @@ impl InboxStream {
         }
     }
 
+    /// Like [`Self::next`], but fails within seconds if the stream cannot be reopened.
+    pub(crate) async fn next_unless_unreachable(&mut self) -> Result<InboxChange, ClientError> {
+        self.connection.is_impatient = true;
+        self.next().await
+    }
+
     /// Returns the changes before the next [`InboxChange::Synced`].
     pub async fn until_synced(&mut self) -> Result<Vec<InboxChange>, ClientError> {
         let mut changes = Vec::new();
@@ -211,7 +226,7 @@ impl InboxStream {
             let can_continue = self.connection.end(&code);
             return if can_continue { Ok(()) } else { Err(refusal(code, detail, next_step)) };
         }
-        let account = self.connection.client.signer().map(|signer| signer.account());
+        let signer = self.connection.client.signer().map(|signer| &**signer);
         let rows = match &event {
             SyncEvent::Slice { rows, .. } => rows.as_slice(),
             SyncEvent::Chat { row } => std::slice::from_ref(row),
@@ -221,9 +236,11 @@ impl InboxStream {
         if self.inbox.rows.len() + new > ROWS_MAX {
             return Err(ClientError::malformed(SYNC_PATH, "it has more rows than an inbox"));
         }
-        if let Some(row) = rows.iter().find(|row| is_too_long(row) || !fits_genesis(row, account)) {
-            let why =
-                format!("the row of chat {} is too long, or does not fit its genesis", row.chat);
+        if let Some(row) = rows.iter().find(|row| is_too_long(row) || !fits_genesis(row, signer)) {
+            let why = format!(
+                "the row of chat {} is too long, does not fit its genesis, or belongs to another home",
+                row.chat
+            );
             return Err(ClientError::malformed(SYNC_PATH, why));
         }
         if matches!(event, SyncEvent::Synced { .. }) {
@@ -240,25 +257,25 @@ fn is_too_long(row: &InboxRow) -> bool {
     texts.map(String::len).sum::<usize>() > ROW_TEXT_BYTES_MAX
 }
 
-/// Whether a row that claims to be a settings chat or a dialogue of `account` has such a genesis.
+/// Whether a row has the home, the kind and the partner that its genesis names.
 ///
-/// The device chooses these chats by their kind and partner, so a hostile home must not forge
-/// those. A chat's id is the hash of its genesis, so that needs no signature.
-fn fits_genesis(row: &InboxRow, account: Option<AccountId>) -> bool {
+/// The device chooses settings chats and dialogues by their kind and partner, so a hostile home
+/// must not forge those.
+fn fits_genesis(row: &InboxRow, signer: Option<&Signer>) -> bool {
+    let home = signer.map(Signer::home);
+    let Some(genesis) = genesis::verify(row.chat, row.genesis.as_deref(), home) else {
+        return false;
+    };
+    if row.kind != ChatKindName::from(genesis.kind.name()) {
+        return false;
+    }
     if !matches!(row.kind, ChatKindName::Settings | ChatKindName::Dialogue) {
         return row.partner.is_none();
     }
-    let envelope =
-        Envelope { payload: row.genesis.clone().unwrap_or_default(), signatures: Vec::new() };
-    let Ok(ChatPayload::Genesis(genesis)) = serde_json::from_str(&envelope.payload) else {
-        return false;
-    };
-    let is_pair = |own, partner| account.is_none_or(|a| a == own) && row.partner == partner;
+    let is_pair =
+        |own, partner| signer.is_none_or(|s| s.account() == own) && row.partner == partner;
     let with = genesis.kind.partner();
-    chat_id(&envelope) == row.chat
-        && row.kind == ChatKindName::from(genesis.kind.name())
-        && (is_pair(genesis.creator, with)
-            || with.is_some_and(|with| is_pair(with, Some(genesis.creator))))
+    is_pair(genesis.creator, with) || with.is_some_and(|with| is_pair(with, Some(genesis.creator)))
 }
 
 /// Returns `None` for an event of a later version. Skipping a known one would leave wrong rows.
@@ -296,11 +313,10 @@ fn refusal(code: ErrorCode, detail: String, next_step: String) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Signer;
     use InboxChange::{Chat, Left, Restored};
     use quorate_authz::membership::ChatKind;
     use quorate_core::crypto::sign::SigningKey;
-    use quorate_core::types::{DeploymentId, HomeId, Secret};
+    use quorate_core::types::{AccountId, DeploymentId, HomeId, Secret};
     use quorate_protocol::api::sync::InboxRole;
 
     fn row(first_byte: u8, kind: ChatKindName, mark: Option<u64>) -> InboxRow {
@@ -351,8 +367,12 @@ mod tests {
     }
 
     fn signer(account: u8) -> std::sync::Arc<Signer> {
+        signer_at(account, "ae")
+    }
+
+    fn signer_at(account: u8, home: &str) -> std::sync::Arc<Signer> {
         let key = SigningKey::from_seed(&Secret::take(&mut [account; 32]));
-        let home = HomeId::new("ae").unwrap();
+        let home = HomeId::new(home).unwrap();
         Signer::new(AccountId([account; 32]), key, DeploymentId([2; 16]), home)
     }
 
@@ -394,6 +414,23 @@ mod tests {
     }
 
     #[test]
+    fn a_home_cannot_list_the_chat_of_another_home() {
+        let (own, own_genesis) = signer(2).sign_chat_genesis(false);
+        let (other, other_genesis) = signer_at(2, "us").sign_chat_genesis(false);
+        let rewritten = other_genesis.payload.replace("\"us\"", "\"ae\"");
+        for (chat, genesis, is_accepted) in [
+            (own, Some(own_genesis.payload), true),
+            (own, None, false),
+            (other, Some(other_genesis.payload), false),
+            (other, Some(rewritten), false),
+        ] {
+            let row = InboxRow { chat, genesis, ..row(0, ChatKindName::Group, Some(0)) };
+            let event = serde_json::to_string(&SyncEvent::Chat { row }).unwrap();
+            assert_eq!(stream_of(1).receive(&event).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
     fn a_home_cannot_forge_the_partner_of_a_dialogue() {
         let kind = ChatKind::Dialogue { with: AccountId([2; 32]) };
         let (chat, genesis) = signer(1).genesis_for("key", kind, false, false).unwrap();
@@ -416,7 +453,10 @@ mod tests {
 
     #[test]
     fn a_home_cannot_fill_the_memory_with_rows_or_changes() {
-        let (mut stream, small) = (stream_of(1), row(0, ChatKindName::Group, None));
+        let (chat, genesis) = signer(1).sign_chat_genesis(false);
+        let small =
+            InboxRow { chat, genesis: Some(genesis.payload), ..row(0, ChatKindName::Group, None) };
+        let mut stream = stream_of(1);
         let event = |row| serde_json::to_string(&SyncEvent::Chat { row }).unwrap();
         let long = InboxRow { position: "1".repeat(ROW_TEXT_BYTES_MAX), ..small.clone() };
         assert!(stream.receive(&event(long)).is_err());

@@ -101,7 +101,8 @@ impl Client {
     pub async fn tip_for(&self, chat: ChatId, change: &ChatChange) -> Result<Tip, ClientError> {
         // Only members can list members.
         if let ChatChange::Join { invite, .. } = *change {
-            let tip = self.call(&GetChatTip { chat, query: TipQuery { invite } }).await?;
+            let query = TipQuery { invite, signed: false };
+            let tip = self.call(&GetChatTip { chat, query }).await?;
             return Ok((tip.number, tip.hash));
         }
         let page = self.members(&chat.to_string(), None, 1).await?;

@@ -10,6 +10,7 @@ mod deletions;
 mod error;
 mod events;
 mod failover;
+mod genesis;
 mod inbox;
 mod members;
 mod memory;
@@ -35,7 +36,7 @@ use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
 use quorate_authz::grant::{Claims, GrantAction};
-use quorate_core::types::{ChatId, Outcome, RequestId};
+use quorate_core::types::{ChatId, HomeId, Outcome, RequestId};
 use quorate_protocol::api::{EpochRange, Problem};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::{Access, Operation};
@@ -93,6 +94,8 @@ pub struct Client {
     reply_bytes_max: usize,
     /// The bytes that remain of [`Self::with_memory_limit`].
     memory_left: Option<Arc<AtomicUsize>>,
+    /// The home that errors name, if the deployment has several.
+    label: Option<HomeId>,
 }
 
 struct Request {
@@ -185,6 +188,7 @@ impl Client {
             on_budget_wait: None,
             reply_bytes_max: REPLY_BYTES_MAX,
             memory_left: None,
+            label: None,
         })
     }
 
@@ -199,6 +203,34 @@ impl Client {
             Credentials::Signer(signer) => Some(signer),
             _ => None,
         }
+    }
+
+    /// The home at which this client's grants or service tokens are valid.
+    pub fn home(&self) -> Option<&HomeId> {
+        match &self.credentials {
+            Credentials::Signer(signer) => Some(signer.home()),
+            Credentials::Service(service) => Some(service.home()),
+            Credentials::None | Credentials::Token(_) => None,
+        }
+    }
+
+    /// The same client, but its errors say which home does not answer.
+    pub(crate) fn with_label(self, home: HomeId) -> Self {
+        Self { label: Some(home), ..self }
+    }
+
+    fn labelled(&self, mut error: ClientError) -> ClientError {
+        if let (Some(home), ClientError::NotSent { detail } | ClientError::Unknown { detail }) =
+            (&self.label, &mut error)
+        {
+            *detail = format!("home {home}: {detail}");
+        }
+        error
+    }
+
+    /// Returns once no node accepts a connection. Run it beside a request that must not block.
+    pub(crate) async fn until_unreachable(&self) -> ClientError {
+        self.labelled(ClientError::send("", failover::until_unreachable(&self.transport).await))
     }
 
     /// The same client with other time limits.
@@ -328,6 +360,10 @@ impl Client {
     }
 
     async fn send(&self, request: &Request) -> Result<Bytes, ClientError> {
+        self.send_with_retries(request).await.map_err(|error| self.labelled(error))
+    }
+
+    async fn send_with_retries(&self, request: &Request) -> Result<Bytes, ClientError> {
         let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
         let (mut budget_wait_ms, mut last_problem) = (0, None);

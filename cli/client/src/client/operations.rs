@@ -74,7 +74,7 @@ impl Client {
         }
     }
 
-    /// Lists the account's chats, one page.
+    /// Lists the account's chats at this home, one page. Fails if one belongs to another home.
     pub async fn list_chats(
         &self,
         after: Option<&str>,
@@ -83,7 +83,13 @@ impl Client {
     ) -> Result<ChatList, ClientError> {
         let (after, limit) = (after.map(id).transpose()?, PageLimit(limit));
         let list = |profile| ListChats { query: ChatsQuery { after, limit, profile } };
-        let bare = self.call(&list(false)).await?;
+        let checked = |page: ChatList| {
+            for chat in &page.chats {
+                self.require_own(id(&chat.id)?, chat.genesis.as_deref())?;
+            }
+            Ok::<_, ClientError>(page)
+        };
+        let bare = checked(self.call(&list(false)).await?)?;
         if !profile || bare.chats.is_empty() {
             return Ok(bare);
         }
@@ -91,7 +97,8 @@ impl Client {
         let chats = bare.chats.iter().map(|c| id(&c.id)).collect::<Result<_, _>>()?;
         let epochs =
             bare.chats.iter().map(|c| c.profile_epoch.map_or(EpochRange::NONE, EpochRange::only));
-        self.call_for(&list(true), Some(Access::read(chats)), Some(epochs.collect())).await
+        let (access, epochs) = (Access::read(chats), epochs.collect());
+        checked(self.call_for(&list(true), Some(access), Some(epochs)).await?)
     }
 
     /// Gets a chat's metadata, and its profile if asked for.

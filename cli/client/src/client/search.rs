@@ -14,6 +14,7 @@ use quorate_protocol::api::{
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// How far one step goes back in several chats.
 const WINDOW_MS: u64 = 90 * 24 * 60 * 60 * 1000;
@@ -70,7 +71,10 @@ pub enum SearchGap {
 
 /// A search in progress. Call [`Search::step`] until [`Search::end`] returns a reason.
 pub struct Search {
-    client: Client,
+    /// The client of each home that is asked.
+    clients: Vec<Client>,
+    /// The index in `clients` for each chat.
+    homes: BTreeMap<ChatId, usize>,
     filter: SearchRequest,
     state: SearchState,
 }
@@ -78,55 +82,102 @@ pub struct Search {
 impl Client {
     /// Prepares a search of these chats. The home gets a grant for each of them.
     pub fn search(&self, chats: &[ChatId], options: SearchOptions) -> Search {
-        let state = SearchState::new(chats, options.limit, options.exhaustive, now_ms());
-        Search { client: self.collector().with_small_replies(), filter: options.filter, state }
+        Search::new(vec![(self.clone(), chats.to_vec())], options)
     }
 }
 
 impl Search {
+    /// Prepares a search of chats at several homes.
+    ///
+    /// A home gets the words only if it has a chat here, and grants only for its own chats.
+    pub fn new(mut chats: Vec<(Client, Vec<ChatId>)>, options: SearchOptions) -> Self {
+        chats.retain(|(_, chats)| !chats.is_empty());
+        let (mut clients, mut homes) = (Vec::new(), BTreeMap::new());
+        for (client, chats) in chats {
+            homes.extend(chats.into_iter().map(|chat| (chat, clients.len())));
+            clients.push(client.collector().with_small_replies());
+        }
+        let all = Vec::from_iter(homes.keys().copied());
+        let state = SearchState::new(&all, options.limit, options.exhaustive, now_ms());
+        Self { clients, homes, filter: options.filter, state }
+    }
+
     /// Goes further back, and returns the next hits, newest first. There may be none.
     ///
     /// A hit has no text: read it with [`Client::message`]. It may have changed meanwhile.
-    /// A chat that the home refuses becomes a gap, unless it refuses all. After an error, the
-    /// step can be repeated.
+    /// A chat that its home refuses becomes a gap, unless all are refused. Among several homes,
+    /// so do the chats of one that fails. After an error, the step can be repeated.
     pub async fn step(&mut self) -> Result<Vec<(ChatId, SearchHit)>, ClientError> {
         self.state.refused = None;
         let horizon_ms = self.state.horizon_ms();
-        for group in self.state.due(horizon_ms).chunks(GRANT_CHATS_MAX) {
-            // Under one grant, the home fetches the keys of all these chats together.
-            let access = Access::search(group.iter().map(|n| self.state.chats[*n].id).collect());
-            let signer = self.client.signer();
-            let token = signer.and_then(|signer| signer.token(&access).ok());
-            let mut calls = Vec::new();
-            for &n in group {
-                let operation = self.state.request(n, horizon_ms, &self.filter);
-                let (client, access) = (&self.client, Some(access.clone()));
-                calls.push(async move { client.call_under(&operation, access).await });
-            }
-            for (&n, reply) in group.iter().zip(join_all(calls).await) {
-                let mut page = match reply {
-                    Ok(page) => page,
-                    Err(e @ ClientError::Problem(_)) => {
-                        self.state.chats[n].failure = Some(e);
-                        continue;
+        let (due, mut asked) = (self.state.due(horizon_ms), Vec::new());
+        for home in 0..self.clients.len() {
+            let is_there = |n: &usize| self.homes[&self.state.chats[*n].id] == home;
+            asked.push(self.ask(home, due.iter().copied().filter(is_there).collect(), horizon_ms));
+        }
+        let replies = join_all(asked).await;
+        for (home, replies) in replies.into_iter().enumerate() {
+            for (n, reply) in replies {
+                match reply {
+                    Ok(page) => self.state.record(n, horizon_ms, page),
+                    Err(e @ ClientError::Problem(_)) => self.state.chats[n].failure = Some(e),
+                    Err(e) if self.clients.len() == 1 => return Err(e),
+                    Err(e) => {
+                        let open = self.state.chats.iter_mut().filter(|chat| chat.is_open());
+                        for chat in open.filter(|chat| self.homes[&chat.id] == home) {
+                            chat.failure = Some(e.clone());
+                        }
                     }
-                    Err(e) => return Err(e),
-                };
-                if let (Some(signer), Some(token)) = (signer, &token)
-                    && page.stopped.take_if(|s| s.code == ErrorCode::GrantCeilingSpent).is_some()
-                {
-                    signer.forget(token.expose());
                 }
-                self.state.record(n, horizon_ms, page);
-            }
-            if self.state.refused.is_some() {
-                break;
             }
         }
         match self.state.total_failure() {
             Some(e) => Err(e),
             None => Ok(self.state.take_hits()),
         }
+    }
+
+    /// Gets the next page of the `due` chats of one home, until it fails or custodians refuse.
+    async fn ask(
+        &self,
+        home: usize,
+        due: Vec<usize>,
+        horizon_ms: Option<u64>,
+    ) -> Vec<(usize, Result<SearchPage, ClientError>)> {
+        let (client, mut all) = (&self.clients[home], Vec::new());
+        for group in due.chunks(GRANT_CHATS_MAX) {
+            // Under one grant, the home fetches the keys of all these chats together.
+            let access = Access::search(group.iter().map(|n| self.state.chats[*n].id).collect());
+            let token = client.signer().and_then(|signer| signer.token(&access).ok());
+            let mut calls = Vec::new();
+            for &n in group {
+                let operation = self.state.request(n, horizon_ms, &self.filter);
+                let access = Some(access.clone());
+                calls.push(async move { client.call_under(&operation, access).await });
+            }
+            let replies = tokio::select! {
+                biased;
+                replies = join_all(calls) => replies,
+                e = client.until_unreachable(), if self.clients.len() > 1 => vec![Err(e)],
+            };
+            let mut is_last = false;
+            for (&n, mut reply) in group.iter().zip(replies) {
+                if let (Ok(page), Some(signer), Some(token)) = (&mut reply, client.signer(), &token)
+                    && page.stopped.take_if(|s| s.code == ErrorCode::GrantCeilingSpent).is_some()
+                {
+                    signer.forget(token.expose());
+                }
+                is_last |= match &reply {
+                    Ok(page) => page.stopped.is_some(),
+                    Err(e) => !matches!(e, ClientError::Problem(_)),
+                };
+                all.push((n, reply));
+            }
+            if is_last {
+                break;
+            }
+        }
+        all
     }
 
     /// Steps until the search ends, and returns all further hits.

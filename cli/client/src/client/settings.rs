@@ -144,12 +144,13 @@ impl Settings {
 
     /// Sends a draft and deletes it, so that its text does not outlive the message.
     ///
-    /// After a failure, call it again on the same device: the message is sent only once.
-    pub async fn send_draft(&mut self, draft: &Draft) -> Result<Written, ClientError> {
+    /// `to` is the client of the chat's home. After a failure, call it again on the same device:
+    /// the message is sent only once.
+    pub async fn send_draft(&mut self, draft: &Draft, to: &Client) -> Result<Written, ClientError> {
         let Draft { stored: (chat, id), saved_ms, .. } = draft;
         let idempotency_key = format!("draft-{saved_ms}-{id}-{:.8}", chat.to_string());
         let message = NewMessage { idempotency_key, content: draft.content.clone() };
-        let written = self.client.append_one(draft.chat, message).await?;
+        let written = to.append_one(draft.chat, message).await?;
         self.delete(draft.stored).await?;
         self.drafts.retain(|other| other.stored != draft.stored);
         Ok(written)

@@ -4,7 +4,7 @@ use super::text::fold;
 use crate::accounts::Signer;
 use crate::exit::{Exit, Failure};
 use quorate_core::crypto::device_file::{PIECE_BYTES, PLAIN_BYTES, PieceReader, seal_piece};
-use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_core::types::{AccountId, BlobId, ChatId, HomeId};
 use quorate_net::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,8 +21,8 @@ const USED_NAMES_MAX: usize = 10_000;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct NameCache {
-    /// When the home was last restored. After a restore, a revision can stand for another text.
-    pub(super) restored_ms: u64,
+    /// When each home was last restored. After a restore, a revision can stand for another text.
+    pub(super) restored_ms: BTreeMap<HomeId, u64>,
     /// The settings chats that `contacts` came from, each with its position.
     pub(super) settings: Vec<(ChatId, String)>,
     pub(super) contacts: BTreeMap<AccountId, String>,
@@ -93,6 +93,8 @@ impl UsedNames {
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Title {
+    /// The chat's home. The title stays while that does not answer.
+    pub(super) home: HomeId,
     /// The profile's revision.
     pub(super) revision: u32,
     /// Empty if the profile has no title.

@@ -4,7 +4,7 @@ use super::cache::{NameCache, UsedName};
 use super::text::{SHORT_ID_CHARS, clean, fold, short_id};
 use crate::exit::{Exit, Failure};
 use crate::forward::{COMMANDS_TITLE, REPORTS_TITLE};
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::code::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,12 @@ pub(super) const LISTED_MAX: usize = 20;
 #[derive(Default)]
 pub(super) struct KnownNames {
     pub(super) rows: BTreeMap<ChatId, InboxRow>,
+    /// The home of each row.
+    pub(super) homes: BTreeMap<ChatId, HomeId>,
+    /// The account's home.
+    pub(super) own: Option<HomeId>,
+    /// Why the rows of some home are missing.
+    pub(super) outage: Option<Failure>,
     pub(super) cache: NameCache,
 }
 
@@ -151,6 +157,7 @@ impl KnownNames {
 
         let chat = match (&Vec::from_iter(found)[..], &without_dialogue[..]) {
             ([chat], []) => *chat,
+            ([], _) if self.outage.is_some() => return Err(no_chat(name, self.outage.as_ref())),
             ([], []) => return Err(no_chat(name, unchecked)),
             ([], [account]) => {
                 let what = format!("you have no dialogue with {}", self.person(account));
@@ -217,11 +224,27 @@ impl KnownNames {
                 let what = format!("found {found}, but cannot read all other names: {}", e.what);
                 Err(Failure { what, next, ..e.clone() })
             }
+            (None, _)
+                if let Some(e) = self.outage.as_ref().filter(|_| self.has_rival(name, chat)) =>
+            {
+                let what =
+                    format!("found {found}, but another chat may have this name: {}", e.what);
+                Err(Failure { what, next, ..e.clone() })
+            }
             _ => {
                 self.cache.used.insert(new);
                 Ok(())
             }
         }
+    }
+
+    /// Whether the user may mean a chat at a home that does not answer.
+    ///
+    /// Another home than the account's could copy a name, and wait for an outage.
+    fn has_rival(&self, name: &str, chat: ChatId) -> bool {
+        let mut hidden = self.cache.titles.iter().filter(|(id, _)| !self.rows.contains_key(*id));
+        self.homes.get(&chat) != self.own.as_ref()
+            || hidden.any(|(_, title)| fold(&title.text) == fold(name))
     }
 
     /// Returns the contacts and the partners in dialogues that `name` can stand for.
@@ -309,9 +332,15 @@ mod tests {
                 profile_epoch: 0,
             };
             self.rows.insert(chat, row);
-            self.cache
-                .titles
-                .insert(chat, Title { revision: 0, text: clean(title), is_own: false });
+            self.cache.titles.insert(
+                chat,
+                Title {
+                    home: "ae".parse().unwrap(),
+                    revision: 0,
+                    text: clean(title),
+                    is_own: false,
+                },
+            );
         }
 
         /// Returns the first byte of the chosen chat in hex, or the error's code.
@@ -399,6 +428,22 @@ mod tests {
         known.put(0x11, "Family 2027", true, None);
         let found = ["Family", "Family", "2222", "Family"].map(|name| known.find(name));
         assert_eq!(found, ["name_moved", "name_moved", "22", "22"]);
+    }
+
+    #[test]
+    fn a_home_cannot_take_a_name_while_another_home_is_down() {
+        let mut known = KnownNames { own: "ae".parse().ok(), ..KnownNames::default() };
+        let chats = [(0x11, "Own", "ae"), (0x22, "Used", "us"), (0x33, "Family", "us")];
+        for (id, title, home) in chats {
+            known.put(id, title, true, None);
+            known.homes.insert(ChatId([id; 32]), home.parse().unwrap());
+        }
+        assert_eq!(known.find("Used"), "22");
+        known.outage = Some(Failure::new(Exit::Unavailable, "unreachable", "", ""));
+        let found = ["Own", "Used", "Family", "Absent"].map(|name| known.find(name));
+        assert_eq!(found, ["11", "22", "unreachable", "unreachable"]);
+        known.outage = None;
+        assert_eq!(known.find("Family"), "33");
     }
 
     #[test]

@@ -14,11 +14,12 @@ pub use text::{SHORT_ID_CHARS, clean, fold, short_id};
 use crate::accounts::Signer;
 use crate::client::{Client, ClientError, Inbox};
 use crate::exit::{Exit, Failure};
+use crate::homes::{Homes, Inboxes, MissingHomes};
 use cache::{NameCache, Title};
 use futures::future::join_all;
 use matching::{KnownNames, LISTED_MAX, as_prefix, is_short_id};
 use quorate_core::types::content::ContentView;
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::api::{GetMessage, ListMembers, MembersQuery, Message};
@@ -40,7 +41,7 @@ const TITLE_KEYS_MAX: u32 = 2;
 
 /// The titles and contacts of an account, with a cache in its keystore.
 pub struct NameBook {
-    client: Client,
+    homes: Homes,
     signer: Arc<Signer>,
     known: KnownNames,
     /// The cache as it is in the keystore.
@@ -48,70 +49,100 @@ pub struct NameBook {
     /// Why the contacts could not be read.
     contacts_failure: Option<Failure>,
     has_more: bool,
+    missing: MissingHomes,
 }
 
 impl NameBook {
-    /// Gets the inbox, and the contacts if they have changed. Drops outdated titles.
-    pub async fn open(client: &Client) -> Result<Self, Failure> {
-        let signer = client.signer().ok_or(ClientError::NoKeystore)?.clone();
-        let inbox = client.inbox().await.map_err(Failure::from).inspect_err(|e| {
+    /// Gets the inboxes, and the contacts if they have changed. Drops outdated titles.
+    pub async fn open(homes: &Homes) -> Result<Self, Failure> {
+        let signer = homes.signer()?.clone();
+        let inboxes = homes.inbox().await.inspect_err(|e| {
             // The device may be revoked, or the account closed. But the home can also pretend that.
             if e.exit == Exit::Denied {
                 cache::forget_texts(&signer);
             }
         })?;
+        Self::of(homes, &inboxes).await
+    }
+
+    /// Like [`Self::open`], for a program that has the inboxes already.
+    pub async fn of(homes: &Homes, inboxes: &Inboxes) -> Result<Self, Failure> {
+        let signer = homes.signer()?.clone();
         let saved = NameCache::load(&signer);
-        let known = KnownNames { cache: saved.clone(), ..KnownNames::default() };
+        // Without the account's home, only the contacts are missing.
+        let own = homes.own_name().await;
         let mut book = Self {
-            client: client.clone(),
+            homes: homes.clone(),
             signer,
-            known,
+            contacts_failure: own.as_ref().err().cloned(),
+            known: KnownNames { cache: saved.clone(), own: own.ok(), ..KnownNames::default() },
             saved,
-            contacts_failure: None,
             has_more: false,
+            missing: MissingHomes::new(),
         };
-        book.update(&inbox).await;
+        book.update(inboxes).await;
         Ok(book)
     }
 
-    /// Takes newer rows, for a program that follows the inbox.
-    pub async fn update(&mut self, inbox: &Inbox) {
-        self.has_more = inbox.has_more();
-        let KnownNames { rows, cache } = &mut self.known;
-        *rows = inbox.rows().map(|row| (row.chat, row.clone())).collect();
-        if cache.restored_ms != inbox.restored_ms() {
-            let used = std::mem::take(&mut cache.used);
-            *cache = NameCache { restored_ms: inbox.restored_ms(), used, ..NameCache::default() };
-        }
-        cache.used.redact(|chat| rows.contains_key(chat));
-        cache.titles.retain(|chat, title| {
-            rows.get(chat).is_some_and(|row| row.profile_revision <= title.revision)
+    /// Takes newer rows, for a program that follows the inboxes.
+    pub async fn update(&mut self, inboxes: &Inboxes) {
+        (self.has_more, self.missing) = (inboxes.has_more(), inboxes.missing.clone());
+        let KnownNames { rows, homes, own, outage, cache } = &mut self.known;
+        *outage = self.missing.iter().next().map(|(home, e)| Failure {
+            what: format!("the chats of home {home} are missing: {}", e.what),
+            ..e.clone()
         });
-        let settings = Vec::from_iter(inbox.settings_rows().map(|r| (r.chat, r.position.clone())));
-        if cache.settings != settings {
-            cache.contacts.clear();
-            cache.settings.clear();
-            let read = tokio::time::timeout(CONTACTS_WAIT, self.client.settings(inbox)).await;
-            let late = || ClientError::Unknown { detail: "the contacts did not arrive".into() };
-            self.contacts_failure = match read.unwrap_or_else(|_| Err(late())) {
-                Ok(read) => {
-                    let contacts = read.contacts().into_iter();
-                    cache.contacts = contacts.map(|c| (c.account, clean(&c.name))).collect();
-                    cache.settings = settings;
-                    None
+        *rows = inboxes.rows().map(|row| (row.chat, row.clone())).collect();
+        homes.clear();
+        for (home, inbox) in &inboxes.homes {
+            homes.extend(inbox.rows().map(|row| (row.chat, home.clone())));
+            let former = cache.restored_ms.insert(home.clone(), inbox.restored_ms());
+            if former != Some(inbox.restored_ms()) {
+                cache.titles.retain(|_, title| title.home != *home);
+                if own.as_ref() == Some(home) {
+                    cache.contacts.clear();
+                    cache.settings.clear();
                 }
-                Err(e) => Some(e.into()),
+            }
+        }
+        cache.titles.retain(|chat, title| match rows.get(chat) {
+            Some(row) => row.profile_revision <= title.revision,
+            None => self.missing.contains_key(&title.home),
+        });
+        cache.used.redact(|chat| rows.contains_key(chat) || cache.titles.contains_key(chat));
+        if let Some(own) = own.clone() {
+            self.contacts_failure = match (inboxes.missing.get(&own), inboxes.homes.get(&own)) {
+                (None, Some(inbox)) => self.read_contacts(&own, inbox).await.err(),
+                // The cached contacts stay in use.
+                (failure, _) => failure.cloned(),
             };
         }
         self.save();
     }
 
+    /// Reads the contacts from the account's home, unless the cache has them.
+    async fn read_contacts(&mut self, home: &HomeId, inbox: &Inbox) -> Result<(), Failure> {
+        let cache = &mut self.known.cache;
+        let settings = Vec::from_iter(inbox.settings_rows().map(|r| (r.chat, r.position.clone())));
+        if cache.settings != settings {
+            cache.contacts.clear();
+            cache.settings.clear();
+            let client = self.homes.at(home)?;
+            let read = tokio::time::timeout(CONTACTS_WAIT, client.settings(inbox)).await;
+            let late = |_| ClientError::Unknown { detail: "the contacts did not arrive".into() };
+            let contacts = read.map_err(late)??.contacts().into_iter();
+            cache.contacts = contacts.map(|c| (c.account, clean(&c.name))).collect();
+            cache.settings = settings;
+        }
+        Ok(())
+    }
+
     /// Saves titles and contacts, and keeps the names that other commands have used meanwhile.
     fn save(&mut self) {
-        let KnownNames { rows, cache } = &mut self.known;
+        let KnownNames { rows, cache, .. } = &mut self.known;
         if *cache != self.saved && self.signer.keystore_dir().is_some() {
             cache.used = NameCache::load(&self.signer).used;
-            cache.used.redact(|chat| rows.contains_key(chat));
+            cache.used.redact(|chat| rows.contains_key(chat) || cache.titles.contains_key(chat));
         }
         self.save_all();
     }
@@ -135,11 +166,26 @@ impl NameBook {
         self.has_more
     }
 
+    /// Returns the home of one of the [`Self::chats`].
+    pub fn home(&self, chat: &ChatId) -> Option<&HomeId> {
+        self.known.homes.get(chat)
+    }
+
+    /// Returns a chat's home, if that is not the account's.
+    pub fn foreign_home(&self, chat: &ChatId) -> Option<&HomeId> {
+        self.home(chat).filter(|home| Some(*home) != self.known.own.as_ref())
+    }
+
+    /// Returns the homes whose chats are left out.
+    pub fn missing(&self) -> &MissingHomes {
+        &self.missing
+    }
+
     /// Fetches those titles that are not cached. Each can cost the release of one key.
     ///
     /// Fails if some are still missing, except those that this account may not read.
     pub async fn load_titles(&mut self, chats: &[ChatId]) -> Result<(), Failure> {
-        let KnownNames { rows, cache } = &mut self.known;
+        let KnownNames { rows, homes, cache, .. } = &mut self.known;
         let mut missing = chats.to_vec();
         missing.retain(|chat| rows.contains_key(chat) && !cache.titles.contains_key(chat));
         let mut result = Ok(());
@@ -149,22 +195,43 @@ impl NameBook {
             result = Err(Failure::new(Exit::Unavailable, "titles_missing", what, next));
             missing.truncate(FETCHED_TITLES_MAX);
         }
-        for batch in missing.chunks(REQUESTS_AT_ONCE) {
-            let client = &self.client;
+        let mut failed_homes = Vec::new();
+        missing.sort_by_key(|chat| &homes[chat]);
+        let by_home = Vec::from_iter(missing.chunk_by(|a, b| homes[a] == homes[b]));
+        let mut batches = Vec::new();
+        for chats in by_home {
+            batches.extend(chats.chunks(REQUESTS_AT_ONCE));
+        }
+        for batch in batches {
+            let home = &homes[&batch[0]];
+            if failed_homes.contains(&home) {
+                continue;
+            }
+            let client = &self.homes.at(home)?;
             let fetch = |chat: ChatId| {
                 let epoch = rows[&chat].profile_epoch;
                 async move { (chat, read_profile(client, chat, epoch).await) }
             };
+            let fetches = join_all(Vec::from_iter(batch.iter().copied().map(fetch)));
+            let fetched = self.homes.unless_down(home, async { Ok::<_, Failure>(fetches.await) });
+            let profiles = match fetched.await {
+                Ok(profiles) => profiles,
+                Err(e) => {
+                    failed_homes.push(home);
+                    result = Err(e);
+                    continue;
+                }
+            };
             let mut failed = 0;
-            for (chat, profile) in join_all(Vec::from_iter(batch.iter().copied().map(fetch))).await
-            {
+            for (chat, profile) in profiles {
                 match profile {
                     Ok(profile) => {
                         let text = clean(ContentView::new(&profile.content).title().unwrap_or(""));
                         let is_own = profile.account == self.signer.account();
-                        cache
-                            .titles
-                            .insert(chat, Title { revision: profile.revision, text, is_own });
+                        cache.titles.insert(
+                            chat,
+                            Title { home: home.clone(), revision: profile.revision, text, is_own },
+                        );
                     }
                     Err(e) if is_refusal(&e) => {}
                     Err(e) => (failed, result) = (failed + 1, Err(e.into())),
@@ -172,7 +239,7 @@ impl NameBook {
             }
             // The custodians are unavailable, or the budget is exhausted.
             if failed == batch.len() {
-                break;
+                failed_homes.push(home);
             }
         }
         self.save();
@@ -213,9 +280,13 @@ impl NameBook {
         chat
     }
 
-    /// Finds the accepted dialogues with `partner` that have no title, and that they have not left.
+    /// Finds the dialogues with `partner` that have no title, and that they have not left.
+    ///
+    /// The accepted ones come first.
     pub async fn untitled_dialogues(&mut self, partner: AccountId) -> Result<Vec<ChatId>, Failure> {
-        let mut chats = self.dialogues(partner);
+        let rows = self.chats().into_iter();
+        let rows = rows.filter(|row| row.partner == Some(partner) && !row.partner_left);
+        let mut chats = Vec::from_iter(rows.map(|row| row.chat));
         self.load_titles(&chats).await?;
         chats.retain(|chat| self.known.cache.titles.get(chat).is_some_and(|t| t.text.is_empty()));
         Ok(chats)
@@ -281,11 +352,14 @@ impl NameBook {
         &self,
         chat: ChatId,
         prefix: &str,
-    ) -> Result<Vec<AccountId>, ClientError> {
+    ) -> Result<Vec<AccountId>, Failure> {
+        let client = match self.home(&chat) {
+            Some(home) => self.homes.at(home)?,
+            None => self.homes.of_chat(chat).await?,
+        };
         let after = format!("{prefix:0<64}").parse().ok();
         let query = MembersQuery { after, limit: PageLimit(LISTED_MAX) };
-        let members = match self
-            .client
+        let members = match client
             .with_small_replies()
             .with_key_ceiling(chat, EpochRange::NONE, 1)?
             .call(&ListMembers { chat, query })

@@ -74,8 +74,7 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
             return Err(Failure::usage("closing an account cannot be undone", next));
         }
         AccountCommand::Close { secret_fd, .. } => {
-            let text = "Closed the account. Chats that nobody else can read are being destroyed; other people keep their copies.";
-            (AccountChange::Close, secret_fd, text.to_owned())
+            return Session::open(context)?.close(secret_fd).await;
         }
         AccountCommand::Inactivity { months, .. } if !INACTIVITY_MONTHS.contains(&months) => {
             return Err(Failure::usage(IdentityRefusal::Inactivity(months), "choose one of them"));
@@ -86,10 +85,6 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         }
     };
     let mut session = Session::open(context)?;
-    if change == AccountChange::Close && session.keystore.closed {
-        let value = serde_json::json!({"done": true, "repeated": true});
-        return context.done(&value, || "The account was already closed.".to_owned());
-    }
     let secret = session.present_secret(secret_fd).await?;
     session.change(change, secret.as_slice(), &text).await
 }

@@ -1,10 +1,14 @@
 //! `quorate account block|unblock|blocks`.
 
 use crate::commands::Context;
+use crate::commands::homes::require_all;
 use crate::commands::names::AccountArg;
 use crate::output::{list, table};
 use quorate_client::exit::CommandResult;
+use quorate_core::types::AccountId;
+use quorate_protocol::api::moderation::Blocks;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum BlocksCommand {
@@ -22,20 +26,34 @@ pub enum BlocksCommand {
     Blocks,
 }
 
+/// Merges the blocks of all homes. An account that some home lacks counts as `incomplete`.
+pub(super) fn merge<'a>(all: impl Iterator<Item = &'a Blocks> + Clone) -> Blocks {
+    let sets = Vec::from_iter(all.clone().map(|b| BTreeSet::from_iter(b.accounts.iter().copied())));
+    let listed = BTreeSet::from_iter(all.flat_map(|b| b.accounts.iter().chain(&b.incomplete)));
+    let is_everywhere = |account: &AccountId| sets.iter().all(|set| set.contains(account));
+    let (accounts, incomplete) = listed.into_iter().copied().partition(is_everywhere);
+    Blocks { accounts, incomplete }
+}
+
 pub async fn run(command: BlocksCommand, context: &Context) -> CommandResult {
-    let client = context.client()?;
+    // Each home enforces blocks for its own chats.
+    let homes = context.homes()?;
+    let list_all = || homes.ask_all(|client| async move { client.blocks().await });
+    let (what, next) = ("not every home has the change", "run the command again later");
     match command {
         BlocksCommand::Block { account } => {
             let account = context.account(&account).await?;
-            client.block(account).await?;
+            let done = homes.ask_all(|client| async move { client.block(account).await }).await?;
+            require_all(&done.missing, what, next)?;
             let value = json!({"account": account, "blocked": true});
             context.done(&value, || format!("Blocked account {account}."))
         }
         BlocksCommand::Unblock { account } => {
-            let blocks = client.blocks().await?;
+            let blocks = merge(list_all().await?.answered.values());
             let listed = [blocks.accounts, blocks.incomplete].concat();
             let account = context.account_among(None, &listed, &account).await?;
-            client.unblock(account).await?;
+            let done = homes.ask_all(|client| async move { client.unblock(account).await }).await?;
+            require_all(&done.missing, what, next)?;
             let value = json!({"account": account, "blocked": false});
             context.done(&value, || match listed.contains(&account) {
                 true => format!("Unblocked account {account}."),
@@ -43,7 +61,9 @@ pub async fn run(command: BlocksCommand, context: &Context) -> CommandResult {
             })
         }
         BlocksCommand::Blocks => {
-            let (blocks, names) = (client.blocks().await?, context.names().await);
+            let all = list_all().await?;
+            context.remark_missing(&all.missing);
+            let (blocks, names) = (merge(all.answered.values()), context.names().await);
             let rows = blocks.accounts.iter();
             let rows = rows.map(|id| [id.to_string(), names.contact(id).unwrap_or_default()]);
             let heading = "Blocked in only some chats; block or unblock them again";

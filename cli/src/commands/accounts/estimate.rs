@@ -63,13 +63,15 @@ impl Estimate {
     async fn of(context: &Context) -> Result<Self, Failure> {
         let Session { deployment, keystore, .. } = Session::open(context)?;
         let (mut this, mut answering, mut failure) = (Self::default(), None, None);
-        for home in &deployment.file.homes {
-            let at = deployment.at(&home.name)?;
-            let client = at.client(Some(at.signer(&keystore)?))?.collector();
-            match this.count(&client).await {
+        let homes = context.homes()?;
+        let reachable = homes.reachable().await?;
+        this.missing_homes.extend(reachable.missing.keys().map(ToString::to_string));
+        for (home, client) in reachable.answered {
+            let client = client.collector();
+            match homes.unless_down(&home, this.count(&client)).await {
                 Ok(()) => answering = answering.or(Some(client)),
                 Err(e) => {
-                    this.missing_homes.push(home.name.clone());
+                    this.missing_homes.push(home.to_string());
                     failure = Some(e);
                 }
             }

@@ -2,22 +2,29 @@
 //!
 //! A file gets its name only when it is complete. A chat's `chat.json` is written last, so another
 //! run keeps a chat that has it, unless the chat or its files have changed since.
+//! An export that lacks a home is signed too, but says so, and another run continues it.
 
+use super::blocks;
+use super::estimate::CHATS_AT_ONCE;
 use super::session::Session;
 use crate::commands::Context;
+use crate::commands::homes::{AtHome, names_of, require_all};
 use crate::output::list;
 use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::export::export_alone;
 use crate::telegram::files::download::MediaWriter;
+use futures::StreamExt;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_client::accounts::now_ms;
 use quorate_client::directory::{Directory, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, objects};
+use quorate_client::homes::{Answers, unlisted_home};
+use quorate_client::{Client, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
-use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, PublicKey};
+use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
 use quorate_net::pki::files::make_dir;
+use quorate_protocol::api::moderation::Blocks;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
 use quorate_protocol::api::sync::MARKED_CHATS_MAX;
 use quorate_protocol::api::{ChainQuery, Chat, ChatKindName, GetAccountChain, Member};
@@ -35,6 +42,8 @@ const OWNER: &str = "account.json";
 /// The hashes of all other files, as `b3sum --check` reads them.
 const HASHES: &str = "BLAKE3SUMS";
 const SIGNATURE: &str = "signature.json";
+/// The homes that the export lacks, each with the reason. A complete export has no such file.
+const INCOMPLETE: &str = "INCOMPLETE.json";
 const PAGE: usize = 200;
 
 /// The payload of [`SIGNATURE`].
@@ -99,95 +108,192 @@ fn hash_files(dir: &Directory, root: PathBuf) -> io::Result<String> {
     Ok(lines.into_values().collect())
 }
 
-/// Opens a directory that is empty, or has an unfinished export of `account`.
+/// Opens a directory that is empty, or has an unfinished or incomplete export of `account`.
 fn begin(path: &Path, account: AccountId) -> Result<Directory, Failure> {
     if !path.exists() {
         make_dir(path)?;
     }
     let (dir, owner) = (Directory::containing(&path.join(OWNER))?.0, json!({"account": account}));
-    for name in [OWNER, HASHES, SIGNATURE] {
+    for name in [OWNER, HASHES, SIGNATURE, INCOMPLETE] {
         dir.partial(name.as_bytes())?.discard();
     }
     if dir.list("".as_ref()).map_err(|e| Failure::file("list", path, &e))?.is_empty() {
         save_json(&dir, OWNER, &owner)?;
-    } else if load(&dir, OWNER) != Some(owner) || path.join(SIGNATURE).exists() {
+    } else if load(&dir, OWNER) != Some(owner)
+        || (path.join(SIGNATURE).exists() && !path.join(INCOMPLETE).exists())
+    {
         let what = format!("{} has a finished export or other files", path.display());
         return Err(Failure::new(Exit::Conflict, "file_exists", what, "name an empty directory"));
     }
+    remove(&path.join(SIGNATURE))?;
     Ok(dir)
+}
+
+fn remove(file: &Path) -> Result<(), Failure> {
+    match std::fs::remove_file(file) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Failure::file("remove", file, &e)),
+        _ => Ok(()),
+    }
+}
+
+/// An export in progress.
+struct Export<'a> {
+    path: &'a Path,
+    dir: Directory,
+    account: AccountId,
+    progress: Progress,
+}
+
+/// What the homes have delivered, apart from the chats' folders.
+#[derive(Default)]
+struct Collected {
+    memberships: Vec<Value>,
+    contacts: Vec<Value>,
+    deletions: BTreeMap<ChatId, Value>,
+    marks: Vec<Value>,
+    /// `None` until the account's home has delivered them.
+    drafts: Option<Value>,
+    blocks: Vec<Blocks>,
+    /// By custodian, like the next two.
+    devices: BTreeMap<String, Value>,
+    settings: BTreeMap<String, Value>,
+    releases: BTreeMap<String, Vec<Value>>,
+    /// The homes that custodians serve.
+    served: BTreeSet<HomeId>,
+    skipped: Vec<String>,
+    resumed: usize,
 }
 
 pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let session = Session::open(context)?;
-    let client = session.client()?.with_budget_wait(announce_budget_wait);
+    let homes = context.homes()?.map(|client| client.with_budget_wait(announce_budget_wait));
     let account = session.keystore.account;
-    let dir = begin(path, account)?;
     let progress = Progress::new("export", context.output, false);
-    let (mut memberships, mut contacts, mut deletions) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let (mut skipped, mut resumed, mut after) = (Vec::new(), 0, None::<String>);
-    let collector = client.collector();
-    loop {
-        let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
-        for chat in page.chats {
-            let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
-            let name = format!("chats/{id}/chat.json");
-            let is_current = |done: &ExportedChat| done.state == state_of(&dir, id, &chat);
-            let done = match load(&dir, &name).filter(is_current).inspect(|_| resumed += 1) {
-                Some(done) => done,
-                None => {
-                    let mut done = ExportedChat::default();
-                    let folder = path.join(format!("chats/{id}"));
-                    // An outdated copy may hold files that were damaged, or deleted in the chat.
-                    if dir.open(name.as_ref()).is_ok() {
-                        let removed = std::fs::remove_dir_all(&folder);
-                        removed.map_err(|e| Failure::file("remove", &folder, &e))?;
-                    }
-                    let result = write_chat(
-                        (&client, &collector),
-                        (id, &chat),
-                        &folder,
-                        &progress,
-                        &mut done,
-                    );
-                    note_failure(result.await, &format!("chat {id}"), &mut done.skipped)?;
-                    done.state = state_of(&dir, id, &chat);
-                    save_json(&dir, &name, &json!(done))?;
-                    done
-                }
-            };
-            memberships.push(json!({"chat": chat, "membership": done.membership}));
-            contacts.extend(done.contact.map(|with| json!({"account": with, "dialogue": id})));
-            deletions.insert(id, done.deletions);
-            skipped.extend(done.skipped);
+    let export = Export { path, dir: begin(path, account)?, account, progress };
+    let Answers { answered, mut missing } = homes.reachable().await?;
+    let (own, mut all) = (homes.own_name().await?, Collected::default());
+    for (home, client) in &answered {
+        let written = export.write_home(client, home, *home == own, &mut all);
+        match homes.unless_down(home, written).await {
+            Err(e) if homes.has_several() && e.code != ErrorCode::File => {
+                missing.insert(home.clone(), e);
+            }
+            result => result?,
         }
-        if page.next <= after {
-            break;
-        }
-        after = page.next;
     }
-    progress.end();
-    write_custodians(&client.collector(), account, &dir, &mut skipped).await?;
-    let written = write_inbox(&client, &dir, &mut contacts, &mut skipped).await;
-    note_failure(written, "read marks, drafts and contacts", &mut skipped)?;
-    save_json(&dir, "memberships.json", &json!(memberships))?;
-    save_json(&dir, "contacts.json", &json!(contacts))?;
-    save_json(&dir, "blocks.json", &json!(client.blocks().await?))?;
-    save_json(&dir, "deletions.json", &json!(deletions))?;
-    save_json(&dir, "skipped.json", &json!(skipped))?;
+    export.progress.end();
+    let unlisted = all.served.iter().filter(|home| homes.names().all(|name| name != *home));
+    missing.extend(unlisted.map(|home| (home.clone(), unlisted_home(home))));
+    export.write_lists(&all, &missing)?;
 
-    let lines = hash_files(&dir, PathBuf::new()).map_err(|e| Failure::file("read", path, &e))?;
-    save(&dir, HASHES, lines.as_bytes())?;
+    let dir = &export.dir;
+    let lines = hash_files(dir, PathBuf::new()).map_err(|e| Failure::file("read", path, &e))?;
+    save(dir, HASHES, lines.as_bytes())?;
     let (deployment, key) = (session.keystore.deployment, session.keystore.key()?);
     let hashes = blake3::hash(lines.as_bytes()).to_string();
     let signed = SignedExport { deployment, account, made_ms: now_ms(), hashes };
-    save_json(&dir, SIGNATURE, &json!(Envelope::sign(SIGN_EXPORT, &deployment, &signed, &[&key])))?;
+    save_json(dir, SIGNATURE, &json!(Envelope::sign(SIGN_EXPORT, &deployment, &signed, &[&key])))?;
+    let Collected { memberships, resumed, skipped, .. } = all;
     let (chats, files) = (memberships.len(), lines.lines().count());
-    let value = json!({"chats": chats, "resumed": resumed, "files": files, "skipped": skipped});
+    let value = json!({
+        "chats": chats, "resumed": resumed, "files": files, "skipped": skipped,
+        "missing_homes": names_of(&missing),
+    });
     context.show(&value, || {
         format!("Exported {chats} chats to {} ({files} files)", path.display())
             + &list("Skipped", skipped.iter())
     })?;
+    let next = "once client.toml lists these homes and they answer, run the same command again; it keeps the finished chats";
+    require_all(&missing, "the export is incomplete", next)?;
     Ok(if skipped.is_empty() { Exit::Ok } else { Exit::Partial })
+}
+
+impl Export<'_> {
+    /// Exports what one home has. Only the account's own has drafts and contacts.
+    async fn write_home(
+        &self,
+        client: &Client,
+        home: &HomeId,
+        is_own: bool,
+        all: &mut Collected,
+    ) -> Result<(), Failure> {
+        let (collector, mut after) = (client.collector(), None::<String>);
+        loop {
+            let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
+            let (clients, mut updates) = ((client, &collector), Vec::new());
+            for chat in &page.chats {
+                let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
+                updates
+                    .push(async move { (id, chat, self.update_chat(clients, (id, chat)).await) });
+            }
+            let mut updates = futures::stream::iter(updates).buffered(CHATS_AT_ONCE);
+            while let Some((id, chat, updated)) = updates.next().await {
+                let (done, is_kept) = updated?;
+                let membership = done.membership;
+                all.memberships.push(json!({"chat": chat, "home": home, "membership": membership}));
+                all.contacts.extend(done.contact.map(|c| json!({"account": c, "dialogue": id})));
+                all.deletions.insert(id, done.deletions);
+                all.skipped.extend(done.skipped);
+                all.resumed += usize::from(is_kept);
+            }
+            if page.next <= after {
+                break;
+            }
+            after = page.next.clone();
+        }
+        read_custodians(&client.collector(), home, self.account, all).await?;
+        let read = read_inbox(client, is_own, all).await;
+        note_failure(read, "read marks, drafts and contacts", &mut all.skipped)?;
+        all.blocks.push(client.blocks().await?);
+        Ok(())
+    }
+
+    /// Writes a chat's folder, unless it is current. The flag says that it was kept.
+    async fn update_chat(
+        &self,
+        clients: (&Client, &Client),
+        (id, chat): (ChatId, &Chat),
+    ) -> Result<(ExportedChat, bool), Failure> {
+        let (dir, name) = (&self.dir, format!("chats/{id}/chat.json"));
+        let is_current = |done: &ExportedChat| done.state == state_of(dir, id, chat);
+        if let Some(done) = load(dir, &name).filter(is_current) {
+            return Ok((done, true));
+        }
+        let (mut done, folder) = (ExportedChat::default(), self.path.join(format!("chats/{id}")));
+        // An outdated copy may hold files that were damaged, or deleted in the chat.
+        if dir.open(name.as_ref()).is_ok() {
+            std::fs::remove_dir_all(&folder).map_err(|e| Failure::file("remove", &folder, &e))?;
+        }
+        let result = write_chat(clients, (id, chat), &folder, &self.progress, &mut done).await;
+        note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
+        done.state = state_of(dir, id, chat);
+        save_json(dir, &name, &json!(done))?;
+        Ok((done, false))
+    }
+
+    fn write_lists(&self, all: &Collected, missing: &MissingHomes) -> Result<(), Failure> {
+        for (name, value) in [
+            ("memberships.json", json!(all.memberships)),
+            ("contacts.json", json!(all.contacts)),
+            ("blocks.json", json!(blocks::merge(all.blocks.iter()))),
+            ("deletions.json", json!(all.deletions)),
+            ("marks.json", json!(all.marks)),
+            ("devices.json", json!(all.devices)),
+            ("settings.json", json!(all.settings)),
+            ("key-releases.json", json!(all.releases)),
+            ("skipped.json", json!(all.skipped)),
+        ] {
+            save_json(&self.dir, name, &value)?;
+        }
+        if let Some(drafts) = &all.drafts {
+            save_json(&self.dir, "drafts.json", drafts)?;
+        }
+        if missing.is_empty() {
+            return remove(&self.path.join(INCOMPLETE));
+        }
+        let reasons = BTreeMap::from_iter(missing.iter().map(|(home, e)| (home, &e.what)));
+        save_json(&self.dir, INCOMPLETE, &json!({"missing_homes": reasons}))
+    }
 }
 
 /// Lists a failure as skipped, unless a later run could succeed.
@@ -275,38 +381,43 @@ async fn write_objects(
     }
 }
 
-/// Writes the read marks and the drafts, and adds the address book to `contacts`.
-async fn write_inbox(
-    client: &Client,
-    dir: &Directory,
-    contacts: &mut Vec<Value>,
-    skipped: &mut Vec<String>,
-) -> Result<(), Failure> {
+/// Reads the read marks at one home. At the account's own, also the drafts and the address book.
+async fn read_inbox(client: &Client, is_own: bool, all: &mut Collected) -> Result<(), Failure> {
     let inbox = client.inbox().await?;
     let marks = inbox.accepted().map(|r| json!({"chat": r.chat, "role": r.role, "mark": r.mark}));
-    save_json(dir, "marks.json", &marks.collect::<Value>())?;
+    all.marks.extend(marks);
     if inbox.accepted().count() + inbox.settings_rows().count() >= MARKED_CHATS_MAX {
-        skipped.push(format!("read marks: an inbox has only the first {MARKED_CHATS_MAX}"));
+        all.skipped.push(format!("read marks: an inbox has only the first {MARKED_CHATS_MAX}"));
     }
-    let settings = client.settings(&inbox).await?;
-    contacts.extend(settings.contacts().iter().map(|contact| json!(contact)));
-    save_json(dir, "drafts.json", &json!(settings.drafts()))
+    if is_own {
+        let settings = client.settings(&inbox).await?;
+        all.contacts.extend(settings.contacts().iter().map(|contact| json!(contact)));
+        all.drafts = Some(json!(settings.drafts()));
+    }
+    Ok(())
 }
 
-/// Writes what each custodian stores about the account.
-async fn write_custodians(
+/// Reads what each custodian stores about the account, and which keys it released to this home.
+async fn read_custodians(
     client: &Client,
+    home: &HomeId,
     account: AccountId,
-    dir: &Directory,
-    skipped: &mut Vec<String>,
+    all: &mut Collected,
 ) -> Result<(), Failure> {
     let chain = client.call(&GetAccountChain { account, query: ChainQuery::default() }).await?;
-    skipped.extend(chain.unreachable.iter().map(|id| format!("custodian {id}: no answer")));
-    let (mut devices, mut settings, mut releases) = (json!({}), json!({}), json!({}));
+    all.skipped.extend(chain.unreachable.iter().map(|id| format!("custodian {id}: no answer")));
+    // One custodian alone must not keep every export from being complete.
+    let views = || chain.custodians.values();
+    let is_served = |name: &&String| {
+        views().filter(|view| view.homes.contains(name)).count() >= views().len().min(2)
+    };
+    let served = views().flat_map(|view| &view.homes).filter(is_served);
+    all.served.extend(served.filter_map(|name| HomeId::new(name).ok()));
     for (name, view) in &chain.custodians {
-        settings[name] = json!(view);
-        devices[name] =
-            json!(settings[name].as_object_mut().and_then(|o| o.shift_remove("devices")));
+        let mut settings = json!(view);
+        let devices = settings.as_object_mut().and_then(|o| o.shift_remove("devices"));
+        all.devices.entry(name.clone()).or_insert(json!(devices));
+        all.settings.entry(name.clone()).or_insert(settings);
         let (mut found, mut from) = (Vec::new(), None);
         loop {
             let custodian = Some(name.parse().map_err(Failure::bad_answer)?);
@@ -318,11 +429,10 @@ async fn write_custodians(
                 break;
             }
         }
-        releases[name] = json!(found);
+        let at_home = |value| json!(AtHome { value, home: home.clone() });
+        all.releases.entry(name.clone()).or_default().extend(found.into_iter().map(at_home));
     }
-    save_json(dir, "devices.json", &devices)?;
-    save_json(dir, "settings.json", &settings)?;
-    save_json(dir, "key-releases.json", &releases)
+    Ok(())
 }
 
 pub fn verify(path: &Path, context: &Context) -> CommandResult {
@@ -349,7 +459,16 @@ pub fn verify(path: &Path, context: &Context) -> CommandResult {
         return Err(invalid(format!("{name} was changed, added or removed")));
     }
     let (device, files) = (device_id(&PublicKey(key)), found.len());
-    context.done(&json!({"account": account, "device": device, "made_ms": made_ms, "files": files}), || {
+    let incomplete: Value = load(&dir, INCOMPLETE).unwrap_or_default();
+    let missing =
+        Vec::from_iter(incomplete["missing_homes"].as_object().into_iter().flat_map(|m| m.keys()));
+    let value = json!({
+        "account": account, "device": device, "made_ms": made_ms, "files": files,
+        "missing_homes": missing,
+    });
+    context.show(&value, || {
         format!("Verified {files} files of account {account}\nSigned by device {device}; check that it is the account's")
-    })
+            + &list("The export is incomplete. It lacks these homes", missing.iter())
+    })?;
+    Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
 }

@@ -4,7 +4,7 @@ use super::online::join::{self, OnlineArgs};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
 use quorate_authz::chain::ChainId;
-use quorate_client::accounts::enrolment::{self, SigningRequest};
+use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
 use quorate_client::accounts::submission::{PendingStatement, payload_of};
 use quorate_client::accounts::{Acceptance, Keystore, location};
 use quorate_client::deployment::Deployment;
@@ -66,8 +66,12 @@ pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
     let passphrase =
         (args.new.passphrase || sealed).then(|| secrets::keystore_passphrase(fd, !sealed));
     let passphrase = passphrase.transpose()?;
+    let mut local = LocalAuthorities::of(&layout)?;
+    if let Some(deployment) = &deployment {
+        local.home = deployment.default_home()?.id()?;
+    }
     let (keystore, acceptance) =
-        enrolment::log_in(&layout, &dir, &name, passphrase.as_ref()).await?;
+        enrolment::log_in_with(&local, &dir, &name, passphrase.as_ref()).await?;
     done(&keystore, Some(&acceptance), context)
 }
 
@@ -75,6 +79,7 @@ fn done(keystore: &Keystore, acceptance: Option<&Acceptance>, context: &Context)
     let (name, account, device) = (&keystore.name, keystore.account, keystore.device().ok());
     let value = json!({
         "name": name, "account": account, "device": device, "deployment": keystore.deployment,
+        "home": keystore.home(),
         "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": acceptance.map(|j| &j.confirmed),
     });
     context.done(&value, || {

@@ -3,6 +3,7 @@
 use crate::commands::Context;
 use crate::output::{remark, time};
 use quorate_authz::identity::{AccountChange, AccountStatement};
+use quorate_client::Client;
 use quorate_client::accounts::Notices;
 use quorate_client::exit::Failure;
 use serde_json::{Value, json};
@@ -48,7 +49,9 @@ async fn show_new(
     let deployment = context.deployment()?;
     let Some(trusted) = context.trusted(Some(&deployment))? else { return Ok(u64::MAX) };
     let keystore = context.keystore(&deployment)?;
-    let notices = Notices::read(&context.client()?, &trusted, &keystore).await?;
+    let (trusted, keystore) = (&trusted, &keystore);
+    let read = |client: Client| async move { Notices::read(&client, trusted, keystore).await };
+    let notices = context.homes()?.ask_any(read).await?;
     for s in &notices.statements {
         let value = json!({
             "event": "notice", "change": s.change.name(), "device": s.change.device(),
@@ -56,7 +59,7 @@ async fn show_new(
         });
         show(value, describe(s))?;
     }
-    notices.mark_shown(&keystore);
+    notices.mark_shown(keystore);
     Ok(notices.tip.0)
 }
 

@@ -3,6 +3,7 @@
 use super::online::Online;
 use super::{forks, secrets};
 use crate::commands::Context;
+use crate::commands::homes::{names_of, require_all};
 use crate::output::remark;
 use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
 use quorate_authz::envelope::Envelope;
@@ -15,19 +16,19 @@ use quorate_client::accounts::submission::{
 use quorate_client::accounts::{Acceptance, AccountCard, Keystore, Tip, VerifiedChain, now_ms};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
-use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::signin::{SignIn, SignInRecord};
-use quorate_client::{names, small_file};
+use quorate_client::{Homes, MissingHomes, names, small_file};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{PublicKey, StatementHash};
 use quorate_protocol::api::registry::Account;
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-pub(crate) use quorate_client::accounts::submission::unverified;
+pub(crate) use quorate_client::accounts::trust::unverified;
 
 /// The file in the keystore with the key of the last recovery code that it announced.
 const ANNOUNCED_FILE: &str = "announced-code.json";
@@ -39,6 +40,8 @@ const TIP_WAIT: Duration = Duration::from_secs(7);
 /// Appended to the result of a revocation or veto that went straight to the custodians.
 pub(crate) const BYPASSED: &str = "\nThe home did not confirm it, so it went straight to the custodians. An honest home follows within 35 s.";
 
+const CLOSED: &str = "Closed the account. Chats that nobody else can read are being destroyed; other people keep their copies.";
+
 /// The account that a keystore acts for.
 pub(crate) struct Session<'a> {
     pub(crate) context: &'a Context,
@@ -48,6 +51,8 @@ pub(crate) struct Session<'a> {
     pub(crate) authorities: Option<LocalAuthorities>,
     /// The account at each custodian, as last read.
     pub(crate) views: AccountViews,
+    /// The last statement that the custodians have confirmed.
+    confirmed: Option<Envelope>,
 }
 
 /// The outcome of sending a change.
@@ -122,7 +127,14 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         let layout = deployment.layout()?.filter(|_| SignInRecord::load(&keystore.dir).is_none());
         let authorities = layout.map(|l| LocalAuthorities::of(&l)).transpose()?;
-        Ok(Self { context, deployment, keystore, authorities, views: AccountViews::new() })
+        Ok(Self {
+            context,
+            deployment,
+            keystore,
+            authorities,
+            views: AccountViews::new(),
+            confirmed: None,
+        })
     }
 
     /// Whether a sign-in service signs this device's changes.
@@ -130,8 +142,8 @@ impl<'a> Session<'a> {
         SignInRecord::load(&self.keystore.dir).is_some()
     }
 
-    pub fn client(&self) -> Result<Client, Failure> {
-        self.deployment.client(Some(self.deployment.signer(&self.keystore)?))
+    fn homes(&self) -> Result<Homes, Failure> {
+        self.deployment.homes(&self.keystore, self.context.global.trust.as_deref())
     }
 
     /// The account's card: from the custodians in a local deployment, else from the keystore.
@@ -180,8 +192,13 @@ impl<'a> Session<'a> {
     pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
         let trusted = self.context.trusted(Some(&self.deployment))?;
         let trusted = trusted.ok_or_else(|| unverified("the account's statements"))?;
-        let (client, keystore, known) = (self.client()?, &self.keystore, self.keystore.tip);
-        let read = |tip| VerifiedChain::read(&client, &trusted, keystore, tip);
+        let (homes, keystore, known) = (self.homes()?, &self.keystore, self.keystore.tip);
+        let trusted = &trusted;
+        let read = |tip: Option<Tip>| {
+            homes.ask_any(move |client: Client| async move {
+                VerifiedChain::read(&client, trusted, keystore, tip).await
+            })
+        };
         let (chain, restart) = match read(Some(known)).await {
             // After a fork, the custodians may continue another branch than this keystore.
             Err(e) if e.code == ErrorCode::Chain => match read(None).await? {
@@ -219,7 +236,9 @@ impl<'a> Session<'a> {
     }
 
     pub fn submitter(&self) -> Result<Submitter, Failure> {
-        self.deployment.submitter(self.context.global.trust.as_deref())
+        // Most changes get their number only at the account's home, so that is asked first.
+        let own = self.keystore.home().and_then(|home| self.deployment.at(home.as_str()).ok());
+        own.as_ref().unwrap_or(&self.deployment).submitter(self.context.global.trust.as_deref())
     }
 
     /// Signs `change` with this device's key and `keys`, and sends it to the custodians.
@@ -345,6 +364,7 @@ impl<'a> Session<'a> {
             names::forget_all(&self.keystore.dir);
         }
         self.keystore.keep(s.number, statement);
+        self.confirmed = Some(statement.clone());
         self.keystore.save()
     }
 
@@ -355,7 +375,41 @@ impl<'a> Session<'a> {
         keys: &[SigningKey],
         text: &str,
     ) -> CommandResult {
-        show(&self.send(change, keys).await?, text, self.context)
+        let sent = self.send(change, keys).await?;
+        let missing = self.tell_all_homes().await?;
+        self.context.remark_missing(&missing);
+        show(&sent, text, self.context)
+    }
+
+    /// Gives the last change to all homes, if it takes rights away. Returns those that lack it.
+    async fn tell_all_homes(&self) -> Result<MissingHomes, Failure> {
+        let Some(statement) = &self.confirmed else { return Ok(MissingHomes::new()) };
+        Ok(self.submitter()?.tell_all_homes(statement).await)
+    }
+
+    /// Closes the account, and fails unless every home has confirmed that.
+    ///
+    /// For a closed account, it only asks the homes again, if one was missing.
+    pub async fn close(&mut self, secret_fd: Option<u32>) -> CommandResult {
+        let Keystore { account, closed, .. } = self.keystore;
+        let pending = PendingStatement::new(&self.keystore.dir, &account, &AccountChange::Close);
+        let (mut value, text) = if closed {
+            self.confirmed = pending.load(self.keystore.tip);
+            (json!({"done": true, "repeated": true}), "The account was already closed.".to_owned())
+        } else {
+            let secret = self.present_secret(secret_fd).await?;
+            describe(&self.send(AccountChange::Close, secret.as_slice()).await?, CLOSED)
+        };
+        let mut missing = self.tell_all_homes().await?;
+        if let Some(statement) = &self.confirmed {
+            missing.extend(self.homes()?.unlisted());
+            if missing.is_empty() { pending.finish() } else { pending.save(statement)? }
+        }
+        value["missing_homes"] = json!(names_of(&missing));
+        self.context.show(&value, || text)?;
+        let what = "the account is closed, but not every home has confirmed that";
+        let next = "those homes learn it from the custodians; run the command again to check";
+        require_all(&missing, what, next).map(|()| Exit::Ok)
     }
 }
 
@@ -369,19 +423,25 @@ fn authorities_needed(change: &AccountChange) -> usize {
 }
 
 pub(crate) fn show(sent: &Sent, text: &str, context: &Context) -> CommandResult {
+    let (value, text) = describe(sent, text);
+    context.done(&value, || text)
+}
+
+fn describe(sent: &Sent, text: &str) -> (Value, String) {
     match sent {
         Sent::Done { acceptance, bypassed_home } => {
             let value = json!({"done": true, "custodians": acceptance.confirmed, "bypassed_home": bypassed_home});
             let note = if *bypassed_home { BYPASSED } else { "" };
-            context.done(&value, || format!("{text}\nConfirmed by {}{note}", acceptance.confirmed.join(", ")))
+            (value, format!("{text}\nConfirmed by {}{note}", acceptance.confirmed.join(", ")))
         }
-        Sent::Requested(path) => context.done(&json!({"done": false, "request": path}), || {
-            format!(
+        Sent::Requested(path) => {
+            let text = format!(
                 "Wrote request {}\nWithin the hour, give it to one of the account's identity authorities (`quorate identity enrol`).\n\
                  Then run `quorate login --complete FILE` with the file that comes back.",
                 path.display()
-            )
-        }),
+            );
+            (json!({"done": false, "request": path}), text)
+        }
     }
 }
 

@@ -148,7 +148,7 @@ impl OwnAuthority {
             _ => setup::deployment_of(&self.dir),
         };
         let trusted = context.trusted(deployment.as_ref().ok())?;
-        let home = deployment.and_then(|deployment| deployment.client(None));
-        Ok(Submitter { home, direct: self.registry()?, trusted })
+        let homes = deployment.and_then(|deployment| deployment.anonymous_homes());
+        Ok(Submitter { homes, direct: self.registry()?, trusted })
     }
 }

@@ -210,7 +210,8 @@ async fn enrol(args: &SignArgs, context: &Context) -> CommandResult {
     request.acks.clone_from(&acks.acks);
     let (device, out) = (args.device, args.out());
     small_file::save(out, &request)?;
-    let by = confirmed(submitter.trusted, account, &request.statement, &acks)?;
+    let by = confirmed(submitter.trusted.clone(), account, &request.statement, &acks)?;
+    context.remark_missing(&submitter.tell_all_homes(&request.statement).await);
     let value = json!({"account": account, "device": device, "change": change, "custodians": by, "answer": out});
     let (by, out) = (by.join(", "), out.display());
     context.done(&value, || {
@@ -279,7 +280,8 @@ async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> Comman
             break (signed, result?);
         }
     };
-    let by = confirmed(submitter.trusted, account, &signed, &answer.acks)?;
+    let by = confirmed(submitter.trusted.clone(), account, &signed, &answer.acks)?;
+    context.remark_missing(&submitter.tell_all_homes(&signed).await);
     let value = json!({"account": account, "device": device, "custodians": by, "bypassed_home": answer.bypassed_home});
     let note = if answer.bypassed_home { BYPASSED } else { "" };
     context

@@ -21,17 +21,17 @@ pub enum BansCommand {
 }
 
 pub async fn run(command: BansCommand, context: &Context) -> CommandResult {
-    let client = context.client()?;
     match command {
         BansCommand::Ban(member) => {
             let (chat, account) = member.find(context).await?;
-            client.ban(chat, account).await?;
+            context.client_of(chat).await?.ban(chat, account).await?;
             context.done(&json!({"chat": chat, "account": account, "banned": true}), || {
                 format!("Banned account {account}. A member can read until `quorate chat remove`.")
             })
         }
         BansCommand::Unban(member) => {
             let chat = context.chat(&member.chat).await?;
+            let client = context.client_of(chat).await?;
             let listed = client.bans_from(chat, &member.account.to_string()).await?;
             let account = context.account_among(Some(chat), &listed, &member.account).await?;
             let was_banned = listed.contains(&account)
@@ -45,7 +45,8 @@ pub async fn run(command: BansCommand, context: &Context) -> CommandResult {
             })
         }
         BansCommand::Bans { chat } => {
-            let accounts = client.bans(context.chat(&chat).await?).await?;
+            let chat = context.chat(&chat).await?;
+            let accounts = context.client_of(chat).await?.bans(chat).await?;
             let names = context.names().await;
             let rows =
                 accounts.iter().map(|id| [id.to_string(), names.contact(id).unwrap_or_default()]);

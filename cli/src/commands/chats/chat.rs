@@ -6,18 +6,22 @@ use super::deletion::{WholeChatArgs, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
+use crate::commands::homes::{AtHome, names_of, require_all};
 use crate::commands::names::{AccountArg, ChatArg, load_titles, remember_profile};
 use crate::output::{more, remark, table, time};
+use futures::future::join_all;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
-use quorate_client::client::{CHATS_PER_PAGE, NewChat};
+use quorate_client::client::{CHATS_PER_PAGE, Client, ClientError, NewChat};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::homes::Answers;
 use quorate_client::idempotency_key;
 use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
+use serde_json::json;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ChatCommand {
@@ -111,18 +115,30 @@ async fn chat_kind(
     }
 }
 
-/// Finds an untitled dialogue. A second one would make the partner's name ambiguous.
-async fn find_dialogue(with: AccountId, context: &Context) -> Result<Option<Chat>, Failure> {
-    let client = context.client()?;
-    let mut book = NameBook::open(&client).await?;
+/// Finds and accepts an untitled dialogue at any home.
+///
+/// A second one would make the partner's name ambiguous.
+async fn find_dialogue(
+    with: AccountId,
+    context: &Context,
+) -> Result<Option<AtHome<Chat>>, Failure> {
+    let mut book = NameBook::open(&context.homes()?).await?;
     for id in book.untitled_dialogues(with).await? {
-        let chat =
-            client.with_key_ceiling(id, EpochRange::NONE, 1)?.chat(&id.to_string(), false).await?;
+        let client = context.client_of(id).await?;
+        let narrow = client.with_key_ceiling(id, EpochRange::NONE, 1)?;
+        let chat = narrow.chat(&id.to_string(), false).await?;
         if chat.pending_until_ms.is_none() {
-            return Ok(Some(Chat { id: id.to_string(), ..chat }));
+            narrow.mark_read(id, 0).await?;
+            return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
         }
     }
+    let next = "try again later, or give a title to begin another dialogue";
+    require_all(book.missing(), "cannot check whether this dialogue exists already", next)?;
     Ok(None)
+}
+
+fn at_home(value: Chat, client: &Client) -> Result<AtHome<Chat>, Failure> {
+    Ok(AtHome { value, home: client.home().ok_or(ClientError::NoKeystore)?.clone() })
 }
 
 pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
@@ -138,18 +154,18 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
                 && !public
                 && let Some(chat) = Box::pin(find_dialogue(*with, context)).await?
             {
-                return context.done(&chat, || chat.id.clone());
+                return context.done(&chat, || chat.value.id.clone());
             }
             let key = key.unwrap_or_else(idempotency_key);
             let new = NewChat { idempotency_key: key.clone(), profile, kind, public, keep: true };
-            let client = context.client()?;
-            let chat = client.create_chat(&new).await.map_err(|e| with_key(e.into(), &key))?;
-            let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
-            remember_profile(&client, id, &new.profile);
+            let homes = context.homes()?;
+            let (home, value) = homes.create_chat(&new).await.map_err(|e| with_key(e, &key))?;
+            let id: ChatId = value.id.parse().map_err(Failure::bad_answer)?;
+            remember_profile(&homes.at(&home)?, id, &new.profile);
             if let Some(partner) = partner {
                 context.names().await.warn_of_other_dialogue(partner, id);
             }
-            context.done(&chat, || chat.id.clone())
+            context.done(&AtHome { value, home }, || id.to_string())
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
         ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
@@ -165,8 +181,8 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
             list_by_id(limit, after, profile, context).await
         }
         ChatCommand::Show { chat, no_profile } => {
-            let chat = context.chat(&chat).await?;
-            let chat = context.client()?.chat(&chat.to_string(), !no_profile).await?;
+            let (chat, client) = context.chat_at_home(&chat).await?;
+            let chat = at_home(client.chat(&chat.to_string(), !no_profile).await?, &client)?;
             context.done(&chat, || describe(&chat))
         }
     }
@@ -182,13 +198,14 @@ pub(crate) fn with_key(mut failure: Failure, key: &str) -> Failure {
 }
 
 async fn list(limit: usize, context: &Context) -> CommandResult {
-    let mut book = NameBook::open(&context.client()?).await?;
+    let mut book = context.book_of_all_chats().await?;
     let chats = Vec::from_iter(book.chats().iter().take(limit).map(|row| row.chat));
     load_titles(&mut book, &chats).await;
     let all = book.chats();
     let rows = all.iter().take(limit).map(|row| {
         let new = if row.mark.is_none() { ", not accepted" } else { "" };
-        let kind = format!("{}{new}", row.kind);
+        let home = book.foreign_home(&row.chat).map(|home| format!(" at home {home}"));
+        let kind = format!("{}{}{new}", row.kind, home.unwrap_or_default());
         [book.label(&row.chat), kind, time(row.last_ms), row.chat.to_string()]
     });
     context.done(&chats, || table(["chat", "kind", "last message", "id"], rows))?;
@@ -200,13 +217,14 @@ async fn list(limit: usize, context: &Context) -> CommandResult {
     Ok(Exit::Ok)
 }
 
-async fn list_by_id(
-    limit: usize,
+/// Gets the first `limit` chats of one home.
+async fn pages(
+    client: &Client,
     after: Option<ChatId>,
+    limit: usize,
     profile: bool,
-    context: &Context,
-) -> CommandResult {
-    let client = context.client()?.collector();
+) -> Result<ChatList, Failure> {
+    let client = client.collector();
     let mut all = ChatList { chats: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.chats.len() < limit {
         let want = (limit - all.chats.len()).min(CHATS_PER_PAGE);
@@ -218,8 +236,56 @@ async fn list_by_id(
             break;
         }
     }
-    context.done(&all, || {
-        let rows = all.chats.iter().map(|c| {
+    Ok(all)
+}
+
+async fn list_by_id(
+    limit: usize,
+    after: Option<ChatId>,
+    profile: bool,
+    context: &Context,
+) -> CommandResult {
+    let homes = context.homes()?;
+    let Answers { answered, mut missing } = homes.reachable().await?;
+    // Profiles cost keys, so among several homes the ids are merged first.
+    let (mut counts, mut chats) = (Vec::from_iter(answered.iter().map(|h| (h, limit))), Vec::new());
+    let mut has_more = false;
+    for with_profile in [profile && !homes.has_several(), profile] {
+        let mut asked = Vec::new();
+        for &((home, client), count) in &counts {
+            asked.push(homes.unless_down(home, pages(client, after, count, with_profile)));
+        }
+        let lists = join_all(asked).await;
+        if let Some(Err(e)) = lists.first().filter(|_| lists.iter().all(Result::is_err)) {
+            return Err(e.clone());
+        }
+        chats.clear();
+        for (((home, _), _), list) in counts.iter().zip(lists) {
+            match list {
+                Ok(list) => {
+                    has_more |= list.next.is_some();
+                    let at_home = |value| AtHome { value, home: (*home).clone() };
+                    chats.extend(list.chats.into_iter().map(at_home));
+                }
+                Err(e) => drop(missing.insert((*home).clone(), e)),
+            }
+        }
+        chats.sort_by(|a: &AtHome<Chat>, b| a.value.id.cmp(&b.value.id));
+        has_more |= chats.len() > limit;
+        chats.truncate(limit);
+        if with_profile == profile {
+            break;
+        }
+        for ((home, _), count) in &mut counts {
+            *count = chats.iter().filter(|chat| chat.home == **home).count();
+        }
+        counts.retain(|(_, count)| *count > 0);
+    }
+    context.remark_missing(&missing);
+    let next = chats.last().filter(|_| has_more).map(|chat| chat.value.id.clone());
+    let value = json!({"chats": chats, "next": next, "missing_homes": names_of(&missing)});
+    context.done(&value, || {
+        let rows = chats.iter().map(|AtHome { value: c, home }| {
             let state = if c.under_replicated { "under-replicated" } else { "" };
             let state = c.pending_until_ms.map_or(state, |_| "deletion pending");
             let title = c.profile.as_ref().and_then(|profile| ContentView::new(profile).title());
@@ -228,6 +294,7 @@ async fn list_by_id(
             [
                 c.id.clone(),
                 c.kind.to_string(),
+                home.to_string(),
                 time(c.created_ms),
                 messages,
                 epochs,
@@ -235,12 +302,12 @@ async fn list_by_id(
                 clean(title.unwrap_or_default()),
             ]
         });
-        let header = ["chat", "kind", "created", "messages", "epochs", "", "title"];
-        table(header, rows) + &more(all.next.as_deref())
+        let header = ["chat", "kind", "home", "created", "messages", "epochs", "", "title"];
+        table(header, rows) + &more(next.as_deref())
     })
 }
 
-fn describe(chat: &Chat) -> String {
+fn describe(AtHome { value: chat, home }: &AtHome<Chat>) -> String {
     let Chat { id, kind, epochs, .. } = chat;
     let messages = chat.messages.saturating_sub(chat.deleted);
     let public = if chat.public { ", public" } else { "" };
@@ -248,7 +315,7 @@ fn describe(chat: &Chat) -> String {
     let created = time(chat.created_ms);
     let timer = chat.ttl_s.map_or_else(|| "off".to_owned(), timers::format_seconds);
     let mut out = format!(
-        "chat:     {id}\nkind:     {kind}{public}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}\ntimer:    {timer}"
+        "chat:     {id}\nkind:     {kind}{public}\nhome:     {home}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}\ntimer:    {timer}"
     );
     if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";

@@ -65,8 +65,8 @@ fn parse_phone(text: &str) -> Result<String, String> {
 }
 
 pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
-    let client = context.client()?;
-    let read_settings = async || client.settings(&client.inbox().await?).await;
+    let homes = context.homes()?;
+    let read_settings = async || homes.settings().await;
     match command {
         ContactCommand::Find { username, accept } => {
             logins::show_found(&username, accept, context).await
@@ -107,7 +107,7 @@ pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
             };
             settings.delete_contact(account).await?;
             // This removes the name from the device's cache. After a failure, the next command does.
-            let _ = NameBook::open(&client).await;
+            let _ = NameBook::open(&homes).await;
             context.done(&contact, || format!("Deleted contact {} ({account})", contact.name))
         }
     }

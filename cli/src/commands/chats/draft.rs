@@ -38,8 +38,7 @@ pub enum DraftCommand {
 }
 
 pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
-    let client = context.client()?;
-    let mut settings = client.settings(&client.inbox().await?).await?;
+    let mut settings = context.homes()?.settings().await?;
     match command {
         DraftCommand::Save { chat, text, .. } if text.trim().is_empty() => {
             let chat = context.chat_to_delete(&chat).await?;
@@ -58,7 +57,10 @@ pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
             let drafts = settings.drafts().iter().filter(|draft| draft.chat == chat);
             match &Vec::from_iter(drafts.cloned())[..] {
                 [] => Err(no_draft(chat)),
-                [draft] => show("Sent", &settings.send_draft(draft).await?, context),
+                [draft] => {
+                    let client = context.client_of(chat).await?;
+                    show("Sent", &settings.send_draft(draft, &client).await?, context)
+                }
                 several => {
                     let what = format!("your devices saved {} drafts at once", several.len());
                     let next = "see `quorate draft list`, and save the text that you want to send";

@@ -44,7 +44,7 @@ pub(super) async fn run(args: ForwardArgs, context: &Context) -> CommandResult {
     let Original { chat, id, key } = args.original;
     let (from, to) = (context.chat(&chat).await?, context.chat_to_send(&args.to).await?);
     let key = key.unwrap_or_else(idempotency_key);
-    let copy = forward::forward(&context.client()?, from, id, to, &key).await;
+    let copy = forward::forward(&context.homes()?, from, id, to, &key).await;
     show(&format!("Forwarded message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn report(args: ReportArgs, context: &Context) -> CommandResult
     };
     let trusted = context.trusted(Some(&deployment))?;
     let trusted = trusted.ok_or_else(|| unverified("the timer of a report"))?;
-    let (chat, client) = (context.chat(&chat).await?, context.client()?);
+    let (chat, client) = context.chat_at_home(&chat).await?;
     let key = key.unwrap_or_else(idempotency_key);
     let copy = forward::report(&client, &trusted, (chat, id), moderators, &args.reason, &key).await;
     show(&format!("Reported message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)

@@ -25,8 +25,8 @@ pub struct HistoryArgs {
 }
 
 pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
-    let id = context.chat(&args.chat).await?;
-    let (chat, client, names) = (id.to_string(), context.client()?, context.names().await);
+    let (id, client) = context.chat_at_home(&args.chat).await?;
+    let (chat, names) = (id.to_string(), context.names().await);
     let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
     let mut lines_of = |page: &Page| {
         let mut lines = Vec::new();

@@ -2,10 +2,12 @@
 
 use crate::commands::Context;
 use crate::commands::accounts::notices;
+use crate::commands::homes::names_of;
 use crate::commands::names::{ChatArg, load_titles};
 use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
 use quorate_client::names::{NameBook, clean, short_id};
+use quorate_core::types::HomeId;
 use quorate_protocol::api::sync::{InboxRole, InboxRow};
 use serde::Serialize;
 use serde_json::json;
@@ -50,6 +52,7 @@ enum InboxCommand {
 struct ShownRow<'a> {
     #[serde(flatten)]
     row: &'a InboxRow,
+    home: Option<&'a HomeId>,
     title: Option<&'a str>,
     unread: u64,
 }
@@ -64,7 +67,7 @@ pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
         Some(InboxCommand::Read { chat, until }) => (chat, *until),
         Some(InboxCommand::Accept { chat }) => (chat, Some(0)),
     };
-    let (chat, client) = (context.chat(chat).await?, context.client()?);
+    let (chat, client) = context.chat_at_home(chat).await?;
     let id = match until {
         Some(id) => id,
         None => client.chat(&chat.to_string(), false).await?.messages,
@@ -77,7 +80,7 @@ pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
 }
 
 async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
-    let mut book = NameBook::open(&context.client()?).await?;
+    let mut book = context.book_of_all_chats().await?;
     let wanted = book.chats().into_iter().filter(|row| !args.unread || row.unread() > 0);
     let (mut chats, mut requests): (Vec<_>, Vec<_>) =
         wanted.cloned().partition(|row| row.mark.is_some());
@@ -93,6 +96,7 @@ async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
         "chat_count": chat_count,
         "request_count": request_count,
         "more": book.has_more(),
+        "missing_homes": names_of(book.missing()),
     });
     context.done(&value, || {
         let mut parts = Vec::new();
@@ -109,6 +113,7 @@ async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
             parts.push("You have more chats than an inbox holds; see `quorate chat list`.".into());
         }
         match parts.is_empty() {
+            true if !book.missing().is_empty() => "No such chats at the homes that answer.".into(),
             true if args.unread || args.requests => "There are no such chats.".into(),
             true => "You have no chats. Begin one with `quorate chat create TITLE`.".into(),
             false => parts.join("\n\n"),
@@ -117,8 +122,12 @@ async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
 }
 
 fn with_titles<'a>(rows: &'a [InboxRow], book: &'a NameBook) -> Vec<ShownRow<'a>> {
-    let show =
-        |row: &'a InboxRow| ShownRow { row, title: book.title(&row.chat), unread: row.unread() };
+    let show = |row: &'a InboxRow| ShownRow {
+        row,
+        home: book.home(&row.chat),
+        title: book.title(&row.chat),
+        unread: row.unread(),
+    };
     rows.iter().map(show).collect()
 }
 
@@ -126,13 +135,18 @@ fn with_titles<'a>(rows: &'a [InboxRow], book: &'a NameBook) -> Vec<ShownRow<'a>
 fn section(rows: &[InboxRow], count: usize, option: &str, book: &NameBook) -> String {
     let cells = |row: &InboxRow| {
         let unread = if row.unread() > 0 { row.unread().to_string() } else { String::new() };
-        [book.label(&row.chat), unread, time(row.last_ms), short_id(&row.chat), state(row)]
+        [book.label(&row.chat), unread, time(row.last_ms), short_id(&row.chat), notes(row, book)]
     };
     let text = table(["chat", "unread", "latest", "id", ""], rows.iter().map(cells));
     match count - rows.len() {
         0 => text,
         rest => format!("{text}\n{rest} more with {option} {count}"),
     }
+}
+
+fn notes(row: &InboxRow, book: &NameBook) -> String {
+    let home = book.foreign_home(&row.chat).map(|home| format!("at home {home}"));
+    Vec::from_iter(home.into_iter().chain([state(row)]).filter(|note| !note.is_empty())).join(", ")
 }
 
 fn state(row: &InboxRow) -> String {

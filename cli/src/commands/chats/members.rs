@@ -18,10 +18,10 @@ use quorate_authz::standing::Role;
 use quorate_client::accounts::{Acceptance, TrustedCustodians, now_ms};
 use quorate_client::client::{Client, ClientError, MemberBatches, Races};
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::private_file;
 use quorate_client::small_file::{self, read_limited};
-use quorate_client::{Deployment, private_file};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, ChatId, EpochNo, Outcome, PublicKey, StatementHash};
+use quorate_core::types::{AccountId, ChatId, EpochNo, HomeId, Outcome, PublicKey, StatementHash};
 use quorate_net::pki::files;
 use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::GetChatTimer;
@@ -166,13 +166,26 @@ pub enum RoleArg {
 }
 
 pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
-    let deployment = context.deployment()?;
-    let session = MemberEditor::new(&deployment, context)?;
-    let (chat, change, text) = match command {
-        MembersCommand::Members { chat, limit, after } => {
-            let all =
-                list_members(&session.client.collector(), context.chat(&chat).await?, after, limit)
-                    .await?;
+    use MembersCommand as M;
+    let chat = match &command {
+        M::Join { link } => return join(link, context).await,
+        M::Leave { chat } => context.chat_to_delete(chat).await?,
+        M::Add { member, .. } | M::Remove(member) | M::Role { member, .. } => {
+            context.chat(&member.chat).await?
+        }
+        M::Members { chat, .. }
+        | M::AddMany { chat, .. }
+        | M::Invite { chat, .. }
+        | M::Invites { chat }
+        | M::AllowSubscribers { chat }
+        | M::Subscribe { chat }
+        | M::Unsubscribe { chat }
+        | M::MakePrivate { chat } => context.chat(chat).await?,
+    };
+    let session = MemberEditor::new(context.client_of(chat).await?, context)?;
+    let (change, text) = match command {
+        M::Members { limit, after, .. } => {
+            let all = list_members(&session.client.collector(), chat, after, limit).await?;
             let names = context.names().await;
             let rows = all.members.iter().cloned().map(|m| {
                 let name = m.account.parse().ok().and_then(|account| names.contact(&account));
@@ -182,26 +195,23 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             let header = ["account", "role", "reads from epoch", "contact"];
             return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
         }
-        MembersCommand::Add { member, admin, from_epoch } => {
-            let chat = context.chat(&member.chat).await?;
+        M::Add { member, admin, from_epoch } => {
             let account = context.account(&member.account).await?;
             let from_epoch = session.first_epoch(chat, from_epoch).await?;
             let role = if admin { Role::Admin } else { Role::Member };
             let change = ChatChange::Add { account, role, from_epoch };
-            (chat, change, format!("Added {} to the chat", member.account))
+            (change, format!("Added {} to the chat", member.account))
         }
-        MembersCommand::AddMany { chat, file, from_epoch } => {
-            let (accounts, chat) = (read_accounts(&file)?, context.chat(&chat).await?);
+        M::AddMany { file, from_epoch, .. } => {
+            let accounts = read_accounts(&file)?;
             let from_epoch = session.first_epoch(chat, from_epoch).await?;
             return session.add_many(chat, &accounts, from_epoch).await;
         }
-        MembersCommand::AllowSubscribers { chat } => (
-            context.chat(&chat).await?,
+        M::AllowSubscribers { .. } => (
             ChatChange::AllowSubscribers,
             "Allowed subscribers: every account can read the chat until it is made private".into(),
         ),
-        MembersCommand::Subscribe { chat } => {
-            let chat = context.chat(&chat).await?;
+        M::Subscribe { .. } => {
             session.client.mark_read(chat, 0).await.map_err(|error| {
                 let mut failure = Failure::from(error);
                 if failure.code == ErrorCode::NotFound {
@@ -213,51 +223,68 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             })?;
             return context.done(&json!({"chat": chat}), || "Put the chat into your inbox".into());
         }
-        MembersCommand::Unsubscribe { chat } => {
-            let chat = context.chat(&chat).await?;
+        M::Unsubscribe { .. } => {
             let text =
                 "Ended any subscription. If you have joined the chat, use `quorate chat leave`.";
             return session.unsubscribe(chat, text).await;
         }
-        MembersCommand::Remove(member) => {
-            let (chat, account) = member.find(context).await?;
-            let change = ChatChange::Remove { account };
-            (chat, change, format!("Removed {} from the chat", member.account))
+        M::Remove(member) => {
+            let account = context.account_in(chat, &member.account).await?;
+            (ChatChange::Remove { account }, format!("Removed {} from the chat", member.account))
         }
-        MembersCommand::Role { member, role } => {
+        M::Role { member, role } => {
             let (role, name) = match role {
                 RoleArg::Member => (Role::Member, "a member"),
                 RoleArg::Admin => (Role::Admin, "an admin"),
             };
-            let (chat, account) = member.find(context).await?;
+            let account = context.account_in(chat, &member.account).await?;
             let change = ChatChange::SetRole { account, role };
-            (chat, change, format!("Made {} {name} of the chat", member.account))
+            (change, format!("Made {} {name} of the chat", member.account))
         }
-        MembersCommand::Leave { chat } => {
-            return session.leave(context.chat_to_delete(&chat).await?).await;
+        M::Leave { .. } => return session.leave(chat).await,
+        M::Invite { revoke: Some(key), .. } => {
+            (ChatChange::RevokeInvite { key }, "Revoked the invite".into())
         }
-        MembersCommand::Invite { chat, revoke: Some(key), .. } => (
-            context.chat(&chat).await?,
-            ChatChange::RevokeInvite { key },
-            "Revoked the invite".into(),
-        ),
-        MembersCommand::Invite { chat, uses, days, from_epoch, revoke: None } => {
-            let chat = context.chat(&chat).await?;
+        M::Invite { uses, days, from_epoch, revoke: None, .. } => {
             let from_epoch = session.first_epoch(chat, from_epoch).await?;
             let expires_ms = now_ms() + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
             return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
         }
-        MembersCommand::Invites { chat } => {
-            return session.list_invites(context.chat(&chat).await?).await;
+        M::Invites { .. } => return session.list_invites(chat).await,
+        M::MakePrivate { .. } => {
+            (ChatChange::SetPublic { public: false }, "Made the chat private".into())
         }
-        MembersCommand::MakePrivate { chat } => (
-            context.chat(&chat).await?,
-            ChatChange::SetPublic { public: false },
-            "Made the chat private".into(),
-        ),
-        MembersCommand::Join { link } => return session.join(&link).await,
+        M::Join { .. } => unreachable!("a link has no chat argument"),
     };
     session.change(chat, &change, None, &text, json!({})).await
+}
+
+async fn join(given: &str, context: &Context) -> CommandResult {
+    let mut text = Zeroizing::new(given.to_owned());
+    if given == "-" {
+        text.clear();
+        let read = std::io::stdin().take(1_024).read_to_string(&mut text);
+        read.map_err(|e| Failure::file("read", Path::new("standard input"), &e))?;
+    }
+    let (client, chat, key, from_epoch) = match (parse_link(&text), text.trim().parse()) {
+        (Some(Link { home, chat, key, from_epoch }), _) => {
+            let client = context.homes()?.of_invite(&home, chat, PublicKey(key.public())).await?;
+            (client, chat, Some(key), from_epoch)
+        }
+        (None, Ok(chat)) => {
+            let client = context.client_of(chat).await?;
+            let tip = client.call(&GetChatTip { chat, query: TipQuery::default() }).await?;
+            (client, chat, None, tip.public_from.unwrap_or(0))
+        }
+        (None, Err(_)) => {
+            let next = "give the whole link from `quorate chat invite`, or a public chat's id";
+            return Err(Failure::usage("the link or chat id is incomplete", next));
+        }
+    };
+    let invite = key.as_ref().map(|key| PublicKey(key.public()));
+    let (session, change) =
+        (MemberEditor::new(client, context)?, ChatChange::Join { invite, from_epoch });
+    session.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
 }
 
 async fn list_members(
@@ -318,7 +345,7 @@ pub(super) async fn add_bot(
     text: &str,
     context: &Context,
 ) -> CommandResult {
-    let session = MemberEditor::new(&context.deployment()?, context)?;
+    let session = MemberEditor::new(context.client_of(chat).await?, context)?;
     let from_epoch = session.first_epoch(chat, None).await?;
     session.change(chat, &ChatChange::AddBot { account, from_epoch }, None, text, json!({})).await
 }
@@ -330,7 +357,7 @@ pub(super) async fn set_timer(
     text: &str,
     context: &Context,
 ) -> CommandResult {
-    let session = MemberEditor::new(&context.deployment()?, context)?;
+    let session = MemberEditor::new(context.client_of(chat).await?, context)?;
     let mut races = 0;
     loop {
         let from_epoch = session.client.call(&GetChatTimer { chat }).await?.next_epoch;
@@ -347,12 +374,14 @@ pub(super) async fn set_timer(
 }
 
 impl<'a> MemberEditor<'a> {
-    fn new(deployment: &Deployment, context: &'a Context) -> Result<Self, Failure> {
-        let keystore = context.keystore(deployment)?;
+    /// `client` is that of the chat's home.
+    fn new(client: Client, context: &'a Context) -> Result<Self, Failure> {
+        let deployment = context.deployment()?;
+        let keystore = context.keystore(&deployment)?;
         Ok(Self {
             trusted: deployment.known(context.global.trust.as_deref())?,
             pending: keystore.dir.join("pending"),
-            client: deployment.client(Some(deployment.signer(&keystore)?))?,
+            client,
             context,
         })
     }
@@ -603,36 +632,13 @@ impl<'a> MemberEditor<'a> {
         let key = PublicKey(secret.public());
         // The link contains the secret key. It is shown once, on purpose, and stored nowhere.
         let seed = Zeroizing::new(hex::encode(secret.seed().expose()));
-        let link = format!("{LINK}:{chat}:{}:{}", invite.from_epoch, *seed);
+        let home = self.client.home().ok_or(ClientError::NoKeystore)?;
+        let link = format!("{LINK}:{home}:{chat}:{}:{}", invite.from_epoch, *seed);
         let text = format!(
             "Created an invite. Anyone with this link can join:\n{link}\nRevoke it with --revoke {key}"
         );
         let value = json!({"link": link, "key": key});
         self.change(chat, &ChatChange::Invite { key, invite }, None, &text, value).await
-    }
-
-    async fn join(&self, given: &str) -> CommandResult {
-        let mut text = Zeroizing::new(given.to_owned());
-        if given == "-" {
-            text.clear();
-            let read = std::io::stdin().take(1_024).read_to_string(&mut text);
-            read.map_err(|e| Failure::file("read", Path::new("standard input"), &e))?;
-        }
-        let (chat, key, from_epoch) = match (parse_link(&text), text.trim().parse()) {
-            (Some(link), _) => (link.chat, Some(link.key), link.from_epoch),
-            (None, Ok(chat)) => {
-                let tip =
-                    self.client.call(&GetChatTip { chat, query: TipQuery::default() }).await?;
-                (chat, None, tip.public_from.unwrap_or(0))
-            }
-            (None, Err(_)) => {
-                let next = "give the whole link from `quorate chat invite`, or a public chat's id";
-                return Err(Failure::usage("the link or chat id is incomplete", next));
-            }
-        };
-        let invite = key.as_ref().map(|key| PublicKey(key.public()));
-        let change = ChatChange::Join { invite, from_epoch };
-        self.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
     }
 }
 
@@ -652,6 +658,7 @@ fn readable_history(change: &ChatChange) -> String {
 }
 
 struct Link {
+    home: HomeId,
     chat: ChatId,
     key: SigningKey,
     from_epoch: EpochNo,
@@ -659,9 +666,14 @@ struct Link {
 
 fn parse_link(text: &str) -> Option<Link> {
     let parts: Vec<_> = text.trim().split(':').collect();
-    let [LINK, chat, from_epoch, seed] = parts[..] else { return None };
+    let [LINK, home, chat, from_epoch, seed] = parts[..] else { return None };
     let key = SigningKey::from_seed(&private_file::parse_seed(seed).ok()?);
-    Some(Link { chat: chat.parse().ok()?, key, from_epoch: from_epoch.parse().ok()? })
+    Some(Link {
+        home: home.parse().ok()?,
+        chat: chat.parse().ok()?,
+        key,
+        from_epoch: from_epoch.parse().ok()?,
+    })
 }
 
 #[cfg(test)]
@@ -672,9 +684,9 @@ mod tests {
     #[test]
     fn a_link_is_whole_or_none() {
         let (chat, seed) = ("ab".repeat(32), "01".repeat(32));
-        let link = format!("{LINK}:{chat}:3:{seed}");
+        let link = format!("{LINK}:us:{chat}:3:{seed}");
         let l = parse_link(&format!(" {link}\n")).unwrap();
-        assert_eq!((l.from_epoch, l.chat.to_string()), (3, chat));
+        assert_eq!((l.home.as_str(), l.from_epoch, l.chat.to_string()), ("us", 3, chat));
         let seed = Secret::take(&mut [1; 32]);
         assert_eq!(l.key.public(), SigningKey::from_seed(&seed).public());
         for n in 0..link.len() {

@@ -99,7 +99,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
     match command {
         MessageCommand::Send { chat, body, reply_to, file } => {
             let chat = context.chat_to_send(&chat).await?;
-            send(&chat.to_string(), body, reply_to, file, context).await
+            send(chat, body, reply_to, file, context).await
         }
         MessageCommand::Edit { chat, id, body, revision, former } => {
             edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await
@@ -110,7 +110,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
         MessageCommand::Report(args) => forward::report(args, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id } => {
-            let (chat, client) = (context.chat(&chat).await?, context.client()?);
+            let (chat, client) = context.chat_at_home(&chat).await?;
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,
                 Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
@@ -129,7 +129,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
 }
 
 async fn send(
-    chat: &str,
+    chat: ChatId,
     body: Body,
     reply_to: Option<u64>,
     file: Option<PathBuf>,
@@ -150,7 +150,7 @@ async fn send(
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let new = NewMessage { idempotency_key: key.clone(), content: message };
-    let written = context.client()?.append(chat, vec![new]).await;
+    let written = context.client_of(chat).await?.append(&chat.to_string(), vec![new]).await;
     let written = written.map_err(|e| with_key(e.into(), &key))?;
     let missing = || Failure::bad_answer("the home's reply contains no message id");
     let written = written.messages.first().ok_or_else(missing)?;
@@ -172,7 +172,7 @@ async fn edit(
     former: DeleteArgs,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client()?;
+    let client = context.client_of(chat).await?;
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {

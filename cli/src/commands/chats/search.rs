@@ -1,19 +1,20 @@
 //! `quorate search`: find messages by their words.
 
 use crate::commands::Context;
+use crate::commands::homes::names_of;
 use crate::commands::names::{AccountArg, ChatArg, Names};
 use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
 use futures::StreamExt;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, ClientError, Inbox, Search, SearchEnd, SearchGap, SearchOptions};
+use quorate_client::{Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions};
 use quorate_core::types::content::SearchFields;
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_core::words::{Query, normalize};
 use quorate_protocol::api::{Content, SEARCH_HITS_DEFAULT, SearchHit, SearchRequest};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::ops::Range;
 use std::time::Duration;
@@ -66,15 +67,12 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         let next = "give an --until after --since; a date means the start of that day";
         return Err(Failure::usage("no message can be between --since and --until", next));
     }
-    let client = context.client()?;
-    let (chats, inbox) = match &args.chat {
-        Some(chat) => (vec![context.chat(chat).await?], Inbox::default()),
-        None => {
-            let inbox = client.inbox().await?;
-            let searched = inbox.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
-            (searched.map(|row| row.chat).collect(), inbox)
-        }
-    };
+    let (targets, inbox) = find_chats(&args, context).await?;
+    let (mut clients, small) = (BTreeMap::new(), Client::with_small_replies);
+    for (client, chats) in &targets {
+        clients.extend(chats.iter().map(|chat| (*chat, small(client))));
+    }
+    let chats = Vec::from_iter(clients.keys().copied());
     let (sender, sender_name) = match &args.from {
         Some(given) => find_sender(given, args.chat.as_ref().map(|_| chats[0]), context).await?,
         None => (None, None),
@@ -83,10 +81,10 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     let filter =
         SearchRequest { words, sender, sender_name, since_ms, until_ms, ..Default::default() };
     let options = SearchOptions { filter, limit: args.limit as usize, exhaustive: args.all };
-    let mut search = client.search(&chats, options);
+    let mut search = Search::new(targets, options);
     let all = args.chat.is_none().then_some(&inbox);
     let mut printer =
-        HitPrinter { context, client, query, names: None, inbox: all, shown: 0, unread: 0 };
+        HitPrinter { context, clients, query, names: None, inbox: all, shown: 0, unread: 0 };
     let mut reported = Instant::now();
     let end = loop {
         printer.print(search.step().await?).await?;
@@ -105,6 +103,16 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
             None => {}
         }
     };
+    let mut missing = inbox.missing.clone();
+    for (chat, gap) in search.gaps() {
+        if let SearchGap::Failed(e @ (ClientError::NotSent { .. } | ClientError::Unknown { .. })) =
+            gap
+            && let Some((home, _)) = inbox.find(&chat)
+        {
+            missing.insert(home.clone(), e.into());
+        }
+    }
+    context.remark_missing(&missing);
     let names = printer.names.unwrap_or_default();
     let describe = |(chat, gap): (ChatId, SearchGap)| Gap::new(chat, gap);
     let summary = Summary {
@@ -117,19 +125,46 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         more_chats: inbox.has_more(),
         keys_fetched: search.keys_fetched(),
         reached_ms: search.reached_ms(),
-        complete: end == SearchEnd::Finished && search.gaps().is_empty(),
+        complete: end == SearchEnd::Finished && search.gaps().is_empty() && missing.is_empty(),
         end: match &end {
             SearchEnd::Finished => "finished".into(),
             SearchEnd::Limit => "limit".into(),
             SearchEnd::Keys => "keys".into(),
             SearchEnd::Refused(stop) => stop.code.to_string(),
         },
+        only_home: context.global.home.clone().filter(|_| args.chat.is_none()),
+        missing_homes: names_of(&missing),
         skipped: search.gaps().into_iter().map(describe).collect(),
     };
     context.show(&summary, || summary.text(&reach(&search), &end, &names))?;
     let is_refused = matches!(end, SearchEnd::Refused(_));
-    let is_partial = is_refused || printer.unread > 0 || !summary.skipped.is_empty();
+    let has_gaps = !summary.skipped.is_empty() || !missing.is_empty();
+    let is_partial = is_refused || printer.unread > 0 || has_gaps;
     Ok(if is_partial { Exit::Partial } else { Exit::Ok })
+}
+
+/// Returns the chats to search at each home, and the inboxes that they come from.
+async fn find_chats(
+    args: &SearchArgs,
+    context: &Context,
+) -> Result<(Vec<(Client, Vec<ChatId>)>, Inboxes), Failure> {
+    if let Some(chat) = &args.chat {
+        let (chat, client) = context.chat_at_home(chat).await?;
+        return Ok((vec![(client, vec![chat])], Inboxes::default()));
+    }
+    let (homes, mut targets) = (context.homes()?, Vec::new());
+    let inboxes = match &context.global.home {
+        Some(home) => {
+            let inbox = homes.at(home)?.inbox().await?;
+            Inboxes { homes: [(home.clone(), inbox)].into(), ..Inboxes::default() }
+        }
+        None => homes.inbox().await?,
+    };
+    for (home, inbox) in &inboxes.homes {
+        let searched = inbox.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
+        targets.push((homes.at(home)?, searched.map(|row| row.chat).collect()));
+    }
+    Ok((targets, inboxes))
 }
 
 /// Returns the account that `given` names, and the name to look for in imported messages.
@@ -176,12 +211,13 @@ fn show_progress(search: &Search, context: &Context) -> Result<(), Failure> {
 /// Reads and prints hits.
 struct HitPrinter<'a> {
     context: &'a Context,
-    client: Client,
+    /// The client of each chat's home.
+    clients: BTreeMap<ChatId, Client>,
     query: Query,
     /// Loaded for the first hit.
     names: Option<Names>,
     /// Present in a search of all chats, where each line names its chat.
-    inbox: Option<&'a Inbox>,
+    inbox: Option<&'a Inboxes>,
     shown: usize,
     /// Hits whose message could not be read.
     unread: usize,
@@ -192,7 +228,7 @@ impl HitPrinter<'_> {
         if hits.is_empty() {
             return Ok(());
         }
-        let (context, client) = (self.context, &self.client.with_small_replies());
+        let context = self.context;
         let names = match &mut self.names {
             Some(names) => names,
             none => none.insert(context.names().await),
@@ -202,6 +238,7 @@ impl HitPrinter<'_> {
         }
         let mut reads = Vec::new();
         for (chat, hit) in hits {
+            let client = &self.clients[&chat];
             reads.push(async move { (chat, client.message(&chat.to_string(), hit.id).await, hit) });
         }
         let mut reads = futures::stream::iter(reads).buffered(READS_MAX);
@@ -241,11 +278,12 @@ impl HitPrinter<'_> {
 }
 
 /// Returns the chats whose titles can be fetched without using more keys than there are hits.
-fn affordable_titles(hits: &[(ChatId, SearchHit)], inbox: &Inbox) -> Vec<ChatId> {
+fn affordable_titles(hits: &[(ChatId, SearchHit)], inbox: &Inboxes) -> Vec<ChatId> {
     let keys = BTreeSet::from_iter(hits.iter().map(|(chat, hit)| (*chat, hit.epoch)));
     // A profile that was never edited has the key of the first epoch.
     let is_free = |chat: &ChatId| {
-        keys.contains(&(*chat, 0)) && inbox.row(chat).is_some_and(|row| row.profile_revision == 0)
+        keys.contains(&(*chat, 0))
+            && inbox.find(chat).is_some_and(|(_, row)| row.profile_revision == 0)
     };
     let chats = BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
     let (mut free, others): (Vec<_>, Vec<_>) = chats.into_iter().partition(is_free);
@@ -318,6 +356,9 @@ struct Summary {
     /// Whether no other message of these chats matches.
     complete: bool,
     end: String,
+    /// The home that `--home` limits the search to.
+    only_home: Option<HomeId>,
+    missing_homes: Vec<HomeId>,
     skipped: Vec<Gap>,
 }
 
@@ -364,6 +405,12 @@ impl Summary {
                 let why = &stop.detail;
                 text += &format!("\nThe search stopped, because {why}. Add --all to wait for it.");
             }
+        }
+        if let Some(home) = &self.only_home {
+            text += &format!("\nSearched only home {home}, which --home or QUORATE_HOME names.");
+        }
+        for home in &self.missing_homes {
+            text += &format!("\nLeft out the chats of home {home}, which did not answer.");
         }
         if self.unopened_chats > 0 {
             let chats = count(self.unopened_chats, "chat");

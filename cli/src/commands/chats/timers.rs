@@ -60,19 +60,18 @@ fn describe(ttl_s: Option<u32>) -> String {
 }
 
 pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
-    let client = context.client()?;
     match command {
         TimersCommand::Ttl { chat, time: Some(TimerArg(ttl_s)) } => {
             let chat = context.chat_to_delete(&chat).await?;
             members::set_timer(chat, ttl_s, &describe(ttl_s), context).await
         }
         TimersCommand::Ttl { chat, time: None } => {
-            let chat = context.chat(&chat).await?;
+            let (chat, client) = context.chat_at_home(&chat).await?;
             let timer = client.call(&GetChatTimer { chat }).await?;
             context.done(&timer, || describe(timer.ttl_s))
         }
         TimersCommand::Removed { chat, after } => {
-            let chat = context.chat(&chat).await?;
+            let (chat, client) = context.chat_at_home(&chat).await?;
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
             let page = client.call(&ListRemovedTexts { chat, query }).await?;
             let names = context.names().await;

@@ -21,7 +21,7 @@ pub(crate) async fn watch(chat: ChatId, context: &Context) -> CommandResult {
 }
 
 async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
-    let (client, id) = (context.client()?, chat.to_string());
+    let (client, id) = (context.client_of(chat).await?, chat.to_string());
     let shown = client.chat(&id, false).await?.messages;
     let mut events = client.watch(vec![chat]);
     let names = context.names().await;

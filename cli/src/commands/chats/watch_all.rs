@@ -5,12 +5,13 @@
 use super::watch::{RESTORED, describe};
 use crate::commands::Context;
 use crate::commands::accounts::notices;
+use crate::commands::homes::names_of;
 use crate::commands::names::Names;
 use crate::output::{remark, until_reader_leaves};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::names::{NameBook, clean, short_id};
-use quorate_client::{Client, Inbox, InboxChange};
-use quorate_core::types::ChatId;
+use quorate_client::{Client, Homes, InboxChange, Inboxes};
+use quorate_core::types::{ChatId, HomeId};
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::api::{ChatKindName, MESSAGES_PER_CALL_MAX, Message};
@@ -32,6 +33,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// How far a chat has been printed.
 struct Progress {
+    home: HomeId,
     /// The last message that was printed, or existed before.
     shown: u64,
     /// The position up to which edits and deletions were printed.
@@ -42,8 +44,9 @@ struct Progress {
 }
 
 impl Progress {
-    fn at(row: &InboxRow, shown: u64) -> Self {
+    fn at(home: HomeId, row: &InboxRow, shown: u64) -> Self {
         Self {
+            home,
             shown,
             position: row.position.clone(),
             is_failing: false,
@@ -53,7 +56,7 @@ impl Progress {
 }
 
 struct InboxWatcher<'a> {
-    client: Client,
+    homes: Homes,
     book: NameBook,
     names: Names,
     chats: BTreeMap<ChatId, Progress>,
@@ -61,7 +64,7 @@ struct InboxWatcher<'a> {
     behind: BTreeSet<ChatId>,
     /// What is left of [`REQUEST_READS_MAX`], and when its hour began.
     request_reads: (usize, Instant),
-    restored_ms: u64,
+    restored_ms: BTreeMap<HomeId, u64>,
     context: &'a Context,
 }
 
@@ -81,43 +84,68 @@ pub async fn run(context: &Context) -> CommandResult {
 }
 
 async fn print_changes(announce: &watch::Sender<u64>, context: &Context) -> CommandResult {
-    let client = context.client()?;
-    let mut stream = client.sync(client.inbox().await?);
+    let homes = context.homes()?;
+    let inboxes = homes.inbox().await?;
+    context.remark_missing(&inboxes.missing);
+    // The first rows of these homes are not news.
+    let mut unsynced = BTreeSet::from_iter(inboxes.missing.keys().cloned());
+    let mut down = unsynced.clone();
     let mut watcher = InboxWatcher {
-        book: NameBook::open(&client).await?,
-        client,
+        book: NameBook::of(&homes, &inboxes).await?,
+        homes: homes.clone(),
         names: context.names().await,
         chats: BTreeMap::new(),
         behind: BTreeSet::new(),
         request_reads: (REQUEST_READS_MAX, Instant::now()),
-        restored_ms: 0,
+        restored_ms: BTreeMap::new(),
         context,
     };
-    watcher.begin(stream.inbox())?;
+    watcher.begin(&inboxes, None)?;
+    let mut stream = homes.sync(inboxes);
     announce.send_replace(0);
     let mut retry_at = Instant::now();
     loop {
-        // The timeout for retrying a read must not cancel an attempt to open the stream.
-        let change = match !watcher.behind.is_empty() && stream.is_open() {
-            true => tokio::time::timeout_at(retry_at, stream.next()).await.ok().transpose()?,
-            false => Some(stream.next().await?),
+        let next = match watcher.behind.is_empty() {
+            false => tokio::time::timeout_at(retry_at, stream.next()).await.ok().transpose()?,
+            true => Some(stream.next().await?),
         };
-        match change {
-            Some(InboxChange::Restored) => {
-                context.show(&json!({"event": "restored"}), || RESTORED.to_owned())?;
-                stream.until_synced().await?;
-                watcher.book.update(stream.inbox()).await;
-                watcher.names = context.names().await;
-                watcher.begin(stream.inbox())?;
+        let inboxes = stream.inboxes();
+        match next {
+            None => {}
+            Some((home, Err(e))) => {
+                down.insert(home.clone());
+                context.remark_missing(&[(home, e)].into());
             }
-            Some(InboxChange::Chat(row)) => watcher.changed(&row, stream.inbox()).await?,
-            Some(InboxChange::Left(row)) => watcher.left(&row, stream.inbox()).await?,
-            Some(InboxChange::Account { number }) => _ = announce.send_replace(number),
-            Some(InboxChange::Synced) | None => {}
+            Some((home, Ok(InboxChange::Restored))) => {
+                context
+                    .show(&json!({"event": "restored", "home": home}), || RESTORED.to_owned())?;
+                unsynced.insert(home);
+            }
+            Some((home, Ok(InboxChange::Synced))) => {
+                if down.remove(&home) {
+                    let value = json!({"event": "home_available", "home": home});
+                    context.show(&value, || format!("Home {home} answers again."))?;
+                }
+                if unsynced.remove(&home) {
+                    watcher.book.update(inboxes).await;
+                    watcher.names = context.names().await;
+                    watcher.begin(inboxes, Some(&home))?;
+                }
+            }
+            Some((_, Ok(InboxChange::Account { number }))) => {
+                // A home that is behind must not take back what another has announced.
+                announce.send_modify(|announced| *announced = number.max(*announced));
+            }
+            Some((home, Ok(_))) if unsynced.contains(&home) => {}
+            Some((home, Ok(InboxChange::Chat(row)))) => {
+                watcher.changed(home, &row, inboxes).await?
+            }
+            Some((_, Ok(InboxChange::Left(row)))) => watcher.left(&row, inboxes).await?,
         }
         if Instant::now() >= retry_at {
             for chat in std::mem::take(&mut watcher.behind) {
-                if let Some(row) = stream.inbox().row(&chat) {
+                if let Some((_, row)) = inboxes.find(&chat).filter(|(h, _)| !unsynced.contains(*h))
+                {
                     watcher.catch_up(row).await?;
                 }
             }
@@ -127,18 +155,26 @@ async fn print_changes(announce: &watch::Sender<u64>, context: &Context) -> Comm
 }
 
 impl InboxWatcher<'_> {
-    /// Forgets what was printed, and continues after the present rows.
-    fn begin(&mut self, inbox: &Inbox) -> Result<(), Failure> {
-        self.chats = inbox.rows().map(|row| (row.chat, Progress::at(row, row.last))).collect();
-        self.behind.clear();
-        self.restored_ms = inbox.restored_ms();
-        let count = self.chats.len();
-        self.context.show(&json!({"event": "watching", "chats": count}), || {
-            format!("Watching {count} chats, and all new ones.")
-        })
+    /// Forgets what was printed of one home or of all, and continues after the present rows.
+    fn begin(&mut self, inboxes: &Inboxes, only: Option<&HomeId>) -> Result<(), Failure> {
+        for (home, inbox) in inboxes.homes.iter().filter(|(h, _)| only.is_none_or(|o| o == *h)) {
+            self.chats.retain(|_, progress| progress.home != *home);
+            self.behind.retain(|chat| self.chats.contains_key(chat));
+            let start = |row: &InboxRow| (row.chat, Progress::at(home.clone(), row, row.last));
+            self.chats.extend(inbox.rows().map(start));
+            self.restored_ms.insert(home.clone(), inbox.restored_ms());
+        }
+        let (count, missing) = (self.chats.len(), names_of(&inboxes.missing));
+        let value = json!({"event": "watching", "chats": count, "missing_homes": missing});
+        self.context.show(&value, || format!("Watching {count} chats, and all new ones."))
     }
 
-    async fn changed(&mut self, row: &InboxRow, inbox: &Inbox) -> Result<(), Failure> {
+    async fn changed(
+        &mut self,
+        home: HomeId,
+        row: &InboxRow,
+        inbox: &Inboxes,
+    ) -> Result<(), Failure> {
         self.book.update(inbox).await;
         if row.kind == ChatKindName::Settings {
             self.names = self.context.names().await;
@@ -146,13 +182,13 @@ impl InboxWatcher<'_> {
         }
         if !self.chats.contains_key(&row.chat) {
             self.load_title(row).await;
-            let value = json!({"event": "joined", "row": row, "title": self.book.title(&row.chat)});
+            let value = json!({"event": "joined", "row": row, "home": home, "title": self.book.title(&row.chat)});
             self.print(row, &value, || format!("new in your inbox as {}", short_id(&row.chat)))?;
             let shown = row.last.saturating_sub(NEW_CHAT_MESSAGES_MAX);
             if shown >= row.first.max(1) {
                 remark(format!("`quorate message history` shows its messages up to {shown}."));
             }
-            self.chats.insert(row.chat, Progress::at(row, shown));
+            self.chats.insert(row.chat, Progress::at(home, row, shown));
         }
         match self.behind.contains(&row.chat) {
             true => Ok(()),
@@ -160,7 +196,7 @@ impl InboxWatcher<'_> {
         }
     }
 
-    async fn left(&mut self, row: &InboxRow, inbox: &Inbox) -> Result<(), Failure> {
+    async fn left(&mut self, row: &InboxRow, inbox: &Inboxes) -> Result<(), Failure> {
         if self.chats.remove(&row.chat).is_some() {
             let value = json!({"event": "left", "chat": row.chat});
             self.print(row, &value, || "no longer in your inbox".to_owned())?;
@@ -173,7 +209,9 @@ impl InboxWatcher<'_> {
     /// Prints what is new in a chat. If it cannot be read now, it stays in [`Self::behind`].
     async fn catch_up(&mut self, row: &InboxRow) -> Result<(), Failure> {
         let Some(mut progress) = self.chats.remove(&row.chat) else { return Ok(()) };
-        let result = self.print_news(row, &mut progress).await;
+        let (homes, home) = (self.homes.clone(), progress.home.clone());
+        let client = homes.at(&home)?;
+        let result = homes.unless_down(&home, self.print_news(&client, row, &mut progress)).await;
         let was_failing = std::mem::replace(&mut progress.is_failing, result.is_err());
         self.chats.insert(row.chat, progress);
         match result {
@@ -189,7 +227,12 @@ impl InboxWatcher<'_> {
         Ok(())
     }
 
-    async fn print_news(&mut self, row: &InboxRow, progress: &mut Progress) -> Result<(), Failure> {
+    async fn print_news(
+        &mut self,
+        client: &Client,
+        row: &InboxRow,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
         if progress.takedown != row.takedown {
             progress.takedown.clone_from(&row.takedown);
             let value = json!({"event": "takedown", "chat": row.chat, "reason": row.takedown});
@@ -199,9 +242,9 @@ impl InboxWatcher<'_> {
             })?;
         }
         if progress.position != row.position {
-            let changes = self.client.chat_events(row.chat, &progress.position).await?;
+            let changes = client.chat_events(row.chat, &progress.position).await?;
             // The stream reports the restore soon.
-            if changes.restored_ms != self.restored_ms {
+            if Some(&changes.restored_ms) != self.restored_ms.get(&progress.home) {
                 return Ok(());
             }
             let edited = changes.events.iter().filter_map(|event| match event {
@@ -217,7 +260,7 @@ impl InboxWatcher<'_> {
                 describe(event).map_or(Ok(()), |text| self.print(row, event, || text))?;
             }
             progress.position = changes.position;
-            self.print_edits(row, edited).await?;
+            self.print_edits(client, row, edited).await?;
         }
         while progress.shown < row.last {
             self.load_title(row).await;
@@ -229,7 +272,7 @@ impl InboxWatcher<'_> {
                 return self
                     .print(row, &value, || "has new messages; accept it to see them here".into());
             }
-            let page = self.client.page(&row.chat.to_string(), progress.shown + 1, limit).await?;
+            let page = client.page(&row.chat.to_string(), progress.shown + 1, limit).await?;
             page.messages.iter().try_for_each(|message| self.print_message(row, message))?;
             let last = page.messages.last().map_or(0, |message| message.id);
             let passed = page.next.map_or(row.last, |next| next.saturating_sub(1));
@@ -238,10 +281,15 @@ impl InboxWatcher<'_> {
         Ok(())
     }
 
-    async fn print_edits(&mut self, row: &InboxRow, ids: BTreeSet<u64>) -> Result<(), Failure> {
+    async fn print_edits(
+        &mut self,
+        client: &Client,
+        row: &InboxRow,
+        ids: BTreeSet<u64>,
+    ) -> Result<(), Failure> {
         let count = self.take_reads(row, ids.len());
         for id in ids.into_iter().take(count) {
-            match self.client.message(&row.chat.to_string(), id).await {
+            match client.message(&row.chat.to_string(), id).await {
                 Ok(message) => self.print_message(row, &message)?,
                 Err(e) => remark(format!("Message {id} was edited and cannot be read now: {e}")),
             }

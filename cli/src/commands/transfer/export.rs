@@ -44,10 +44,10 @@ pub struct TelegramExport {
 
 pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let ExportCommand::Telegram(args) = command;
-    let chat = context.chat(&args.chat).await?.to_string();
-    let to_stdout = args.out.as_os_str() == "-";
+    let (chat, client) = context.chat_at_home(&args.chat).await?;
+    let (chat, to_stdout) = (chat.to_string(), args.out.as_os_str() == "-");
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
-    let client = context.client()?.with_options(options).with_budget_wait(announce_budget_wait);
+    let client = client.with_options(options).with_budget_wait(announce_budget_wait);
     let progress = Progress::new("export", context.output, args.quiet || to_stdout);
     let report = |messages: u64| progress.advance(messages, 0);
     if to_stdout {

@@ -5,7 +5,7 @@ use crate::output::list;
 use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
 use quorate_client::accounts::service::ServiceFile;
-use quorate_client::client::ClientOptions;
+use quorate_client::client::{ClientError, ClientOptions};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::AccountId;
 use std::path::PathBuf;
@@ -56,8 +56,8 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
             (deployment.client_of_service(file, account)?, account)
         }
         None => {
-            let keystore = context.keystore(&deployment)?;
-            (deployment.client(Some(deployment.signer(&keystore)?))?, keystore.account)
+            let homes = context.homes()?;
+            (homes.for_new_chats().await?, homes.signer()?.account())
         }
     };
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
@@ -66,7 +66,8 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
         (false, Some(_)) => Phase::Messages,
         (false, None) => Phase::All,
     };
-    let journals = deployment.imports_dir(&account)?;
+    let journals =
+        deployment.imports_dir(&account, client.home().ok_or(ClientError::NoKeystore)?)?;
     let plan =
         ImportPlan { file: args.file, journals, copy: args.copy, part, files: !args.no_files };
     let progress = Arc::new(Progress::new("import", context.output, args.quiet));

@@ -113,16 +113,16 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             source.key = key.unwrap_or(source.key);
             if encrypt.as_ref().is_some_and(|path| !path.exists()) {
                 // A refusal must leave no unused key behind.
-                encrypted::check_chat(&context.client()?, &chat.to_string()).await?;
+                encrypted::check_chat(&context.client_of(chat).await?, &chat.to_string()).await?;
             }
             let file_key = encrypt.as_deref().map(read_or_create_key).transpose()?;
-            let object = put(&chat.to_string(), &source, file_key.as_ref(), quiet, context).await?;
+            let object = put(chat, &source, file_key.as_ref(), quiet, context).await?;
             context.done(&object, || object.id.clone())
         }
         ObjectCommand::Get { chat, id, out, force, decrypt, quiet } => {
             let key = decrypt.as_deref().map(read_key).transpose()?;
             let chat = context.chat(&chat).await?;
-            let (client, chat_id, chat) = (context.client()?, chat, chat.to_string());
+            let (client, chat_id, chat) = (context.client_of(chat).await?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
             if key.is_none() && object.media_type.as_deref() == Some(encrypted::MEDIA_TYPE) {
                 remark("Its sender encrypted this file; --decrypt KEY_FILE makes it readable.");
@@ -177,11 +177,11 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
         ObjectCommand::Delete { chat, ids, how } => {
             let chat = context.chat_to_delete(&chat).await?;
             let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&ids);
-            delete(&context.client()?, chat, &[target], how, context).await
+            delete(&context.client_of(chat).await?, chat, &[target], how, context).await
         }
         ObjectCommand::Abandon { chat, id } => {
             let chat = context.chat_to_delete(&chat).await?;
-            context.client()?.call(&AbandonUpload { chat, object: id }).await?;
+            context.client_of(chat).await?.call(&AbandonUpload { chat, object: id }).await?;
             let value = serde_json::json!({"id": id, "abandoned": true});
             context.done(&value, || format!("Cancelled upload {id}"))
         }
@@ -207,16 +207,16 @@ fn read_or_create_key(path: &Path) -> Result<FileKey, Failure> {
 
 /// Uploads a file and shows progress. With `key`, it encrypts the file first.
 pub(crate) async fn put(
-    chat: &str,
+    chat: ChatId,
     source: &Source,
     key: Option<&FileKey>,
     quiet: bool,
     context: &Context,
 ) -> Result<Object, Failure> {
+    let (client, chat) = (context.client_of(chat).await?, &chat.to_string());
     let progress = Progress::of_bytes("upload", context.output, quiet);
     progress.begin(0, std::fs::metadata(&source.path).map_or(0, |m| m.len()));
     let report = |bytes| progress.advance(0, bytes);
-    let client = context.client()?;
     let object = match key {
         Some(key) => encrypted::put(&client, chat, source, key, &report).await,
         None => objects::put(&client, chat, source, &report).await,
@@ -237,7 +237,7 @@ async fn list(
     after: Option<BlobId>,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client()?.collector();
+    let client = context.client_of(chat).await?.collector();
     let mut all = ObjectList { objects: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.objects.len() < limit {
         let want = (limit - all.objects.len()).min(OBJECTS_PER_PAGE_MAX);

@@ -163,7 +163,18 @@ impl LeaderOperation for GetChatTip {
         let row = row.filter(|row| member.is_some() || row.summary.public_from.is_some() || counts);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
         let (tip, public_from) = (row.summary.tip, row.summary.public_from);
-        Ok((leader.index, ChatTip { number: tip.number, hash: tip.hash, public_from }))
+        let genesis = leader.shard.view(|kv| read::genesis(kv, chat))?;
+        let mut acks = Vec::new();
+        if let Some(genesis) = &genesis
+            && self.query.signed
+            && row.summary.kind.partner().is_some()
+        {
+            // Custodians answer a repeated genesis with their present tip.
+            let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(*chat), genesis).await;
+            acks = replies.to_api().acks;
+        }
+        let (number, hash, genesis) = (tip.number, tip.hash, genesis.map(|first| first.payload));
+        Ok((leader.index, ChatTip { number, hash, public_from, genesis, acks }))
     }
 }
 
@@ -282,6 +293,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         profile_epoch: profile_epoch(shard, id)?,
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
+        genesis: shard.view(|kv| read::genesis(kv, id))?.map(|first| first.payload),
         profile: None,
     })
 }

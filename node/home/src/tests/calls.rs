@@ -95,7 +95,7 @@ impl Home {
         chat: ChatId,
         invite: Option<PublicKey>,
     ) -> HomeResult<ChatTip> {
-        self.perform(caller, GetChatTip { chat, query: TipQuery { invite } }).await
+        self.perform(caller, GetChatTip { chat, query: TipQuery { invite, signed: false } }).await
     }
     pub async fn renew_events(
         &self,

@@ -84,6 +84,7 @@ fn missing(what: impl std::fmt::Display) -> HomeError {
 fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
     Chat {
         id: id.to_string(),
+        genesis: None,
         created_ms: 1,
         messages: messages.len() as u64 - 1,
         deleted: 0,
@@ -340,6 +341,8 @@ impl Perform<GetChatTip> for FakeHome {
                 number: 7,
                 hash: StatementHash(invite.map_or([1; 32], |key| key.0)),
                 public_from: None,
+                genesis: None,
+                acks: Vec::new(),
             })
         })
         .await

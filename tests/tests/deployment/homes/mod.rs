@@ -2,8 +2,10 @@
 
 mod accounts;
 mod attacks;
+mod false_claims;
 mod moves;
 mod setup;
+mod users;
 
 use crate::world::{self, SECOND_HOME};
 use quorate_node::embedded::topology::Topology;

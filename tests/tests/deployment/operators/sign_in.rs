@@ -112,8 +112,8 @@ impl Device {
 #[track_caller]
 fn submit(world: &World, statement: &Value) {
     let statement: Envelope = serde_json::from_value(statement.clone()).unwrap();
-    let home = Deployment::find(Some(world.dir())).unwrap().client(None);
-    let submitter = Submitter { home, direct: Default::default(), trusted: None };
+    let homes = Deployment::find(Some(world.dir())).unwrap().anonymous_homes();
+    let submitter = Submitter { homes, direct: Default::default(), trusted: None };
     let submit = || {
         let sent =
             world.wait(async { submitter.submit(&statement, tokio::time::Instant::now()).await });

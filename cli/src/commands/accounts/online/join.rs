@@ -228,6 +228,7 @@ impl Joining<'_> {
             let acceptance = self.submitter.confirm(&statement, &answer)?;
             ("paired", None, (statement, acceptance))
         };
+        self.context.remark_missing(&self.submitter.tell_all_homes(&statement).await);
         let accepted = payload_of(&statement)?;
         self.record.expires_ms = accepted.change.added().map_or(0, |(_, expires_ms)| expires_ms);
         keystore.keep(accepted.number, &statement);
@@ -265,8 +266,9 @@ impl Joining<'_> {
     async fn resume(&self, mut keystore: Keystore) -> Result<Joined, Failure> {
         let trusted = self.submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?;
         keystore.enrolled = true;
-        let client = self.deployment.client(Some(self.deployment.signer(&keystore)?))?;
-        let chain = VerifiedChain::read(&client, trusted, &keystore, None).await?;
+        let (homes, of) = (self.deployment.homes(&keystore, None)?, &keystore);
+        let read = |client| async move { VerifiedChain::read(&client, trusted, of, None).await };
+        let chain = homes.ask_any(read).await?;
         let own = PublicKey(self.key.public());
         let mut added = chain.statements.iter().filter_map(|s| payload_of(s).ok()?.change.added());
         if !added.any(|(public, _)| public == own) {
@@ -345,6 +347,7 @@ impl Joining<'_> {
         let value = json!({
             "name": keystore.name, "account": account, "device": device, "username": username,
             "deployment": keystore.deployment, "keystore": keystore.dir, "enrolled": true,
+            "home": keystore.home(),
             "how": how, "custodians": acceptance.confirmed, "recovery_code": code.as_deref(),
         });
         self.context.show(&value, || {

@@ -150,13 +150,12 @@ pub(crate) async fn create_bot(
         Keystore::load(dir)?
     } else {
         let key = SigningKey::generate(&mut rand::rng());
+        let home = match &context.global.home {
+            Some(chosen) => deployment.home_named(chosen.as_str())?.id()?,
+            None => context.homes()?.own_name().await?,
+        };
         let authorities = [online.service.info().await?.authority].into();
-        let genesis = sign_genesis(
-            trusted.deployment(),
-            &deployment.default_home()?.id()?,
-            authorities,
-            &key,
-        )?;
+        let genesis = sign_genesis(trusted.deployment(), &home, authorities, &key)?;
         let service = Some(online.service.url().to_owned());
         let service = service.filter(|url| deployment.sign_in_url().ok().as_ref() != Some(url));
         SignInRecord { service, expires_ms: device_expiry_ms(), ..SignInRecord::default() }

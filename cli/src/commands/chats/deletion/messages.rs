@@ -52,7 +52,8 @@ fn for_me(range: &IdRange) -> DeletionTarget {
 
 pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandResult {
     args.ids.iter().try_for_each(|range| check(&for_me(range)))?;
-    let (client, chat) = (context.client()?, context.chat_to_delete(&args.chat).await?);
+    let chat = context.chat_to_delete(&args.chat).await?;
+    let client = context.client_of(chat).await?;
     let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
         args.ids.iter().partition(|(a, b)| a == b);
     let mut found =

@@ -129,11 +129,12 @@ pub enum DeletionCommand {
 pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
     match command {
         DeletionCommand::List { chat } => {
-            let all = context.client()?.deletions(context.chat(&chat).await?).await?;
+            let (chat, client) = context.chat_at_home(&chat).await?;
+            let all = client.deletions(chat).await?;
             context.done(&json!({"deletions": all}), || text::list(&all))
         }
         DeletionCommand::Show { chat, id, returned, proof: file, until } => {
-            let (chat, client) = (context.chat(&chat).await?, context.client()?);
+            let (chat, client) = context.chat_at_home(&chat).await?;
             let tracker = Tracker::new(&client, chat, until, context)?;
             let proof = tracker.wait(id).await?;
             if let Some(file) = file {
@@ -149,7 +150,8 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             pending::cancel(context.chat(&chat).await?, &ids, context).await
         }
         DeletionCommand::Retry { chat, id, yes, until } => {
-            let (chat, client) = (context.chat_to_delete(&chat).await?, context.client()?);
+            let chat = context.chat_to_delete(&chat).await?;
+            let client = context.client_of(chat).await?;
             let tracker = Tracker::new(&client, chat, until, context)?;
             let original = original_statement(&client, chat, id).await?;
             if !yes {
@@ -416,7 +418,7 @@ pub(crate) async fn whole_chat(
         );
         return Err(Failure::usage(what, "run it again with --yes"));
     }
-    let client = context.client()?;
+    let client = context.client_of(chat).await?;
     if what == DeletionScope::Chat {
         forget_title(&client, chat);
     }

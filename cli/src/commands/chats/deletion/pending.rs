@@ -11,7 +11,7 @@ use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::json;
 
 pub(super) async fn list(chat: ChatId, context: &Context) -> CommandResult {
-    let all = context.client()?.pending_deletions(chat).await?;
+    let all = context.client_of(chat).await?.pending_deletions(chat).await?;
     context.done(&json!({"deletions": all}), || {
         let rows = all.iter().map(|d| {
             let (account, device) = (d.account.to_string(), d.device.to_string());
@@ -34,7 +34,7 @@ pub(super) async fn cancel(
     ids: &[StatementHash],
     context: &Context,
 ) -> CommandResult {
-    let client = context.client()?;
+    let client = context.client_of(chat).await?;
     let mut chosen = client.pending_deletions(chat).await?;
     chosen.retain(|d| if ids.is_empty() { d.cancelled.is_none() } else { ids.contains(&d.id) });
     let what = match ids.iter().find(|id| chosen.iter().all(|d| d.id != **id)) {

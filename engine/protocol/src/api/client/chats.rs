@@ -1,8 +1,7 @@
 //! Chats: create, list and show them.
 
 use super::content::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
-use crate::api::registry;
-use crate::api::schema;
+use crate::api::{StatementAck, registry, schema};
 use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
@@ -56,6 +55,9 @@ pub struct Chat {
     pub profile_epoch: Option<u32>,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.
     pub under_replicated: bool,
+    /// The payload of the chat's genesis. Check that it has this id, and names this home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub genesis: Option<String>,
     /// The profile, when asked for with `?profile=true`.
     #[schema(value_type = Option<schema::JsonObject>)]
     #[serde(default, deserialize_with = "super::content::deserialize_optional_content")]
@@ -82,6 +84,12 @@ pub struct ChatTip {
     pub hash: StatementHash,
     /// The first epoch that anyone who joins may read; absent unless the chat is public.
     pub public_from: Option<u32>,
+    /// The payload of the chat's genesis. Check that it has this id, and names this home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub genesis: Option<String>,
+    /// With `?signed=true`: each custodian's signed tip, which shows that the dialogue exists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acks: Vec<StatementAck>,
 }
 
 impl CreateChat {
@@ -162,10 +170,13 @@ pub struct TipQuery {
     /// Public key of an invitation, 64 hex characters. Not needed for a public chat.
     #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
     pub invite: Option<PublicKey>,
+    /// Also ask the custodians for their signed tips. Only for a dialogue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub signed: bool,
 }
 
 operation! {
-    /// Get the tip of a chat chain, in order to join the chat.
+    /// Get the tip and the genesis of a chat chain, to join the chat or to check its home.
     GetChatTip "head" GET "/v1/chats/{chat}/head" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -67,7 +67,7 @@ pub struct InboxRow {
     /// The epoch that a grant must name to read the profile.
     #[serde(default)]
     pub profile_epoch: u32,
-    /// For `settings` and `dialogue`: the payload of the chat's genesis. Check it against the id.
+    /// The payload of the chat's genesis. Check that it has this id, and names this home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
 }

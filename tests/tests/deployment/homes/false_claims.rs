@@ -1,0 +1,191 @@
+//! A home that tells clients that it has chats which belong elsewhere, or which nobody signed.
+
+use super::users::{json, ok, run, two_regions};
+use crate::homes::topology;
+use crate::world::{SECOND_HOME, World, node};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::{Grant, split_token};
+use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
+use quorate_client::client::transport::tls_config;
+use quorate_client::deployment::ClientFile;
+use quorate_client::{ClientError, Keystore};
+use quorate_net::pki::{CertSource, tls};
+use quorate_protocol::api::sync::{InboxRow, SyncEvent};
+use quorate_protocol::code::ErrorCode;
+use serde_json::json;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// The client plane of `us` in the hands of an attacker. It passes on what it does not falsify.
+#[derive(Default)]
+struct Front {
+    /// The row that it shows instead of the real inbox.
+    claim: Mutex<Option<InboxRow>>,
+    /// Each request with its body, followed by the chats that its grant names.
+    seen: Mutex<Vec<String>>,
+}
+
+fn token_in(request: &str) -> Option<&str> {
+    request.lines().find_map(|line| line.strip_prefix("authorization: Bearer "))
+}
+
+impl Front {
+    fn start(w: &World) -> Arc<Self> {
+        let place = w.d.node(&node(SECOND_HOME, 1));
+        let file = |name| place.config.with_file_name(name);
+        let certs =
+            CertSource::load("client", &file("client-plane.crt"), &file("client-plane.key"));
+        let acceptor = TlsAcceptor::from(tls::client_plane_server(&certs.unwrap()));
+        let ca = std::fs::read(&w.d.layout.cluster(SECOND_HOME).unwrap().ca).unwrap();
+        let real = (TlsConnector::from(tls_config(&ca, None).unwrap()), place.client.unwrap());
+        let listener = w.wait(TcpListener::bind((real.1.ip(), 0))).unwrap();
+        let mut file = ClientFile::from_layout(&w.d.layout);
+        file.homes[1].endpoints = vec![format!("https://{}", listener.local_addr().unwrap())];
+        file.write(w.dir()).unwrap();
+        let front = Arc::new(Self::default());
+        let shared = front.clone();
+        w.rt.spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                tokio::spawn(shared.clone().serve(acceptor.clone(), tcp, real.clone()));
+            }
+        });
+        front
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        acceptor: TlsAcceptor,
+        tcp: TcpStream,
+        (connector, real): (TlsConnector, SocketAddr),
+    ) -> anyhow::Result<()> {
+        let (mut client, mut head) = (BufReader::new(acceptor.accept(tcp).await?), String::new());
+        while client.read_line(&mut head).await? > 2 {}
+        anyhow::ensure!(!head.is_empty(), "a probe has no request");
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.unwrap_or("0").parse()?];
+        client.read_exact(&mut body).await?;
+        let grant = token_in(&head).map(|token| Grant::parse(split_token(token).0).unwrap());
+        let chats = grant.iter().flat_map(|grant| &grant.claims().chats);
+        let named = String::from_iter(chats.map(|range| format!("\ngrant for {}", range.chat)));
+        self.seen.lock().unwrap().push(format!("{head}{}{named}", String::from_utf8_lossy(&body)));
+        if let Some(body) = self.false_answer(&head) {
+            let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length";
+            client.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+        } else {
+            let tcp = TcpStream::connect(real).await?;
+            let mut home = connector.connect(real.ip().into(), tcp).await?;
+            let head = head.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+            home.write_all(&[head.as_bytes(), &body].concat()).await?;
+            home.flush().await?;
+            tokio::io::copy(&mut home, &mut client).await?;
+        }
+        Ok(client.shutdown().await?)
+    }
+
+    fn false_answer(&self, head: &str) -> Option<String> {
+        let row = self.claim.lock().unwrap().clone()?;
+        let (chat, genesis) = (row.chat, row.genesis.clone());
+        if head.starts_with("GET /v1/sync") {
+            let opened = SyncEvent::Opened { ends_ms: u64::MAX, restored_ms: 0 };
+            let events = [opened, SyncEvent::Chat { row }, SyncEvent::Synced { more: false }];
+            return Some(events.map(|event| format!("data: {}\n\n", json!(event))).concat());
+        }
+        let answer = if head.starts_with("GET /v1/chats?") {
+            json!({"chats": [{
+                "id": chat, "genesis": genesis, "kind": row.kind, "public": false, "created_ms": 0,
+                "messages": 1, "deleted": 0, "epochs": 1, "under_replicated": false,
+            }]})
+        } else if head.starts_with(&format!("GET /v1/chats/{chat}/head")) {
+            json!({"number": 0, "hash": chat, "genesis": genesis})
+        } else {
+            return None;
+        };
+        Some(answer.to_string())
+    }
+
+    /// Begins to show `claim`, and returns the requests since the last call.
+    fn switch_to(&self, claim: Option<InboxRow>) -> String {
+        *self.claim.lock().unwrap() = claim;
+        std::mem::take(&mut *self.seen.lock().unwrap()).join("\n")
+    }
+}
+
+/// Returns a row for a changed genesis that names `us`. Nobody has signed it.
+fn invent(like: &InboxRow, change: impl FnOnce(&mut ChatGenesis)) -> InboxRow {
+    let payload = serde_json::from_str(like.genesis.as_ref().unwrap()).unwrap();
+    let ChatPayload::Genesis(mut genesis) = payload else { panic!("not a genesis") };
+    genesis.home = SECOND_HOME.parse().unwrap();
+    change(&mut genesis);
+    let kind = genesis.kind.name().into();
+    let payload = serde_json::to_string(&ChatPayload::Genesis(genesis)).unwrap();
+    let chat = chat_id(&Envelope { payload: payload.clone(), signatures: Vec::new() });
+    InboxRow { chat, kind, genesis: Some(payload), ..like.clone() }
+}
+
+#[test]
+fn a_home_gets_nothing_for_a_chat_that_it_falsely_claims() {
+    let w = &World::start(&topology(""));
+    let front = Front::start(w);
+    let [family, work] = two_regions(w);
+    ok(w, "anna", "contact add bo Boris");
+    let link = json(w, "anna", 0, "chat invite Family")["link"].as_str().unwrap().to_owned();
+    let real = json(w, "anna", 0, "inbox")["chats"][1].clone();
+    let real: InboxRow = serde_json::from_value(real).unwrap();
+    assert_eq!(real.chat.to_string(), family);
+
+    // Control: an honest home gets its own chat's messages, words and grants, and no others.
+    assert_eq!(json(w, "anna", 0, "search tea")["hits"], 2);
+    let seen = front.switch_to(None);
+    for part in ["tea-in-us", "\"words\":\"tea\"", &format!("grant for {work}")] {
+        assert!(seen.contains(part), "{part} in {seen}");
+    }
+    assert!(["tea-in-ae", "Boris", &family].iter().all(|part| !seen.contains(part)), "{seen}");
+    ok(w, "bo", "search needle");
+    assert!(!front.switch_to(None).contains("needle"), "bo has no chat there");
+
+    // The other home refuses a grant that this one has got.
+    let token = token_in(&seen[seen.find("GET /v1/sync").unwrap()..]).unwrap();
+    let list = |home| w.wait(w.client_of(home).with_token(token).list_chats(None, 9, false));
+    assert_eq!(list("us").unwrap().chats[0].id, work);
+    let Err(ClientError::Problem(refusal)) = list("ae") else { panic!("it was accepted") };
+    assert_eq!(refusal.code, ErrorCode::GrantOtherHome);
+
+    let rewritten = InboxRow { chat: real.chat, ..invent(&real, |_| {}) };
+    let settings = invent(&real, |genesis| genesis.kind = ChatKind::Settings);
+    for (n, claim) in [real.clone(), rewritten, settings].into_iter().enumerate() {
+        let (chat, is_settings) = (claim.chat, n == 2);
+        front.switch_to(Some(claim));
+        // The device must find the home again.
+        std::fs::remove_dir_all(w.dir().join("keystores/anna/chat-homes")).unwrap();
+        assert_eq!(json(w, "anna", 0, "inbox")["missing_homes"], json!(["us"]));
+        ok(w, "anna", &format!("message send {family} secret-by-id"));
+        ok(w, "anna", "message send Family secret-by-title");
+        ok(w, "anna", "draft save Family secret-draft");
+        assert_eq!(json(w, "anna", 6, "search secret")["hits"], 2 * (n + 1));
+        if !is_settings {
+            let export = w.scratch().join(format!("export-{n}"));
+            let export = format!("account export {}", export.display());
+            assert_eq!(json(w, "anna", 3, &export)["missing_homes"], json!(["us"]));
+            let refused = run(w, "bo", 1, &format!("chat join {}", link.replace(":ae:", ":us:")));
+            assert!(refused.err.contains("belongs to another home"), "{refused:?}");
+        }
+        let seen = front.switch_to(None);
+        assert!(seen.contains("GET /v1/sync") && !seen.contains("POST"), "{seen}");
+        assert!(!seen.contains("secret") && !seen.contains(&format!("grant for {chat}")), "{seen}");
+    }
+
+    // It invents a dialogue that bo has begun there.
+    let account = |name| Keystore::load(&w.dir().join("keystores").join(name)).unwrap().account;
+    let (anna, bo) = (account("anna"), account("bo"));
+    let forge = |g: &mut ChatGenesis| (g.creator, g.kind) = (bo, ChatKind::Dialogue { with: anna });
+    front.switch_to(Some(InboxRow { partner: Some(bo), ..invent(&real, forge) }));
+    let refused = run(w, "anna", 4, "message send Boris secret-for-bo");
+    assert!(refused.err.contains("too few custodians confirm"), "{refused:?}");
+    assert!(!front.switch_to(None).contains("secret"));
+    ok(w, "bo", "chat create --with anna");
+    ok(w, "anna", "message send Boris secret-for-bo");
+    assert!(front.switch_to(None).contains("secret-for-bo"));
+}
