@@ -57,7 +57,8 @@ pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
         let chat = context.chat(chat).await?;
         let scope = ThawScope::Chat(chat);
         let deployment = context.deployment()?;
-        let user = deployment.signer(&context.keystore(&deployment)?)?;
+        let unsigned = || Failure::internal("a user's client has no signer");
+        let user = context.client_of(chat).await?.signer().cloned().ok_or_else(unsigned)?;
         let reason = args.reason.clone().unwrap_or_default();
         let freeze = FreezeRequest { scope: FreezeScope::Chat(chat), reason };
         let (chat, message, custodians) = (chat.to_string(), args.message, args.at.clone());
