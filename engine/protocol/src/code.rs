@@ -59,7 +59,7 @@ quorate_core::open_enum! {
         WrongKind = "wrong_kind",
         OtherAccount = "other_account",
         UnknownAuthority = "unknown_authority",
-        UnknownHome = "unknown_home",
+        HomeNotApproved = "home_not_approved",
         OtherHome = "other_home",
         ThroughHome = "through_home",
         AuthorityNotApproved = "authority_not_approved",

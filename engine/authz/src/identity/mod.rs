@@ -106,7 +106,7 @@ pub enum IdentityRefusal {
     #[error("no device and no authority of the account signed the statement")]
     Stranger,
     #[error("home {0} is not approved here; sign up at a home of this deployment")]
-    UnknownHome(HomeId),
+    HomeNotApproved(HomeId),
     #[error(
         "only home {0} takes this change of the account; submit it there, or wait until it is back"
     )]

@@ -45,7 +45,7 @@ pub fn check_account_statement(
                         if source == Source::Client
                             && !tables::HOME.contains(kv, new.home())? =>
                     {
-                        Err(IdentityRefusal::UnknownHome(new.home().clone()))
+                        Err(IdentityRefusal::HomeNotApproved(new.home().clone()))
                     }
                     checked => checked.map(|(_, history)| history),
                 },

@@ -183,7 +183,7 @@ fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
     g.home = home("nowhere");
     let genesis = signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[5, 100]);
     let refused = w.b.effect(of_account(genesis, Source::Client));
-    assert!(matches!(refused, Effect::Refused { code: Some(StatementCode::UnknownHome), .. }));
+    assert!(matches!(refused, Effect::Refused { code: Some(StatementCode::HomeNotApproved), .. }));
 
     let change = w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]);
     let check = |w: &World, name: &str| {

@@ -158,7 +158,7 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
         | Signature => problem::STATEMENT_FORBIDDEN,
         Unconfirmed | AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form
         | TooLarge | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind
-        | OtherAccount | UnknownAuthority | UnknownHome | OtherHome | ThroughHome
+        | OtherAccount | UnknownAuthority | HomeNotApproved | OtherHome | ThroughHome
         | AuthorityNotApproved | CustodianNotApproved | AlreadyMember | Unvouched | Unreadable
         | Invalid | Refused | Other(_) => problem::STATEMENT_INVALID,
     }
