@@ -12,7 +12,7 @@ use quorate_authz::identity::{
     self, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal, account_id,
 };
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{AccountId, ChatId, DeploymentId, StatementHash, WallMs};
+use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
 use quorate_log::Log;
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, ChainChanges};
 use std::collections::BTreeMap;
