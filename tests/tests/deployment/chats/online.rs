@@ -334,3 +334,16 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     assert_eq!(changes, ["set_authorities", "recover_begin"]);
     anna.run("recover veto");
 }
+
+#[test]
+fn a_person_picks_their_home_at_sign_up_and_their_bot_follows() {
+    let world = World::start(&crate::homes::topology(""));
+    let _service = serve(&world, 0);
+    let [anna, bot] = ["anna", "bot"].map(|name| Machine::new(&world, name));
+    assert_eq!(anna.start("login --trial anna --home eu").refusal(), "unknown_home");
+    assert_eq!(anna.run("login --trial anna --home us")["home"], "us");
+    anna.run(&format!("bot create {}", bot.1.display()));
+    for machine in [anna, bot] {
+        assert_eq!(machine.run("chat create Notes")["home"], "us");
+    }
+}

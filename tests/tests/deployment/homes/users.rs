@@ -135,6 +135,28 @@ fn every_command_finds_the_home_of_its_chat() {
     ok(w, "anna", "message delete Work 1 --now --wait unreadable");
     run(w, "anna", 5, "message get Work 1");
 
+    // A bot's credential works at the home that issued it.
+    let (bot, credential) = (json(w, "bot", 0, "login --name bot"), w.scratch().join("bot.json"));
+    let (bot, credential) = (bot["account"].as_str().unwrap(), credential.display());
+    ok(w, "anna", "bot add Work bot");
+    ok(w, "anna", "bot ask Work bot /brew");
+    let issue =
+        format!("home service-credential issue --name b --account {bot} --out {credential}");
+    run(w, "anna", 2, &issue);
+    ok(w, "anna", &format!("{issue} --home us"));
+    ok(w, "anna", &format!("bot answer {work} brewed --service {credential}"));
+    assert_has(&ok(w, "anna", "message history Work"), &["brewed"]);
+
+    let input = w.scratch().join("result.json");
+    fs::write(&input, r#"{"id": 1, "messages": [{"id": 1, "text": "imported"}]}"#).unwrap();
+    let import = format!("import telegram {} --no-files", input.display());
+    for (flag, home) in [("", SECOND_HOME), (" --home ae", HOME)] {
+        let archive = json(w, "bo", 0, &format!("{import}{flag}"))["archive"].clone();
+        let archive = archive.as_str().unwrap();
+        assert_eq!(json(w, "bo", 0, &format!("chat show {archive}"))["home"], home);
+        assert_has(&ok(w, "bo", &format!("export telegram {archive} --out -")), &["imported"]);
+    }
+
     // A block holds at every home.
     ok(w, "anna", "account block Boris");
     run(w, "bo", 7, &format!("message send {dialogue} again"));

@@ -84,6 +84,8 @@ pub async fn run(
     context: &Context,
 ) -> CommandResult {
     let deployment = context.deployment()?;
+    // A wrong --home must fail before the person logs in.
+    deployment.default_home()?;
     let others = [&args.username, &args.login.trial].into_iter().flatten();
     let name = name.or(context.global.identity.as_deref());
     let name = name.or(others.map(String::as_str).find(|n| location::check_name(n).is_ok()));
