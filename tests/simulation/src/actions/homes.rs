@@ -205,13 +205,11 @@ pub fn custodian_leaves_early(w: &mut World) -> Option<()> {
     let is_needed = w.stored_shares(old).iter().any(|(_, row)| row.home.as_str() == late);
     if is_needed {
         w.tell(format!("{old} tries to leave before {late} has moved"));
-        let left = w.decide(old, "leave");
-        let removed =
-            w.as_company(early, format!("setup revise --remove {old} --out early.charter"));
-        if left.is_done || removed.is_done {
+        if w.decide(old, "leave").is_done {
             let what = format!("{old} may go while it still has shares of {late}");
             w.violate(Invariant::Coverage, None, what);
         }
+        super::hostile::charter::remove_needed_custodian(w, old);
     }
     start_move(w, late)?;
     follow_move(w, false);

@@ -46,8 +46,9 @@ pub fn block(w: &mut World) -> Option<()> {
     w.model.restrictions.iter().all(|r| r.name != name).then_some(())?;
     let [blocker, blocked] = [by, target].map(|user| w.model.users[user].account.clone());
     let dialogue = create_chat(w, by, &format!("--with {blocked}"))?;
-    let forbidden =
-        vec![format!("message send {dialogue} spam"), format!("chat create spam --with {blocker}")];
+    let mut forbidden = vec![format!("message send {dialogue} spam")];
+    let create_at = |home| format!("chat create spam --with {blocker} --home {home}");
+    forbidden.extend(w.homes().into_iter().map(create_at));
     let (by, lift) = (Some(by), format!("account unblock {blocked}"));
     let restriction = Restriction { name, by, target, forbidden, lift, ..Restriction::default() };
     let restriction = Restriction { homes: w.homes(), ..restriction };

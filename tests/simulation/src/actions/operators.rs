@@ -355,7 +355,11 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
         w.model.replacement.as_mut()?.has_ended_log = has_ended_log;
         audit(w);
     }
-    // The home refuses while unproven or unmovable keys depend on the custodian.
+    // A home refuses while unproven or unmovable keys depend on the custodian.
+    for home in w.homes() {
+        let status = w.at_home(home, "move status").json();
+        status["needed"].as_array()?.iter().all(|name| name != old).then_some(())?;
+    }
     write_revision(w, &format!("--remove {old}")).is_done.then_some(())?;
     accept_everywhere(w)?;
     w.check_releases_are_logged();

@@ -6,7 +6,7 @@
 use crate::actions::AUTHORITIES;
 use crate::actions::charter::{accept_everywhere, revise_everywhere, write_revision};
 use crate::actions::repair::repair;
-use crate::deployment::{DIR, SECOND_MS, THRESHOLD};
+use crate::deployment::{DIR, FIRST_CUSTODIANS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::violation::Invariant;
 use crate::world::World;
@@ -39,9 +39,13 @@ impl Victim {
         let home = w.pick_any_home();
         w.turn_hostile(home)?;
         let name = w.pick_custodian()?;
+        Some(Self::named(w, name))
+    }
+
+    fn named(w: &World, name: &'static str) -> Self {
         let deployment = quorate_client::Deployment::find(Some(Path::new(DIR))).unwrap();
         let signers = quorate_cli::commands::local_keyring(&deployment, name).unwrap();
-        Some(Self { name, signers, in_effect: w.model.charters.newest().clone() })
+        Self { name, signers, in_effect: w.model.charters.newest().clone() }
     }
 
     fn next(&self) -> Terms {
@@ -155,6 +159,16 @@ pub fn slip_in_officers(w: &mut World) -> Option<()> {
     let identity = files::read_signing_key(&Path::new(DIR).join(victim.name).join("identity.key"));
     terms.members.insert(victim.name.into(), Descriptor::sign(body, &identity.unwrap()).unwrap());
     victim.attack(w, &terms.try_into().unwrap(), "a revision with two false officers")
+}
+
+/// Deceives the officers of a custodian into removing `old`, which a home still needs.
+pub fn remove_needed_custodian(w: &mut World, old: &str) -> Option<()> {
+    let name = w.pick(FIRST_CUSTODIANS.into_iter().filter(|name| *name != old))?;
+    let victim = Victim::named(w, name);
+    let mut terms = victim.next();
+    terms.members.remove(old);
+    w.tell(format!("the officers of {name} sign a revision without {old}"));
+    victim.submit(w, &Charter::try_from(terms).unwrap().signed_by(&victim.signers).unwrap())
 }
 
 /// Offers policies that one custodian, or one failure domain, satisfies alone.
