@@ -256,7 +256,7 @@ export interface Invite {
   uses: number;
 }
 
-export interface SearchOptions extends Abortable {
+export interface SearchOptions extends ChatsOptions {
   /** Ids of chats; all accepted chats by default. */
   chats?: readonly string[];
   /** Stop after this many hits; 50 by default. */

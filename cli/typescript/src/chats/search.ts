@@ -61,7 +61,7 @@ export async function search(
 ): Promise<SearchResult> {
   const { chats } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 1000);
-  const listed = await homes.rows({ signal: options.signal });
+  const listed = await homes.rows({ signal: options.signal, home: options.home });
   const absent = chats?.filter((id) => !listed.rows.some((row) => row.chat === id));
   // A home that has none of the named chats is not missed.
   const missingHomes = absent?.length === 0 ? [] : listed.missingHomes;
@@ -89,7 +89,7 @@ export async function search(
     missingHomes.push(...searched.missingHomes, ...read.missingHomes);
     const isExhausted =
       searched.answers.every(({ value }) => value.isExhausted) &&
-      (!!chats || !homes.all.some((cx) => cx.inbox.hasMore));
+      (!!chats || !having(listed.rows).some((cx) => cx.inbox.hasMore));
     return {
       hits: newest.flatMap((hit) => shown.get(hit) ?? []),
       complete: isExhausted && all.length <= limit && skipped.size + missingHomes.length === 0,

@@ -101,6 +101,8 @@ test("each home gets only its own chats, under grants that name it", async (t) =
   for (const { id } of chats) await me.chat(id).send({ text: "x" });
   const found = await me.search("x");
   assert.deepEqual([found.hits.length, found.complete], [2, true]);
+  assert.equal((await me.search("private", { home: "ae" })).hits.length, 1);
+  assert.ok(at("us").every(({ body }) => body.words !== "private"));
   for (const [home, own, other] of [
     ["ae", CHAT, US.chat],
     ["us", US.chat, CHAT],
