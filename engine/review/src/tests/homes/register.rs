@@ -1,7 +1,7 @@
 //! The home's register: disclosures of metadata, restores and rollbacks.
 
-use super::super::*;
-use super::world::*;
+use crate::*;
+use crate::tests::world::*;
 use quorate_authz::officers::DocumentHash;
 use quorate_core::types::*;
 use quorate_log::{Event, *};

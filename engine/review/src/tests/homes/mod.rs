@@ -1,0 +1,3 @@
+//! The checks of what homes report.
+
+mod register;
