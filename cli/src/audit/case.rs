@@ -3,6 +3,7 @@
 use super::{files, journal, logs::Logs, results};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
+use quorate_core::types::HomeId;
 use quorate_log::publish::TlogPolicy;
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::{Descriptor, TrustStore, ca};
@@ -11,7 +12,7 @@ use quorate_protocol::code::ErrorCode;
 use quorate_review::{
     ABOUT, Audit, AuditInfo, AuditRequest, Check, Code, DESCRIPTOR_NEXT, Files, Finding,
     HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file, examine,
-    held_keys, read_json,
+    held_keys, home_file, read_json,
 };
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,9 +27,9 @@ pub struct Case {
     /// Fingerprints of descriptors that are not trusted locally, for manual comparison.
     pub to_compare: BTreeMap<String, String>,
     impostors: Vec<Finding>,
-    home: Option<Descriptor>,
-    /// The home's register, if it is here and the home signed it.
-    register: Option<Vec<RegisterEntry>>,
+    homes: BTreeMap<HomeId, Descriptor>,
+    /// The registers that are here, and that their homes signed.
+    registers: BTreeMap<HomeId, Vec<RegisterEntry>>,
     custodians: Vec<Descriptor>,
     /// In-memory files that take precedence over `files`.
     pub overrides: BTreeMap<String, Vec<u8>>,
@@ -86,8 +87,8 @@ impl Case {
             parties: Vec::new(),
             to_compare: BTreeMap::new(),
             impostors: Vec::new(),
-            home: None,
-            register: None,
+            homes: BTreeMap::new(),
+            registers: BTreeMap::new(),
             custodians: Vec::new(),
             overrides: BTreeMap::new(),
             about,
@@ -95,22 +96,23 @@ impl Case {
         for name in out.about.parties.clone() {
             out.party(&name, known)?;
         }
-        if out.home.is_none() {
-            out.lacks_descriptor(Check::Policies, "home", "its descriptor is not here");
-        }
-        out.verify_journal();
+        out.verify_journals();
         out.overrides.insert(ABOUT.into(), files::to_json(&out.about)?);
         Ok(out)
     }
 
     /// A bundle's author could have changed the journal, so a wrong one is no finding of the home.
-    fn verify_journal(&mut self) {
-        let Some(home) = &self.home else { return };
-        match journal::verify_kept(self, home, self.about.journal_ms) {
-            Ok(register) => self.register = register,
-            Err(why) => {
-                let what = format!("its journal is refused: {why}");
-                self.about.missing.push(Inconclusive::missing(Check::Policies, "home", what));
+    fn verify_journals(&mut self) {
+        for (id, home) in &self.homes {
+            let journal_ms = self.about.journals_ms.get(id).copied();
+            match journal::verify_kept(&*self.files, (id, home), journal_ms) {
+                Ok(register) => {
+                    self.registers.extend(register.map(|entries| (id.clone(), entries)))
+                }
+                Err(why) => {
+                    let what = format!("its journal is refused: {why}");
+                    self.about.missing.push(Inconclusive::of_home(Check::Policies, id, what));
+                }
             }
         }
     }
@@ -152,7 +154,7 @@ impl Case {
         }
         self.parties.push(party(&d)?);
         if d.role == ClusterRole::Home {
-            self.home = Some(d);
+            self.homes.insert(HomeId::new(name).map_err(unusable)?, d);
         } else {
             self.custodians.push(d);
         }
@@ -174,10 +176,11 @@ impl Case {
     /// Runs the audit, with the log policy file `policy` and statistics for `period`.
     pub fn examine(&self, policy: Option<&Path>, period: Period) -> Result<Audit, Failure> {
         let policy = self.log_policy(policy)?;
-        let results =
-            self.home.as_ref().map(|home| results::read(self, home)).transpose()?.flatten();
-        let (results, register) = (results.as_deref(), self.register.as_deref());
-        let request = AuditRequest { results, register, ..self.request(&policy, period) };
+        let mut results = Vec::new();
+        for home in &self.homes {
+            results.extend(results::read(self, home)?);
+        }
+        let request = AuditRequest { results: Some(&results), ..self.request(&policy, period) };
         let mut out = examine(&request).map_err(unusable)?;
         out.findings.splice(0..0, self.impostors.iter().cloned());
         quorate_net::failpoint!("audit::findings", |_| Ok(Audit {
@@ -188,8 +191,8 @@ impl Case {
     }
 
     fn request<'a>(&'a self, trust: &'a TlogPolicy, period: Period) -> AuditRequest<'a> {
-        let parties = &self.parties;
-        AuditRequest { files: self, parties, trust, results: None, register: None, period }
+        let (parties, registers) = (&self.parties, &self.registers);
+        AuditRequest { files: self, parties, trust, results: None, registers, period }
     }
 
     /// Lists the keys that custodians hold shares of, according to their logs.
@@ -197,9 +200,10 @@ impl Case {
         held_keys(&self.request(&self.log_policy(policy)?, Period::ALL)).map_err(unusable)
     }
 
-    /// Returns the policies that the home reported, if any.
-    pub fn policies(&self) -> Result<Vec<Policy>, Failure> {
-        let home: Option<HomePolicies> = read_json(self, HOME_POLICIES).map_err(unusable)?;
+    /// Returns the policies that a home reported, if any.
+    pub fn policies(&self, home: &HomeId) -> Result<Vec<Policy>, Failure> {
+        let home: Option<HomePolicies> =
+            read_json(self, &home_file(home, HOME_POLICIES)).map_err(unusable)?;
         home.iter().flat_map(|h| &h.policies).map(|p| p.decode().map_err(unusable)).collect()
     }
 }

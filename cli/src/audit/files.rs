@@ -74,7 +74,7 @@ impl Dir {
     }
 
     /// Lists a series of numbered files up to its first gap.
-    pub fn series(&self, name: fn(usize) -> String) -> Vec<String> {
+    pub fn series(&self, name: impl Fn(usize) -> String) -> Vec<String> {
         (0..).map(name).take_while(|name| self.path(name).exists()).collect()
     }
 

@@ -1,4 +1,4 @@
-//! Fetches, verifies and keeps the home's signed journal.
+//! Fetches, verifies and keeps a home's signed journal.
 //!
 //! A node signs the header of each page. A header covers its page's receipts, the cursor of the
 //! next page and the register's newest entry, so nothing can be changed, added or left out.
@@ -7,7 +7,7 @@ use super::files::{Dir, damaged, to_json};
 use super::results::node_of;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
-use quorate_core::types::WallMs;
+use quorate_core::types::{HomeId, WallMs};
 use quorate_net::pki::Descriptor;
 use quorate_protocol::api::journal::{
     FIRST_PAGE, GetJournal, JournalPage, PageHeader, SignedHeader,
@@ -15,7 +15,7 @@ use quorate_protocol::api::journal::{
 use quorate_protocol::api::register::{GetRegister, RegisterEntry, RegisterPage, register_hash};
 use quorate_review::{
     Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
-    TAKEDOWNS, read_json, receipts, receipts_file,
+    TAKEDOWNS, home_file, read_json, receipts, receipts_file,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,8 +86,8 @@ impl Summary {
 
 impl Journal {
     /// Fetches the whole journal from the home's operator plane.
-    pub async fn fetch(deployment: &Deployment) -> Result<Self, Failure> {
-        let home = deployment.home_operator()?;
+    pub async fn fetch(deployment: &Deployment, name: &str) -> Result<Self, Failure> {
+        let home = deployment.operator(name)?;
         let (mut pages, mut entries) = (Vec::new(), None);
         let mut next = Some((0, FIRST_PAGE.to_owned()));
         while let Some((shard, after)) = next {
@@ -97,9 +97,14 @@ impl Journal {
             next = following(header);
             pages.push(page);
         }
-        let mut register = register(deployment).await?.entries;
+        let mut register = register(deployment, name).await?.entries;
         register.retain(|entry| Some(entry.number) <= entries);
         Ok(Self { pages, register })
+    }
+
+    /// Returns the home that it claims to be from.
+    pub fn home(&self) -> Result<HomeId, String> {
+        Ok(self.pages.first().ok_or("it has no signed page")?.header.read()?.policies.home)
     }
 
     /// Lists the receipts, which are not verified.
@@ -141,8 +146,8 @@ fn following(header: PageHeader) -> Option<(u32, String)> {
 }
 
 /// Fetches the whole register from the home's operator plane.
-pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> {
-    let home = deployment.home_operator()?;
+pub async fn register(deployment: &Deployment, name: &str) -> Result<RegisterPage, Failure> {
+    let home = deployment.operator(name)?;
     let mut entries = Vec::new();
     loop {
         let mut page = home.call(&GetRegister { after: entries.len() as u64 }).await?;
@@ -155,6 +160,10 @@ pub async fn register(deployment: &Deployment) -> Result<RegisterPage, Failure> 
 }
 
 impl VerifiedJournal {
+    pub fn home(&self) -> &HomeId {
+        &self.summary.first.policies.home
+    }
+
     /// Returns when reading began, by the home's clock. Later releases cannot be compared with it.
     pub fn made_ms(&self) -> WallMs {
         self.summary.made_ms
@@ -162,39 +171,47 @@ impl VerifiedJournal {
 
     /// Stores it. Receipts and takedowns that the home has forgotten since the last audit stay.
     pub fn keep(mut self, dir: &Dir) -> Result<(), Failure> {
-        dir.write_json(JOURNAL_HEADERS, &self.headers)?;
-        dir.replace(HOME_POLICIES, &to_json(&self.summary.first.policies)?)?;
-        let kept = read_json::<Vec<RegisterEntry>>(dir, REGISTER);
+        let home = self.home().clone();
+        let [headers, policies, register, takedowns] = names(&home);
+        dir.write_json(&headers, &self.headers)?;
+        dir.replace(&policies, &to_json(&self.summary.first.policies)?)?;
+        let kept = read_json::<Vec<RegisterEntry>>(dir, &register);
         if !kept.is_ok_and(|kept| self.register.starts_with(&kept.unwrap_or_default())) {
-            dir.set_aside(REGISTER)?;
+            dir.set_aside(&register)?;
         }
-        dir.write_json(REGISTER, &self.register)?;
-        let kept: Option<BTreeMap<u64, u64>> = read_json(dir, TAKEDOWNS).map_err(damaged)?;
+        dir.write_json(&register, &self.register)?;
+        let kept: Option<BTreeMap<u64, u64>> = read_json(dir, &takedowns).map_err(damaged)?;
         for (hour, count) in kept.into_iter().flatten() {
             let most = self.summary.takedowns.entry(hour).or_default();
             *most = count.max(*most);
         }
-        dir.write_json(TAKEDOWNS, &self.summary.takedowns)?;
-        self.receipts.extend(receipts(dir).map_err(damaged)?);
+        dir.write_json(&takedowns, &self.summary.takedowns)?;
+        self.receipts.extend(receipts(dir, &home).map_err(damaged)?);
         let all = Vec::from_iter(self.receipts);
         // Receipts only move to later files, so an interruption loses none in this order.
         let mut files = all.chunks(RECEIPTS_PER_FILE).enumerate().rev();
-        files.try_for_each(|(n, receipts)| dir.write_json(&receipts_file(n), &receipts))
+        files.try_for_each(|(n, receipts)| dir.write_json(&receipts_file(&home, n), &receipts))
     }
 }
 
-/// Checks the home's files of a directory or bundle against its signatures, and returns the register.
+/// Lists the files that keep a home's journal, apart from its receipts.
+pub(super) fn names(home: &HomeId) -> [String; 4] {
+    [JOURNAL_HEADERS, HOME_POLICIES, REGISTER, TAKEDOWNS].map(|name| home_file(home, name))
+}
+
+/// Checks a home's files of a directory or bundle against its signatures, and returns the register.
 ///
 /// Receipts are left out: they come from many journals, and each has a custodian's signature.
 pub fn verify_kept(
     files: &dyn Files,
-    home: &Descriptor,
+    (id, home): (&HomeId, &Descriptor),
     journal_ms: Option<WallMs>,
 ) -> Result<Option<Vec<RegisterEntry>>, String> {
-    let Some(policies) = read_json::<HomePolicies>(files, HOME_POLICIES)? else { return Ok(None) };
-    let headers: Option<Vec<SignedHeader>> = read_json(files, JOURNAL_HEADERS)?;
+    let [headers, policies, register, takedowns] = names(id);
+    let Some(policies) = read_json::<HomePolicies>(files, &policies)? else { return Ok(None) };
+    let headers: Option<Vec<SignedHeader>> = read_json(files, &headers)?;
     let summary = Summary::verify(&headers.unwrap_or_default(), home)?;
-    let takedowns: Option<BTreeMap<WallMs, u64>> = read_json(files, TAKEDOWNS)?;
+    let takedowns: Option<BTreeMap<WallMs, u64>> = read_json(files, &takedowns)?;
     let has_fewer = |kept: BTreeMap<WallMs, u64>| {
         summary.takedowns.iter().any(|(hour, count)| kept.get(hour) < Some(count))
     };
@@ -204,7 +221,7 @@ pub fn verify_kept(
     {
         return Err("its date, policies or takedowns are not those that the home signed".into());
     }
-    let register: Option<Vec<RegisterEntry>> = read_json(files, REGISTER)?;
+    let register: Option<Vec<RegisterEntry>> = read_json(files, &register)?;
     register.as_deref().map(|entries| summary.verify_register(entries)).transpose()?;
     Ok(register)
 }

@@ -15,7 +15,7 @@ use quorate_client::client::Client;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::policy::Policy;
-use quorate_core::types::{ChatId, CustodianId, KeyId};
+use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId};
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::HexBytes;
 use quorate_protocol::api::drills::ShareAnswer;
@@ -49,7 +49,8 @@ pub fn chosen(
 pub struct PossessionCheck {
     nonce: HexBytes<32>,
     answers: Vec<PossessionAnswer>,
-    missing: Vec<Inconclusive>,
+    /// Why custodians did not answer, or homes did not read their decoys.
+    pub missing: Vec<Inconclusive>,
 }
 
 /// Asks every custodian to prove possession of its shares of `keys`.
@@ -127,7 +128,7 @@ impl PossessionCheck {
     /// Reads the decoys until every custodian has released its shares or has failed to.
     pub async fn read_decoys(
         &self,
-        client: &Client,
+        (home, client): (&HomeId, &Client),
         decoys: &BTreeSet<ChatId>,
         policies: &[Policy],
         ended: &BTreeSet<CustodianId>,
@@ -159,8 +160,13 @@ impl PossessionCheck {
                 }
             }
         }
-        let one =
-            |((custodian, key), (answer, proof))| DecoyShare { custodian, key, answer, proof };
+        let one = |((custodian, key), (answer, proof))| DecoyShare {
+            home: home.clone(),
+            custodian,
+            key,
+            answer,
+            proof,
+        };
         Ok(shares.into_iter().map(one).collect())
     }
 

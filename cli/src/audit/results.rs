@@ -1,17 +1,20 @@
-//! Verifies the home's signatures on the manifests of disclosure results.
+//! Verifies the homes' signatures on the manifests of disclosure results.
 
 use super::files::{Dir, to_json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::exit::{Exit, Failure};
-use quorate_net::pki::Descriptor;
+use quorate_core::types::HomeId;
+use quorate_net::config::ClusterRole;
 use quorate_net::pki::attest::{Attestation, attested_by};
+use quorate_net::pki::{Descriptor, TrustStore};
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::code::ErrorCode;
-use quorate_review::{Files, ResultPart, Volume, read_json};
+use quorate_review::{Files, ResultPart, Volume, home_file, read_json};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use std::sync::Arc;
 
 const PARTS_MAX: usize = 100_000;
 
@@ -23,8 +26,8 @@ struct SignedManifest {
     signature: String,
 }
 
-pub(super) fn name(n: usize) -> String {
-    format!("home/results/{n:06}.json")
+pub(super) fn name(home: &HomeId, n: usize) -> String {
+    home_file(home, &format!("results/{n:06}.json"))
 }
 
 fn wrong(n: usize, why: impl std::fmt::Display) -> Failure {
@@ -33,41 +36,48 @@ fn wrong(n: usize, why: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, ErrorCode::Result, what, next)
 }
 
-fn manifests(files: &dyn Files) -> Result<Vec<SignedManifest>, Failure> {
-    let file = |n| read_json(files, &name(n)).map_err(|e| wrong(n, e)).transpose();
+fn manifests(files: &dyn Files, home: &HomeId) -> Result<Vec<SignedManifest>, Failure> {
+    let file = |n| read_json(files, &name(home, n)).map_err(|e| wrong(n, e)).transpose();
     (0..PARTS_MAX).map_while(file).collect()
 }
 
 /// Verifies the manifests of results, and adds them to those in `dir`. No record is copied.
-pub fn add(from: &[std::path::PathBuf], dir: &Dir, home: &Descriptor) -> Result<(), Failure> {
-    from.iter().try_for_each(|path| check(path))?;
-    let mut manifests = manifests(dir)?;
-    let kinds = ["part", "objects"];
-    for (result, kind) in from.iter().flat_map(|r| kinds.map(|kind| (r, kind))) {
-        let parts = (1..PARTS_MAX).map(|n| result.join(format!("{kind}-{n:06}.json")));
-        for path in parts.take_while(|path| path.exists()) {
-            let bytes = std::fs::read(&path).map_err(|e| Failure::file("read", &path, &e))?;
-            let SignedPart { part, certificate, signature, .. } =
-                serde_json::from_slice(&bytes).map_err(|e| wrong(manifests.len(), e))?;
-            signed_by(home, &part.manifest, (&certificate, &signature))
-                .map_err(|e| wrong(manifests.len(), e))?;
-            let signed = SignedManifest { manifest: part.manifest, certificate, signature };
-            if !manifests.contains(&signed) {
-                dir.replace(&name(manifests.len()), &to_json(&signed)?)?;
-                manifests.push(signed);
+pub fn add(from: &[std::path::PathBuf], dir: &Dir, trust: &TrustStore) -> Result<(), Failure> {
+    let homes: Vec<_> = from.iter().map(|path| home_of(path, trust)).collect::<Result<_, _>>()?;
+    for (result, (id, home)) in from.iter().zip(homes) {
+        let mut manifests = manifests(dir, &id)?;
+        for kind in ["part", "objects"] {
+            let parts = (1..PARTS_MAX).map(|n| result.join(format!("{kind}-{n:06}.json")));
+            for path in parts.take_while(|path| path.exists()) {
+                let SignedPart { part, certificate, signature } = load(&path, manifests.len())?;
+                signed_by(&home, &part.manifest, (&certificate, &signature))
+                    .map_err(|e| wrong(manifests.len(), e))?;
+                let signed = SignedManifest { manifest: part.manifest, certificate, signature };
+                if !manifests.contains(&signed) {
+                    dir.replace(&name(&id, manifests.len()), &to_json(&signed)?)?;
+                    manifests.push(signed);
+                }
             }
         }
     }
     Ok(())
 }
 
-/// Reads and verifies the manifests. Returns `None` if there are none.
-pub fn read(files: &dyn Files, home: &Descriptor) -> Result<Option<Vec<ResultPart>>, Failure> {
+fn load(path: &Path, n: usize) -> Result<SignedPart, Failure> {
+    let bytes = std::fs::read(path).map_err(|e| Failure::file("read", path, &e))?;
+    serde_json::from_slice(&bytes).map_err(|e| wrong(n, e))
+}
+
+/// Reads and verifies the manifests of one home.
+pub fn read(
+    files: &dyn Files,
+    (id, home): (&HomeId, &Descriptor),
+) -> Result<Vec<ResultPart>, Failure> {
     let mut out = Vec::new();
-    for (n, signed) in manifests(files)?.into_iter().enumerate() {
+    for (n, signed) in manifests(files, id)?.into_iter().enumerate() {
         out.extend(part(home, n, &signed)?);
     }
-    Ok((!out.is_empty()).then_some(out))
+    Ok(out)
 }
 
 /// Verifies that a node of the home signed a manifest, with a certificate valid at that time.
@@ -107,7 +117,7 @@ fn part(
     signed: &SignedManifest,
 ) -> Result<Option<ResultPart>, Failure> {
     let by = (signed.certificate.as_str(), signed.signature.as_str());
-    signed_by(home, &signed.manifest, by).map_err(|e| wrong(n, e))?;
+    let home = signed_by(home, &signed.manifest, by).map_err(|e| wrong(n, e))?.home;
     let one = |bytes| Volume { records: 1, bytes };
     let json = &signed.manifest;
     let (order, made_ms, volumes, opened) =
@@ -124,16 +134,25 @@ fn part(
         };
     let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
-    Ok(Some(ResultPart { order, made_ms, volumes, keys, releases }))
+    Ok(Some(ResultPart { home, order, made_ms, volumes, keys, releases }))
 }
 
-/// Fails unless `path` is the directory of an order's result.
-fn check(path: &Path) -> Result<(), Failure> {
-    if path.join("part-000001.json").exists() {
-        return Ok(());
+/// Returns the trusted home that the result in `path` claims to be from. It verifies no signature.
+pub fn home_of(path: &Path, trust: &TrustStore) -> Result<(HomeId, Arc<Descriptor>), Failure> {
+    let (first, shown) = (path.join("part-000001.json"), path.display());
+    if !first.exists() {
+        let what = format!("{shown} holds no result of an order, or its first part is missing");
+        return Err(Failure::usage(what, "name a directory that `quorate order execute` wrote"));
     }
-    Err(Failure::usage(
-        format!("{} holds no result of an order", path.display()),
-        "name a directory that `quorate order execute` wrote",
-    ))
+    let by: SignedBy =
+        serde_json::from_str(&load(&first, 1)?.part.manifest).map_err(|e| wrong(1, e))?;
+    let home = trust.get(by.home.as_str()).filter(|d| d.role == ClusterRole::Home);
+    let home = home.ok_or_else(|| {
+        let what = format!("{shown} is from home {}, whose descriptor is not here", by.home);
+        Failure::usage(
+            what,
+            "compare its fingerprint with its owner, and put it into the trust directory",
+        )
+    })?;
+    Ok((by.home, home))
 }

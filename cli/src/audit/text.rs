@@ -3,8 +3,8 @@
 use super::case::Case;
 use crate::output::time;
 use quorate_review::{
-    Audit, Change, CheckState, Claim, DrillView, Finding, FindingState, HomeView, Inconclusive,
-    Tenure, ToleranceCount, TrackedFinding, counted, one_line, short, span,
+    Audit, Change, CheckState, Claim, DrillView, Finding, FindingState, HomeAudit, HomeView,
+    Inconclusive, Tenure, ToleranceCount, TrackedFinding, counted, one_line, short, span,
 };
 
 /// Goes with every result of an order, because a court could take the signatures for the writers' own.
@@ -49,14 +49,26 @@ pub fn findings(all: &[Finding]) -> String {
         .collect()
 }
 
-/// Returns a line of warning if the home's journal is clearly older than the logs.
+/// Returns a line of warning for each home whose journal is clearly older than the logs.
 pub fn receipts_limit(a: &Audit) -> Option<String> {
-    let ms =
-        a.about.journal_ms.filter(|ms| a.date.ms.saturating_sub(*ms) > JOURNAL_LAG_SHOWN_MS)?;
-    Some(format!(
-        "\nThe home's receipts end at {}. If a log hides a later release, only a newer journal shows it.",
-        time(ms)
-    ))
+    let lines = a.present_homes().filter_map(|(id, home)| {
+        let ms = home.journal_ms.filter(|ms| a.date.ms.saturating_sub(*ms) > JOURNAL_LAG_SHOWN_MS)?;
+        Some(format!(
+            "\nThe receipts of home {id} end at {}. If a log hides a later release, only a newer journal shows it.",
+            time(ms)
+        ))
+    });
+    lines.reduce(|all, line| all + &line)
+}
+
+fn membership(case: &Case, name: &str, of: &HomeAudit) -> String {
+    let party = case.parties.iter().find(|party| party.name == name);
+    let mut out = format!("\n  home {name}");
+    out.extend(party.map(|p| format!(" ({}, {})", one_line(&p.entity), one_line(&p.jurisdiction))));
+    out += &of.journal_ms.map_or(": no journal".into(), |ms| format!(": journal of {}", time(ms)));
+    out.extend(of.since_ms.map(|ms| format!(", member from {}", time(ms))));
+    out.extend(of.until_ms.map(|ms| format!(" to {}", time(ms))));
+    out
 }
 
 fn tenure(name: &str, of: &Tenure) -> String {
@@ -81,6 +93,7 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     for (name, fingerprint) in &case.to_compare {
         out += &format!("\n  compare with its owner: {name} has the fingerprint {fingerprint}");
     }
+    out.extend(a.homes.iter().map(|(home, of)| membership(case, home.as_str(), of)));
     out.extend(a.custodians.iter().map(|(custodian, of)| tenure(custodian.as_str(), of)));
     for (custodian, log) in &a.logs {
         let read = if log.read && log.from == 0 { "all read" } else { "not all read" };
@@ -116,13 +129,15 @@ pub fn audit(case: &Case, a: &Audit) -> String {
             sum(|n| n.decoys)
         );
     }
-    if let Some(d) = &a.drill {
-        out += &format!("\n  drill at {}: {}", time(d.made_ms), drill(d));
+    for (id, d) in a.homes.iter().filter_map(|(id, home)| Some((id, home.drill.as_ref()?))) {
+        out += &format!("\n  drill of home {id} at {}: {}", time(d.made_ms), drill(d));
     }
     if !a.changes.is_empty() {
         out += &format!("\nchanges of who may do what:{}", changes(&a.changes));
     }
-    out.extend(a.home.as_ref().map(home));
+    out.extend(
+        a.homes.iter().filter_map(|(id, of)| Some(register(id.as_str(), of.register.as_ref()?))),
+    );
     out += &checklist(a);
     if !a.findings.is_empty() {
         out += &format!("\nfindings:{}", findings(&a.findings));
@@ -162,10 +177,12 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     }
 }
 
-fn home(view: &HomeView) -> String {
+fn register(home: &str, view: &HomeView) -> String {
     let mut out = match view.witnessed_ms {
-        Some(ms) => format!("\nthe home's register, which custodians recorded up to {}:", time(ms)),
-        None => "\nthe home's register, which custodians have not recorded yet:".to_owned(),
+        Some(ms) => {
+            format!("\nthe register of home {home}, which custodians recorded up to {}:", time(ms))
+        }
+        None => format!("\nthe register of home {home}, which custodians have not recorded yet:"),
     };
     let programs = view.software.iter().map(|p| {
         (

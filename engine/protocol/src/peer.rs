@@ -8,6 +8,7 @@ use crate::PROTOCOL_VERSION;
 use crate::backup::{DeletionCursor, HandedStatement, HeldChats, Inventory, InventoryRequest};
 use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
+use crate::order_chats::SealedChats;
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
 use crate::reshare::{
@@ -330,7 +331,7 @@ pub struct OrderReleaseRequest {
     pub keys: Vec<KeyRef>,
 }
 
-/// Asks for the chats and devices of an order's accounts. Releases do not depend on the reply.
+/// Asks what a home has to deliver under an order. Releases do not depend on the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderAccountsRequest {
     pub home: HomeId,
@@ -341,10 +342,12 @@ pub struct OrderAccountsRequest {
 /// The answer to an [`OrderAccountsRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderAccountsReply {
-    /// The accounts' chats at the time when the order was submitted.
+    /// This home's chats that the order names, or that its accounts had when it was submitted.
     pub chats: BTreeSet<ChatId>,
-    /// Includes revoked devices.
+    /// The accounts' devices, including revoked ones. Empty if they have no chat at this home.
     pub devices: BTreeSet<DeviceId>,
+    /// The chats of all homes, for the order's recipient.
+    pub list: SealedChats,
 }
 
 /// A request to release shares, so that the messages that survive a deletion can be re-encrypted.

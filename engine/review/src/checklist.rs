@@ -1,12 +1,13 @@
 //! The checks of an audit, their inputs, and whether each could be made.
 
+use quorate_core::types::HomeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
 const FETCH: &str =
     "run `quorate audit run --key FILE --keep DIR` while all custodians are reachable";
-const JOURNAL: &str = "ask the home's operator to run `quorate audit journal --out FILE`, and add `--journal FILE` to `quorate audit run`";
+const JOURNAL: &str = "ask each home's operator to run `quorate audit journal --out FILE`, and add `--journal FILE` to `quorate audit run` for each file";
 const ADMISSION: &str = "add `--key FILE` to `quorate audit run`, with a key that the custodian's officers have admitted (`quorate audit credential issue`)";
 pub const DESCRIPTOR_NEXT: &str = "get its descriptor, compare the fingerprint with its owner, put it into the trust directory, and run `quorate audit run` again";
 /// The advice for a file that is there, but cannot be used.
@@ -53,9 +54,9 @@ checks! {
     Entries [Logs] "releases, decisions and rollbacks",
         "log entries, disclosed fields, signed orders",
         ADMISSION;
-    Policies [] "the home's policies", "the home's descriptor and journal", JOURNAL;
-    Receipts [Entries, Policies] "the home's receipts", "the home's journal, log entries", JOURNAL;
-    Register [Entries, Policies] "the home's restores and disclosures of metadata", "the home's register, log entries", JOURNAL;
+    Policies [] "the home's policies", "each home's descriptor and journal", JOURNAL;
+    Receipts [Entries, Policies] "the home's receipts", "each home's journal, log entries", JOURNAL;
+    Register [Entries, Policies] "the home's restores and disclosures of metadata", "each home's register, log entries", JOURNAL;
     Placement [Entries, Policies] "independence of the custodians", "descriptors, the charter's revisions in the logs",
         ADMISSION;
     FaultTolerance [Entries, Policies] "fault tolerance", "the home's policies, complete and trusted logs", FETCH;
@@ -67,7 +68,7 @@ checks! {
         "add `--releases MANIFEST --release-key KEY` to `quorate audit run`";
     Possession [Entries, Policies] "possession of shares", "the custodians' answers, decoy chats",
         "run `quorate audit possession --key FILE --keep DIR`";
-    Drill [Entries, Policies] "drill", "the result of a drill, log entries",
+    Drill [Entries, Policies] "drill", "the result of a drill at each home, log entries",
         "run `quorate audit drill --keep DIR`";
 }
 
@@ -91,6 +92,21 @@ impl Inconclusive {
     /// Describes an input that is absent or too old. The advice says how to get it.
     pub fn missing(check: Check, whom: &str, what: impl Into<String>) -> Self {
         Self::new(check, whom, what, check.next())
+    }
+
+    /// Like [`Self::missing`], for an input that comes from one home.
+    pub fn of_home(check: Check, home: &HomeId, what: impl Into<String>) -> Self {
+        let next = match check {
+            Check::Policies | Check::Receipts | Check::Register => format!(
+                "ask the operator of home {home} to run `quorate audit journal --home {home} --out FILE`, and add `--journal FILE` to `quorate audit run`"
+            ),
+            Check::OrderResults => format!(
+                "ask the operator of home {home} for the directory that `quorate order execute` wrote, and add `--result DIR` to `quorate audit run`"
+            ),
+            Check::Drill => format!("run `quorate audit drill --keep DIR --home {home}`"),
+            _ => check.next().to_owned(),
+        };
+        Self::new(check, home.as_str(), what, next)
     }
 }
 

@@ -4,40 +4,31 @@ use crate::acknowledgement::{self, admitted_auditor};
 use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
 use crate::checks::charter::{CharterHistory, RevisionView, vouched};
 use crate::checks::documents::{self, ExecutedOrders, OrderView};
-use crate::checks::drills::{self, DRILL, DrillReport, DrillView};
 use crate::checks::fault_tolerance::{self, ToleranceCount};
 use crate::checks::freezes::{self, FreezeSpan};
+use crate::checks::homes::{Evidence, HomeAudit, Homes, TEST_MS_MAX, too_old};
 use crate::checks::log::{self, LogRead, LogView};
 use crate::checks::possession::{self, PossessionView};
-use crate::checks::register::{self, HomeSoftware, HomeView, Metadata, Register};
-use crate::checks::restores::Losses;
+use crate::checks::register::{HomeSoftware, Metadata};
 use crate::checks::tenure::{self, Tenure};
 use crate::checks::witnesses::{self, AuditDate};
-use crate::checks::{governance, placement, programs, receipts};
-use crate::finding::{Code, Finding, Findings, Notes};
+use crate::checks::{governance, programs};
+use crate::finding::{Finding, Notes};
 use crate::input::expiry::METADATA_MS_MAX;
 use crate::input::{
-    self, ABOUT, AuditInfo, AuditRequest, Files, HOME_POLICIES, HomePolicies, KnownPolicy, Period,
-    PolicyLine, Volume, log_file,
+    self, ABOUT, AuditInfo, AuditRequest, Files, KnownPolicy, Period, Volume, log_file,
 };
-use crate::replay::unfinished::find_unfinished;
-use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue, tally::DAY_MS};
-use crate::words::{span, time};
+use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue};
+use crate::words::time;
 use quorate_authz::officers::{Order, Statement};
 use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels;
-use quorate_core::policy::Policy;
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, KeyId, OrderId, PolicyId, Structure, WallMs,
+    ChatId, CustodianId, DeploymentId, HomeId, KeyId, OrderId, PolicyId, Structure, WallMs,
 };
 use quorate_protocol::api::audit::SubmittedOrders;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// An older journal leaves too many releases without a comparison.
-const JOURNAL_MS_MAX: u64 = DAY_MS;
-/// An older drill or possession check says too little about the shares today.
-const TEST_MS_MAX: u64 = 30 * DAY_MS;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,6 +39,8 @@ pub struct PolicyView {
     pub structure: Structure,
     pub write_margin: u8,
     pub in_use: bool,
+    /// The homes that split new keys under it.
+    pub used_by: BTreeSet<HomeId>,
 }
 
 /// The result of an audit. Optional fields are `None` if their input was not provided.
@@ -67,13 +60,15 @@ pub struct Audit {
     /// The revisions of the charter that the custodians agreed on, oldest first.
     pub revisions: Vec<RevisionView>,
     pub logs: BTreeMap<CustodianId, LogView>,
-    /// Number of receipts compared with the logs.
+    /// Present and former homes: all that a descriptor, the charter or a log names.
+    pub homes: BTreeMap<HomeId, HomeAudit>,
+    /// Number of receipts of all homes that were compared with the logs.
     pub receipts: Option<u64>,
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
+    /// The sum over all homes. `None` if one of them is unknown.
     pub metadata: Option<Metadata>,
-    pub home: Option<HomeView>,
-    /// The takedowns that the home declares for the hours that begin in the period.
+    /// Likewise: the takedowns that homes declare for the hours that begin in the period.
     pub takedowns: Option<u64>,
     /// Freezes that began in the period.
     pub unavailable: Vec<FreezeSpan>,
@@ -82,7 +77,6 @@ pub struct Audit {
     pub margins: Vec<ToleranceCount>,
     pub orders: Vec<OrderView>,
     pub possession: Option<PossessionView>,
-    pub drill: Option<DrillView>,
     /// Most severe first.
     pub findings: Vec<Finding>,
     /// Number of findings omitted from `findings`.
@@ -100,6 +94,11 @@ impl Audit {
     pub fn former_custodians(&self) -> BTreeSet<CustodianId> {
         let former = self.custodians.iter().filter(|(_, tenure)| tenure.state.is_former());
         former.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Lists the homes that no revision has removed.
+    pub fn present_homes(&self) -> impl Iterator<Item = (&HomeId, &HomeAudit)> {
+        self.homes.iter().filter(|(_, home)| home.until_ms.is_none())
     }
 
     /// Lists the logs that custodians still serve.
@@ -138,8 +137,11 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     read.retain(|(id, _)| vouched.contains(id));
     let replays = read.iter().map(|(id, log)| (id, &log.replay)).collect();
     let charter = CharterHistory::derive(&replays, request.parties, &about.ended);
-    let (home, known) = policies(files, &charter, &mut notes).unzip();
-    let known = known.unwrap_or_default();
+    let mut homes = Homes::read(request, (&about, &charter), &readable(&read), &mut notes);
+    let merged = homes.merged_policies();
+    // A policy that only one home vouches for says nothing about the whole deployment.
+    let is_agreed = |k: &KnownPolicy| charter.0.is_empty() || charter.names_policy(&k.policy.id());
+    let known = Vec::from_iter(merged.iter().map(|(known, _)| known.clone()).filter(is_agreed));
     let (date, now_ms) = confirm_logs(request, &about, (&charter, &known), &mut read, &mut notes);
     let custodians = tenure::tenures(request, &about, &charter, &mut read, &mut notes);
     let (logs, present) = (readable(&read), about.present(request.parties));
@@ -156,103 +158,66 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     find_overdue(&logs, now_ms, &mut notes.found);
     crate::replay::devices::compare(&logs, &mut notes.found);
     crate::replay::moves::compare(&logs, now_ms, &mut notes.found);
-    crate::replay::old_policy::compare(&logs, &charter.replaced_policies(), &mut notes.found);
+    crate::replay::homes::find_wrong_homes(&logs, &mut notes.found);
     let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));
     let answers = possession::read(request, &about, &serving, &mut notes);
-    let (mut counted, mut metadata, mut margins) = (None, None, Vec::new());
-    let (mut losses, mut home_view) = (Losses::default(), None);
-    if let Some(home) = &home {
-        let chartered = charter.newest().map(|revision| revision.policy.id());
-        for policy in known.iter().filter(|p| p.in_use || Some(p.policy.id()) == chartered) {
-            let revision = charter.with_policy(&policy.policy.id()).or(charter.newest());
-            let blocs = revision.map(|revision| revision.blocs()).unwrap_or_default();
-            placement::judge(policy, request.parties, &blocs, &mut notes.found);
-        }
-        for policy in known.iter().filter(|p| p.in_use) {
-            check_approved(policy, &serving, &mut notes.found);
-        }
-        notes.inconclusive.extend(placement::undeclared_placement(&present));
-        notes.done(Check::Placement, "as their descriptors and the charter state it");
+    let evidence = Evidence { request, about: &about, charter: &charter, logs: &logs, now_ms };
+    let mut margins = BTreeMap::new();
+    if !homes.policies.is_empty() {
+        homes.check_placement(evidence, &mut notes);
         // If a log is missing, pruned or outdated, keys would appear to have lost a share.
         if whole && read.iter().all(|(_, log)| log.view.trusted || log.replay.is_former) {
             let lacks =
                 |c: &CustodianId, k: &KeyId| answers.as_ref().is_some_and(|a| a.lacks(c, k));
-            margins = fault_tolerance::count(&known, &serving, &lacks, now_ms, &mut notes.found);
-            let keys: u64 = margins.iter().map(|m| m.keys).sum();
+            for home in homes.present() {
+                fault_tolerance::count(
+                    home,
+                    &serving,
+                    &lacks,
+                    now_ms,
+                    &mut margins,
+                    &mut notes.found,
+                );
+            }
+            let keys: u64 = margins.values().sum();
             notes.done(Check::FaultTolerance, format!("{keys} keys; the newest are left out"));
         }
-        let all_policies = Vec::from_iter(charter.policies());
-        find_unfinished((&home.home, &known), &all_policies, &logs, now_ms, &mut notes.found);
-        let journal_ms = about.journal_ms.unwrap_or(0);
-        check_age(Check::Policies, (journal_ms, JOURNAL_MS_MAX), now_ms, &mut notes);
-        let register = request.register.map(|entries| Register::new(&home.home, entries));
-        if let Some(register) = &register {
-            losses = Losses::find(register, journal_ms, &logs, &mut notes.found);
-        }
-        if let Some(all) = notes.ok(Check::Receipts, "home", input::receipts(files)) {
-            receipts::compare(
-                (&about, now_ms),
-                (&home.home, &mut losses),
-                &all,
-                request.parties,
-                &logs,
-                &mut notes,
-            );
-            notes.done(
-                Check::Receipts,
-                format!(
-                    "{} receipts, with those kept from earlier audits; the journal is of {}",
-                    all.len(),
-                    time(journal_ms)
-                ),
-            );
-            counted = Some(all.len() as u64);
-        }
-        if let Some(register) = &register {
-            register.check_witnessed(&logs, now_ms, &mut notes.found);
-            home_view = Some(register.view(&logs, losses.report(&mut notes.found)));
-            metadata = Some(register.metadata(&request.period));
-            let (entries, disclosures) = (register.entries.len(), register.disclosures().count());
-            notes.done(
-                Check::Register,
-                format!("{entries} entries, {disclosures} of them disclosures"),
-            );
-        }
     }
-    let counts = input::read_json::<BTreeMap<WallMs, u64>>(files, input::TAKEDOWNS);
-    let takedowns = notes.ok(Check::Register, "home", counts).flatten().map(|mut counts| {
-        register::add_takedowns(request.register.unwrap_or_default(), &mut counts);
-        let in_period = counts.into_iter().filter(|(hour, _)| request.period.has(*hour));
-        in_period.map(|(_, count)| count).fold(0, u64::saturating_add)
-    });
+    homes.check_journals(evidence, &mut notes);
     let starts = logs.iter().map(|(id, (log, _))| (id.as_str(), log.starts.clone()));
-    let of_home = home_view.iter().flat_map(|view| &view.software).map(HomeSoftware::start);
-    let starts = starts.chain([("home", Vec::from_iter(of_home))]);
-    programs::check(files, &Vec::from_iter(starts), &mut notes);
+    let of_homes = homes.all.iter().filter_map(|(id, home)| {
+        let software = home.register.as_ref()?.software.iter();
+        Some((id.as_str(), Vec::from_iter(software.map(HomeSoftware::start))))
+    });
+    programs::check(files, &Vec::from_iter(starts.chain(of_homes)), &mut notes);
     let unavailable = freezes::spans(&known, &logs, &request.period);
     let parts = request.results.unwrap_or_default();
-    let all_results = documents::results(parts, &executed, &known, &logs, now_ms, &mut notes);
+    let all_results = documents::results(parts, &homes.policies, &logs, now_ms, &mut notes);
     let disclosed = (all_results && (whole || !parts.is_empty())).then(|| {
         let volumes =
             parts.iter().filter(|p| request.period.has(p.made_ms)).flat_map(|p| &p.volumes);
         Volume::totals(volumes.map(|(category, volume)| (category.as_str(), *volume)))
     });
     let orders = documents::orders(files, all_orders, &executed, &mut notes);
-    let possession = answers.filter(|_| home.is_some()).map(|a| a.view(&known, &serving));
-    let drill = drill(files, &known, &logs, &mut notes);
-    for (check, made_ms) in [
-        (Check::Possession, possession.as_ref().map(|p| p.made_ms)),
-        (Check::Drill, drill.as_ref().map(|d| d.made_ms)),
-    ] {
-        if let Some(made_ms) = made_ms {
-            check_age(check, (made_ms, TEST_MS_MAX), now_ms, &mut notes);
-        } else if read.iter().all(|(_, log)| log.view.shares == 0 || log.replay.is_former) {
-            notes.not_applicable(check, "no custodian holds a share");
+    let answers = answers.filter(|_| !homes.policies.is_empty());
+    let possession = answers.map(|answers| answers.view(&homes.policies, &serving));
+    if let Some(made_ms) = possession.as_ref().map(|p| p.made_ms) {
+        match too_old(made_ms, TEST_MS_MAX, now_ms) {
+            Some(what) => notes.missing(Check::Possession, "auditor", what),
+            None => notes.done(Check::Possession, format!("as of {}", time(made_ms))),
+        }
+    }
+    homes.check_drills(evidence, &mut notes);
+    if read.iter().all(|(_, log)| log.view.shares == 0 || log.replay.is_former) {
+        for check in [Check::Possession, Check::Drill] {
+            if !notes.outcomes.contains_key(&check) {
+                notes.not_applicable(check, "no custodian holds a share");
+            }
         }
     }
     let (mut all, mut changes) = (BTreeMap::new(), Vec::new());
     for (custodian, mut log) in read {
-        losses.excuse_custodian(&mut log.replay.found);
+        homes.excuse_custodian(&mut log.replay.found);
         notes.found.absorb(log.replay.found);
         changes.extend(log.replay.governance.changes);
         changes.extend(log.replay.drills.into_values().map(|(_, change)| change));
@@ -265,6 +230,9 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let (more, mut findings) = (notes.found.more, notes.found.sorted());
     let auditor = |key: &_| admitted_auditor(key, &all, &present);
     acknowledgement::attach(files, &about.deployment, auditor, &mut findings)?;
+    let sum = |all: Vec<u64>| all.into_iter().fold(0, u64::saturating_add);
+    let metadata = homes.each(&request.period, |home| home.metadata.as_ref());
+    let metadata = metadata.map(|all| all.into_iter().fold(Metadata::default(), Metadata::merged));
     Ok(Audit {
         about,
         date,
@@ -275,32 +243,20 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         custodians,
         revisions: charter.views(),
         logs: all,
-        receipts: counted,
+        receipts: homes.each(&request.period, |home| home.receipts).map(sum),
         disclosed,
         metadata,
-        home: home_view,
-        takedowns,
+        takedowns: homes.each(&request.period, |home| home.takedowns).map(sum),
+        homes: homes.all,
         unavailable,
-        policies: known.iter().map(view).collect(),
-        margins,
+        policies: merged.into_iter().map(view).collect(),
+        margins: ToleranceCount::rows(margins),
         orders,
         possession,
-        drill,
         findings,
         more,
         inconclusive: notes.inconclusive,
     })
-}
-
-/// Records a check as done if its input is recent enough.
-fn check_age(check: Check, (made_ms, max_ms): (WallMs, u64), now_ms: WallMs, notes: &mut Notes) {
-    let made = time(made_ms);
-    if now_ms.saturating_sub(made_ms) > max_ms {
-        let what = format!("its input is from {made}, more than {} before the audit", span(max_ms));
-        notes.inconclusive(check, "auditor", what, check.next());
-    } else {
-        notes.done(check, format!("as of {made}"));
-    }
 }
 
 /// Checks that no log is missing, and compares each with its witnesses.
@@ -360,7 +316,11 @@ fn read_logs(
         input::read_json(request.files, ABOUT)?.ok_or("there is no about.json")?;
     notes.inconclusive.extend(about.missing.iter().cloned());
     for (name, check) in &about.inputs {
-        notes.ok(*check, "auditor", input::required(request.files, name));
+        let file = input::required(request.files, name);
+        match input::home_of_file(name) {
+            Some(home) => notes.ok_at(*check, &home, file),
+            None => notes.ok(*check, "auditor", file),
+        };
     }
     notes.not_applicable(Check::History, "the auditor kept no earlier audit (declared)");
     let (mut read, mut all) = (Vec::new(), BTreeMap::new());
@@ -432,22 +392,6 @@ pub fn held_keys(request: &AuditRequest<'_>) -> Result<Vec<HeldKey>, String> {
     Ok(out.into_values().collect())
 }
 
-fn drill(
-    files: &dyn Files,
-    known: &[KnownPolicy],
-    logs: &ReplayedLogs<'_>,
-    notes: &mut Notes,
-) -> Option<DrillView> {
-    let record: DrillReport =
-        notes.ok(Check::Drill, "auditor", input::read_json(files, DRILL))??;
-    let policies: Vec<&Policy> = known.iter().map(|k| &k.policy).collect();
-    let (view, found, inconclusive) = drills::judge_drill(&record, &policies);
-    notes.found.extend(found);
-    notes.inconclusive.extend(inconclusive);
-    drills::compare(&record, logs, notes);
-    Some(view)
-}
-
 /// Reads a custodian's signed orders. Their ids are recomputed from their bytes.
 fn read_orders(
     files: &dyn Files,
@@ -475,69 +419,13 @@ fn read_orders(
     Some(out)
 }
 
-/// Combines the charter's policies with the home's statement of which ones it uses.
-fn policies(
-    files: &dyn Files,
-    charter: &CharterHistory,
-    notes: &mut Notes,
-) -> Option<(HomePolicies, Vec<KnownPolicy>)> {
-    let home: HomePolicies =
-        notes.ok(Check::Policies, "home", input::required_json(files, HOME_POLICIES))?;
-    if !home.policies.iter().any(|line| line.in_use) {
-        let what = "its journal names no policy that is in use";
-        let next = "ask the home's operator to explain that, and for a new journal";
-        notes.inconclusive(Check::Policies, "home", what, next);
-    }
-    let decode = |line: &PolicyLine| {
-        let policy = line.decode().and_then(|policy| match policy.id() == line.id {
-            true => Ok(policy),
-            false => Err("its content does not match its id".into()),
-        });
-        let policy = notes.ok(
-            Check::Policies,
-            "home",
-            policy.map_err(|e| format!("policy {}: {e}", line.id)),
-        )?;
-        Some(KnownPolicy { policy, write_margin: line.write_margin, in_use: line.in_use })
-    };
-    let mut known: Vec<_> = home.policies.iter().filter_map(decode).collect();
-    if let Some(newest) = charter.newest() {
-        // An invented policy or a lower margin would hide keys that lack shares.
-        known.retain(|k| k.in_use || charter.names_policy(&k.policy.id()));
-        if known.iter().all(|k| k.policy != newest.policy) {
-            known.push(KnownPolicy {
-                policy: newest.policy.clone(),
-                write_margin: 0,
-                in_use: false,
-            });
-        }
-        for k in &mut known {
-            let signed = charter.with_policy(&k.policy.id());
-            k.write_margin = signed.map_or(k.write_margin, |signed| signed.terms.write_margin);
-        }
-    }
-    Some((home, known))
-}
-
-fn check_approved(known: &KnownPolicy, logs: &ReplayedLogs<'_>, found: &mut Findings) {
-    let id = known.policy.id();
-    for custodian in known.policy.custodians() {
-        let Some((log, _)) = logs.get(&custodian) else {
-            continue;
-        };
-        if log.from == 0 && !log.policies.contains(&id) {
-            let what = format!("the home uses policy {id}, which this custodian has not approved");
-            found.add_about(Code::PolicyNotApproved, custodian.as_str(), id, what);
-        }
-    }
-}
-
-fn view(known: &KnownPolicy) -> PolicyView {
+fn view((known, used_by): (KnownPolicy, BTreeSet<HomeId>)) -> PolicyView {
     PolicyView {
         id: known.policy.id(),
         words: known.policy.to_string(),
         structure: known.policy.structure().clone(),
         write_margin: known.write_margin,
         in_use: known.in_use,
+        used_by,
     }
 }

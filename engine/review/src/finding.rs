@@ -1,7 +1,7 @@
 //! Findings: their codes, severity, strength of evidence and recommended action.
 
 use crate::checklist::{Check, CheckState, DAMAGED_NEXT, Inconclusive};
-use quorate_core::types::{CustodianId, PublicKey, WallMs};
+use quorate_core::types::{CustodianId, HomeId, PublicKey, WallMs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,6 +136,9 @@ codes! {
     /// The released share was never stored, or belongs to another home or chat.
     ReleaseNotHeld: "release_of_foreign_share", Breach, Proven,
         "ask the officers where the share came from";
+    /// A share of a chat was stored for, or released to, a home that its genesis does not name.
+    WrongHome: "wrong_home", Breach, Proven,
+        "the custodian runs modified software: have it inspected, tell the chat's members, and ask the other home's operator why it asked";
     /// No deletion, expiry or decision of the officers allowed the destruction at that time.
     DestroyedWithoutCause: "destroyed_without_cause", Breach, Proven,
         "the custodian runs modified software: have it inspected, and check that the other custodians still hold these keys";
@@ -234,6 +237,9 @@ codes! {
     /// The home lost history that custodians had recorded, and declared no restore.
     HomeRolledBack: "home_rolled_back", Breach, Attested,
         "ask the home's operator which data it went back to, and why; deleted messages, removed members and revoked credentials of that time may be back";
+    /// A revision removed a home, and the audit has no journal that covers its last releases.
+    HomeUnaudited: "home_unaudited", Warning, Declared,
+        "put the former home's descriptor into the trust directory and add its last journal with --journal; if there is none, acknowledge that its releases cannot be compared with receipts";
     /// A restore lost a disclosure of metadata.
     DisclosureLost: "disclosure_lost", Warning, Attested,
         "ask the home's operator to enter it again with `quorate home disclosure enter`, with exactly the same values";
@@ -335,7 +341,7 @@ pub struct Finding {
     pub code: Code,
     pub severity: Severity,
     pub claim: Claim,
-    /// The subject: a custodian, `home`, or a policy.
+    /// The subject: a custodian, a home, `HOME or CUSTODIAN`, or a policy.
     pub whom: String,
     /// The evidence, as indexes into that custodian's log.
     pub entries: Vec<u64>,
@@ -449,6 +455,13 @@ impl Findings {
         self.all.retain(keep);
     }
 
+    /// Keeps the first findings, as one of `parties` that share the limit, and counts the others.
+    pub(crate) fn limit_to_one_of(&mut self, parties: usize) {
+        let most = FINDINGS_MAX / parties.max(1);
+        self.more += self.all.len().saturating_sub(most) as u64;
+        self.all.truncate(most);
+    }
+
     pub(crate) fn extend(&mut self, found: Vec<Finding>) {
         self.absorb(Findings { all: found, more: 0 });
     }
@@ -524,9 +537,32 @@ impl Notes {
     ) -> Option<T> {
         result.map_err(|e| self.missing(check, whom, e)).ok()
     }
+
+    /// Like [`Self::ok`], for an input that comes from one home.
+    pub(crate) fn ok_at<T>(
+        &mut self,
+        check: Check,
+        home: &HomeId,
+        result: Result<T, String>,
+    ) -> Option<T> {
+        let is_new = !self.is_inconclusive(check, home.as_str());
+        let gap = |what| is_new.then(|| Inconclusive::of_home(check, home, what));
+        result.map_err(|what| self.inconclusive.extend(gap(what))).ok()
+    }
+
+    /// Records that a check ran for one more home.
+    pub(crate) fn done_at(&mut self, check: Check, home: &HomeId, detail: &str) {
+        let earlier = self.outcomes.get(&check).map(|(_, earlier)| format!("{earlier}. "));
+        self.done(check, format!("{}{home}: {detail}", earlier.unwrap_or_default()));
+    }
 }
 
 /// Joins the names of custodians with commas.
 pub fn names(set: &BTreeSet<CustodianId>) -> String {
     set.iter().map(CustodianId::as_str).collect::<Vec<_>>().join(", ")
+}
+
+/// Names both parties, because the audit cannot tell which one is wrong.
+pub(crate) fn disputants(home: &HomeId, custodian: &CustodianId) -> String {
+    format!("{home} or {custodian}")
 }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A custodian's log records its inputs and its releases, so [`Replay`] can apply the custodian's
-//! rules again at every entry. The home's receipts reveal releases that have no entry. Possession
+//! rules again at every entry. The homes' receipts reveal releases that have no entry. Possession
 //! checks and drills test what logs cannot show: that the stored shares are intact and sufficient.
 //!
 //! Every finding states the strength of its evidence ([`Claim`]). Fetching, storing, printing and
@@ -37,6 +37,7 @@ pub use checks::drills::{
 };
 pub use checks::fault_tolerance::ToleranceCount;
 pub use checks::freezes::FreezeSpan;
+pub use checks::homes::HomeAudit;
 pub use checks::log::{AHEAD_S_MAX, LogView, signed_checkpoint};
 pub use checks::placement::{lint_placement, undeclared_placement};
 pub use checks::possession::{
@@ -64,7 +65,7 @@ pub use replay::alarms::{Alarm, AlarmKind, Alarms};
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
 pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
-pub use report::{Company, Decision, Figure, LogPosition, Report, Topic, report};
+pub use report::{Company, Decision, Figure, HomeReport, LogPosition, Report, Topic, report};
 pub use words::{counted, one_line, short, span, time};
 
 #[cfg(test)]

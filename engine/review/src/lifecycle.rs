@@ -37,8 +37,12 @@ impl TrackedFinding {
     }
 }
 
-/// Whether `audit` would have reported a finding with this code.
-fn would_find(audit: &Audit, code: Code) -> bool {
+/// Whether `audit` would have reported this finding.
+fn would_find(audit: &Audit, finding: &Finding) -> bool {
+    let code = finding.code;
+    let is_unaudited = |other: &Finding| {
+        other.code == Code::HomeUnaudited && finding.whom.split(' ').next() == Some(&other.whom)
+    };
     let is_needed = |check| match check {
         Check::OrderDocuments | Check::OrderResults => code.is_of_orders(),
         Check::Programs => code == Code::ProgramUnpublished,
@@ -49,7 +53,7 @@ fn would_find(audit: &Audit, code: Code) -> bool {
         _ => true,
     };
     audit.more == 0
-        && audit.findings.iter().all(|f| f.code.can_be_acknowledged())
+        && audit.findings.iter().all(|f| f.code.can_be_acknowledged() && !is_unaudited(f))
         && !audit.inconclusive.iter().any(|u| is_needed(u.check))
 }
 
@@ -72,7 +76,7 @@ pub fn renew(mut kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding
     for one in &mut kept {
         if let Some(finding) = found.remove(one.finding.id.as_str()) {
             *one = seen(finding, one.first_ms);
-        } else if !one.is_remedied() && would_find(audit, one.finding.code) {
+        } else if !one.is_remedied() && would_find(audit, &one.finding) {
             one.state = FindingState::Remedied { at_ms: now_ms };
         }
     }

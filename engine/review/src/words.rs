@@ -2,6 +2,7 @@
 
 use ::time::OffsetDateTime;
 use ::time::macros::format_description;
+use quorate_core::types::HomeId;
 use std::fmt::Display;
 
 /// Abbreviates an id or a hash.
@@ -13,6 +14,11 @@ pub fn short(id: &impl Display) -> String {
 pub fn counted(count: impl Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Formats ` of home ae`, or nothing.
+pub(crate) fn of_home(home: Option<&HomeId>) -> String {
+    home.map(|home| format!(" of home {home}")).unwrap_or_default()
 }
 
 /// Keeps text from a custodian from passing for lines of the audit.

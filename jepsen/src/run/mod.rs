@@ -645,7 +645,6 @@ fn set_up(
     }
     let accounts = keystores.iter().map(|keystore| open_keystore(&cluster.dir, keystore));
     let accounts = accounts.collect::<anyhow::Result<Vec<_>>>()?;
-    let home = cluster.layout.clusters[0].name.clone();
     // Workloads revoke devices and use up budgets only of the first accounts.
     let keystore = keystores.last().context("there is no account")?.clone();
     let mut auditor = Auditor::new(&cluster, dir, auditor_key, keystore)?;
@@ -676,7 +675,6 @@ fn set_up(
     let env = Environment {
         accounts,
         keystores,
-        home,
         quorum: cluster.quorum.clone(),
         quorate: cluster.quorate.clone(),
         log,

@@ -69,7 +69,6 @@ pub struct Environment {
     pub accounts: Vec<Arc<Signer>>,
     /// The keystore directory of each account.
     pub keystores: Vec<PathBuf>,
-    pub home: String,
     pub quorum: Quorum,
     pub quorate: Quorate,
     /// An auditor's view of one custodian's log.

@@ -75,10 +75,8 @@ impl Orders {
             return Ok(None);
         }
         output.success()?;
-        let home = self.env.quorate.dir.join(&self.env.home);
-        let (home, key) = (home.join("descriptor.json"), court_key(&self.env));
+        let key = court_key(&self.env);
         let open = ["order", "open-result", text(&dir)?, "--key", text(&key)?];
-        let open = [&open[..], &["--descriptor", text(&home)?]].concat();
         self.env.program(0, &open, PROGRAM_MAX).await?.success()?;
         let opened = std::fs::read(dir.join("records.json"))?;
         let opened: serde_json::Value = serde_json::from_slice(&opened)?;

@@ -1,4 +1,4 @@
-//! Collects an audit's input in a directory: logs, the home's journal, and local descriptors.
+//! Collects an audit's input in a directory: logs, the homes' journals, and local descriptors.
 //!
 //! If a source is unavailable, the reason is recorded and the others are still fetched. Kept
 //! evidence is only extended or set aside, never deleted.
@@ -8,7 +8,7 @@ mod log;
 
 use super::client::LogClient;
 use super::files::{Dir, damaged};
-use super::journal::{Journal, VerifiedJournal};
+use super::journal::{self, Journal, VerifiedJournal};
 use super::key::AuditorKey;
 use super::logs::Logs;
 use super::results;
@@ -17,14 +17,13 @@ use log::KeptLog;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
-use quorate_core::types::{ChatId, CustodianId};
+use quorate_core::types::{ChatId, CustodianId, HomeId, WallMs};
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
 use quorate_review::{
-    ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, HOME_POLICIES,
-    Inconclusive, JOURNAL_HEADERS, REGISTER, RELEASES, TAKEDOWNS, TEST_CHATS, descriptor_file,
-    log_file, log_files, possession_file, read_json, receipts_file, signed_checkpoint,
-    witness_file,
+    ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, Inconclusive, RELEASES,
+    TAKEDOWNS, TEST_CHATS, descriptor_file, home_file, log_file, log_files, possession_file,
+    read_json, receipts_file, signed_checkpoint, witness_file,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -40,8 +39,8 @@ pub struct Collector<'a> {
     pub ended: &'a BTreeSet<CustodianId>,
     pub policy: &'a TlogPolicy,
     pub key: Option<Arc<AuditorKey>>,
-    /// If `None`, the journal is fetched from the home's operator plane.
-    pub journal: Option<VerifiedJournal>,
+    /// The journals that were given. Any other is fetched, if this machine operates its home.
+    pub journals: BTreeMap<HomeId, VerifiedJournal>,
     /// How long a log may take to catch up with its receipts and witnesses.
     pub wait: Duration,
 }
@@ -52,6 +51,18 @@ pub fn gap(check: Check, whom: &str, failure: &Failure) -> Inconclusive {
     Inconclusive::new(check, whom, &failure.what, next)
 }
 
+/// Whether the local charter lists a home. Without a charter, every home counts.
+pub fn is_chartered(deployment: &Deployment, trust: Option<&Path>, home: &HomeId) -> bool {
+    let charter = deployment.charter(trust).ok().flatten();
+    charter.is_none_or(|charter| charter.home(home.as_str()).is_some())
+}
+
+fn refused(why: String) -> Failure {
+    let next = "ask the home's operator for an unchanged file from `quorate audit journal`; \
+                if the home has replaced its CA, also get its new descriptor";
+    Failure::usage(format!("refused the home's journal: {why}"), next)
+}
+
 impl Collector<'_> {
     /// Updates `dir`.
     pub async fn run(&self, dir: &Dir) -> Result<(), Failure> {
@@ -60,8 +71,8 @@ impl Collector<'_> {
             let what = format!("{} holds the audit of another deployment", dir.path("").display());
             return Err(Failure::usage(what, "name another directory with --keep"));
         }
-        let (mut journal_ms, mut inputs, ended_before) =
-            before.map(|b| (b.journal_ms, b.inputs, b.ended)).unwrap_or_default();
+        let (mut journals_ms, mut inputs, ended_before) =
+            before.map(|b| (b.journals_ms, b.inputs, b.ended)).unwrap_or_default();
         // A custodian that is readmitted serves its log again.
         for log in ended_before.difference(self.ended) {
             let (folder, former) = (log_file(log, ""), log_file(log, "former"));
@@ -69,41 +80,12 @@ impl Collector<'_> {
         }
         let mut missing = Vec::new();
         let parties = self.descriptors(dir)?;
-        let began_ms = now_ms();
         // Fetch receipts before logs, so that the logs must contain all their entries.
-        let fetched_journal = match &self.journal {
-            Some(journal) => Ok(journal.clone()),
-            None => self.fetch_journal().await,
-        };
-        let mut promised = BTreeMap::new();
-        match fetched_journal {
-            Ok(journal) => {
-                // Receipts are sorted, so each custodian's last one stays.
-                promised.extend(
-                    journal
-                        .receipts
-                        .iter()
-                        .map(|r| (r.custodian.clone(), r.entry.saturating_add(1))),
-                );
-                journal_ms = Some(journal.made_ms().min(began_ms));
-                journal.keep(dir)?;
-            }
-            Err(e) if journal_ms.is_none() => {
-                let file = &self.deployment.file;
-                missing.push(match file.operator.keys().any(|cluster| file.is_home(cluster)) {
-                    true => gap(Check::Policies, "home", &e),
-                    false => Inconclusive::missing(Check::Policies, "home", "no journal was given"),
-                });
-            }
-            // The audit judges whether the kept journal is recent enough.
-            Err(e) => {
-                crate::output::remark(format!("Using the kept journal of the home: {}", e.what))
-            }
-        }
+        let promised = self.keep_journals(dir, &mut journals_ms, &mut missing).await?;
         let (deployment, made_ms) = (self.logs.deployment, now_ms());
         let ended = self.ended.clone();
         let mut about =
-            AuditInfo { deployment, made_ms, parties, ended, journal_ms, inputs, missing };
+            AuditInfo { deployment, made_ms, parties, ended, journals_ms, inputs, missing };
         // If this run is interrupted, old logs must not be compared with the new receipts.
         let mut unfinished = about.clone();
         let interrupted = |c: &CustodianId| {
@@ -126,21 +108,78 @@ impl Collector<'_> {
         record_inputs(dir)
     }
 
-    async fn fetch_journal(&self) -> Result<VerifiedJournal, Failure> {
-        self.verify_journal(Journal::fetch(self.deployment).await?)
+    /// Stores each home's journal and its date. Returns the size that each log must have reached.
+    async fn keep_journals(
+        &self,
+        dir: &Dir,
+        journals_ms: &mut BTreeMap<HomeId, WallMs>,
+        missing: &mut Vec<Inconclusive>,
+    ) -> Result<BTreeMap<CustodianId, u64>, Failure> {
+        let began_ms = now_ms();
+        let homes = self.deployment.trust(self.trust)?.map(|t| t.of_role(ClusterRole::Home));
+        let mut others =
+            Vec::from_iter(homes.iter().flatten().filter_map(|d| HomeId::new(&d.id).ok()));
+        others.retain(|home| {
+            !self.journals.contains_key(home)
+                && self.deployment.file.operator.contains_key(home.as_str())
+        });
+        let fetched = join_all(others.iter().map(async |home| {
+            self.verify(home, Journal::fetch(self.deployment, home.as_str()).await?)
+        }));
+        let fetched = fetched.await;
+        let given = self.journals.iter().map(|(home, journal)| (home, Ok(journal.clone())));
+        let mut promised = BTreeMap::<_, u64>::new();
+        for (home, journal) in given.chain(others.iter().zip(fetched)) {
+            match journal {
+                Ok(journal) => {
+                    for receipt in &journal.receipts {
+                        let size = promised.entry(receipt.custodian.clone()).or_default();
+                        *size = receipt.entry.saturating_add(1).max(*size);
+                    }
+                    journals_ms.insert(home.clone(), journal.made_ms().min(began_ms));
+                    journal.keep(dir)?;
+                }
+                // The audit judges whether the kept journal is recent enough.
+                Err(e) if journals_ms.contains_key(home) => {
+                    crate::output::remark(format!(
+                        "Using the kept journal of home {home}: {}",
+                        e.what
+                    ));
+                }
+                Err(e) if is_chartered(self.deployment, self.trust, home) => {
+                    missing.push(gap(Check::Policies, home.as_str(), &e));
+                }
+                // The audit says what it lacks of a removed home.
+                Err(_) => {}
+            }
+        }
+        Ok(promised)
     }
 
-    /// Refuses a journal unless the trusted home signed it.
-    pub fn verify_journal(&self, journal: Journal) -> Result<VerifiedJournal, Failure> {
-        let trust = self.deployment.trust(self.trust)?.ok_or_else(|| {
-            let what = "cannot verify the home's journal without the home's descriptor";
-            Failure::usage(what, "name the directory of the descriptors with --trust")
+    /// Adds a journal that the auditor was given. Refuses a second one of the same home.
+    pub fn add_journal(&mut self, journal: Journal) -> Result<(), Failure> {
+        let home = journal.home().map_err(refused)?;
+        let journal = self.verify(&home, journal)?;
+        if self.journals.insert(home.clone(), journal).is_some() {
+            let next = format!(
+                "give one journal for each home; `quorate audit journal --home NAME` writes that of another home than {home}"
+            );
+            return Err(Failure::usage(format!("two of the journals are from home {home}"), next));
+        }
+        Ok(())
+    }
+
+    /// Refuses a journal unless the trusted `home` signed it.
+    fn verify(&self, home: &HomeId, journal: Journal) -> Result<VerifiedJournal, Failure> {
+        let trusted = self.deployment.trust(self.trust)?.and_then(|trust| trust.get(home.as_str()));
+        let trusted = trusted.filter(|d| d.role == ClusterRole::Home).ok_or_else(|| {
+            let what = format!("cannot verify the journal of home {home} without its descriptor");
+            Failure::usage(
+                what,
+                "put it into the directory of the descriptors, and name that with --trust",
+            )
         })?;
-        journal.verify(trust.own()).map_err(|why| {
-            let next = "ask the home's operator for an unchanged file from `quorate audit journal`; \
-                        if the home has replaced its CA, also get its new descriptor";
-            Failure::usage(format!("refused the home's journal: {why}"), next)
-        })
+        journal.verify(&trusted).map_err(refused)
     }
 
     fn descriptors(&self, dir: &Dir) -> Result<BTreeSet<String>, Failure> {
@@ -236,16 +275,22 @@ pub fn record_inputs(dir: &Dir) -> Result<(), Failure> {
         of_former.extend(files_of_log(dir, &about, log)?.into_iter().filter(is_final));
         of_former.push(descriptor_file(log.as_str()));
     }
-    for (check, names) in [
+    let mut all = vec![
         (Check::History, of_former),
         (Check::History, logs.map(|log| log_file(&log, "former")).collect()),
-        (Check::Receipts, dir.series(receipts_file)),
-        (Check::OrderResults, dir.series(results::name)),
         (Check::Possession, dir.series(possession_file)),
-        (Check::Register, vec![TAKEDOWNS.to_owned()]),
         (Check::Programs, vec![RELEASES.to_owned()]),
-        (Check::Drill, vec![DRILL.to_owned()]),
-    ] {
+    ];
+    // Only a home's folder has such files.
+    for home in about.parties.iter().filter_map(|name| HomeId::new(name).ok()) {
+        all.extend([
+            (Check::Receipts, dir.series(|n| receipts_file(&home, n))),
+            (Check::OrderResults, dir.series(|n| results::name(&home, n))),
+            (Check::Register, vec![home_file(&home, TAKEDOWNS)]),
+            (Check::Drill, vec![home_file(&home, DRILL)]),
+        ]);
+    }
+    for (check, names) in all {
         for name in names.into_iter().filter(|name| dir.path(name).exists()) {
             about.missing.retain(|gap| gap.check != check);
             about.inputs.insert(name, check);
@@ -288,10 +333,8 @@ fn files_of_log(dir: &Dir, about: &AuditInfo, log: &CustodianId) -> Result<Vec<S
 pub fn bundle_files(dir: &Dir) -> Result<Vec<String>, Failure> {
     let about = about(dir)?.ok_or_else(|| damaged(format!("{ABOUT} is missing")))?;
     let mut names: BTreeSet<String> = about.inputs.keys().cloned().collect();
-    names.extend(
-        [ABOUT, ACKNOWLEDGEMENTS, DOCUMENTS, HOME_POLICIES, JOURNAL_HEADERS, REGISTER, TEST_CHATS]
-            .map(str::to_owned),
-    );
+    names.extend([ABOUT, ACKNOWLEDGEMENTS, DOCUMENTS, TEST_CHATS].map(str::to_owned));
+    names.extend(about.journals_ms.keys().flat_map(journal::names));
     names.extend(about.parties.iter().map(|name| descriptor_file(name)));
     for log in about.parties.iter().filter_map(|name| CustodianId::new(name).ok()) {
         names.extend(files_of_log(dir, &about, &log)?);

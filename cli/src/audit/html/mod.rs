@@ -7,7 +7,7 @@ mod markup;
 mod summary;
 mod verify;
 
-pub use summary::{company, country_of, service};
+pub use summary::{country_of, operator, service};
 pub use verify::{PageInputs, SignedStatement, difference};
 
 use super::text::{self, AUTHORSHIP};
@@ -34,7 +34,10 @@ const TERMS: [(&str, &str); 9] = [
     ("Proven", "Anyone can compute it again from the signed logs."),
     ("Attested", "A party signed it and is responsible for it. Nobody else can check it."),
     ("Declared", "A party reported it."),
-    ("Home", "The operator's servers, which store the encrypted messages."),
+    (
+        "Home",
+        "An operator's servers in one country, which store encrypted messages. Each chat is at one home.",
+    ),
     ("Share", "One custodian's part of a key. One share alone opens nothing."),
     ("Officer", "A person who decides for a custodian. A decision needs at least two."),
     (
@@ -204,17 +207,29 @@ fn revisions(r: &Report, out: &mut String) {
 
 fn home(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Events at the operator</h2>\n<p>Restores, gaps in backups, and credentials of programs that write for users. They come from the register that the operator signs and the custodians witness.</p>\n");
-    match r.home_events.as_deref() {
-        None => out.push_str("<p>Not known: the audit has no journal of the operator.</p>\n"),
-        Some([]) => out.push_str("<p class=\"none\">The register shows none in this period.</p>\n"),
-        Some(events) => {
-            let row = |e: &HomeChange| vec![date(e.time_ms), format!("The home {}.", esc(&e.what))];
-            out.push_str(&table(
-                "words dated",
-                &["date", "event"],
-                events.iter().take(ROWS_MAX).map(row),
-            ));
-            out.push_str(&omitted(events.len()));
+    for (id, home) in &r.homes {
+        if r.homes.len() > 1 {
+            let _ = writeln!(out, "<h3>{}</h3>", esc(&operator(id.as_str(), home)));
+            if let Some((metadata, takedowns)) = home.metadata.as_ref().zip(home.takedowns) {
+                let (disclosures, takedowns) = (grouped(metadata.disclosures), grouped(takedowns));
+                let _ = writeln!(
+                    out,
+                    "<p>Disclosures of metadata: {disclosures}. Public chats taken down: {takedowns}.</p>"
+                );
+            }
+        }
+        match home.events.as_deref() {
+            None => out.push_str("<p>Not known: the audit has no journal of the operator.</p>\n"),
+            Some([]) => {
+                out.push_str("<p class=\"none\">The register shows none in this period.</p>\n");
+            }
+            Some(events) => {
+                let row =
+                    |e: &HomeChange| vec![date(e.time_ms), format!("The home {}.", esc(&e.what))];
+                let rows = events.iter().take(ROWS_MAX).map(row);
+                out.push_str(&table("words dated", &["date", "event"], rows));
+                out.push_str(&omitted(events.len()));
+            }
         }
     }
     out.push_str("</section>\n");
@@ -294,9 +309,11 @@ fn shares(r: &Report, out: &mut String) {
 fn custodians(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Who can open a chat</h2>\n");
     for policy in r.policies.iter().filter(|p| p.in_use) {
+        let homes = Vec::from_iter(policy.used_by.iter().map(|home| home.as_str())).join(", ");
+        let at = if r.homes.len() > 1 { format!(" at {homes}") } else { String::new() };
         let _ = writeln!(
             out,
-            "<p>At the time of the audit, opening a chat needed the shares of {}.</p>",
+            "<p>At the time of the audit, opening a chat{at} needed the shares of {}.</p>",
             esc(&policy.words)
         );
         out.push_str(&Tree::draw(&policy.structure, r));
@@ -312,7 +329,8 @@ fn custodians(r: &Report, out: &mut String) {
 /// Adds the company's name to the subject of a finding.
 fn subject(r: &Report, whom: &str) -> String {
     let custodian = r.custodians.iter().find(|(id, _)| id.as_str() == whom);
-    let operator = r.operator.as_ref().filter(|_| whom == "home");
+    let home = r.homes.iter().find(|(id, _)| id.as_str() == whom);
+    let operator = home.and_then(|(_, home)| home.operator.as_ref());
     match custodian.map(|(_, tenure)| &tenure.entity).or(operator.map(|company| &company.entity)) {
         Some(entity) => format!("{entity} ({whom})"),
         None => whom.to_owned(),
@@ -370,9 +388,9 @@ fn checklist(r: &Report, out: &mut String) {
         out,
         "<section>\n<h2>What was checked</h2>\n{table}<h3>The tests of this audit</h3>\n<p>The auditor opens test chats of its own, to see that the custodians still have their shares, and that too few of them open nothing.</p>"
     );
-    if let Some(drill) = &r.drill {
+    for (id, drill) in r.homes.iter().filter_map(|(id, home)| Some((id, home.drill.as_ref()?))) {
         let (at, result) = (moment(drill.made_ms), text::drill(drill));
-        let _ = writeln!(out, "<p>In the last drill, at {at}, {result}.</p>");
+        let _ = writeln!(out, "<p>In the last drill of home {id}, at {at}, {result}.</p>");
     }
     out.push_str(&figures(r, Topic::Tests));
     out.push_str("</section>\n");
@@ -397,9 +415,11 @@ fn signature(bundle: Option<&str>, signed: Option<&SignedStatement>, out: &mut S
 
 fn running(r: &Report, out: &mut String) {
     let mut rows = Vec::new();
-    for (node, runs) in &r.home_software {
-        let (since, binary) = (date(runs.since_ms), hash(runs.binary.0));
-        rows.push(vec![format!("home {node}"), esc(&runs.build), since, binary, "–".into()]);
+    for (id, home) in &r.homes {
+        for (node, runs) in &home.software {
+            let (since, binary) = (date(runs.since_ms), hash(runs.binary.0));
+            rows.push(vec![format!("{id} {node}"), esc(&runs.build), since, binary, "–".into()]);
+        }
     }
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {

@@ -3,20 +3,30 @@
 use super::markup::{country, date, esc, moment, table};
 use super::{SignedStatement, UNKNOWN, total};
 use quorate_review::{
-    CheckState, Company, DAY_MS, Finding, Period, Report, Severity, Tenure, TenureState, counted,
+    CheckState, Company, DAY_MS, Finding, HomeReport, Period, Report, Severity, Tenure,
+    TenureState, counted,
 };
 use std::fmt::Write as _;
 
 /// Names the service, or else its operator's service.
 pub fn service(r: &Report) -> String {
-    match (&r.service, &r.operator) {
+    let oldest = r.homes.values().min_by_key(|home| home.since_ms.unwrap_or(u64::MAX));
+    match (&r.service, oldest.and_then(|home| home.operator.as_ref())) {
         (Some(name), _) => name.clone(),
         (None, Some(operator)) => format!("Chat service of {}", operator.entity),
         (None, None) => "Unknown service".into(),
     }
 }
 
-pub fn company(company: &Company) -> String {
+/// Names a home's operator and country, and says if the home has been removed.
+pub fn operator(name: &str, home: &HomeReport) -> String {
+    let company =
+        home.operator.as_ref().map_or("Not known: its descriptor is missing".into(), company);
+    let removed = home.until_ms.map(|ms| format!(", removed on {}", date(ms))).unwrap_or_default();
+    format!("{company} (home {name}{removed})")
+}
+
+fn company(company: &Company) -> String {
     format!("{}, {}", company.entity, country(&company.jurisdiction))
 }
 
@@ -35,16 +45,17 @@ pub(super) fn write(r: &Report, signed: Option<&SignedStatement>, out: &mut Stri
         Some(None) => "Not confirmed: the logs do not show the signer as an auditor".into(),
         None => "None: no auditor has signed this report".into(),
     };
-    let operator =
-        r.operator.as_ref().map_or("Not known: its descriptor is missing".into(), company);
+    let operators =
+        Vec::from_iter(r.homes.iter().map(|(id, home)| esc(&operator(id.as_str(), home))));
+    let term = if operators.len() > 1 { "Operators" } else { "Operator" };
     let _ = writeln!(
         out,
         "<header>\n<h1>Transparency report</h1>\n<dl class=\"facts\">\n\
-         <dt>Service</dt><dd><b>{}</b></dd>\n<dt>Operator</dt><dd>{}</dd>\n\
+         <dt>Service</dt><dd><b>{}</b></dd>\n<dt>{term}</dt><dd>{}</dd>\n\
          <dt>Period</dt><dd>{}</dd>\n<dt>Auditor</dt><dd>{auditor}</dd>\n\
          <dt>Audited at</dt><dd>{} ({})</dd>\n</dl>",
         esc(&service(r)),
-        esc(&operator),
+        if operators.is_empty() { UNKNOWN.into() } else { operators.join("<br>") },
         period(r.period),
         moment(r.date.ms),
         r.date.claim

@@ -7,7 +7,7 @@ use hyper::server::conn::http1;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use quorate_client::exit::Failure;
-use quorate_review::{AlarmKind, Audit, LogView, Severity};
+use quorate_review::{AlarmKind, Audit, HomeAudit, LogView, Severity};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,6 +46,11 @@ pub fn render(succeeded: bool, audit: Option<&Audit>) -> String {
         "Checks that could not tell.",
         one(audit.inconclusive.len() as u64),
     );
+    let journal = |(id, home): (_, &HomeAudit)| {
+        (format!("{{home=\"{id}\"}}"), home.journal_ms.unwrap_or(0) / 1000)
+    };
+    let journals = audit.present_homes().map(journal).collect();
+    gauge("journal_timestamp_seconds", "Time of each home's journal, or 0.", journals);
     let each = |value: fn(&LogView) -> u64| -> Vec<_> {
         audit.logs.iter().map(|(c, log)| (format!("{{custodian=\"{c}\"}}"), value(log))).collect()
     };

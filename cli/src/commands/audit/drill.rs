@@ -2,22 +2,21 @@
 //! with every largest set that may not.
 
 use super::fetch::lock;
-use super::known_policies;
+use super::{client_at, known_policies};
 use crate::audit::collect::checkpoint::WAIT_S;
 use crate::audit::{Dir, collect, files::to_json, text};
 use crate::commands::Context;
 use crate::commands::names::ChatArg;
 use crate::progress::Progress;
 use crate::sample::new_chat;
-use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_core::types::{ChatId, CustodianId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, HomeId, PolicyId};
 use quorate_protocol::api::drills::{DrilledKey, PostDrill, ShareAnswer};
 use quorate_protocol::api::{Content, Message};
 use quorate_review::{
     Check, DRILL, DrillAttempt, DrillReport, DrillView, Finding, Inconclusive, drill_sets,
-    judge_drill, unavailable,
+    home_file, judge_drill, unavailable,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -28,7 +27,7 @@ const MESSAGES_MAX: usize = 256;
 
 #[derive(Debug, clap::Args)]
 pub struct DrillArgs {
-    /// A chat of the keystore in use [default: a new one]
+    /// A chat of the keystore in use [default: a new one, at the account's home or at --home]
     #[arg(long, value_name = "CHAT")]
     chat: Option<ChatArg>,
     /// Save the result in the directory of `audit run`, for the next audit
@@ -90,11 +89,12 @@ struct DrillOutcome {
 
 /// Makes a drill for `audit run`. Returns its obstacles, unless it was kept.
 pub(super) async fn for_audit(
+    home: &HomeId,
     dir: &Dir,
     wait: Duration,
     context: &Context,
 ) -> Result<Vec<Inconclusive>, Failure> {
-    let outcome = perform(None, Some(dir), wait, context).await?;
+    let outcome = perform((Some(home), None), Some(dir), wait, context).await?;
     Ok(if outcome.findings.is_empty() { Vec::from_iter(outcome.obstacles) } else { Vec::new() })
 }
 
@@ -102,12 +102,12 @@ pub(super) async fn for_audit(
 ///
 /// Repeats failed authorised sets for up to `wait`: shares may be in transit.
 async fn perform(
-    chat: Option<ChatId>,
+    (home, chat): (Option<&HomeId>, Option<ChatId>),
     dir: Option<&Dir>,
     wait: Duration,
     context: &Context,
 ) -> Result<DrillOutcome, Failure> {
-    let (client, policies): (Client, _) = (context.client()?, known_policies(context)?);
+    let ((home, client), policies) = (client_at(home, context)?, known_policies(context)?);
     let id = match chat {
         Some(id) => id,
         None => {
@@ -156,31 +156,34 @@ async fn perform(
         progress.advance(1, 1);
     }
     progress.end();
-    let report = DrillReport { made_ms, chat: id, tries };
+    let report = DrillReport { made_ms, home, chat: id, tries };
     let (view, findings, untried) = judge_drill(&report, &Vec::from_iter(&policies));
     if blocked.is_empty() {
         blocked.extend(untried);
     }
     if let Some(dir) = dir.filter(|_| blocked.is_empty() || !findings.is_empty()) {
-        dir.replace(DRILL, &to_json(&report)?)?;
+        dir.replace(&home_file(&report.home, DRILL), &to_json(&report)?)?;
         collect::record_inputs(dir)?;
     }
     Ok(DrillOutcome { report, view, findings, obstacles: blocked })
 }
 
 pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
-    let (chat, wait) = match &args.chat {
-        Some(given) => (Some(context.chat(given).await?), Duration::ZERO),
-        None => (None, Duration::from_secs(WAIT_S)),
+    let (home, chat, wait) = match &args.chat {
+        Some(given) => {
+            let (chat, client) = context.chat_at_home(given).await?;
+            (client.home().cloned(), Some(chat), Duration::ZERO)
+        }
+        None => (None, None, Duration::from_secs(WAIT_S)),
     };
     let dir = args.keep.as_deref().map(Dir::open).transpose()?;
     let _lock = dir.as_ref().map(lock).transpose()?;
     let DrillOutcome { report, view, findings, obstacles: inconclusive } =
-        perform(chat, dir.as_ref(), wait, context).await?;
-    let (chat, tries) = (report.chat, &report.tries);
-    let value = json!({"chat": chat, "drill": view, "tries": tries, "findings": findings, "inconclusive": inconclusive});
+        perform((home.as_ref(), chat), dir.as_ref(), wait, context).await?;
+    let (home, chat, tries) = (&report.home, report.chat, &report.tries);
+    let value = json!({"home": home, "chat": chat, "drill": view, "tries": tries, "findings": findings, "inconclusive": inconclusive});
     context.show(&value, || {
-        let mut out = format!("chat {chat}");
+        let mut out = format!("chat {chat} at home {home}");
         for (opened, verb) in [(true, "could read"), (false, "could not read")] {
             let sets = tries.iter().filter(|t| t.opened == opened);
             let names = |t: &DrillAttempt| {

@@ -13,7 +13,7 @@ use quorate_review::{
     ACKNOWLEDGEMENTS, Acknowledgements, Audit, Code, DOCUMENTS, Document, Files, Period, RELEASES,
     TrackedFinding, read_json, renew,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +27,10 @@ pub struct Sources {
     /// Your auditor's key, which the custodians' officers admitted; without it only hashes are checked
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// File that the home's operator wrote with `audit journal`, at most a day ago [default: ask the home's operator plane]
-    #[arg(long, value_name = "FILE")]
-    journal: Option<PathBuf>,
-    /// Result of a disclosure order, as `order execute` wrote it; repeat for more. A kept directory remembers it
+    /// File that a home's operator wrote with `audit journal`, at most a day ago; repeat for each home [default: ask the homes that you operate]
+    #[arg(long = "journal", value_name = "FILE")]
+    journals: Vec<PathBuf>,
+    /// Result of a disclosure order, as `order execute` wrote it; repeat for more orders and homes. A kept directory remembers it
     #[arg(long = "result", value_name = "DIR")]
     results: Vec<PathBuf>,
     /// Directory of the served documents of disclosure orders. A kept directory remembers their hashes
@@ -96,14 +96,16 @@ impl Sources {
             logs: &logs,
             ended,
             key: self.key()?,
-            journal: None,
+            journals: BTreeMap::new(),
             wait: self.wait(),
         };
-        if let Some(path) = &self.journal {
-            collector.journal = Some(collector.verify_journal(read_journal(path)?)?);
+        for path in &self.journals {
+            let in_file =
+                |e: Failure| Failure { what: format!("{}: {}", path.display(), e.what), ..e };
+            collector.add_journal(read_journal(path)?).map_err(in_file)?;
         }
         if let Some(trust) = collector.deployment.trust(collector.trust)? {
-            results::add(&self.results, dir, trust.own())?;
+            results::add(&self.results, dir, &trust)?;
         }
         if let Some(documents) = &self.documents {
             dir.write_json(DOCUMENTS, &with_documents(dir, documents)?)?;

@@ -21,9 +21,11 @@ use crate::audit::files::{to_json, write_private};
 use crate::audit::journal::Journal;
 use crate::audit::{AuditorKey, Case, Dir, Logs};
 use crate::commands::Context;
+use quorate_client::Client;
 use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::Policy;
+use quorate_core::types::HomeId;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, Inconclusive, Period};
 use serde_json::json;
@@ -69,7 +71,7 @@ pub enum AuditCommand {
     Verify(run::Verify),
     /// Check a bundle and sign the conclusion
     Sign(statement::Sign),
-    /// Write the home's signed journal to a file, for an auditor who does not operate the home
+    /// Write a home's signed journal to a file, for an auditor who does not operate that home
     Journal {
         /// File to write, mode 0600; an earlier journal is replaced
         #[arg(long, value_name = "FILE")]
@@ -132,11 +134,23 @@ async fn journal(out: &Path, context: &Context) -> CommandResult {
         let what = format!("{} exists and is not a journal", out.display());
         return Err(Failure::usage(what, "name another file with --out"));
     }
-    let journal = Journal::fetch(&context.deployment()?).await?;
+    let deployment = context.deployment()?;
+    let home = &deployment.home()?.name;
+    let journal = Journal::fetch(&deployment, home).await?;
     write_private(out, &to_json(&journal)?)?;
     let n = journal.receipts().len();
-    let value = json!({"file": out, "receipts": n});
-    context.done(&value, || format!("Wrote {n} receipts to {}", out.display()))
+    let value = json!({"file": out, "home": home, "receipts": n});
+    context.done(&value, || format!("Wrote {n} receipts of home {home} to {}", out.display()))
+}
+
+/// Connects the keystore's account to `home`, or else to the chosen home or its own.
+fn client_at(home: Option<&HomeId>, context: &Context) -> Result<(HomeId, Client), Failure> {
+    let mut deployment = context.deployment()?;
+    if let Some(home) = home {
+        deployment = deployment.at(home.as_str())?;
+    }
+    let signer = deployment.signer(&context.keystore(&deployment)?)?;
+    Ok((signer.home().clone(), deployment.client(Some(signer))?))
 }
 
 fn logs(context: &Context) -> Result<Logs, Failure> {

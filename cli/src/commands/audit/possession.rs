@@ -9,13 +9,14 @@ use crate::progress::Progress;
 use crate::sample::new_chat;
 use quorate_client::Client;
 use quorate_client::client::ClientError;
+use quorate_client::deployment::HomeFile;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::Policy;
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, HomeId};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, PossessionView, names, read_json};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ pub struct PossessionArgs {
     /// Check every key
     #[arg(long)]
     all: bool,
-    /// Number of decoy chats to read afterwards: custodians cannot tell them from others. Missing ones are created. 0 trusts the custodians' answers
+    /// Number of decoy chats at each home to read afterwards: custodians cannot tell them from others. Missing ones are created. 0 trusts the custodians' answers
     #[arg(long, value_name = "N", default_value_t = DECOY_CHATS)]
     decoys: usize,
 }
@@ -46,7 +47,16 @@ pub(super) async fn for_audit(
     dir: &Dir,
     context: &Context,
 ) -> Result<(), Failure> {
-    check(sources, dir, Some(SAMPLE), (context.client().ok(), DECOY_CHATS), context).await
+    check(sources, dir, Some(SAMPLE), (clients(context).unwrap_or_default(), DECOY_CHATS), context)
+        .await
+}
+
+/// Connects to each home. A custodian could tell decoys from other keys if only one home had any.
+fn clients(context: &Context) -> Result<Vec<(HomeId, Client)>, Failure> {
+    let (deployment, trust) = (context.deployment()?, context.global.trust.as_deref());
+    let homes: Vec<_> = deployment.file.homes.iter().map(HomeFile::id).collect::<Result<_, _>>()?;
+    let present = homes.iter().filter(|home| collect::is_chartered(&deployment, trust, home));
+    present.map(|home| super::client_at(Some(home), context)).collect()
 }
 
 /// Asks the custodians about `sample` keys, or all, and keeps their answers in `dir`.
@@ -54,7 +64,7 @@ async fn check(
     sources: &Sources,
     dir: &Dir,
     sample: Option<usize>,
-    (client, decoy_chats): (Option<Client>, usize),
+    (clients, decoy_chats): (Vec<(HomeId, Client)>, usize),
     context: &Context,
 ) -> Result<(), Failure> {
     let key = sources.key()?.ok_or_else(|| {
@@ -62,32 +72,38 @@ async fn check(
         Failure::usage("custodians answer only auditors", next)
     })?;
     // Create decoys first, because their key ids are taken from the fetched logs.
-    let decoys = match &client {
-        Some(client) => decoys(dir, client, decoy_chats).await?,
-        None => Default::default(),
-    };
+    let (mut by_home, mut missing) = (Vec::new(), Vec::new());
+    for (home, client) in &clients {
+        match decoys(dir, (home, client), decoy_chats).await {
+            Ok(chats) => by_home.push((home, client, chats)),
+            Err(e) => missing.push(collect::gap(Check::Possession, home.as_str(), &e)),
+        }
+    }
+    let decoys = by_home.iter().flat_map(|(.., chats)| chats).copied().collect();
     let (known, _) = sources.fetch_and_examine(dir, context).await?;
     let keys = possession::chosen(known.held_keys(sources.policy.as_deref())?, &decoys, sample);
     let logs = logs(context)?.without(&known.about.ended);
     let shares = keys.iter().map(|k| k.by.len() as u64).sum();
     let progress = Progress::of("possession", "shares", shares, context.output.json);
-    let answers = possession::ask(&logs, &key, &keys, &progress).await?;
+    let mut answers = possession::ask(&logs, &key, &keys, &progress).await?;
     progress.end();
-    let read = match &client {
-        Some(client) => {
-            let (policies, ended) = (policies(&known, context)?, &known.about.ended);
-            answers.read_decoys(client, &decoys, &policies, ended).await?
+    let mut read = Vec::new();
+    for (home, client, chats) in by_home {
+        let (policies, ended) = (policies(&known, home, context)?, &known.about.ended);
+        match answers.read_decoys((home, client), &chats, &policies, ended).await {
+            Ok(shares) => read.extend(shares),
+            Err(e) => missing.push(collect::gap(Check::Possession, home.as_str(), &e)),
         }
-        None => Vec::new(),
-    };
+    }
+    answers.missing.extend(missing);
     answers.keep(dir, read)
 }
 
 pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResult {
-    let client = (args.decoys > 0).then(|| context.client()).transpose()?;
+    let clients = if args.decoys > 0 { clients(context)? } else { Vec::new() };
     let _lock = lock(&Dir::open(&args.keep)?)?;
     let (dir, sample) = (begin(&args.keep, context)?, (!args.all).then_some(args.sample));
-    check(&args.fetch, &dir, sample, (client, args.decoys), context).await?;
+    check(&args.fetch, &dir, sample, (clients, args.decoys), context).await?;
     let case = case(&args.keep, context)?;
     let mut audit = conclude(&dir, &case, args.fetch.policy.as_deref())?;
     audit.findings.retain(|f| f.code.is_of_possession());
@@ -100,8 +116,8 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
 }
 
 /// Returns the home's policies, or else those of the local policy file.
-fn policies(case: &Case, context: &Context) -> Result<Vec<Policy>, Failure> {
-    let reported = case.policies()?;
+fn policies(case: &Case, home: &HomeId, context: &Context) -> Result<Vec<Policy>, Failure> {
+    let reported = case.policies(home)?;
     if reported.is_empty() { known_policies(context) } else { Ok(reported) }
 }
 
@@ -133,23 +149,29 @@ fn text(audit: &Audit) -> String {
     out + &text::findings(&audit.findings) + &text::inconclusive(&audit.inconclusive)
 }
 
-/// The file in the audit directory that lists the decoy chats.
+/// The file in the audit directory that lists the decoy chats of each home.
 const DECOYS: &str = "decoys.json";
 
 /// Titles and first messages of decoys. Only the home sees them.
 const TITLES: [&str; 6] = ["Sunday", "Flat", "Trip", "Books", "Football", "Garden"];
 
-/// Returns the decoy chats, and creates new ones until there are `wanted`.
-async fn decoys(dir: &Dir, client: &Client, wanted: usize) -> Result<BTreeSet<ChatId>, Failure> {
+/// Returns a home's decoy chats, and creates new ones until there are `wanted`.
+async fn decoys(
+    dir: &Dir,
+    (home, client): (&HomeId, &Client),
+    wanted: usize,
+) -> Result<BTreeSet<ChatId>, Failure> {
     let unusable = |e: String| {
         Failure::usage(e, "remove decoys.json from that directory to create new decoys")
     };
-    let mut known: BTreeSet<ChatId> = read_json(dir, DECOYS).map_err(unusable)?.unwrap_or_default();
+    let mut all: BTreeMap<HomeId, BTreeSet<ChatId>> =
+        read_json(dir, DECOYS).map_err(unusable)?.unwrap_or_default();
+    let mut known = all.remove(home).unwrap_or_default();
     // A restore loses the chats that are newer than its backup.
     for chat in known.clone() {
         let found = client.chat(&chat.to_string(), false).await;
         if matches!(found, Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound) {
-            remark(format!("Replacing decoy {chat}, which the home no longer has."));
+            remark(format!("Replacing decoy {chat}, which home {home} no longer has."));
             known.remove(&chat);
         }
     }
@@ -158,7 +180,8 @@ async fn decoys(dir: &Dir, client: &Client, wanted: usize) -> Result<BTreeSet<Ch
         let title = TITLES[known.len() % TITLES.len()];
         let chat = new_chat(client, title, &format!("{title}?")).await?;
         known.insert(chat.parse::<ChatId>().map_err(|e| unusable(e.to_string()))?);
-        dir.write_json(DECOYS, &known)?;
+        all.insert(home.clone(), known.clone());
+        dir.write_json(DECOYS, &all)?;
     }
     collect::record_test_chats(dir, known.iter().copied())?;
     if known.len() > before {

@@ -71,7 +71,7 @@ async fn prove(
     let deployment = context.deployment()?;
     let logs = super::logs(context)?;
     let place = logs.get(custodian)?;
-    let receipts = Journal::fetch(&deployment).await?.receipts();
+    let receipts = Journal::fetch(&deployment, &deployment.home()?.name).await?.receipts();
     let own =
         |r: &&ReceiptLine| r.custodian == place.custodian && entry.is_none_or(|n| n == r.entry);
     let receipt = receipts.iter().rfind(own).ok_or_else(|| {

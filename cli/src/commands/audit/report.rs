@@ -93,7 +93,11 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
     let (from, to) = (time(r.period.from_ms), time(r.period.to_ms));
     let mut out =
         format!("{}, {from} to {to}, deployment {}", html::service(r), short(&r.deployment));
-    out.extend(r.operator.iter().map(|c| format!("\noperator: {}", html::company(c))));
+    out.extend(
+        r.homes.iter().map(|(id, home)| {
+            format!("\noperator: {}", one_line(&html::operator(id.as_str(), home)))
+        }),
+    );
     for (id, tenure) in &r.custodians {
         let (entity, country, state) =
             (one_line(&tenure.entity), html::country_of(tenure), tenure.state);
@@ -134,13 +138,11 @@ fn differences(claimed: &Report, own: &Report) -> Vec<String> {
         ("cosignature rule", claimed.rule == own.rule),
         ("logs", claimed.logs == own.logs),
         ("service", claimed.service == own.service),
-        ("operator", claimed.operator == own.operator),
+        ("homes", claimed.homes == own.homes),
         ("custodians", claimed.custodians == own.custodians),
         ("changes of custodians", claimed.revisions == own.revisions),
-        ("events at the home", claimed.home_events == own.home_events),
         ("requests by day", claimed.by_day == own.by_day),
         ("decisions", claimed.decisions == own.decisions),
-        ("drill", claimed.drill == own.drill),
         ("fault tolerance", claimed.margins == own.margins),
         ("policies", claimed.policies == own.policies),
         ("findings", claimed.findings == own.findings),

@@ -87,16 +87,20 @@ async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), F
     }
     // For each test that is due: why it was not possible. Empty if it was made.
     let mut outcomes: Vec<Vec<Inconclusive>> = Vec::new();
-    let failed = |check, e: Failure| vec![collect::gap(check, "auditor", &e)];
-    if due(Check::Drill, audit.drill.as_ref().map(|d| d.made_ms)) {
-        let outcome = drill::for_audit(dir, sources.wait(), context).await;
-        outcomes.push(outcome.unwrap_or_else(|e| failed(Check::Drill, e)));
+    let failed = |check, whom: &str, e: Failure| vec![collect::gap(check, whom, &e)];
+    for (id, home) in audit.present_homes() {
+        if due(Check::Drill, home.drill.as_ref().map(|d| d.made_ms)) {
+            let outcome = drill::for_audit(id, dir, sources.wait(), context).await;
+            outcomes.push(outcome.unwrap_or_else(|e| failed(Check::Drill, id.as_str(), e)));
+        }
     }
     // Answers cannot be judged without the home's policies.
     let judged = !audit.policies.is_empty();
     if judged && due(Check::Possession, audit.possession.as_ref().map(|p| p.made_ms)) {
         let outcome = possession::for_audit(sources, dir, context).await;
-        outcomes.push(outcome.map_or_else(|e| failed(Check::Possession, e), |()| Vec::new()));
+        outcomes.push(
+            outcome.map_or_else(|e| failed(Check::Possession, "auditor", e), |()| Vec::new()),
+        );
     }
     if outcomes.iter().any(Vec::is_empty) {
         // The logs must record what the tests did.

@@ -75,10 +75,11 @@ fn disclosures(whole: &RegisterPage) -> Vec<ListedDisclosure<'_>> {
 
 pub async fn run(command: DisclosureCommand, context: &Context) -> CommandResult {
     let deployment = context.deployment()?;
+    let name = &deployment.home()?.name;
     let DisclosureCommand::Enter { legal_basis, document, categories, accounts, records, date } =
         command
     else {
-        let whole = journal::register(&deployment).await?;
+        let whole = journal::register(&deployment, name).await?;
         let all = disclosures(&whole);
         return context.done(&json!({"disclosures": all}), || list(&all));
     };
@@ -93,7 +94,7 @@ pub async fn run(command: DisclosureCommand, context: &Context) -> CommandResult
     entry.check().map_err(|why| Failure::usage(why, "correct the command line"))?;
     let home = deployment.home_operator()?;
     home.call(&RecordDisclosure { body: entry.clone() }).await?;
-    let whole = journal::register(&deployment).await?;
+    let whole = journal::register(&deployment, name).await?;
     let entered = disclosures(&whole).into_iter().rfind(|listed| *listed.metadata == entry);
     let entered =
         entered.ok_or_else(|| Failure::bad_answer("the register lacks the disclosure"))?;

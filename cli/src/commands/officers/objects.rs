@@ -130,14 +130,6 @@ pub(crate) async fn fetch(
     Ok(fetched)
 }
 
-/// A result on disk whose records have been decrypted.
-pub(crate) struct ObjectsOfResult<'a> {
-    pub(crate) dir: &'a Path,
-    pub(crate) order: (&'a OrderId, &'a Order),
-    pub(crate) home: &'a Descriptor,
-    pub(crate) chats: BTreeSet<ChatId>,
-}
-
 /// A decrypted object and its file.
 #[derive(Serialize)]
 pub(crate) struct ObjectFile {
@@ -156,24 +148,30 @@ pub(crate) fn files_of(out: &Path) -> PathBuf {
     out.with_extension("files")
 }
 
-/// Decrypts all objects of a result into files next to `out`, or none.
-pub(crate) fn open(
-    result: &ObjectsOfResult<'_>,
+/// Verifies the objects that a home's result in `dir` has for `chats`, and decrypts their keys.
+pub(crate) fn verify(
+    (dir, home): (&Path, &Descriptor),
+    order: (&OrderId, &Order),
+    chats: &BTreeSet<ChatId>,
     key: &RecipientKey,
+) -> Result<(Vec<ObjectsManifest>, Vec<DisclosedObject>), Failure> {
+    let id = HomeId::new(&home.id).map_err(altered)?;
+    let parts = read_parts(home, |n| dir.join(part_name(n)))?;
+    open_objects(order, (&home.deployment, &id), chats, &parts, key).map_err(altered)
+}
+
+/// Decrypts all objects into files next to `out`, or none. Each has the directory of its result.
+pub(crate) fn write(
+    objects: &[(&Path, DisclosedObject)],
     out: &Path,
-) -> Result<(Vec<ObjectsManifest>, Vec<ObjectFile>), Failure> {
-    let home = HomeId::new(&result.home.id).map_err(altered)?;
-    let parts = read_parts(result.home, |n| result.dir.join(part_name(n)))?;
-    let of = (&result.home.deployment, &home);
-    let opened = open_objects(result.order, of, &result.chats, &parts, key);
-    let (manifests, objects) = opened.map_err(altered)?;
+) -> Result<Vec<ObjectFile>, Failure> {
     if objects.is_empty() {
-        return Ok((manifests, Vec::new()));
+        return Ok(Vec::new());
     }
     let (files, partial) = (files_of(out), out.with_extension("partial"));
     begin_dir(&partial, &files)?;
-    let written = objects.iter().map(|o| decrypt_object(result.dir, o, &partial)).collect();
-    Ok((manifests, finish_dir(&partial, &files, written)?))
+    let written = objects.iter().map(|(dir, o)| decrypt_object(dir, o, &partial)).collect();
+    finish_dir(&partial, &files, written)
 }
 
 fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {

@@ -55,9 +55,9 @@ pub enum OrderCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Have the home disclose what enough custodians approved, encrypted for the recipient
+    /// Have a home disclose its part of what enough custodians approved, encrypted for the recipient
     Execute(Execute),
-    /// Verify a result and decrypt it with the recipient's key
+    /// Verify the homes' results, check that none is missing, and decrypt them with the recipient's key
     OpenResult(OpenResult),
 }
 
@@ -249,7 +249,9 @@ fn chat_scope(chat: &ChatScope) -> String {
         true => "messages of all members",
         false => "an account of the order is or was a member: its records only",
     };
-    let mut out = format!("\n  chat {}, {whose}: {} key epochs", chat.chat, chat.epochs.len());
+    let home = chat.home.as_ref().map_or("unknown here".into(), |home| format!("at home {home}"));
+    let mut out =
+        format!("\n  chat {} ({home}), {whose}: {} key epochs", chat.chat, chat.epochs.len());
     for e in chat.epochs.iter().take(EPOCHS_SHOWN_MAX) {
         let (from, to) = (time(e.from_ms), time(e.to_ms));
         let open = if e.closed {

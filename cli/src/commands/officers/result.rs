@@ -1,29 +1,37 @@
-//! Results of disclosure orders, from the home to the recipient that the order names.
+//! Results of disclosure orders, from the homes to the recipient that the order names.
 //!
-//! The home's operator gets encrypted records and signed manifests. The recipient decrypts all of
+//! Each home's operator gets encrypted records and signed manifests of that home's chats.
+//! The recipient decrypts all of
 //! them or none: a result that anybody changed is refused.
 
-use super::objects::{self, ObjectCounts, ObjectFile, ObjectsOfResult, Source};
+use super::objects::{self, ObjectCounts, ObjectFile, Source};
 use super::parts::{PARTS_MAX, altered, begin_dir, finish_dir, read_parts};
 use super::statements::{deployment_id, load, wrong};
+use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
 use crate::commands::Context;
 use crate::key_file;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
-use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::accounts::trust::{TRUST_NEXT, trust_of_dir};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
-use quorate_core::types::{ChatId, OrderId, WallMs};
-use quorate_net::pki::Descriptor;
-use quorate_protocol::api::disclosure::objects::ObjectsManifest;
+use quorate_core::types::{ChatId, CustodianId, HomeId, OrderId, WallMs};
+use quorate_net::pki::TrustStore;
+use quorate_net::pki::charter::Charter;
+use quorate_protocol::api::disclosure::objects::{DisclosedObject, ObjectsManifest};
 use quorate_protocol::api::disclosure::{
     DisclosePart, Disclosed, ExecuteOrder, Manifest, Withheld, WithheldEpoch,
     open_result as decrypt, read_listing, read_order,
 };
+use quorate_protocol::order_chats::{Custodians, Duties, SealedChats};
+use quorate_review::{counted, names};
 use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// The order's file in a result's directory.
@@ -40,15 +48,13 @@ pub struct Execute {
 
 #[derive(Debug, clap::Args)]
 pub struct OpenResult {
-    /// The result, as `order execute` wrote it
-    dir: PathBuf,
+    /// The result of each home, as `order execute` wrote it
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
     /// The recipient's key file
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// The home's descriptor; compare its fingerprint with the home by phone
-    #[arg(long, value_name = "FILE")]
-    descriptor: PathBuf,
-    /// New file for the decrypted records [default: DIR/records.json]
+    /// New file for the decrypted records [default: records.json in the first DIR]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -103,31 +109,43 @@ struct ResultCounts {
 /// Has the home execute the order, chat by chat, and keeps the result.
 pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult {
     let envelope = load(&args.order)?;
-    let (id, order, _) = read_order(&envelope, &deployment_id(context)?).map_err(wrong)?;
+    let (id, ..) = read_order(&envelope, &deployment_id(context)?).map_err(wrong)?;
     let out = args.out.display();
+    let deployment = context.deployment()?;
+    let home = &deployment.home()?.name;
+    let charter = deployment.charter(context.global.trust.as_deref()).ok().flatten();
+    let others = charter.iter().flat_map(|charter| charter.homes()).map(|d| d.id.as_str());
+    let others = Vec::from_iter(others.filter(|name| name != home));
     let partial = with_suffix(&args.out, ".partial");
     begin_dir(&partial, &args.out)?;
-    let fetched = fetch(&partial, &envelope, (&id, &order), context).await;
+    let fetched = fetch(&partial, &envelope, &id, context).await;
     let kept = finish_dir(&partial, &args.out, fetched)?;
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
     let value = serde_json::json!({
-        "order": id, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
+        "order": id, "home": home, "other_homes": others, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
         "objects": objects, "object_bytes": bytes,
     });
     context.done(&value, || {
-        format!(
-            "Executed order {id}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}\n  \
+        let mut text = format!(
+            "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}\n  \
              {withheld} records and files of its dates were withheld; the manifests say why",
             bytes as f64 / 1e6
-        )
+        );
+        if !others.is_empty() {
+            text += &format!(
+                "\n  this covers only the chats of {home}; `order open-result` tells the recipient whether {} must execute the order, too",
+                others.join(", ")
+            );
+        }
+        text
     })
 }
 
 async fn fetch(
     dir: &Path,
     envelope: &Envelope,
-    (id, order): (&OrderId, &Order),
+    id: &OrderId,
     context: &Context,
 ) -> Result<ResultCounts, Failure> {
     let deployment = context.deployment()?;
@@ -142,12 +160,9 @@ async fn fetch(
         private_file::create(&dir.join(part_name(n)), &text, "write the result to")?;
         Ok::<_, Failure>(part.part)
     };
-    let mut chats = order.scope.chats.clone();
-    if !order.scope.accounts.is_empty() {
-        kept.parts += 1;
-        let part = ask(None, 0, kept.parts).await?;
-        chats.extend(read_listing(id, &deployment_id(context)?, &part).map_err(wrong)?.chats);
-    }
+    kept.parts += 1;
+    let listing = ask(None, 0, kept.parts).await?;
+    let chats = read_listing(id, &deployment_id(context)?, &listing).map_err(wrong)?.chats;
     for chat in &chats {
         let mut from = Some(0);
         while let Some(at) = from {
@@ -167,72 +182,97 @@ async fn fetch(
     Ok(kept)
 }
 
+/// Who vouches for the results, and whether they are all of them.
+#[derive(Serialize)]
+struct Coverage {
+    order: OrderId,
+    /// The hash of the charter that names the homes and custodians.
+    charter: String,
+    /// The fingerprint of each home whose result is here.
+    homes: BTreeMap<HomeId, String>,
+    /// The custodians that signed which home has to deliver which chat.
+    custodians: BTreeSet<CustodianId>,
+    complete: bool,
+    /// The chats that each home has yet to deliver.
+    missing: BTreeMap<HomeId, BTreeSet<ChatId>>,
+    /// The chats that the order names, and that no home has according to the custodians.
+    unknown_chats: BTreeSet<ChatId>,
+    authorship: &'static str,
+}
+
 #[derive(Serialize)]
 struct DecryptedResult<'a> {
-    order: String,
-    home: &'a str,
-    home_fingerprint: String,
-    authorship: &'static str,
+    #[serde(flatten)]
+    coverage: &'a Coverage,
     records: &'a [Disclosed],
     objects: &'a [ObjectFile],
     manifests: &'a [Manifest],
     object_manifests: &'a [ObjectsManifest],
 }
 
-/// Decrypts a result with the recipient's key, all of it or nothing.
-pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult {
-    let key = key_file::read(&args.key, "recipient", |seed| {
-        let key = RecipientKey::from_seed(seed);
-        let public = key.public().0;
-        (key, public)
-    })?;
-    let home = Descriptor::load(&args.descriptor).map_err(wrong)?;
-    let envelope = load(&args.dir.join(ORDER))?;
-    let (id, order, public) = read_order(&envelope, &home.deployment).map_err(altered)?;
-    if public != key.public() {
-        let what =
-            format!("order {id} is for another recipient than the key of {}", args.key.display());
-        return Err(wrong(what));
-    }
-    let parts = read_parts(&home, |n| args.dir.join(part_name(n)))?;
-    let (manifests, records) =
-        decrypt((&id, &order), &home.deployment, &parts, &key).map_err(altered)?;
-    let out = args.out.clone().unwrap_or_else(|| args.dir.join("records.json"));
-    let result = ObjectsOfResult {
-        dir: &args.dir,
-        order: (&id, &order),
-        home: &home,
-        chats: manifests.iter().map(|m| m.chat).collect(),
-    };
-    let (object_manifests, objects) = objects::open(&result, &key, &out)?;
-    let shown = DecryptedResult {
-        order: id.to_string(),
-        home: &home.id,
-        home_fingerprint: home.fingerprint(),
-        authorship: AUTHORSHIP,
-        records: &records,
-        objects: &objects,
-        manifests: &manifests,
-        object_manifests: &object_manifests,
-    };
-    let text = Zeroizing::new(serde_json::to_vec_pretty(&shown).map_err(wrong)?);
-    private_file::create(&out, &text, "write the records to")?;
-    let (home, fingerprint) = (&home.id, &shown.home_fingerprint);
-    let value = serde_json::json!({
-        "order": id, "home": home, "home_fingerprint": fingerprint,
-        "records": records.len(), "objects": objects.len(), "out": out, "authorship": AUTHORSHIP,
-    });
-    context.done(&value, || {
-        let (count, path) = (records.len(), out.display());
-        let mut text = format!(
-            "Decrypted order {id}\n  signed by home {home}, fingerprint {fingerprint}: compare it with the home\n  {count} records in {path}"
-        );
-        if !objects.is_empty() {
-            text += &format!("\n  {} files in {}", objects.len(), objects::files_of(&out).display());
+/// The verified results of some homes.
+#[derive(Default)]
+struct Results<'a> {
+    fingerprints: BTreeMap<HomeId, String>,
+    delivered: BTreeMap<HomeId, BTreeSet<ChatId>>,
+    lists: Vec<SealedChats>,
+    manifests: Vec<Manifest>,
+    records: Vec<Disclosed>,
+    object_manifests: Vec<ObjectsManifest>,
+    objects: Vec<(&'a Path, DisclosedObject)>,
+}
+
+impl<'a> Results<'a> {
+    /// Verifies and decrypts the result of one more home.
+    fn add(
+        &mut self,
+        dir: &'a Path,
+        order: (&OrderId, &Order),
+        trust: &TrustStore,
+        key: &RecipientKey,
+    ) -> Result<(), Failure> {
+        let (id, home) =
+            home_of(dir, trust).map_err(|e| Failure { next: e.next, ..altered(e.what) })?;
+        if self.fingerprints.insert(id.clone(), home.fingerprint()).is_some() {
+            let what = format!("two of the results are from home {id}");
+            return Err(Failure::usage(what, "name only the newest result of each home"));
         }
-        for m in &manifests {
+        let in_dir = |e: Failure| Failure { what: format!("{}: {}", dir.display(), e.what), ..e };
+        let parts = read_parts(&home, |n| dir.join(part_name(n))).map_err(in_dir)?;
+        let opened = decrypt(order, &home.deployment, &parts, key);
+        let (listing, manifests, records) = opened.map_err(altered).map_err(in_dir)?;
+        let (object_manifests, objects) =
+            objects::verify((dir, &home), order, &listing.chats, key).map_err(in_dir)?;
+        self.delivered.insert(id, listing.chats);
+        self.lists.extend(listing.lists);
+        self.manifests.extend(manifests);
+        self.records.extend(records);
+        self.object_manifests.extend(object_manifests);
+        self.objects.extend(objects.into_iter().map(|object| (dir, object)));
+        Ok(())
+    }
+
+    /// Refuses content that a home gives for a chat that is not its own.
+    fn check_homes(&self, duties: &Duties) -> Result<(), Failure> {
+        let records = self.manifests.iter().filter(|m| m.held || !m.records.is_empty());
+        let objects = self.object_manifests.iter().filter(|m| !m.objects.is_empty());
+        let mut all =
+            records.map(|m| (&m.home, &m.chat)).chain(objects.map(|m| (&m.home, &m.chat)));
+        match all.find(|(home, chat)| !duties.allows(home, chat)) {
+            Some((home, chat)) => Err(altered(format!(
+                "home {home} delivers chat {chat}, which the custodians do not list as its own"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Says what the homes did not give out, and why.
+    fn remarks(&self) -> String {
+        let mut text = String::new();
+        for m in &self.manifests {
             if !m.held {
-                text += &format!("\n  chat {}: not at this home", m.chat);
+                text +=
+                    &format!("\n  chat {}: home {} says that it does not have it", m.chat, m.home);
             }
             if let Some(until_ms) = m.pending_until_ms {
                 let (chat, until) = (m.chat, time(until_ms));
@@ -242,10 +282,127 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
             }
             text += &withheld((&m.chat, m.made_ms), &m.withheld, "records");
         }
-        let files = object_manifests.iter();
+        let files = self.object_manifests.iter();
         text.extend(files.map(|m| withheld((&m.chat, m.made_ms), &m.withheld, "files")));
-        format!("{text}\n{AUTHORSHIP}")
-    })
+        text
+    }
+}
+
+/// Reads the charter and the descriptors. A recipient needs no deployment directory for that.
+fn trusted(context: &Context) -> Result<(Charter, Arc<TrustStore>), Failure> {
+    let none = || {
+        Failure::usage("a result is verified against the charter, which is not here", TRUST_NEXT)
+    };
+    let (charter, trust) = match &context.global.trust {
+        Some(dir) => (Charter::in_dir(dir).map_err(wrong)?, trust_of_dir(dir)?),
+        None => {
+            let deployment = context.deployment().map_err(|_| none())?;
+            deployment.charter(None)?.zip(deployment.trust(None)?).ok_or_else(none)?
+        }
+    };
+    trust.all().iter().try_for_each(|known| charter.check_agrees_with(known)).map_err(wrong)?;
+    Ok((charter, trust))
+}
+
+/// Decrypts the homes' results with the recipient's key, all of them or nothing.
+pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult {
+    let key = key_file::read(&args.key, "recipient", |seed| {
+        let key = RecipientKey::from_seed(seed);
+        let public = key.public().0;
+        (key, public)
+    })?;
+    let ((charter, trust), first) = (trusted(context)?, &args.dirs[0]);
+    let deployment = charter.deployment();
+    let (id, order, public) =
+        read_order(&load(&first.join(ORDER))?, &deployment).map_err(altered)?;
+    if public != key.public() {
+        let what =
+            format!("order {id} is for another recipient than the key of {}", args.key.display());
+        return Err(wrong(what));
+    }
+    let mut results = Results::default();
+    args.dirs.iter().try_for_each(|dir| results.add(dir, (&id, &order), &trust, &key))?;
+    let log_keys = trust.custodians().into_iter().filter_map(|(id, d)| Some((id, d.log_key?.0)));
+    let policies = [charter.policy()].into_iter().chain(charter.former());
+    let (log_keys, policies) =
+        (log_keys.collect(), Vec::from_iter(policies.map(|p| p.policy.clone())));
+    let custodians = Custodians { log_keys: &log_keys, policies: &policies };
+    let duties =
+        Duties::of_lists((&deployment, &id), &results.lists, custodians, &key).map_err(altered)?;
+    results.check_homes(&duties)?;
+
+    let missing = duties.missing(&results.delivered);
+    let known = duties.due.values().flatten().copied().collect();
+    let coverage = Coverage {
+        order: id,
+        charter: charter.hash().to_string(),
+        homes: results.fingerprints.clone(),
+        custodians: duties.custodians,
+        complete: missing.is_empty(),
+        missing,
+        unknown_chats: &order.scope.chats - &known,
+        authorship: AUTHORSHIP,
+    };
+    let out = args.out.clone().unwrap_or_else(|| first.join("records.json"));
+    if out.exists() {
+        let what = format!("{} is there already", out.display());
+        return Err(Failure::usage(what, "name another file with --out"));
+    }
+    let objects = objects::write(&results.objects, &out)?;
+    let shown = DecryptedResult {
+        coverage: &coverage,
+        records: &results.records,
+        objects: &objects,
+        manifests: &results.manifests,
+        object_manifests: &results.object_manifests,
+    };
+    let text = Zeroizing::new(serde_json::to_vec_pretty(&shown).map_err(wrong)?);
+    private_file::create(&out, &text, "write the records to")?;
+    let mut value = serde_json::json!(coverage);
+    value["records"] = results.records.len().into();
+    value["objects"] = objects.len().into();
+    value["out"] = serde_json::json!(out);
+    context.show(&value, || {
+        let mut text = format!("Decrypted order {id}{}", coverage.signers());
+        text += &format!("\n  {} records in {}", results.records.len(), out.display());
+        if !objects.is_empty() {
+            text +=
+                &format!("\n  {} files in {}", objects.len(), objects::files_of(&out).display());
+        }
+        format!("{text}{}{}\n{AUTHORSHIP}", results.remarks(), coverage.verdict())
+    })?;
+    Ok(if coverage.complete { Exit::Ok } else { Exit::Partial })
+}
+
+impl Coverage {
+    fn signers(&self) -> String {
+        let home =
+            |(home, fingerprint)| format!("\n  signed by home {home}, fingerprint {fingerprint}");
+        let homes: String = self.homes.iter().map(home).collect();
+        let (by, charter) = (names(&self.custodians), &self.charter);
+        format!(
+            "{homes}\n  its chats are listed by the custodians {by}\n  charter {charter}: compare this hash with a custodian"
+        )
+    }
+
+    fn verdict(&self) -> String {
+        let unknown = |chat| format!("\n  chat {chat}: the custodians know no such chat");
+        let mut text: String = self.unknown_chats.iter().map(unknown).collect();
+        for (home, chats) in &self.missing {
+            text += &format!(
+                "\nINCOMPLETE: home {home} has yet to deliver {}",
+                counted(chats.len(), "chat")
+            );
+            text.extend(chats.iter().map(|chat| format!("\n  {chat}")));
+            text += &format!(
+                "\n  next: ask its operator to run `quorate order execute --home {home}`, and open all results together"
+            );
+        }
+        if self.complete {
+            text += "\ncomplete: each home has answered for all its chats";
+        }
+        text
+    }
 }
 
 fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: &str) -> String {

@@ -6,7 +6,9 @@
 
 use super::seal::{Receiver, RecipientKey, RecipientPublic, SealError, Sender};
 use super::{aead, fields::Fields, labels};
-use crate::types::{BlobId, ChatId, DeploymentId, HomeId, MessageId, OrderId, Revision, Secret};
+use crate::types::{
+    BlobId, ChatId, CustodianId, DeploymentId, HomeId, MessageId, OrderId, Revision, Secret,
+};
 use rand_core::CryptoRng;
 use zeroize::Zeroizing;
 
@@ -117,6 +119,12 @@ impl PartReceiver {
         let bound = self.at.object(object);
         aead::open(self.key.expose(), &bound, sealed).map_err(|_| SealError::DoesNotOpen)
     }
+}
+
+/// Builds the HPKE `info` for a custodian's list of an order's chats.
+pub fn chats_info(deployment: &DeploymentId, custodian: &CustodianId, order: &OrderId) -> Vec<u8> {
+    let fields = Fields::new(labels::SEAL_ORDER_CHATS).add(&deployment.0);
+    fields.add(custodian.as_str().as_bytes()).add(&order.0).finish()
 }
 
 /// Hashes a sealed record or an encapsulation for the manifest.

@@ -179,6 +179,10 @@ labels! {
     DISCLOSURE_HASH = "quorate/disclosure/hash/1";
     /// A home's signed manifest of one part of a disclosure.
     SIGN_DISCLOSURE = "quorate/disclosure/manifest/1";
+    /// HPKE info of a custodian's list of an order's chats and their homes.
+    SEAL_ORDER_CHATS = "quorate/seal/order-chats/1";
+    /// A custodian's signature of that sealed list.
+    SIGN_ORDER_CHATS = "quorate/disclosure/chats/1";
     /// Salt of an account secret, from the account's id.
     ACCOUNT_SECRET_SALT = "quorate/account-secret/salt/1";
     /// Seed of an account secret's signing key, from the stretched passphrase.
@@ -251,7 +255,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "f4cf2cdb6935f49da4e889bf277a0cba00ee0b1a4dec58e8fca795c5b1ec9150",
+            "7a6fc5f2809aa438c28043db14464a0d43ba824c20841116417541c13f421884",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -17,14 +17,16 @@ use quorate_authz::officers::{
     Order, OrderScope, PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster,
 };
 use quorate_authz::orders::{EPOCH_RUN_MS_MAX, OrderState, ScopedEpoch, StoredEpoch, in_scope};
+use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AuditorId, AuthorityId, ChatId, EpochNo, HomeId, KeyEpoch, KeyId, NodeId, OrderId, PolicyId,
-    WallMs,
+    AuditorId, AuthorityId, ChatId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId, NodeId, OrderId,
+    PolicyId, WallMs,
 };
 use quorate_log::Log;
-use quorate_protocol::peer::{Feed, FreezeScope, OrderAccountsReply, SealingKeyStatement};
+use quorate_protocol::order_chats::ChatHomes;
+use quorate_protocol::peer::{Feed, FreezeScope, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -309,6 +311,8 @@ pub(crate) fn scoped_epoch(
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChatEpochs {
     pub chat: ChatId,
+    /// `None` if its genesis is not known here.
+    pub home: Option<HomeId>,
     /// Whether the order names the chat. If not, it covers only the records of its accounts.
     pub named: bool,
     /// Epochs that overlap the order's dates and whose share is still held.
@@ -323,13 +327,35 @@ pub fn order_chats(kv: &dyn KvRead, id: &OrderId) -> Result<BTreeSet<ChatId>, Kv
     Ok(found.into_iter().map(|(_, chat)| chat).collect())
 }
 
-/// Returns the chats and devices of the order's accounts, if the order is in force.
+/// What an order covers at all homes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OrderCoverage {
+    pub homes: ChatHomes,
+    pub recipient: RecipientPublic,
+    /// The chats that the order names.
+    named: BTreeSet<ChatId>,
+    /// The devices of its accounts, including revoked ones.
+    devices: BTreeSet<DeviceId>,
+}
+
+impl OrderCoverage {
+    /// Returns a home's own chats, and the devices if it needs them to select records.
+    pub fn part_of(&self, home: &HomeId) -> (BTreeSet<ChatId>, BTreeSet<DeviceId>) {
+        let own = self.homes.iter().filter(|(_, of)| *of == home);
+        let chats = BTreeSet::from_iter(own.map(|(chat, _)| *chat));
+        let devices =
+            if chats.is_subset(&self.named) { BTreeSet::new() } else { self.devices.clone() };
+        (chats, devices)
+    }
+}
+
+/// Returns the order's chats and the devices of its accounts, if the order is in force.
 pub fn order_accounts(
     kv: &dyn KvRead,
     id: &OrderId,
     cool_off_ms: u64,
     now_ms: WallMs,
-) -> Result<Option<OrderAccountsReply>, KvError> {
+) -> Result<Option<OrderCoverage>, KvError> {
     let (Some(state), Some(roster)) = (order(kv, id)?, roster(kv)?) else {
         return Ok(None);
     };
@@ -344,8 +370,12 @@ pub fn order_accounts(
             devices.extend(account.revoked.into_keys());
         }
     }
-    let chats = order_chats(kv, id)?;
-    Ok(Some(OrderAccountsReply { chats, devices }))
+    let (named, mut homes) = (order.scope.chats, ChatHomes::new());
+    for chat in order_chats(kv, id)?.union(&named) {
+        homes.extend(chat_home(kv, chat)?.map(|home| (*chat, home)));
+    }
+    let recipient = RecipientPublic(hex::decode(&order.recipient).unwrap_or_default());
+    Ok(Some(OrderCoverage { homes, recipient, named, devices }))
 }
 
 /// Lists the chats and epochs that an order covers, for officers to review before signing.
@@ -360,7 +390,8 @@ pub fn order_scope(
     let mut out = Vec::with_capacity(chats.len());
     for chat in &chats {
         let (mut epochs, mut more) = (Vec::new(), false);
-        let homes = match chat_home(kv, chat)? {
+        let home = chat_home(kv, chat)?;
+        let homes = match home.clone() {
             Some(home) => BTreeSet::from([home]),
             None => epochs::homes(kv, chat)?,
         };
@@ -369,7 +400,7 @@ pub fn order_scope(
             epochs.extend(of_home);
             more |= is_truncated;
         }
-        out.push(ChatEpochs { chat: *chat, named: scope.chats.contains(chat), epochs, more });
+        out.push(ChatEpochs { chat: *chat, home, named: scope.chats.contains(chat), epochs, more });
     }
     Ok(out)
 }

@@ -134,7 +134,9 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     assert_eq!(shown, [(shared, false, 2)], "all that would open is shown");
     let answer = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock).unwrap();
     let answer = answer.unwrap();
-    assert_eq!((answer.chats, answer.devices.len()), ([shared].into(), 1));
+    let part_of = |home| answer.part_of(&quorate_core::types::HomeId::new(home).unwrap());
+    assert_eq!((part_of("ae").0, part_of("ae").1.len()), ([shared].into(), 1));
+    assert_eq!(part_of("us"), Default::default(), "another home learns no chat and no device");
     let early = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock - 1).unwrap();
     assert_eq!(early, None, "not before shares go out");
     let asked = vec![keys[0], keys[1], other];

@@ -1,6 +1,7 @@
 //! The format of a disclosure order's result, and the checks that its recipient runs.
 //!
-//! A result consists of parts, each with a range of one chat. The home signs a manifest for each
+//! Each home makes a result for its own chats. It consists of a [`Listing`] and of parts, each with
+//! a range of one chat. The home signs a manifest for each
 //! part that lists its records and the keys that were opened. The parts of a chat link to each other,
 //! so none can be omitted or added, and each record is bound to its position. Large objects have
 //! their own parts ([`objects`]).
@@ -10,6 +11,7 @@ pub mod objects;
 use super::Content;
 use super::officers::STATEMENT_BODY_BYTES_MAX;
 use super::registry::Statement;
+use crate::order_chats::SealedChats;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use objects::ObjectsOf;
@@ -54,7 +56,7 @@ pub struct ExecuteOrder {
     pub objects: Option<ObjectsOf>,
 }
 
-/// The chats of an order's accounts. This is the first manifest if the order names accounts.
+/// The chats that a home delivers under an order. This is the first manifest of its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listing {
@@ -63,11 +65,10 @@ pub struct Listing {
     pub order: OrderId,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
-    /// The chats that at least one custodian reported.
+    /// The chats that at least one custodian reported as this home's.
     pub chats: BTreeSet<ChatId>,
-    /// The custodians that answered.
-    #[serde(rename = "told")]
-    pub answered: BTreeSet<CustodianId>,
+    /// What each custodian that answered says about the chats of all homes.
+    pub lists: Vec<SealedChats>,
 }
 
 /// Whose records of a chat a part holds.
@@ -115,7 +116,7 @@ pub struct SignedPart {
 request_bodies!(STATEMENT_BODY_BYTES_MAX => ExecuteOrder);
 
 operation! {
-    /// Get one part of a disclosure order's result. Custodians log every attempt.
+    /// Get one part of a disclosure order's result. Custodians log every request for a key.
     DisclosePart "execute_order" POST "/v1/orders/{order}/execute" {
         /// Order id, 64 hex characters
         order: OrderId,
@@ -134,7 +135,7 @@ pub struct Manifest {
     pub order: OrderId,
     pub chat: ChatId,
     pub records_of: RecordsOf,
-    /// Whether this home holds the chat at all.
+    /// Whether the home still has the chat.
     pub held: bool,
     /// If set, a deletion hides some of the chat, and an admin can still cancel it until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -278,7 +279,7 @@ pub fn read_listing(
 ) -> Result<Listing, DisclosureError> {
     let wrong = |why: String| DisclosureError::Part { part: 1, why };
     let listing: Listing = serde_json::from_str(&part.manifest)
-        .map_err(|e| wrong(format!("the list of the accounts' chats cannot be read: {e}")))?;
+        .map_err(|e| wrong(format!("the list of its chats cannot be read: {e}")))?;
     if listing.order != *id || listing.deployment != *deployment {
         return Err(wrong(format!("it belongs to order {}", listing.order)));
     }
@@ -288,39 +289,31 @@ pub fn read_listing(
     Ok(listing)
 }
 
-/// Decrypts a result and checks that it is complete. One invalid part fails the whole result.
+/// Decrypts a home's result and checks that it is whole. One invalid part fails the whole result.
 ///
-/// `parts` has the listing, if the order names accounts, and then all parts of each chat in order.
+/// `parts` has the listing, and then all parts of each listed chat in order.
 /// The caller must have verified the signature of each part.
 pub fn open_result(
     (id, order): (&OrderId, &Order),
     deployment: &DeploymentId,
     parts: &[Part],
     key: &RecipientKey,
-) -> Result<(Vec<Manifest>, Vec<Disclosed>), DisclosureError> {
+) -> Result<(Listing, Vec<Manifest>, Vec<Disclosed>), DisclosureError> {
     let (mut manifests, mut out) = (Vec::<Manifest>::new(), Vec::new());
     let mut ended = BTreeSet::new();
-    let mut listing = None;
-    let mut rest = parts;
-    if !order.scope.accounts.is_empty() {
-        let Some((first, others)) = parts.split_first() else {
-            return Err(DisclosureError::Missing("it has no part".into()));
-        };
-        listing = Some(read_listing(id, deployment, first)?);
-        rest = others;
-    }
-    let mut chats = order.scope.chats.clone();
-    chats.extend(listing.iter().flat_map(|l| &l.chats));
-    for (n, part) in rest.iter().enumerate() {
-        let n = n + 1 + parts.len() - rest.len();
+    let Some((first, rest)) = parts.split_first() else {
+        return Err(DisclosureError::Missing("it has no part".into()));
+    };
+    let listing = read_listing(id, deployment, first)?;
+    let chats = &listing.chats;
+    for (n, part) in (2..).zip(rest) {
         let wrong = |why: String| DisclosureError::Part { part: n, why };
         let manifest: Manifest = serde_json::from_str(&part.manifest)
             .map_err(|e| wrong(format!("the manifest cannot be read: {e}")))?;
         if manifest.order != *id || manifest.deployment != *deployment {
             return Err(wrong(format!("it belongs to order {}", manifest.order)));
         }
-        let home = listing.as_ref().map(|l| &l.home).or(manifests.last().map(|m| &m.home));
-        if home.is_some_and(|home| *home != manifest.home) {
+        if listing.home != manifest.home {
             return Err(wrong(format!("it is from another home, {}", manifest.home)));
         }
         let expected = match manifests.last() {
@@ -344,7 +337,7 @@ pub fn open_result(
     if let Some(chat) = chats.iter().find(|c| !ended.contains(*c)) {
         return Err(DisclosureError::Missing(format!("the end of chat {chat} is missing")));
     }
-    Ok((manifests, out))
+    Ok((listing, manifests, out))
 }
 
 /// Checks that a part covers all members of a chat exactly if the order names that chat.

@@ -178,6 +178,8 @@ pub struct OrderDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChatScope {
     pub chat: String,
+    /// The home that has to deliver it. Absent if this custodian does not know the chat.
+    pub home: Option<String>,
     /// Whether the order names the chat. If not, it covers only the records of its accounts.
     pub named: bool,
     /// Epochs that overlap the order's dates and whose share is still held, oldest first.

@@ -8,7 +8,7 @@ use crate::replay::Replay;
 use crate::replay::changes::decode_policy;
 use quorate_authz::officers::CharterRevision;
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -214,6 +214,20 @@ impl CharterHistory {
     /// Returns everybody who has ever been a member.
     pub(crate) fn custodians(&self) -> BTreeSet<CustodianId> {
         self.0.iter().flat_map(AgreedRevision::members).collect()
+    }
+
+    /// Returns every home that a revision has listed: since when, and when a later one removed it.
+    pub(crate) fn homes(&self) -> BTreeMap<HomeId, (WallMs, Option<WallMs>)> {
+        let mut out = BTreeMap::<HomeId, (WallMs, Option<WallMs>)>::new();
+        for AgreedRevision { terms, time_ms, .. } in &self.0 {
+            for (home, (_, until_ms)) in &mut out {
+                *until_ms = (!terms.homes.contains_key(home)).then(|| until_ms.unwrap_or(*time_ms));
+            }
+            for home in terms.homes.keys() {
+                out.entry(home.clone()).or_insert((*time_ms, None));
+            }
+        }
+        out
     }
 
     /// Returns the custodians that were removed or declared lost.

@@ -1,13 +1,13 @@
 //! Matches executed disclosure orders with their served documents and their results.
 
 use super::PROOF_MS_MAX;
-use crate::checklist::Check;
+use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Notes};
-use crate::input::{Files, KnownPolicy, ResultPart, read_json};
+use crate::input::{Files, PoliciesByHome, ResultPart, read_json};
 use crate::replay::ReplayedLogs;
 use crate::words::counted;
 use quorate_authz::officers::{DocumentHash, Order};
-use quorate_core::types::{CustodianId, KeyId, OrderId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,44 +49,47 @@ fn record_outcome(check: Check, orders: usize, notes: &mut Notes) {
     }
 }
 
-/// Finds the keys that were released under an order and are in no part, with who released them.
-fn unlisted_keys(
-    order: &OrderId,
-    parts: &[ResultPart],
-    logs: &ReplayedLogs<'_>,
-) -> BTreeMap<KeyId, BTreeSet<CustodianId>> {
-    let mut out: BTreeMap<KeyId, BTreeSet<CustodianId>> = BTreeMap::new();
-    for (&custodian, (log, _)) in logs {
-        for key in log.order_keys.get(order).into_iter().flatten() {
-            out.entry(*key).or_default().insert(custodian.clone());
+/// The custodians that released a share of each key.
+type Releases = BTreeMap<KeyId, BTreeSet<CustodianId>>;
+
+/// Lists what each home got under each order.
+fn releases<'a>(logs: &ReplayedLogs<'a>) -> BTreeMap<&'a (OrderId, HomeId), Releases> {
+    let mut out = BTreeMap::<_, Releases>::new();
+    for (&custodian, &(log, _)) in logs {
+        for (to, keys) in &log.order_keys {
+            for key in keys {
+                out.entry(to).or_default().entry(*key).or_default().insert(custodian.clone());
+            }
         }
-    }
-    for key in parts.iter().filter(|part| part.order == *order).flat_map(|part| &part.keys) {
-        out.remove(key);
     }
     out
 }
 
-/// Checks that each executed order has a result, and that the entries it cites released shares.
+/// Checks that each home has a result for each order that it executed, and the entries it cites.
 ///
 /// Returns whether no result is missing.
 pub(crate) fn results(
     parts: &[ResultPart],
-    executed: &ExecutedOrders,
-    policies: &[KnownPolicy],
+    policies: &PoliciesByHome,
     logs: &ReplayedLogs<'_>,
     now_ms: WallMs,
     notes: &mut Notes,
 ) -> bool {
-    // Too few custodians open nothing, so their order has no result.
-    let opens = |by: &BTreeSet<CustodianId>| {
-        policies.is_empty() || policies.iter().any(|p| p.policy.satisfied_by(by))
-    };
-    let due: Vec<_> = executed.iter().filter(|(_, by)| opens(by)).map(|(id, _)| id).collect();
-    record_outcome(Check::OrderResults, due.len(), notes);
-    for id in due {
-        let missing = unlisted_keys(id, parts, logs).values().filter(|by| opens(by)).count();
-        let what = if !parts.iter().any(|part| part.order == *id) {
+    let mut due = BTreeSet::new();
+    for ((id, home), keys) in releases(logs) {
+        // Too few custodians open nothing, so their order has no result.
+        let opens = |by: &BTreeSet<CustodianId>| {
+            let own = policies.get(home).filter(|own| !own.is_empty());
+            own.is_none_or(|own| own.iter().any(|p| p.policy.satisfied_by(by)))
+        };
+        if !opens(&keys.values().flatten().cloned().collect()) {
+            continue;
+        }
+        due.insert(id);
+        let own = Vec::from_iter(parts.iter().filter(|p| p.order == *id && p.home == *home));
+        let listed = BTreeSet::from_iter(own.iter().flat_map(|part| &part.keys));
+        let missing = keys.iter().filter(|(key, by)| !listed.contains(key) && opens(by)).count();
+        let what = if own.is_empty() {
             format!("order {id} was executed, and its result is not here")
         } else if missing > 0 {
             let keys = counted(missing, "key");
@@ -94,8 +97,9 @@ pub(crate) fn results(
         } else {
             continue;
         };
-        notes.inconclusive(Check::OrderResults, "home", what, Check::OrderResults.next());
+        notes.inconclusive.push(Inconclusive::of_home(Check::OrderResults, home, what));
     }
+    record_outcome(Check::OrderResults, due.len(), notes);
     for part in parts {
         for (custodian, entry) in &part.releases {
             let Some((log, size)) = logs.get(custodian) else {
@@ -108,17 +112,20 @@ pub(crate) fn results(
                 notes.inconclusive(Check::OrderResults, custodian.as_str(), what, next);
             } else if *entry >= log.from
                 && (*entry < *size || !log.is_former)
-                && log.releases.get(entry).is_none_or(|r| r.order != Some(part.order))
+                && log
+                    .releases
+                    .get(entry)
+                    .is_none_or(|r| r.order != Some(part.order) || !log.is_to(r, &part.home))
             {
                 let what = format!(
-                    "the result of order {} cites an entry that released nothing under it",
-                    part.order
+                    "home {} signed a result of order {} that cites an entry that released nothing to it under that order",
+                    part.home, part.order
                 );
                 notes.found.add_citing(
                     Code::ResultContradicted,
                     custodian.as_str(),
                     *entry,
-                    (part.order, part.made_ms),
+                    (&part.home, part.order, part.made_ms),
                     what,
                 );
             }

@@ -8,12 +8,12 @@ use crate::finding::{Code, Finding, Notes, names};
 use crate::input::policy_name;
 use crate::replay::ReplayedLogs;
 use quorate_core::policy::Policy;
-use quorate_core::types::{ChatId, CustodianId, PolicyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, HomeId, PolicyId, WallMs};
 use quorate_protocol::api::drills::ShareAnswer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Name of the file that holds a [`DrillReport`].
+/// Name of the file in a home's folder that holds a [`DrillReport`].
 pub const DRILL: &str = "drill.json";
 /// Limit for the authorised sets of one policy, and again for the unauthorised ones.
 const DRILL_SETS_MAX: usize = 512;
@@ -37,6 +37,7 @@ pub struct DrillAttempt {
 pub struct DrillReport {
     /// Start time by the auditor's clock.
     pub made_ms: WallMs,
+    pub home: HomeId,
     pub chat: ChatId,
     pub tries: Vec<DrillAttempt>,
 }
@@ -94,15 +95,16 @@ pub fn judge_drill(
 ) -> (DrillView, Vec<Finding>, Vec<Inconclusive>) {
     let mut view = DrillView { made_ms: report.made_ms, ..DrillView::default() };
     let (mut found, mut inconclusive) = (Vec::new(), Vec::new());
+    let home = &report.home;
     let used: BTreeSet<PolicyId> = report.tries.iter().map(|t| t.policy).collect();
     if used.is_empty() {
-        inconclusive.push(Inconclusive::missing(Check::Drill, "auditor", "no set was tried"));
+        inconclusive.push(Inconclusive::of_home(Check::Drill, home, "no set was tried"));
     }
     for id in used {
         let Some(policy) = policies.iter().find(|p| p.id() == id) else {
             let what = format!("the chat's policy {id} is unknown");
             let next = "ask the home's operator for a new journal, and run `quorate audit drill --keep DIR`";
-            inconclusive.push(Inconclusive::new(Check::Drill, "auditor", what, next));
+            inconclusive.push(Inconclusive::new(Check::Drill, home.as_str(), what, next));
             continue;
         };
         let whom = policy_name(&id);
@@ -110,7 +112,7 @@ pub fn judge_drill(
             let mut tries = report.tries.iter();
             let Some(tried) = tries.find(|t| t.policy == id && t.set == set) else {
                 let what = format!("{} was not tried", names(&set));
-                inconclusive.push(Inconclusive::missing(Check::Drill, "auditor", what));
+                inconclusive.push(Inconclusive::of_home(Check::Drill, home, what));
                 continue;
             };
             let may = policy.satisfied_by(&set);
@@ -124,20 +126,25 @@ pub fn judge_drill(
                 (true, false) => {
                     let why = tried.why.as_deref().unwrap_or("no reason was given");
                     let what = format!(
-                        "the authorised set {} could not decrypt a chat: {why}",
+                        "the authorised set {} could not decrypt a chat of home {home}: {why}",
                         names(&set)
                     );
                     (Code::DrillFailed, what)
                 }
                 (false, true) => {
-                    let what = format!("the unauthorised set {} decrypted a chat", names(&set));
+                    let what = format!(
+                        "the unauthorised set {} decrypted a chat of home {home}",
+                        names(&set)
+                    );
                     (Code::DrillOpened, what)
                 }
                 _ => continue,
             };
-            found.push(
-                Finding::new(code, &whom, Vec::new(), what).identified_by((&set, report.made_ms)),
-            );
+            found.push(Finding::new(code, &whom, Vec::new(), what).identified_by((
+                home,
+                &set,
+                report.made_ms,
+            )));
         }
     }
     (view, found, inconclusive)
@@ -145,23 +152,27 @@ pub fn judge_drill(
 
 /// Checks the releases that the home reported against the custodians' logs.
 pub(crate) fn compare(report: &DrillReport, logs: &ReplayedLogs<'_>, notes: &mut Notes) {
+    let home = &report.home;
     for tried in report.tries.iter().filter(|t| t.opened) {
         for (custodian, entry) in &tried.releases {
             let Some((log, size)) = logs.get(custodian) else {
                 continue;
             };
-            let released = log.releases.get(entry).is_some_and(|r| r.released);
+            let released =
+                log.releases.get(entry).is_some_and(|r| r.released && log.is_to(r, home));
             let asked = tried.set.contains(custodian);
             if (log.from..*size).contains(entry) && !(released && asked) {
                 let what = match asked {
-                    true => "the home cites this entry for a drill, but it released nothing",
-                    false => "the home used a custodian outside the drill's set",
+                    true => format!(
+                        "home {home} cites this entry for a drill, but it released nothing to that home"
+                    ),
+                    false => format!("home {home} used a custodian outside the drill's set"),
                 };
                 notes.found.add_citing(
                     Code::DrillContradicted,
                     custodian.as_str(),
                     *entry,
-                    report.made_ms,
+                    (home, report.made_ms),
                     what,
                 );
             }

@@ -3,7 +3,7 @@
 use crate::finding::{Code, Findings, names};
 use crate::input::KnownPolicy;
 use crate::replay::{ReplayedLogs, moves};
-use quorate_core::types::{CustodianId, KeyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,12 @@ pub struct ToleranceCount {
     /// How many custodians may be lost, or `None` if the keys are unrecoverable.
     pub margin: Option<u64>,
     pub keys: u64,
+}
+
+impl ToleranceCount {
+    pub(crate) fn rows(counts: BTreeMap<Option<u64>, u64>) -> Vec<Self> {
+        counts.into_iter().map(|(margin, keys)| Self { margin, keys }).collect()
+    }
 }
 
 #[derive(Default)]
@@ -38,23 +44,24 @@ pub(crate) fn best<'a>(
     Some((best, margin(best)))
 }
 
-/// Counts keys by fault tolerance. `lacks` tells whether a custodian's share is unusable.
+/// Adds a home's keys to `counts` by fault tolerance. `lacks` tells whether a custodian's share is unusable.
 ///
 /// Logs do not record a key's policy, so the most favourable one is assumed.
 pub(crate) fn count(
-    policies: &[KnownPolicy],
+    (home, policies): (&HomeId, &[KnownPolicy]),
     logs: &ReplayedLogs<'_>,
     lacks: &dyn Fn(&CustodianId, &KeyId) -> bool,
     made_ms: WallMs,
+    counts: &mut BTreeMap<Option<u64>, u64>,
     found: &mut Findings,
-) -> Vec<ToleranceCount> {
+) {
     let mut keys: BTreeMap<KeyId, Holders> = BTreeMap::new();
     for (n, (custodian, (log, _))) in logs.iter().enumerate() {
-        for (key, share) in &log.shares {
+        for (key, share) in log.shares_of(home) {
             let held = keys.entry(*key).or_default();
             held.destroyed |= share.destroyed.is_some();
             let outdated =
-                moves::retired(logs, key).is_some_and(|(at, _)| share.generations.1 < at);
+                moves::retired(logs, home, key).is_some_and(|(at, _)| share.generations.1 < at);
             if !outdated && !lacks(custodian, key) {
                 held.by |= 1u64.checked_shl(n as u32).unwrap_or(0);
             }
@@ -70,7 +77,6 @@ pub(crate) fn count(
             sets.entry(held.by).or_default().push(*key);
         }
     }
-    let mut out: BTreeMap<Option<u64>, u64> = BTreeMap::new();
     for (by, all) in sets {
         let (count, first) = (all.len() as u64, all[0]);
         let bit = |n: usize| 1u64.checked_shl(n as u32).is_some_and(|bit| by & bit != 0);
@@ -79,9 +85,9 @@ pub(crate) fn count(
         let Some((best, margin)) = best(policies, &holders) else {
             continue;
         };
-        *out.entry(margin).or_default() += count;
+        *counts.entry(margin).or_default() += count;
         let by = if holders.is_empty() { "nobody".into() } else { names(&holders) + " only" };
-        let whose = format!("{count} keys (first: {first}) are held by {by}");
+        let whose = format!("{count} keys (home {home}, first: {first}) are held by {by}");
         let required = u64::from(best.write_margin);
         match margin {
             None => {
@@ -95,6 +101,4 @@ pub(crate) fn count(
             Some(_) => {}
         }
     }
-    let row = |(margin, keys)| ToleranceCount { margin, keys };
-    out.into_iter().map(row).collect()
 }

@@ -6,6 +6,7 @@ pub(crate) mod drills;
 pub(crate) mod fault_tolerance;
 pub(crate) mod freezes;
 pub(crate) mod governance;
+pub(crate) mod homes;
 pub(crate) mod log;
 pub(crate) mod placement;
 pub(crate) mod possession;

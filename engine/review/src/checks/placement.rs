@@ -1,4 +1,4 @@
-//! Checks that the custodians of a policy are independent of each other and of the home.
+//! Checks that the custodians of a policy are independent of each other and of the homes.
 //!
 //! The facts come from self-signed descriptors, so undeclared dependencies go unnoticed.
 
@@ -115,14 +115,18 @@ pub(crate) fn judge(known: &KnownPolicy, parties: &[Party], blocs: &Groups, foun
             found.add_about(Code::IdentityOther, custodian.as_str(), policy.id(), what);
         }
     }
-    check_against_home(&whom, policy, parties, found);
+    for home in parties.iter().filter(|p| p.home) {
+        check_against_home((&whom, policy), home, parties, found);
+    }
 }
 
-fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mut Findings) {
+fn check_against_home(
+    (whom, policy): (&str, &Policy),
+    home: &Party,
+    parties: &[Party],
+    found: &mut Findings,
+) {
     let members = policy.custodians();
-    let Some(home) = parties.iter().find(|p| p.home) else {
-        return;
-    };
     let of = |p: &&Party| members.iter().any(|m| m.as_str() == p.name);
     for p in parties.iter().filter(of) {
         let same = |a: &str, b: &str| a != UNDECLARED && normal(a) == normal(b);
@@ -134,8 +138,8 @@ fn check_against_home(whom: &str, policy: &Policy, parties: &[Party], found: &mu
             (Code::SharedGround, "network", same(&p.network, &home.network)),
         ] {
             if shared {
-                let what = format!("{} and the home share a {kind}", p.name);
-                found.add_about(code, whom, (&p.name, kind), what);
+                let what = format!("{} and home {} share a {kind}", p.name, home.name);
+                found.add_about(code, whom, (&p.name, &home.name, kind), what);
             }
         }
     }

@@ -8,9 +8,9 @@ use super::drills::unavailable;
 use super::fault_tolerance::{ToleranceCount, best};
 use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Finding, Notes};
-use crate::input::{self, AuditInfo, AuditRequest, KnownPolicy};
+use crate::input::{self, AuditInfo, AuditRequest, PoliciesByHome};
 use crate::replay::{ReplayedLogs, Share};
-use quorate_core::types::{CustodianId, KeyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
 use quorate_custody::{Found, PossessionAnswer};
 use quorate_log::HexBytes;
 use quorate_protocol::api::drills::ShareAnswer;
@@ -27,6 +27,8 @@ const LISTED_MAX: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DecoyShare {
+    /// The home that read it. Its word counts only for its own keys.
+    pub home: HomeId,
     pub custodian: CustodianId,
     pub key: KeyId,
     #[serde(rename = "told")]
@@ -115,7 +117,12 @@ pub(crate) fn read(
     let mut out = Answers { made_ms: first.made_ms, ..Answers::default() };
     let missing = reports.iter().flat_map(|p| &p.missing);
     notes.inconclusive.extend(missing.filter(|gap| !about.has_ended(&gap.whom)).cloned());
-    let decoys = reports.iter().flat_map(|p| &p.decoys);
+    let home_of = |custodian: &CustodianId, key: &KeyId| {
+        let (log, _) = logs.get(custodian)?;
+        log.home_of(log.shares.get(key)?).cloned()
+    };
+    let is_own = |d: &&DecoyShare| home_of(&d.custodian, &d.key).is_none_or(|home| home == d.home);
+    let decoys = reports.iter().flat_map(|p| &p.decoys).filter(is_own);
     let decoys: BTreeMap<_, _> = decoys.map(|d| ((&d.custodian, d.key), d)).collect();
     // By custodian: the affected shares or their number, and the key and entry of the first.
     let (mut lost, mut liars) = (BTreeMap::new(), BTreeMap::new());
@@ -172,7 +179,9 @@ pub(crate) fn read(
                         "ask the home's operator when the move ends, and repeat the test then";
                     notes.inconclusive(Check::Possession, whom.as_str(), what, next);
                 }
-                Some(_) => liars.entry(whom).or_insert((0u64, share.key, answer.entry)).0 += 1,
+                Some(d) => {
+                    liars.entry((whom, &d.home)).or_insert((0u64, share.key, answer.entry)).0 += 1
+                }
             }
         }
     }
@@ -190,14 +199,23 @@ pub(crate) fn read(
         let finding = Finding::new(Code::ShareLost, whom.as_str(), vec![entry], what);
         notes.found.push(finding.identified_by(keys));
     }
-    for (whom, (count, key, entry)) in &liars {
-        let what = format!("it signed false proofs for {count} decoy shares (first key: {key})");
-        notes.found.add_citing(Code::PossessionFalse, whom.as_str(), *entry, signed_ms, what);
+    for ((whom, home), (count, key, entry)) in &liars {
+        let what = format!(
+            "it signed false proofs for {count} decoy shares (home {home}, first key: {key})"
+        );
+        notes.found.add_citing(
+            Code::PossessionFalse,
+            whom.as_str(),
+            *entry,
+            (home, signed_ms),
+            what,
+        );
     }
-    // One false answer invalidates all answers of that custodian.
-    for who in out.keys.values_mut() {
+    // One false answer invalidates all answers of that custodian about the keys of that home.
+    for (key, who) in &mut out.keys {
         for (custodian, whole) in who {
-            *whole &= !liars.contains_key(custodian);
+            let is_of = |home: &HomeId| home_of(custodian, key).is_none_or(|own| own == *home);
+            *whole &= !liars.keys().any(|(liar, home)| *liar == custodian && is_of(home));
         }
     }
     // Nobody signs the date of the file, so it must not make old answers look recent.
@@ -249,7 +267,7 @@ impl Answers {
     }
 
     /// Computes the fault tolerance of each key for which all holders answered.
-    pub(crate) fn view(self, policies: &[KnownPolicy], logs: &ReplayedLogs<'_>) -> PossessionView {
+    pub(crate) fn view(self, policies: &PoliciesByHome, logs: &ReplayedLogs<'_>) -> PossessionView {
         let mut margins: BTreeMap<Option<u64>, u64> = BTreeMap::new();
         let mut lost = Vec::new();
         for (key, who) in &self.keys {
@@ -264,7 +282,9 @@ impl Answers {
                 let of = who.iter().filter(|(_, w)| **w == whole);
                 of.map(|(c, _)| c.clone()).collect()
             };
-            let Some((policy, margin)) = best(policies, &part(true)) else {
+            let home = logs.values().find_map(|(log, _)| log.home_of(log.shares.get(key)?));
+            let own = home.and_then(|home| policies.get(home));
+            let Some((policy, margin)) = own.and_then(|own| best(own, &part(true))) else {
                 continue;
             };
             *margins.entry(margin).or_default() += 1;
@@ -279,11 +299,10 @@ impl Answers {
         }
         lost.sort_by_key(|k| (k.stored_ms, k.key));
         lost.truncate(LISTED_MAX);
-        let row = |(margin, keys)| ToleranceCount { margin, keys };
         PossessionView {
             made_ms: self.made_ms,
             found: self.found,
-            margins: margins.into_iter().map(row).collect(),
+            margins: ToleranceCount::rows(margins),
             lost,
         }
     }

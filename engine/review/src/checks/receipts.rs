@@ -3,9 +3,9 @@
 use super::PROOF_MS_MAX;
 use super::restores::Losses;
 use crate::checklist::{Check, DESCRIPTOR_NEXT};
-use crate::finding::{Code, Notes};
+use crate::finding::{Code, Notes, disputants};
 use crate::input::{AuditInfo, Party, ReceiptLine};
-use crate::replay::{Replay, ReplayedLogs};
+use crate::replay::{ReleaseRecord, Replay, ReplayedLogs};
 use quorate_core::types::{CustodianId, HomeId, WallMs};
 use quorate_home::RECEIPT_MS_MAX;
 use quorate_protocol::peer::Receipt;
@@ -23,7 +23,7 @@ pub(crate) fn compare(
     logs: &ReplayedLogs<'_>,
     notes: &mut Notes,
 ) {
-    let complete = !notes.inconclusive.iter().any(|u| u.check == Check::Receipts);
+    let complete = !notes.is_inconclusive(Check::Receipts, home.as_str());
     let mut seen: BTreeSet<(&CustodianId, u64)> = BTreeSet::new();
     let mut ahead: BTreeMap<&CustodianId, u64> = BTreeMap::new();
     for line in receipts {
@@ -32,23 +32,34 @@ pub(crate) fn compare(
         let Some(key) = party.and_then(|p| p.log) else {
             // The note about a former custodian says that its releases are unknown.
             if !about.ended.contains(by) && !notes.is_inconclusive(Check::Receipts, by.as_str()) {
-                let what = format!("the home has receipts of {by}, whose descriptor is not here");
+                let what =
+                    format!("home {home} has receipts of {by}, whose descriptor is not here");
                 notes.inconclusive(Check::Receipts, by.as_str(), what, DESCRIPTOR_NEXT);
             }
             continue;
         };
         if receipt.verify(&about.deployment, by, &line.request, &key).is_err() {
             let what = format!("{by} did not sign the receipt for its entry {}", line.entry);
-            notes.found.add_about(Code::ReceiptInvented, "home", line, what);
+            notes.found.add_about(Code::ReceiptInvented, home.as_str(), line, what);
             continue;
         }
         seen.insert((&line.custodian, line.entry));
         let Some((log, size)) = logs.get(&line.custodian) else {
             continue;
         };
+        let is_foreign = |r: &ReleaseRecord| r.leaf == line.leaf.0 && !log.is_to(r, home);
+        if log.releases.get(&line.entry).is_some_and(is_foreign) {
+            let what = format!(
+                "home {home} shows a receipt for entry {} of {by}, which answered another home",
+                line.entry
+            );
+            notes.found.add_about(Code::ReceiptInvented, &disputants(home, by), line, what);
+            continue;
+        }
         match contradiction(line, log, *size, made_ms) {
             Some((code, what)) => {
-                notes.found.add_at(code, line.custodian.as_str(), (line.entry, line.time_ms), what)
+                let what = format!("{what} (in the journal of home {home})");
+                notes.found.add_at(code, by.as_str(), (line.entry, line.time_ms), what);
             }
             None if line.entry >= *size && !log.is_former => {
                 *ahead.entry(&line.custodian).or_default() += 1
@@ -56,7 +67,7 @@ pub(crate) fn compare(
             None => {}
         }
     }
-    let journal_ms = made_ms.min(about.journal_ms.unwrap_or(0));
+    let journal_ms = made_ms.min(about.journals_ms.get(home).copied().unwrap_or(0));
     let (from, to) = (made_ms.saturating_sub(KEPT_MS), journal_ms.saturating_sub(PROOF_MS_MAX));
     for (custodian, (log, _)) in logs {
         for (entry, release) in &log.releases {

@@ -3,7 +3,7 @@
 //! [`super::restores`] looks for entries that custodians recorded and that the register lacks.
 
 use super::programs::NodeStart;
-use crate::finding::{Code, Findings, names};
+use crate::finding::{Code, Findings, disputants, names};
 use crate::input::Period;
 use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
 use crate::words::{counted, one_line, short, span, time};
@@ -89,6 +89,19 @@ pub(crate) struct Register<'a> {
     pub(crate) home: &'a HomeId,
     pub(crate) entries: &'a [RegisterEntry],
     hashes: Vec<StatementHash>,
+}
+
+impl Metadata {
+    /// Adds the disclosures of another home.
+    pub(crate) fn merged(mut self, other: &Self) -> Self {
+        self.disclosures += other.disclosures;
+        self.accounts = self.accounts.saturating_add(other.accounts);
+        self.records = self.records.saturating_add(other.records);
+        for (category, count) in &other.by_category {
+            *self.by_category.entry(category.clone()).or_default() += count;
+        }
+        self
+    }
 }
 
 impl<'a> Register<'a> {
@@ -211,11 +224,11 @@ impl<'a> Register<'a> {
             // A custodian records only what the home sends, so it is never named alone.
             if is_skipped && custodians.len() > 1 {
                 let what = what(&names(&custodians)) + ", but got later entries from the home";
-                found.add_about(Code::RegisterUnwitnessed, "home", &missing, what);
+                found.add_about(Code::RegisterUnwitnessed, self.home.as_str(), &missing, what);
                 continue;
             }
             for custodian in &custodians {
-                let (whom, what) = (disputants(custodian), what(custodian.as_str()));
+                let (whom, what) = (disputants(self.home, custodian), what(custodian.as_str()));
                 found.add_about(Code::RegisterUnwitnessed, &whom, &missing, what);
             }
         }
@@ -228,14 +241,9 @@ impl<'a> Register<'a> {
             let what = format!(
                 "no custodian has recorded entries {first} to {number} of its register within a day"
             );
-            found.add_about(Code::RegisterUnwitnessed, "home", last.hash(), what);
+            found.add_about(Code::RegisterUnwitnessed, self.home.as_str(), last.hash(), what);
         }
     }
-}
-
-/// Names both parties, because the audit cannot tell which one is wrong.
-pub(super) fn disputants(custodian: &CustodianId) -> String {
-    format!("home or {custodian}")
 }
 
 /// Raises the takedowns of each hour to those in the register, which the home cannot lower.

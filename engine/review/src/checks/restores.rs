@@ -5,12 +5,12 @@
 //! other time show a rollback. One custodian can invent a record, so that takes two of them.
 
 use super::PROOF_MS_MAX;
-use super::register::{Register, Restore, disputants};
-use crate::finding::{Code, Findings, names};
+use super::register::{Register, Restore};
+use crate::finding::{Code, Findings, disputants, names};
 use crate::replay::deletions::OVERDUE_MS;
 use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
 use crate::words::{counted, time};
-use quorate_core::types::{CustodianId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, WallMs};
 use quorate_protocol::api::register::{CHECKPOINT_MS, HomeEvent, RegisterEntry, register_hash};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,14 +41,19 @@ enum Cause {
 }
 
 /// All losses of one home. Other checks ask them before they report a custodian.
-#[derive(Default)]
 pub(crate) struct Losses {
+    home: HomeId,
     all: Vec<Loss>,
     /// Custodians' entries with a destruction that a restore explains.
     explained: BTreeSet<(String, u64)>,
 }
 
 impl Losses {
+    /// For a home whose register is not here.
+    pub(crate) fn none(home: &HomeId) -> Self {
+        Self { home: home.clone(), all: Vec::new(), explained: BTreeSet::new() }
+    }
+
     /// Compares the register, as of `journal_ms`, with the custodians' records.
     pub(crate) fn find(
         register: &Register<'_>,
@@ -60,7 +65,7 @@ impl Losses {
             BTreeMap::from_iter(logs.iter().map(|(custodian, (log, _))| {
                 (*custodian, lost_records(register, log, journal_ms))
             }));
-        let (mut out, mut declared) = (Self::default(), 0);
+        let (mut out, mut declared) = (Self::none(register.home), 0);
         for (at, entry) in register.entries.iter().enumerate() {
             let HomeEvent::Takeover { number, backup_ms } = entry.event else { continue };
             if number <= declared {
@@ -109,7 +114,8 @@ impl Losses {
                         first.entry
                     );
                     let hashes = Vec::from_iter(run.iter().map(|lost| lost.record.hash));
-                    found.add_about(Code::RegisterDisputed, &disputants(custodian), hashes, what);
+                    let whom = disputants(&self.home, custodian);
+                    found.add_about(Code::RegisterDisputed, &whom, hashes, what);
                     continue;
                 };
                 let RegisterRecord { number, hash, time_ms, .. } = *last.record;
@@ -137,9 +143,11 @@ impl Losses {
             for (custodian, (log, _)) in logs {
                 let Some(&(from_ms, to_ms)) = loss.spans.get(*custodian) else { continue };
                 let mut entries = BTreeMap::new();
-                for (entry, stored_ms, asked_ms) in log.destroyed_without_successor() {
-                    *entries.entry(entry).or_insert(true) &= (from_ms..=to_ms).contains(&stored_ms)
+                for (home, entry, stored_ms, asked_ms) in log.destroyed_without_successor() {
+                    let is_lost = (from_ms..=to_ms).contains(&stored_ms)
                         || (from_ms..=to_ms.saturating_add(OVERDUE_MS)).contains(&asked_ms);
+                    // One entry can destroy shares of several homes.
+                    *entries.entry(entry).or_insert(true) &= is_lost && home == Some(&self.home);
                 }
                 for (entry, _) in entries.into_iter().filter(|(_, is_explained)| *is_explained) {
                     loss.destructions +=
@@ -180,7 +188,12 @@ impl Losses {
                             "a cluster took over on {at}, without what other clusters of the home did before; {effects}"
                         ),
                     };
-                    found.add_about(Code::HomeRestored, "home", (number, restore.time_ms), what);
+                    found.add_about(
+                        Code::HomeRestored,
+                        self.home.as_str(),
+                        (number, restore.time_ms),
+                        what,
+                    );
                     restores.push(Restore { receipts_lost: *receipts, ..restore.clone() });
                 }
                 Cause::Rollback { number, hash, time_ms } => {
@@ -189,7 +202,7 @@ impl Losses {
                         time(*time_ms),
                         names(&spans.keys().cloned().collect()),
                     );
-                    found.add_about(Code::HomeRolledBack, "home", hash, what);
+                    found.add_about(Code::HomeRolledBack, self.home.as_str(), hash, what);
                 }
             }
         }
@@ -359,7 +372,7 @@ fn find_undeclared_takeovers(
             "{} logged takeover {number}, and the register lacks it: the journal is from a replaced cluster or from older disks",
             names(&by)
         );
-        found.add_about(Code::HomeRolledBack, "home", number, what);
+        found.add_about(Code::HomeRolledBack, register.home.as_str(), number, what);
     }
 }
 
@@ -375,9 +388,9 @@ fn find_lost_disclosures(register: &Register<'_>, lost: &LostRecords<'_>, found:
                 continue;
             };
             let (code, whom) = match (by.len() > 1, is_declared) {
-                (true, true) => (Code::DisclosureLost, "home".to_owned()),
-                (true, false) => (Code::RegisterWithdrawn, "home".to_owned()),
-                (false, _) => (Code::RegisterDisputed, disputants(custodian)),
+                (true, true) => (Code::DisclosureLost, register.home.to_string()),
+                (true, false) => (Code::RegisterWithdrawn, register.home.to_string()),
+                (false, _) => (Code::RegisterDisputed, disputants(register.home, custodian)),
             };
             let (by, at) = (names(&by), time(record.time_ms));
             let what = format!(

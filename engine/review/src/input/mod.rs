@@ -6,25 +6,25 @@
 //! | `descriptors/NAME.json` | each cluster's signed descriptor |
 //! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
 //! | `logs/CUSTODIAN/witnessed/NAME` | [`WitnessAnswer`](crate::WitnessAnswer) |
-//! | `home/policies.json` | [`HomePolicies`] |
-//! | `home/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
+//! | `homes/HOME/policies.json` | [`HomePolicies`] |
+//! | `homes/HOME/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
 //! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
 //! | `logs/CUSTODIAN/expired` | [`Expiry`](crate::Expiry) |
 //! | `acknowledgements.json` | [`Acknowledgements`](crate::Acknowledgements) |
 //! | `releases.json` | the [`SignedManifest`](crate::SignedManifest)s that the auditor trusts |
-//! | `drill.json` | [`DrillReport`](crate::DrillReport) |
+//! | `homes/HOME/drill.json` | [`DrillReport`](crate::DrillReport) |
 //! | `test-chats.json` | the chats that the auditor created for drills and as decoys |
 //! | `documents.json` | the [`Document`](crate::Document)s behind disclosure orders |
-//! | `home/takedowns.json` | the home's number of takedowns, by the start of their hour |
-//! | `home/register.json` | the home's register |
-//! | `home/journal.json` | the home's signatures of its policies, takedowns and register |
+//! | `homes/HOME/takedowns.json` | the home's number of takedowns, by the start of their hour |
+//! | `homes/HOME/register.json` | the home's register |
+//! | `homes/HOME/journal.json` | the home's signatures of its policies, takedowns and register |
 
 pub(crate) mod bundle;
 pub(crate) mod expiry;
 
 use crate::checklist::{Check, Inconclusive};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, KeyId, OrderId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, HomeId, KeyId, OrderId, PolicyId, WallMs};
 use quorate_log::publish::{PublishedLog, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
 pub use quorate_protocol::api::journal::{HomePolicies, PolicyLine, ReceiptLine};
 use quorate_protocol::api::register::RegisterEntry;
@@ -33,11 +33,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const ABOUT: &str = "about.json";
-pub const HOME_POLICIES: &str = "home/policies.json";
-pub const REGISTER: &str = "home/register.json";
-pub const JOURNAL_HEADERS: &str = "home/journal.json";
-pub const TAKEDOWNS: &str = "home/takedowns.json";
 pub const TEST_CHATS: &str = "test-chats.json";
+// These four are in each home's folder; see `home_file`.
+pub const HOME_POLICIES: &str = "policies.json";
+pub const REGISTER: &str = "register.json";
+pub const JOURNAL_HEADERS: &str = "journal.json";
+pub const TAKEDOWNS: &str = "takedowns.json";
+const HOMES: &str = "homes/";
 pub const RECEIPTS_PER_FILE: usize = 4096;
 /// Enough for 400 days of a busy home.
 const RECEIPT_FILES_MAX: usize = 100_000;
@@ -49,8 +51,8 @@ pub struct AuditRequest<'a> {
     pub trust: &'a TlogPolicy,
     /// Results of executed disclosure orders, if provided.
     pub results: Option<&'a [ResultPart]>,
-    /// The home's register, if provided. The caller has verified its links and its signature.
-    pub register: Option<&'a [RegisterEntry]>,
+    /// The registers that were provided. The caller has verified their links and signatures.
+    pub registers: &'a BTreeMap<HomeId, Vec<RegisterEntry>>,
     /// Limits the statistics. Findings always cover the whole log.
     pub period: Period,
 }
@@ -78,6 +80,8 @@ pub struct Party {
 /// Part of a disclosure order's result, taken from a verified manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultPart {
+    /// The home that signed it.
+    pub home: HomeId,
     pub order: OrderId,
     pub made_ms: WallMs,
     /// By record category.
@@ -110,11 +114,15 @@ impl Volume {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct KnownPolicy {
     pub(crate) policy: Policy,
     pub(crate) write_margin: u8,
     pub(crate) in_use: bool,
 }
+
+/// The policies of each home whose journal is here. A home's word counts only for its own keys.
+pub(crate) type PoliciesByHome = BTreeMap<HomeId, Vec<KnownPolicy>>;
 
 impl KnownPolicy {
     pub(crate) fn name(&self) -> String {
@@ -160,8 +168,8 @@ pub struct AuditInfo {
     /// Former custodians, whose logs were not fetched. The audit checks this against the other logs.
     #[serde(default)]
     pub ended: BTreeSet<CustodianId>,
-    /// When the home's journal was read, if it ever was.
-    pub journal_ms: Option<WallMs>,
+    /// When each home's journal was read, if it ever was.
+    pub journals_ms: BTreeMap<HomeId, WallMs>,
     /// Collected files whose absence nothing else would show, and the check that reads each.
     pub inputs: BTreeMap<String, Check>,
     /// What could not be collected, and why.
@@ -174,7 +182,7 @@ impl AuditInfo {
         self.ended.iter().any(|id| id.as_str() == name)
     }
 
-    /// Returns the home and the present custodians.
+    /// Returns the homes and the present custodians.
     pub fn present(&self, parties: &[Party]) -> Vec<Party> {
         parties.iter().filter(|party| !self.has_ended(&party.name)).cloned().collect()
     }
@@ -192,8 +200,17 @@ pub fn descriptor_file(cluster: &str) -> String {
     format!("descriptors/{cluster}.json")
 }
 
-pub fn receipts_file(n: usize) -> String {
-    format!("home/receipts/{n:06}.json")
+pub fn home_file(home: &HomeId, rest: &str) -> String {
+    format!("{HOMES}{home}/{rest}")
+}
+
+/// Returns the home whose folder has this file.
+pub(crate) fn home_of_file(name: &str) -> Option<HomeId> {
+    HomeId::new(name.strip_prefix(HOMES)?.split_once('/')?.0).ok()
+}
+
+pub fn receipts_file(home: &HomeId, n: usize) -> String {
+    home_file(home, &format!("receipts/{n:06}.json"))
 }
 
 /// Lists the file names that a log of `size` entries can have.
@@ -252,11 +269,11 @@ pub(crate) fn required_json<T: DeserializeOwned>(
     serde_json::from_slice(&required(files, name)?).map_err(|e| format!("{name}: {e}"))
 }
 
-/// Reads all receipts. Several shards may have journalled the same one.
-pub fn receipts(files: &dyn Files) -> Result<BTreeSet<ReceiptLine>, String> {
+/// Reads all receipts of a home. Several shards may have journalled the same one.
+pub fn receipts(files: &dyn Files, home: &HomeId) -> Result<BTreeSet<ReceiptLine>, String> {
     let mut out = BTreeSet::new();
     for n in 0..RECEIPT_FILES_MAX {
-        let Some(page) = read_json::<Vec<ReceiptLine>>(files, &receipts_file(n))? else {
+        let Some(page) = read_json::<Vec<ReceiptLine>>(files, &receipts_file(home, n))? else {
             break;
         };
         out.extend(page);

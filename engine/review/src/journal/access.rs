@@ -170,10 +170,9 @@ pub fn accesses(files: &dyn Files, audit: &Audit, query: &AccessQuery) -> Access
     // Only a receipt reveals a release that a custodian removed from its log.
     let unchecked =
         audit.inconclusive.iter().find(|u| matches!(u.check, Check::Policies | Check::Receipts));
-    gaps.extend(
-        unchecked
-            .map(|u| format!("the home's receipts were not all checked: {}; {}", u.what, u.next)),
-    );
+    gaps.extend(unchecked.map(|u| {
+        format!("the home's receipts were not all checked: {}: {}; {}", u.whom, u.what, u.next)
+    }));
     if !search.undisclosed.is_empty() {
         let releases = crate::words::counted(search.undisclosed.len(), "release");
         gaps.push(format!("the account or chat of {releases} was erased or not disclosed"));

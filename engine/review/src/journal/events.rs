@@ -224,7 +224,8 @@ impl Delivered {
         for (custodian, log) in &audit.logs {
             for (alarm, severity) in log.tally.alarms.raised() {
                 let (kind, digits) = (alarm.kind.name(), alarm.count.max(1).ilog10() + 1);
-                let id = format!("{kind}/{custodian}/{}/{digits}", alarm.from_ms);
+                let home = alarm.home.as_ref().map(|home| format!("/{home}")).unwrap_or_default();
+                let id = format!("{kind}/{custodian}{home}/{}/{digits}", alarm.from_ms);
                 if self.entries.insert(id.clone()) {
                     let what = alarm.describe();
                     out.push(Event {

@@ -4,8 +4,8 @@
 
 use crate::finding::Severity;
 use crate::replay::changes::list;
-use crate::words::{counted, time};
-use quorate_core::types::{AccountId, KeyId, WallMs};
+use crate::words::{counted, of_home, time};
+use quorate_core::types::{AccountId, HomeId, KeyId, WallMs};
 use quorate_custody::{ACCOUNT_BUDGET, ReleaseBudget, SEARCH_BUDGET};
 use quorate_log::{Entry, Event, KeyLine, KeyOutcome, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,8 @@ const REFUSALS_MANY: u64 = 100;
 const DESTROYED_MANY: u64 = 300;
 /// A small deployment never gets there. It has an alarm at this many lost keys, if they are a quarter.
 const LOST_MANY: u64 = 20;
+/// The refusal of a request for another home's chat. No honest home makes one.
+const OTHER_HOME: &str = "other_home";
 /// Entries that an alarm cites.
 const ENTRIES_MAX: usize = 16;
 
@@ -71,6 +73,8 @@ impl AlarmKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
     pub kind: AlarmKind,
+    /// The home whose requests it counts. `None` for accounts, and for everybody else's requests.
+    pub home: Option<HomeId>,
     /// The beginning of the hour or day.
     pub from_ms: WallMs,
     /// The time of the newest entry that counts.
@@ -83,7 +87,7 @@ pub struct Alarm {
     details: BTreeMap<String, u64>,
     /// The destroyed shares that have no successor.
     lost: u64,
-    /// The shares held before the first destruction, unless the log's beginning was pruned.
+    /// The home's shares before the first destruction, unless the log's beginning was pruned.
     held: Option<u64>,
 }
 
@@ -91,6 +95,7 @@ impl Alarm {
     /// Returns `None` for ordinary activity.
     pub fn severity(&self) -> Option<Severity> {
         match self.kind {
+            AlarmKind::Refusals if self.details.contains_key(OTHER_HOME) => Some(Severity::Warning),
             AlarmKind::Refusals if self.count < REFUSALS_MANY => Some(Severity::Note),
             AlarmKind::MassDestruction => {
                 let limit = DESTROYED_MANY.max(self.held.unwrap_or(0) / DESTROYED_MANY);
@@ -105,14 +110,15 @@ impl Alarm {
     /// Describes it without naming an account or a chat.
     pub fn describe(&self) -> String {
         let (since, details) = (time(self.from_ms), self.details.iter());
+        let home = of_home(self.home.as_ref());
         match self.kind {
             AlarmKind::Refusals => format!(
-                "refused {} in the hour from {since}: {}",
+                "refused {}{home} in the hour from {since}: {}",
                 counted(self.count, "request"),
                 list(details.map(|(cause, count)| format!("{count} {cause}")))
             ),
             AlarmKind::MassDestruction => format!(
-                "accepted the destruction of {} on the day from {since}, {} of them without a successor",
+                "accepted the destruction of {}{home} on the day from {since}, {} of them without a successor",
                 counted(self.count, "share"),
                 self.lost
             ),
@@ -138,9 +144,10 @@ impl Alarm {
 /// The alarms of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
-    windows: BTreeMap<(WallMs, AlarmKind), Alarm>,
-    /// The number of shares that the custodian holds.
-    held: u64,
+    windows: BTreeMap<(WallMs, AlarmKind, Option<HomeId>), Alarm>,
+    /// The number of shares that the custodian holds for each home. A large home must not hide
+    /// the destruction of a small one.
+    held: BTreeMap<Option<HomeId>, u64>,
     /// The current day, and its keys that were counted. A key is first scheduled, then destroyed.
     destroyed: (u64, BTreeSet<KeyId>),
     /// The current hour, and its accounts that were counted.
@@ -203,21 +210,35 @@ impl Alarms {
     fn window(&mut self, kind: AlarmKind, entry: &Entry, held: Option<u64>) -> &mut Alarm {
         let from_ms = entry.time_ms - entry.time_ms % kind.window_ms();
         let (entries, details) = Default::default();
-        let new = Alarm { kind, from_ms, last_ms: 0, count: 0, entries, details, lost: 0, held };
-        let alarm = self.windows.entry((from_ms, kind)).or_insert(new);
+        let home = entry.home.clone().filter(|_| kind != AlarmKind::AccountBudget);
+        let key = (from_ms, kind, home.clone());
+        let new =
+            Alarm { kind, home, from_ms, last_ms: 0, count: 0, entries, details, lost: 0, held };
+        let alarm = self.windows.entry(key).or_insert(new);
         alarm.last_ms = entry.time_ms;
         alarm
     }
 
     /// Counts an entry. `is_whole` says that the replay began at the log's first entry.
-    pub(super) fn entry(&mut self, entry: &Entry, is_whole: bool) {
+    ///
+    /// `home_of` returns the home that stored a key.
+    pub(super) fn entry(
+        &mut self,
+        entry: &Entry,
+        is_whole: bool,
+        home_of: &dyn Fn(&KeyId) -> Option<HomeId>,
+    ) {
         self.count_refusal(entry);
-        self.count_destruction(entry, is_whole.then_some(self.held));
+        // Officers can shred the keys of any home.
+        let own = self.held.iter().filter(|(home, _)| entry.home.is_none() || **home == entry.home);
+        let held = own.map(|(_, count)| count).sum();
+        self.count_destruction(entry, is_whole.then_some(held));
         for line in &entry.keys {
             if line.outcome == KeyOutcome::Stored || line.stored_ms.is_some() {
-                self.held += 1;
+                *self.held.entry(entry.home.clone()).or_default() += 1;
             } else if matches!(line.outcome, KeyOutcome::Destroyed | KeyOutcome::MovedAway) {
-                self.held = self.held.saturating_sub(1);
+                let held = self.held.entry(home_of(&line.key)).or_default();
+                *held = held.saturating_sub(1);
             }
         }
     }
@@ -227,6 +248,9 @@ impl Alarms {
         let cause = match entry.keys.iter().find(|line| is_refusal(line)) {
             Some(line) => line.outcome.to_string(),
             None if entry.is_done() => return,
+            None if entry.refused.as_ref().is_some_and(|why| why.starts_with(OTHER_HOME)) => {
+                OTHER_HOME.to_owned()
+            }
             None => entry.kind().to_string(),
         };
         let unlogged = unlogged(entry).unwrap_or(0);

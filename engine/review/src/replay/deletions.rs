@@ -4,7 +4,7 @@ use super::disclosed_fields::DisclosedFields;
 use super::evidence::Evidence;
 use super::{Replay, ReplayedLogs, Share, tally::DAY_MS};
 use crate::finding::{Code, Findings};
-use crate::words::{counted, time};
+use crate::words::{counted, of_home, time};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::{KeyId, WallMs};
 use quorate_custody::{ABANDON_MS_MAX, FIELDS_KEEP_MS};
@@ -103,7 +103,9 @@ impl Replay {
                 continue;
             }
             let at_once = ends_epochs || self.has_successor(line);
-            self.deleted.entry(line.key).or_insert(entry.time_ms);
+            let home = self.shares.get(&line.key).map(|share| share.home);
+            let home = home.unwrap_or_else(|| self.home(entry));
+            self.deleted.entry(line.key).or_insert((entry.time_ms, home));
             if let Some(share) = self.shares.get_mut(&line.key) {
                 let due_ms = entry.time_ms.saturating_add(if at_once { 0 } else { ERASE_DELAY_MS });
                 (share.erased, share.is_cancelled) = (true, false);
@@ -187,7 +189,8 @@ impl Replay {
             ),
             _ => return,
         };
-        self.find(code, entry, format!("the share of key {} was destroyed {how}", line.key));
+        let (key, home) = (line.key, of_home(self.home_of(share)));
+        self.find(code, entry, format!("the share of key {key}{home} was destroyed {how}"));
     }
 
     /// Returns the end of a share's legal hold. If its chat is unknown, any hold may cover it.
@@ -221,24 +224,29 @@ fn erased_lines(entry: &Entry) -> impl Iterator<Item = &KeyLine> {
 ///
 /// A legal hold or a cancellation excuses a custodian. A freeze does not, because it needs no officers.
 pub(crate) fn find_overdue(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findings) {
-    let mut deleted: BTreeMap<KeyId, WallMs> = BTreeMap::new();
-    for (key, at_ms) in logs.values().flat_map(|(log, _)| &log.deleted) {
-        deleted.entry(*key).and_modify(|first| *first = *at_ms.min(first)).or_insert(*at_ms);
+    let mut deleted = BTreeMap::<_, WallMs>::new();
+    for (log, _) in logs.values() {
+        for (key, (at_ms, home)) in &log.deleted {
+            let first = deleted.entry((log.home_at(*home), *key)).or_insert(*at_ms);
+            *first = (*at_ms).min(*first);
+        }
     }
     for (custodian, (log, _)) in logs {
         let now_ms = log.judged_ms(now_ms);
         let overdue = |(key, share): (&KeyId, &Share)| {
-            let since_ms = deleted.get(key).copied().into_iter().chain(share.due_ms).min()?;
+            let deleted_ms = deleted.get(&(log.home_of(share), *key)).copied();
+            let since_ms = deleted_ms.into_iter().chain(share.due_ms).min()?;
             let held_until = log.held_until(share);
             let limit_ms = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS);
             (share.destroyed.is_none() && !share.is_cancelled && limit_ms < now_ms)
                 .then_some((since_ms, *key))
         };
-        let keys: Vec<_> = log.shares.iter().filter_map(overdue).collect();
-        if let Some((since_ms, key)) = keys.iter().min() {
+        for home in &log.homes {
+            let keys: Vec<_> = log.shares_of(home).filter_map(overdue).collect();
+            let Some((since_ms, key)) = keys.iter().min() else { continue };
             let (shares, since) = (counted(keys.len(), "share"), time(*since_ms));
             let what = format!(
-                "it still holds {shares} of deleted or expired keys (oldest: {key}, since {since})"
+                "it still holds {shares} of deleted or expired keys (home {home}, oldest: {key}, since {since})"
             );
             found.add_about(Code::DeletionOverdue, custodian.as_str(), &keys, what);
         }

@@ -9,7 +9,7 @@ pub(crate) mod devices;
 pub(crate) mod disclosed_fields;
 mod evidence;
 pub(crate) mod governance;
-mod homes;
+pub(crate) mod homes;
 pub(crate) mod moves;
 pub(crate) mod old_policy;
 pub(crate) mod orders;
@@ -119,8 +119,8 @@ pub struct Replay {
     pub(crate) found: Findings,
     pub(crate) shares: BTreeMap<KeyId, Share>,
     pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
-    /// The keys whose shares were released under each order.
-    pub(crate) order_keys: BTreeMap<OrderId, BTreeSet<KeyId>>,
+    /// The keys whose shares were released under each order, by the home that got them.
+    pub(crate) order_keys: BTreeMap<(OrderId, HomeId), BTreeSet<KeyId>>,
     /// The shares released to restore drills, and the line that lists them, by day and home.
     pub(crate) drills: BTreeMap<(u64, u16), (usize, Change)>,
     pub(crate) policies: BTreeSet<PolicyId>,
@@ -141,26 +141,27 @@ pub struct Replay {
     /// Log sizes that auditors signed for.
     audited: BTreeSet<u64>,
     homes: Vec<HomeId>,
+    chat_homes: homes::ChatHomes,
     /// Keys that were destroyed before their share arrived.
     tombstones: BTreeSet<KeyId>,
     stored: BTreeMap<ChatId, Vec<StoredKey>>,
     /// Until this time, shares may have been stored whose chat is not known.
     unknown_stores_ms: Option<WallMs>,
     deletions: unfinished::Deletions,
-    /// When each key was first erased for a deletion.
-    deleted: BTreeMap<KeyId, WallMs>,
+    /// When each key was first erased for a deletion, and its home.
+    deleted: BTreeMap<KeyId, (WallMs, u16)>,
     /// Keys that were refused for their expiry and not stored later: the home, and the first entry.
     timer_mismatches: BTreeMap<KeyId, (u16, u64)>,
     /// The generation before which each moved key's shares were destroyed, and when.
-    retired: BTreeMap<KeyId, (u64, WallMs)>,
+    retired: BTreeMap<(u16, KeyId), (u64, WallMs)>,
     /// The hash of each batch of new shares, by entry.
     stored_batches: BTreeMap<u64, HexBytes<32>>,
     /// An entry that destroyed old shares, a new custodian, that custodian's entry, and the batch.
     confirmations: Vec<(u64, CustodianId, u64, HexBytes<32>)>,
     /// For each custodian and key, the newest entry that sent it parts for a repair, and its time.
     repairs: BTreeMap<(CustodianId, KeyId), (u64, WallMs)>,
-    /// The policies that a move has ended here.
-    policy_ends: BTreeMap<PolicyId, old_policy::PolicyEnd>,
+    /// The policies that each home's move has ended here.
+    policy_ends: BTreeMap<(HomeId, PolicyId), old_policy::PolicyEnd>,
     /// The end of each chat's latest legal hold.
     holds: BTreeMap<ChatId, WallMs>,
     /// Until this time, any hold may be one that an entry without disclosed fields has ended.
@@ -217,12 +218,11 @@ impl Replay {
 
     /// Interns the entry's home. An entry without a home has no keys and gets an unused index.
     fn home(&mut self, entry: &Entry) -> u16 {
-        let at = self.homes.iter().position(|h| Some(h) == entry.home.as_ref());
-        let at = at.unwrap_or_else(|| {
-            self.homes.extend(entry.home.clone());
-            self.homes.len() - usize::from(entry.home.is_some())
-        });
-        u16::try_from(at).unwrap_or(u16::MAX)
+        let Some(home) = &entry.home else { return u16::MAX };
+        self.index_of(home).unwrap_or_else(|| {
+            self.homes.push(home.clone());
+            u16::try_from(self.homes.len() - 1).unwrap_or(u16::MAX)
+        })
     }
 
     pub(crate) fn is_to(&self, release: &ReleaseRecord, home: &HomeId) -> bool {
@@ -254,7 +254,9 @@ impl Replay {
         }
         self.times.push(entry.time_ms);
         self.tally.entry(&self.period, entry);
-        self.tally.alarms.entry(entry, self.from == 0);
+        let home_of =
+            |key: &KeyId| self.homes.get(usize::from(self.shares.get(key)?.home)).cloned();
+        self.tally.alarms.entry(entry, self.from == 0, &home_of);
         self.deletions.entry(entry, &fields);
         match &entry.event {
             Event::Store { policies, .. } => {
@@ -319,6 +321,7 @@ impl Replay {
                 None => {}
             },
             Event::AccountStatement(link) | Event::ChatStatement(link) => {
+                self.chat_homes.statement(entry, &fields);
                 if self.accounts.statement(entry, link, &fields) {
                     self.tally.statement(&self.period, entry.time_ms, &link.change);
                 }
@@ -461,6 +464,7 @@ impl Replay {
             };
             self.shares.insert(line.key, share);
             if let Some(chat) = chat {
+                self.chat_homes.stored(entry, chat, home, self.from > 0);
                 let stored = StoredKey {
                     key: line.key,
                     home,
@@ -567,8 +571,8 @@ impl Replay {
             order: entry.event.order().filter(|_| !lines.is_empty()),
             home: self.home(entry),
         };
-        if let Some(order) = seen.order {
-            self.order_keys.entry(order).or_default().extend(lines.iter().map(|line| line.key));
+        if let Some(to) = seen.order.zip(entry.home.clone()) {
+            self.order_keys.entry(to).or_default().extend(lines.iter().map(|line| line.key));
         }
         self.releases.insert(entry.index, seen);
         if lines.is_empty() {
@@ -610,6 +614,9 @@ impl Replay {
         let chat = self.chat_of(line, fields);
         let frozen = chat.is_some_and(|c| self.frozen.contains(&c));
         let home = self.home(entry);
+        if let Some(chat) = chat.filter(|_| line.outcome == KeyOutcome::Released) {
+            self.chat_homes.released(entry, chat, home);
+        }
         if self.frozen_all || frozen {
             let what = format!("a share of key {key} was released during a freeze");
             self.find(Code::ReleaseFrozen, entry, what);

@@ -6,7 +6,7 @@ use super::tally::DAY_MS;
 use super::{Replay, ReplayedLogs, Share};
 use crate::finding::{Code, Findings};
 use crate::words::{counted, time};
-use quorate_core::types::{KeyId, WallMs};
+use quorate_core::types::{HomeId, KeyId, WallMs};
 use quorate_log::{Entry, EntryKind, Event, KeyOutcome, MoveBatch};
 use std::collections::BTreeMap;
 
@@ -43,15 +43,16 @@ impl Replay {
             }
             let Some(share) = self.shares.get_mut(&line.key) else { continue };
             share.moved_ms = Some(entry.time_ms);
+            let key = (share.home, line.key);
             match line.outcome {
                 KeyOutcome::Received => share.generations.1 = generation,
                 KeyOutcome::Retired if is_retirement => {
                     share.generations.0 = generation;
-                    self.retired.insert(line.key, (generation, entry.time_ms));
+                    self.retired.insert(key, (generation, entry.time_ms));
                 }
                 KeyOutcome::MovedAway if is_retirement => {
                     self.shares.remove(&line.key);
-                    self.retired.insert(line.key, (generation, entry.time_ms));
+                    self.retired.insert(key, (generation, entry.time_ms));
                 }
                 _ => {}
             }
@@ -60,8 +61,13 @@ impl Replay {
 }
 
 /// Returns the generation before which any custodian destroyed a key's shares, and when.
-pub(crate) fn retired(logs: &ReplayedLogs<'_>, key: &KeyId) -> Option<(u64, WallMs)> {
-    let all = logs.values().filter_map(|(log, _)| log.retired.get(key).copied());
+pub(crate) fn retired(
+    logs: &ReplayedLogs<'_>,
+    home: &HomeId,
+    key: &KeyId,
+) -> Option<(u64, WallMs)> {
+    let at = |log: &Replay| log.retired.get(&(log.index_of(home)?, *key)).copied();
+    let all = logs.values().filter_map(|(log, _)| at(log));
     all.max_by_key(|(generation, at_ms)| (*generation, std::cmp::Reverse(*at_ms)))
 }
 
@@ -99,16 +105,19 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findi
         }
         let now_ms = log.judged_ms(now_ms);
         let overdue = |(key, share): (&KeyId, &Share)| {
-            let (generation, since_ms) = retired(logs, key)?;
+            let (generation, since_ms) = retired(logs, log.home_of(share)?, key)?;
             let held_until = log.held_until(share);
             let is_late = since_ms.max(held_until.unwrap_or(0)).saturating_add(OVERDUE_MS) < now_ms;
             (is_late && share.destroyed.is_none() && share.generations.0 < generation)
                 .then_some((*key, since_ms))
         };
-        let keys: BTreeMap<_, _> = log.shares.iter().filter_map(overdue).collect();
-        if let Some(since_ms) = keys.values().min() {
+        for home in &log.homes {
+            let keys: BTreeMap<_, _> = log.shares_of(home).filter_map(overdue).collect();
+            let Some(since_ms) = keys.values().min() else { continue };
             let (shares, since) = (counted(keys.len(), "old share"), time(*since_ms));
-            let what = format!("it still holds {shares} of keys that have moved (since {since})");
+            let what = format!(
+                "it still holds {shares} of keys that have moved (home {home}, since {since})"
+            );
             found.add_about(Code::DeletionOverdue, custodian.as_str(), &keys, what);
         }
     }

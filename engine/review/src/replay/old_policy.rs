@@ -1,16 +1,16 @@
 //! Finds shares of new keys under a policy that a move has ended.
 //!
-//! A custodian ends a policy when it logs the first finished batch of a move to the charter's
-//! policy. Only a later revision brings it back. Older shares can still be released and erased.
+//! A custodian ends a policy for a home when it logs the first finished batch of that home's move to
+//! the charter's policy. Only a later revision brings it back. Older shares can still be released and erased.
 
 use super::changes::decode_policy;
 use super::tally::DAY_MS;
 use super::{Replay, ReplayedLogs};
-use crate::finding::{Code, Findings};
+use crate::finding::{Code, Findings, disputants};
 use crate::input::policy_name;
 use crate::words::{counted, time};
 use quorate_authz::officers::{CharterRevision, MOVE_MS};
-use quorate_core::types::{KeyId, PolicyId, WallMs};
+use quorate_core::types::{HomeId, KeyId, PolicyId, WallMs};
 use quorate_log::{Entry, KeyLine, KeyOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,19 +28,21 @@ fn has_policy((revision, _): &(CharterRevision, WallMs), id: &PolicyId) -> bool 
 }
 
 impl Replay {
-    fn end_of(&self, policy: &PolicyId) -> Option<PolicyEnd> {
-        let end = *self.policy_ends.get(policy)?;
+    fn end_of(&self, home: &HomeId, policy: &PolicyId) -> Option<PolicyEnd> {
+        let end = *self.policy_ends.get(&(home.clone(), *policy))?;
         let mut later = self.governance.revisions.iter().skip(end.revisions);
         (!later.any(|revision| has_policy(revision, policy))).then_some(end)
     }
 
     /// Records that a batch has moved. A refresh, or a late batch of an earlier move, ends nothing.
     pub(super) fn end_policy(&mut self, entry: &Entry, (from, to): (PolicyId, PolicyId)) {
+        let Some(home) = &entry.home else { return };
         let revisions = &self.governance.revisions;
         let is_chartered = revisions.last().is_some_and(|newest| has_policy(newest, &to));
-        if from != to && is_chartered && self.end_of(&from).is_none() {
+        if from != to && is_chartered && self.end_of(home, &from).is_none() {
             let (time_ms, revisions) = (entry.time_ms, revisions.len());
-            self.policy_ends.insert(from, PolicyEnd { entry: entry.index, time_ms, revisions });
+            let end = PolicyEnd { entry: entry.index, time_ms, revisions };
+            self.policy_ends.insert((home.clone(), from), end);
         }
     }
 
@@ -60,7 +62,8 @@ impl Replay {
         let is_stored =
             |line: &KeyLine| matches!(line.outcome, KeyOutcome::Stored | KeyOutcome::Received);
         let left = self.governance.left.filter(|_| entry.keys.iter().any(is_stored));
-        let ended = policies.keys().find_map(|id| Some((id, self.end_of(id)?.entry)));
+        let ended =
+            policies.keys().find_map(|id| Some((id, self.end_of(entry.home.as_ref()?, id)?.entry)));
         let what = match (left, ended) {
             (Some(left), _) => format!("it stored a share after it had left in entry {left}"),
             (None, Some((id, at))) => {
@@ -91,37 +94,38 @@ impl Replay {
     }
 }
 
-/// Finds new keys under a former policy, which a custodian that saw no move may still accept.
+/// Finds a home's new keys under a former policy, which a custodian that saw no move may still accept.
 ///
 /// A policy ends when two logs show a move, or when the approval of that move has run out: the
 /// home decides whether it ever moves a key. `replaced` has the time of each approval.
 pub(crate) fn compare(
+    home: &HomeId,
     logs: &ReplayedLogs<'_>,
     replaced: &BTreeMap<PolicyId, WallMs>,
     found: &mut Findings,
 ) {
     for (policy, replaced_ms) in replaced {
-        let ends = logs.values().filter_map(|(log, _)| log.end_of(policy));
+        let ends = logs.values().filter_map(|(log, _)| log.end_of(home, policy));
         let mut ends = Vec::from_iter(ends.map(|end| end.time_ms));
         ends.sort_unstable();
         let due_ms = replaced_ms.saturating_add(MOVE_MS);
         let end_ms = ends.get(1).map_or(due_ms, |moved_ms| due_ms.min(*moved_ms));
         // The day covers wrong clocks. A late share of an older key is no new key.
         let is_new = |key: &KeyId| {
-            let mut shares = logs.values().filter_map(|(log, _)| log.shares.get(key));
+            let mut shares = logs.values().filter_map(|(log, _)| log.share_of(home, key));
             shares.all(|share| share.stored_ms > end_ms.saturating_add(DAY_MS))
         };
-        let mut holders = BTreeMap::<KeyId, Vec<&str>>::new();
+        let mut holders = BTreeMap::<KeyId, Vec<_>>::new();
         for (custodian, (log, _)) in logs {
-            let under = log.shares.iter().filter(|(_, share)| share.policy == Some(*policy));
+            let under = log.shares_of(home).filter(|(_, share)| share.policy == Some(*policy));
             for (key, _) in under.filter(|(key, _)| is_new(key)) {
-                holders.entry(*key).or_default().push(custodian.as_str());
+                holders.entry(*key).or_default().push(*custodian);
             }
         }
         let mut accused = BTreeMap::<String, Vec<KeyId>>::new();
         for (key, by) in holders {
             // One log alone does not prove that the home sent the share.
-            let whom = if let [only] = by[..] { format!("home or {only}") } else { "home".into() };
+            let whom = if let [only] = by[..] { disputants(home, only) } else { home.to_string() };
             accused.entry(whom).or_default().push(key);
         }
         for (whom, keys) in accused {

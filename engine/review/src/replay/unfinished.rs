@@ -223,9 +223,15 @@ impl Replay {
     }
 
     /// Whether this custodian still holds a share whose erasure the home should have obtained.
-    fn awaits_home(&self, key: &KeyId, since_ms: WallMs, now_ms: WallMs) -> bool {
+    fn awaits_home(
+        &self,
+        (home, key): (&HomeId, &KeyId),
+        since_ms: WallMs,
+        now_ms: WallMs,
+    ) -> bool {
         let (due, stored) = (self.deletions.shares.get(key), self.shares.get(key));
         let is_held = match stored {
+            Some(share) if self.home_of(share) != Some(home) => false,
             Some(share) => share.destroyed.is_none() && !share.erased && !share.is_cancelled,
             // The entry that stored it was pruned, so a cancellation by officers would not show.
             None => self.from > 0 && due.is_some_and(|d| !d.is_settled && d.asked_ms.is_none()),
@@ -279,7 +285,8 @@ pub(crate) fn find_unfinished(
             continue;
         };
         let witnesses = BTreeSet::from_iter(sightings.iter().map(|(by, ..)| (*by).clone()));
-        let holding = logs.iter().filter(|(_, (log, _))| log.awaits_home(key, since_ms, now_ms));
+        let holding =
+            logs.iter().filter(|(_, (log, _))| log.awaits_home((home, key), since_ms, now_ms));
         let holders = BTreeSet::from_iter(holding.map(|(custodian, _)| (*custodian).clone()));
         let mut all = policies.iter().map(|known| &known.policy).chain(chartered.iter().copied());
         if all.any(|policy| policy.satisfied_by(&witnesses))
@@ -296,6 +303,6 @@ pub(crate) fn find_unfinished(
             names(&holders),
             counted(keys, "key"),
         );
-        found.add_about(Code::DeletionUnfinished, "home", id, what);
+        found.add_about(Code::DeletionUnfinished, home.as_str(), id, what);
     }
 }

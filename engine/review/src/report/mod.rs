@@ -14,6 +14,7 @@ use crate::checks::witnesses::AuditDate;
 use crate::checks::{
     charter::RevisionView,
     drills::DrillView,
+    homes::HomeAudit,
     register::{HomeChange, HomeSoftware},
     tenure::Tenure,
 };
@@ -23,19 +24,58 @@ use crate::finding::Finding;
 use crate::input::{Files, Party, Period, Volume};
 use crate::journal::entries::gaps;
 use crate::replay::tally::{ByReason, NodeSoftware};
-use quorate_core::types::{CustodianId, DeploymentId, NodeId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, HomeId, NodeId, WallMs};
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 
-/// The company that runs the home, as its signed descriptor states it.
+/// The company that runs a home, as its signed descriptor states it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Company {
     pub entity: String,
     pub jurisdiction: String,
+}
+
+/// One home, and what it recorded in the period.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HomeReport {
+    /// `None` if its descriptor is missing.
+    pub operator: Option<Company>,
+    /// When a revision of the charter first listed it, and when one removed it.
+    pub since_ms: Option<WallMs>,
+    pub until_ms: Option<WallMs>,
+    /// `None` without its journal, like `metadata` and `takedowns`.
+    pub events: Option<Vec<HomeChange>>,
+    pub metadata: Option<Metadata>,
+    pub takedowns: Option<u64>,
+    /// The program that each of its nodes ran at the end of the period.
+    pub software: BTreeMap<NodeId, HomeSoftware>,
+    pub drill: Option<DrillView>,
+}
+
+impl HomeReport {
+    fn new(home: &HomeAudit, party: Option<&Party>, period: Period) -> Self {
+        let company =
+            |p: &Party| Company { entity: p.entity.clone(), jurisdiction: p.jurisdiction.clone() };
+        let mut started = Vec::from_iter(home.register.iter().flat_map(|view| &view.software));
+        started.retain(|program| program.since_ms < period.to_ms);
+        started.sort_by_key(|program| program.since_ms);
+        let events = home.register.as_ref().map(|view| view.events.iter());
+        Self {
+            operator: party.map(company),
+            since_ms: home.since_ms,
+            until_ms: home.until_ms,
+            events: events.map(|all| all.filter(|e| period.has(e.time_ms)).cloned().collect()),
+            metadata: home.metadata.clone(),
+            takedowns: home.takedowns,
+            software: started.into_iter().map(|program| (program.node, program.clone())).collect(),
+            drill: home.drill.clone(),
+        }
+    }
 }
 
 /// The state of a log that the report is based on. See [`LogView`](crate::LogView).
@@ -62,21 +102,17 @@ pub struct LogPosition {
 pub struct Report {
     pub format: u32,
     pub deployment: DeploymentId,
-    /// `None` if the home's descriptor states no name.
+    /// The name in the descriptor of the oldest home that states one.
     pub service: Option<String>,
-    /// `None` if the home's descriptor is missing.
-    pub operator: Option<Company>,
+    /// The homes of any time in the period.
+    pub homes: BTreeMap<HomeId, HomeReport>,
     /// The companies that were custodians at any time in the period.
     pub custodians: BTreeMap<CustodianId, Tenure>,
     /// The charter's revisions of the period, oldest first.
     pub revisions: Vec<RevisionView>,
-    /// What the home recorded in the period. `None` without its journal.
-    pub home_events: Option<Vec<HomeChange>>,
-    /// The program that each node of the home ran at the end of the period.
-    pub home_software: BTreeMap<NodeId, HomeSoftware>,
     pub period: Period,
     pub date: AuditDate,
-    /// Until when both the logs and the home's receipts are complete. Later events may be missing.
+    /// Until when both the logs and the receipts of all homes are complete. Later events may be missing.
     pub complete_ms: WallMs,
     pub rule: String,
     pub checklist: Vec<ChecklistItem>,
@@ -86,7 +122,6 @@ pub struct Report {
     pub by_day: BTreeMap<u64, ByReason>,
     /// The decisions of the period, oldest first.
     pub decisions: Vec<Decision>,
-    pub drill: Option<DrillView>,
     pub disclosed: Option<BTreeMap<String, Volume>>,
     pub metadata: Option<Metadata>,
     pub unavailable: Vec<FreezeSpan>,
@@ -101,17 +136,15 @@ pub struct Report {
 /// Computes the report of `audit`, which must be the audit of `files`.
 pub fn report(audit: &Audit, parties: &[Party], files: &dyn Files) -> Report {
     let openings = openings::count(audit, files);
-    let company =
-        |p: &Party| Company { entity: p.entity.clone(), jurisdiction: p.jurisdiction.clone() };
-    let home = parties.iter().find(|p| p.home);
     let period = audit.period;
+    let party = |id: &HomeId| parties.iter().find(|p| p.home && p.name == id.as_str());
+    let mut homes = Vec::from_iter(audit.homes.iter());
+    homes.sort_by_key(|(_, home)| home.since_ms.unwrap_or(WallMs::MAX));
+    let service = homes.iter().find_map(|(id, _)| party(id)?.service_name.clone());
+    homes.retain(|(_, home)| home.overlaps(&period));
+    let journals_ms = audit.present_homes().filter_map(|(id, _)| audit.about.journals_ms.get(id));
     let mut custodians = audit.custodians.clone();
     custodians.retain(|_, tenure| tenure.overlaps(&period));
-    let mut started = Vec::from_iter(audit.home.iter().flat_map(|home| &home.software));
-    started.retain(|program| program.since_ms < period.to_ms);
-    started.sort_by_key(|program| program.since_ms);
-    let home_software =
-        started.into_iter().map(|program| (program.node, program.clone())).collect();
     let has_gaps = !gaps(audit).is_empty();
     let logs = audit.logs.iter().map(|(custodian, log)| {
         let position = LogPosition {
@@ -130,25 +163,22 @@ pub fn report(audit: &Audit, parties: &[Party], files: &dyn Files) -> Report {
     Report {
         format: FORMAT,
         deployment: audit.about.deployment,
-        service: home.and_then(|p| p.service_name.clone()),
-        operator: home.map(company),
+        service,
+        homes: homes
+            .into_iter()
+            .map(|(id, home)| (id.clone(), HomeReport::new(home, party(id), period)))
+            .collect(),
         custodians,
         revisions: audit.revisions.iter().filter(|r| period.has(r.time_ms)).cloned().collect(),
-        home_events: audit
-            .home
-            .as_ref()
-            .map(|home| home.events.iter().filter(|e| period.has(e.time_ms)).cloned().collect()),
         period: audit.period,
         date: audit.date,
-        complete_ms: audit.date.ms.min(audit.about.journal_ms.unwrap_or(WallMs::MAX)),
-        home_software,
+        complete_ms: journals_ms.copied().fold(audit.date.ms, WallMs::min),
         rule: audit.rule.clone(),
         checklist: audit.checklist.clone(),
         logs: logs.collect(),
         figures: figures::all(audit, &openings, has_gaps),
         by_day: openings.by_day,
         decisions: decisions::list(audit),
-        drill: audit.drill.clone(),
         disclosed: audit.disclosed.clone(),
         metadata: audit.metadata.clone(),
         unavailable: audit.unavailable.clone(),

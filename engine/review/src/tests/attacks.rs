@@ -333,7 +333,7 @@ fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
         parties: &w.parties,
         trust: &both_others(),
         results: None,
-        register: None,
+        registers: &registers(&[]),
         period: Period::ALL,
     });
     let found = examined.unwrap().findings;
@@ -431,7 +431,7 @@ fn a_result_contradicts_a_log_only_after_the_time_for_publishing_its_entry() {
             parties: &w.parties,
             trust: &w.trust(),
             results: Some(&results),
-            register: Some(&[]),
+            registers: &registers(&[]),
             period: Period::ALL,
         });
         let Audit { findings, inconclusive, .. } = audit.unwrap();

@@ -52,7 +52,8 @@ fn one_byte_changed_and_all_hashes_made_anew_is_found() {
     let mut w = World::honest();
     w.audited();
     let files = w.files();
-    let signed = |name: &&String| name.starts_with("logs/") || name.starts_with("home/receipts");
+    let signed =
+        |name: &&String| name.starts_with("logs/") || name.starts_with("homes/ae/receipts");
     for name in files.0.keys().filter(signed) {
         let len = files.0[name].len();
         for at in (0..len).step_by((len / 7).max(1)) {

@@ -33,7 +33,7 @@ fn accesses_join_the_custodians_answers_and_are_selected_by_chat_person_order_an
     let later = Audit { period: Period { from_ms: NOW + DAY, to_ms: u64::MAX }, ..audit };
     assert_eq!(accesses(&files, &later, &ALL).gaps.len(), 1);
     let mut no_journal = w.files();
-    no_journal.0.retain(|name, _| !name.starts_with("home/"));
+    no_journal.0.retain(|name, _| !name.starts_with("homes/"));
     assert!(!accesses(&no_journal, &w.audit_of(&no_journal).unwrap(), &ALL).gaps.is_empty());
     files.0.retain(|name, _| !name.starts_with("logs/ch/"));
     assert!(!accesses(&files, &w.audit_of(&files).unwrap(), &ALL).gaps.is_empty());

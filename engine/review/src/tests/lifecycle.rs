@@ -127,7 +127,7 @@ fn what_is_missing_is_inconclusive_and_never_clean() {
         "logs/ch/tile/entries/",
         "logs/ch/openings/0",
         "logs/ch/tile/0/",
-        "home/policies.json",
+        "homes/ae/policies.json",
     ] {
         let mut files = w.files();
         files.0.retain(|name, _| !name.starts_with(left_out));
@@ -160,7 +160,7 @@ fn the_report_counts_its_period_and_each_order_once() {
             parties: &w.parties,
             trust: &w.trust(),
             results: None,
-            register: Some(&[]),
+            registers: &registers(&[]),
             period: Period { from_ms, to_ms },
         };
         report(&examine(&asked).unwrap(), &w.parties, &files)
@@ -211,7 +211,8 @@ fn the_report_says_what_nodes_say_that_they_run() {
         let period = Period { from_ms: 0, to_ms };
         let (trust, results) = (&w.trust(), None);
         let (files, parties) = (&files, &w.parties[..]);
-        let asked = AuditRequest { files, parties, trust, results, register: None, period };
+        let asked =
+            AuditRequest { files, parties, trust, results, registers: &registers(&[]), period };
         let all = report(&examine(&asked).unwrap(), parties, files).logs;
         let runs = all[&custodian(w.logs[0].name)].running.clone().into_iter();
         let one = |(node, r): (u64, NodeSoftware)| (node, r.binary.0[0], r.entry);

@@ -62,6 +62,7 @@ fn answer(log: &mut Made, how: &dyn Fn(&str, &KeyId) -> ShareFound) -> Possessio
 /// The home's report on the decoy's released shares.
 fn decoys() -> Vec<DecoyShare> {
     let one = |name: &str| DecoyShare {
+        home: home(),
         custodian: custodian(name),
         key: key(50),
         answer: ShareAnswer::Good,
@@ -217,16 +218,16 @@ fn drilled() -> (World, DrillReport) {
         });
     }
     w.journal();
-    let report = DrillReport { made_ms: LATE, chat: CHAT, tries };
+    let report = DrillReport { made_ms: LATE, home: home(), chat: CHAT, tries };
     (w, report)
 }
 
 #[test]
 fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
     let (w, report) = drilled();
-    let audit = with(&w, DRILL, &report);
+    let audit = with(&w, &home_file(&home(), DRILL), &report);
     assert!(audit.clean(), "{:#?}\n{:?}", audit.findings, audit.inconclusive);
-    let seen = audit.drill.unwrap();
+    let seen = audit.homes[&home()].drill.clone().unwrap();
     assert_eq!((seen.authorised, seen.unauthorised), ((3, 3), (3, 3)));
     assert_eq!(audit.logs[&custodian("ch")].tally.released["drill"], 2);
 
@@ -246,14 +247,17 @@ fn a_drill_tries_every_smallest_set_and_every_largest_one_that_may_not() {
     for (code, change) in cases {
         let (w, mut report) = drilled();
         change(&mut report);
-        let first = with(&w, DRILL, &report);
+        let first = with(&w, &home_file(&home(), DRILL), &report);
         assert_eq!(codes(&first), [code]);
         report.made_ms += 1;
-        assert_ne!(with(&w, DRILL, &report).findings[0].id, first.findings[0].id);
+        assert_ne!(
+            with(&w, &home_file(&home(), DRILL), &report).findings[0].id,
+            first.findings[0].id
+        );
     }
     let (w, mut report) = drilled();
     report.tries.remove(4);
-    let audit = with(&w, DRILL, &report);
+    let audit = with(&w, &home_file(&home(), DRILL), &report);
     assert!(codes(&audit).is_empty() && !audit.clean());
 }
 

@@ -50,7 +50,7 @@ fn a_report_is_complete_only_until_its_journal_was_made() {
     let w = World::honest();
     let complete_ms = |journal_ms| {
         let mut audit = w.audit();
-        audit.about.journal_ms = Some(journal_ms);
+        audit.about.journals_ms.insert(home(), journal_ms);
         report(&audit, &w.parties, &w.files()).complete_ms
     };
     assert_eq!(complete_ms(NOW - HOUR), NOW - HOUR);
@@ -66,7 +66,7 @@ fn the_report_names_the_companies_and_lists_each_decision_once_without_its_reaso
     }
     let made = report_with(&w, &[]);
     assert_eq!(made.service.as_deref(), Some("Example Chat"));
-    assert_eq!(made.operator.as_ref().unwrap().entity, "Keys of ae");
+    assert_eq!(made.homes[&home()].operator.as_ref().unwrap().entity, "Keys of ae");
     assert_eq!(made.custodians[&custodian("is")].jurisdiction.as_deref(), Some("is"));
     let deciders = |what: &str| {
         let rows = made.decisions.iter().filter(|d| d.what.starts_with(what));

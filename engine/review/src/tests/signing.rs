@@ -155,7 +155,7 @@ impl Line {
         if self.entry.evidence.is_some() {
             return;
         }
-        self.entry.home.get_or_insert_with(home);
+        let home = self.entry.home.get_or_insert_with(home).clone();
         let account = self.first(DisclosedKind::Account).map_or(ANNA, AccountId);
         let (chat, at_ms) = (self.named_chat(), self.entry.time_ms);
         let what = match &self.entry.event {
@@ -165,7 +165,7 @@ impl Line {
                     .all(|line| line.entry.event.authority() != self.entry.event.authority())
                 {
                     let chats = vec![ChatRange { chat, from: 0, to: None }];
-                    self.attach_grant(Claims { account, chats, ..claims(at_ms, id) });
+                    self.attach_grant(Claims { home, account, chats, ..claims(at_ms, id) });
                 }
                 return;
             }

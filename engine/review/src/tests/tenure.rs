@@ -34,7 +34,7 @@ fn removing(number: u8) -> CharterRevision {
     CharterRevision { moves_from, write_margin: 0, ..kit::revision(number, &without_sg()) }
 }
 
-fn replacing() -> CharterRevision {
+pub(super) fn replacing() -> CharterRevision {
     CharterRevision { custodians: kit::revision(1, &policy()).custodians, ..removing(2) }
 }
 
@@ -70,7 +70,7 @@ fn assert_clean_but_unknown(audit: &Audit, state: TenureState, words: &str) {
 }
 
 /// Moves all keys away from `sg`, as far as the logs `at` know.
-fn finish_move(w: &mut World, at: &[&str], at_ms: u64) {
+pub(super) fn finish_move(w: &mut World, at: &[&str], at_ms: u64) {
     let batch = MoveBatch {
         hash: HexBytes([7; 32]),
         generation: 1,
@@ -217,9 +217,10 @@ fn the_write_margin_comes_from_the_charter_and_not_from_the_home() {
         );
         w.logs[..2].iter_mut().for_each(|log| log.store(LATE, CHAT, &[70]));
         let mut files = w.files();
-        let mut home: HomePolicies = read_json(&files, HOME_POLICIES).unwrap().unwrap();
+        let name = home_file(&home(), HOME_POLICIES);
+        let mut home: HomePolicies = read_json(&files, &name).unwrap().unwrap();
         home.policies[0].write_margin = 0;
-        files.0.insert(HOME_POLICIES.into(), serde_json::to_vec(&home).unwrap());
+        files.0.insert(name, serde_json::to_vec(&home).unwrap());
         Vec::from_iter(w.audit_of(&files).unwrap().findings.iter().map(|f| f.code))
     };
     assert_eq!((codes(0), codes(1)), (vec![], vec![Code::MarginLost]));
@@ -243,12 +244,12 @@ fn a_new_share_under_a_policy_that_a_move_has_ended_is_found() {
     assert_eq!(accused(&[], &NAMES, &|_| {}), NONE);
     assert_eq!(
         accused(&NAMES, &["sg"], &|_| {}),
-        ["stored_after_move sg", "old_policy_used home or sg"]
+        ["stored_after_move sg", "old_policy_used ae or sg"]
     );
-    assert_eq!(accused(&STAYING, &["sg"], &|_| {}), ["old_policy_used home or sg"]);
+    assert_eq!(accused(&STAYING, &["sg"], &|_| {}), ["old_policy_used ae or sg"]);
     assert_eq!(
         accused(&STAYING, &["is", "sg"], &|_| {}),
-        ["stored_after_move is", "old_policy_used home"]
+        ["stored_after_move is", "old_policy_used ae"]
     );
     // One log does not prove a move.
     assert_eq!(accused(&["ch"], &["is", "sg"], &|_| {}), NONE);
@@ -289,7 +290,7 @@ fn a_home_that_never_moves_must_stop_using_the_old_policy() {
         Vec::from_iter(found.iter().map(|f| format!("{} {}", f.code, f.whom)))
     };
     assert_eq!(codes(MOVE_MS), NONE);
-    assert_eq!(codes(MOVE_MS + 2 * DAY), ["old_policy_used home"]);
+    assert_eq!(codes(MOVE_MS + 2 * DAY), ["old_policy_used ae"]);
 }
 
 #[test]

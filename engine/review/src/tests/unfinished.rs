@@ -72,7 +72,7 @@ fn a_deletion_that_is_not_carried_out_is_a_finding_about_the_home_alone() {
     assert_eq!(w.codes(), ["deletion_unfinished"]);
     let findings = w.audit().findings;
     let Finding { whom, what, .. } = findings.iter().find(|f| f.counts()).unwrap();
-    assert_eq!(whom, "home");
+    assert_eq!(whom, "ae");
     assert!(what.starts_with("home ae has not") && what.contains("ch, is, sg can still"), "{what}");
     assert!(!what.contains(&short(&CHAT)) && !what.contains(&short(&ANNA)));
 }
@@ -225,6 +225,6 @@ fn an_invented_cancellation_names_its_custodian_and_excuses_nothing() {
         let named =
             |code| Vec::from_iter(findings.iter().filter(|f| f.code == code).map(|f| &*f.whom));
         assert_eq!(named(Code::DeletionInvented), NAMES[..2], "{n}");
-        assert_eq!(named(Code::DeletionUnfinished), ["home"], "{n}");
+        assert_eq!(named(Code::DeletionUnfinished), ["ae"], "{n}");
     }
 }

@@ -27,7 +27,7 @@ fn a_result_that_lacks_an_opened_key_is_inconclusive() {
         parties: &w.parties,
         trust: &w.trust(),
         results: Some(&[part]),
-        register: Some(&[]),
+        registers: &registers(&[]),
         period: Period::ALL,
     })
     .unwrap();
@@ -156,7 +156,7 @@ fn a_wrong_clock_or_an_old_journal_blames_nobody() {
     let dated = |w: &World, made_ms, journal_ms| {
         let mut files = w.files();
         let about: AuditInfo = read_json(&files, ABOUT).unwrap().unwrap();
-        let about = AuditInfo { made_ms, journal_ms: Some(journal_ms), ..about };
+        let about = AuditInfo { made_ms, journals_ms: [(home(), journal_ms)].into(), ..about };
         files.0.insert(ABOUT.into(), serde_json::to_vec(&about).unwrap());
         let audit = w.audit_of(&files).unwrap();
         assert_eq!(

@@ -16,6 +16,7 @@ use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::*;
 use quorate_log::{Event, *};
 use quorate_protocol::api::audit::SubmittedOrders;
+use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::peer::Receipt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +47,7 @@ impl Files for Named {
     }
 }
 
-fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
+pub(super) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).unwrap()
 }
 pub(super) fn key(n: u8) -> KeyId {
@@ -57,6 +58,11 @@ pub(super) fn custodian(name: &str) -> CustodianId {
 }
 pub(super) fn home() -> HomeId {
     HomeId::new("ae").unwrap()
+}
+
+/// The registers of an audit in which only the first home has one.
+pub(super) fn registers(entries: &[RegisterEntry]) -> BTreeMap<HomeId, Vec<RegisterEntry>> {
+    [(home(), entries.to_vec())].into()
 }
 
 /// An entry under construction, with its disclosed fields.
@@ -342,7 +348,7 @@ pub(super) struct World {
     pub(super) former: BTreeMap<&'static str, Note>,
 }
 
-fn party(name: &str, n: u8) -> Party {
+pub(super) fn party(name: &str, n: u8) -> Party {
     let log = NAMES.iter().position(|c| *c == name);
     let made = |name| Made { name, lines: Vec::new() };
     Party {
@@ -404,6 +410,7 @@ impl World {
             });
             for chat in [CHAT, OTHER] {
                 log.put(Event::ChatStatement(link(0, "genesis")), T0, |l| {
+                    l.entry.home = Some(home());
                     l.chat(chat);
                     l.person(ANNA, PHONE);
                 });
@@ -477,8 +484,8 @@ impl World {
                 made_ms: NOW,
                 parties: self.parties.iter().map(|p| p.name.clone()).collect(),
                 ended: BTreeSet::new(),
-                journal_ms: Some(NOW),
-                inputs: former.chain([(receipts_file(0), Check::Receipts)]).collect(),
+                journals_ms: [(home(), NOW)].into(),
+                inputs: former.chain([(receipts_file(&home(), 0), Check::Receipts)]).collect(),
                 missing: Vec::new(),
             }),
         );
@@ -491,8 +498,8 @@ impl World {
         };
         let policies = vec![line];
         let home_policies = HomePolicies { home: home(), policies };
-        out.insert(HOME_POLICIES.into(), json(&home_policies));
-        out.insert(receipts_file(0), json(&self.receipts));
+        out.insert(home_file(&home(), HOME_POLICIES), json(&home_policies));
+        out.insert(receipts_file(&home(), 0), json(&self.receipts));
         let served = Document { hash: DocumentHash([1; 32]), name: "ruling.pdf".into() };
         out.insert(DOCUMENTS.into(), json(&[served]));
         let answers = self.logs.iter().map(Made::empty_answer).collect();
@@ -508,7 +515,10 @@ impl World {
             releases: BTreeSet::new(),
         };
         let tries = drill_sets(&policy).into_iter().map(tried).collect();
-        out.insert(DRILL.into(), json(&DrillReport { made_ms: NOW, chat: CHAT, tries }));
+        out.insert(
+            home_file(&home(), DRILL),
+            json(&DrillReport { made_ms: NOW, home: home(), chat: CHAT, tries }),
+        );
         for log in &self.logs {
             log.write(out);
             let note = log.checkpoint();
@@ -544,7 +554,14 @@ impl World {
         let lines = self.logs.iter().flat_map(|log| &log.lines);
         let released = lines.filter(|line| line.entry.kind() == EntryKind::OrderRelease);
         let keys = released.flat_map(|line| &line.entry.keys).map(|line| line.key).collect();
-        ResultPart { order: self.order, made_ms: T0 + 8 * DAY, volumes, keys, releases }
+        ResultPart {
+            home: home(),
+            order: self.order,
+            made_ms: T0 + 8 * DAY,
+            volumes,
+            keys,
+            releases,
+        }
     }
 
     pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Audit, String> {
@@ -553,7 +570,7 @@ impl World {
             parties: &self.parties,
             trust: &self.trust(),
             results: Some(&[self.result()]),
-            register: Some(&[]),
+            registers: &registers(&[]),
             period: Period::ALL,
         })
     }

@@ -134,7 +134,7 @@ fn omissions(audit: &Audit, test: &TestRecord) -> Result<Vec<String>, String> {
             _ => {}
         }
     }
-    let reported = count("home_restored", "home");
+    let reported = audit.findings.iter().filter(|f| f.code == "home_restored").count();
     missing.extend((reported < restores).then(|| format!("{restores} restores, but {reported}")));
     Ok(missing)
 }
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn the_audit_must_report_a_restore_and_a_custodian_that_is_gone() {
         let dir = Directory::new("audit-omissions");
-        let mut restored = audit(&[("home_restored", "home")]);
+        let mut restored = audit(&[("home_restored", "ae")]);
         restored["findings"][0]["severity"] = json!("note");
         assert_eq!(verdict(&dir, "restore", &restored), True);
         assert_eq!(verdict(&dir, "restore", &audit(&[])), False);

@@ -166,7 +166,7 @@ impl Custodian {
         let home_service = part!(
             HomeService {
                 pool, replica, trust, publisher, chains, readiness, takeovers, shares, erasures,
-                moves, options
+                moves, options, signing
             }
             with { homes: given.homes }
             default { limits }

@@ -37,6 +37,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
 use quorate_protocol::PROTOCOL_VERSION;
+use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{
     AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest, FEED_HOLD_MS,
     Feed, OrderAccountsReply, RegisterRequest, RegisterSeen, ReleaseReply, ReleaseRequest,
@@ -104,6 +105,7 @@ pub struct HomeService {
     pub(crate) shares: Arc<Shares>,
     pub(crate) erasures: Arc<Erasures>,
     pub(crate) moves: Arc<Moves>,
+    pub(crate) signing: Arc<Signing>,
     pub(crate) homes: KnownHomes,
     /// By the name of the calling cluster, so that no home can take the places of another.
     pub(crate) limits: Mutex<BTreeMap<String, Arc<RequestLimits>>>,
@@ -401,7 +403,7 @@ impl HomeService {
             CustodianCall::OrderAccounts(r, reply) => {
                 approved(&r.home, r.deployment)?;
                 self.replica.consensus.read_index().await?;
-                reply.send(self.order_accounts(&r.order).map_err(busy)?)
+                reply.send(self.order_accounts(&r.order, &r.home)?)
             }
             CustodianCall::Prove(r, reply) => {
                 approved(&r.home, r.deployment)?;
@@ -414,13 +416,23 @@ impl HomeService {
         Ok((replied, None))
     }
 
-    /// Returns the chats of an order's accounts, if the order allows releases now.
-    fn order_accounts(&self, id: &OrderId) -> Result<Option<OrderAccountsReply>, KvError> {
+    /// Tells a home its part of an order, if the order allows releases now.
+    fn order_accounts(
+        &self,
+        id: &OrderId,
+        home: &HomeId,
+    ) -> RequestResult<Option<OrderAccountsReply>> {
         let clock_ms = self.replica.now();
-        self.replica.view(|kv| {
+        let found = self.replica.view(|kv| {
             let now_ms = Log::load(kv)?.time_for(clock_ms);
             quorate_custody::order_accounts(kv, id, COOL_OFF_MS_MIN, now_ms)
-        })
+        });
+        let Some(found) = found.map_err(busy)? else { return Ok(None) };
+        let (place, log_key) = (&self.replica.place, &self.signing.keys()?.log);
+        let (of, by) = ((&place.deployment, id), (&place.custodian, log_key));
+        let list = SealedChats::new(of, by, &found.homes, &found.recipient, &mut rand::rng());
+        let (chats, devices) = found.part_of(home);
+        Ok(Some(OrderAccountsReply { chats, devices, list: list.map_err(invalid)? }))
     }
 
     async fn read_inventory<T: Send + 'static>(

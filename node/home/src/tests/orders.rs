@@ -19,7 +19,7 @@ use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
 use quorate_protocol::api::disclosure::{
-    Disclosed, ExecuteOrder, Manifest, Part, Withheld, open_result, read_order,
+    Disclosed, ExecuteOrder, Manifest, Part, Withheld, open_result, read_listing, read_order,
 };
 use quorate_protocol::api::objects::BeginUpload;
 use quorate_protocol::peer::{FreezeScope, KeyRef};
@@ -83,11 +83,13 @@ async fn ask(
 /// The whole result, opened by its recipient.
 async fn result(w: &World, signed_order: &Envelope) -> (Vec<Manifest>, Vec<Disclosed>) {
     let (id, order, _) = read_order(signed_order, &DEPLOYMENT).unwrap();
-    let mut parts = Vec::new();
-    for chat in &order.scope.chats {
-        parts.push(ask(w, signed_order, *chat).await.unwrap());
+    let mut parts = vec![ask(w, signed_order, None).await.unwrap()];
+    for chat in read_listing(&id, &DEPLOYMENT, &parts[0]).unwrap().chats {
+        parts.push(ask(w, signed_order, chat).await.unwrap());
     }
-    open_result((&id, &order), &DEPLOYMENT, &parts, &recipient()).unwrap()
+    let (_, manifests, records) =
+        open_result((&id, &order), &DEPLOYMENT, &parts, &recipient()).unwrap();
+    (manifests, records)
 }
 
 fn key_of(w: &World, chat: ChatId, epoch: EpochNo) -> KeyRef {
@@ -173,7 +175,6 @@ async fn what_is_not_disclosed_is_named() {
     let blocking = ["br", "ch", "is"];
     blocking.iter().for_each(|name| w.net.get(name).advance_clock(120_000));
     let (chat, sent) = written(&w).await;
-    // This chat sorts last: chats are ordered by id.
     let elsewhere = ChatId([0xff; 32]);
     let signed_order = signed_order(&[chat, elsewhere], 0, u64::MAX);
     approve(&w, &signed_order, &ALL).await;
@@ -182,7 +183,7 @@ async fn what_is_not_disclosed_is_named() {
     assert_eq!(found, [0, 1, 2], "the profile and the first epoch");
     assert_eq!(records[1].sent_ms, sent[0]);
     let of = |chat| manifests.iter().find(|m| m.chat == chat).unwrap();
-    assert!(of(chat).held && !of(elsewhere).held);
+    assert!(of(chat).held && manifests.len() == 1, "no custodian knows the other chat");
     let named = |m: &Manifest| -> Vec<_> {
         let all = m.withheld.iter();
         all.map(|e| (e.epoch, e.why, e.records)).collect()

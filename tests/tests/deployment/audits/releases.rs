@@ -53,7 +53,7 @@ fn an_audit_names_every_party_whose_program_is_in_no_release() {
 
     let with = |manifest, key| run(&world, &kept, &["--releases", manifest, "--release-key", key]);
     assert_eq!(with(text(&current), &wrong).code, Some(2));
-    let everybody = BTreeSet::from_iter(CUSTODIANS.into_iter().chain(["home"]));
+    let everybody = BTreeSet::from_iter(CUSTODIANS.into_iter().chain(["ae"]));
     until(
         || with(text(&older), public),
         |code, audit| code == Some(1) && unpublished(audit) == everybody,

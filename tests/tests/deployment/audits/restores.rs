@@ -56,19 +56,20 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
 
     simulated::skip(13 * HOURS);
     let audit = value(run(&world, &kept, &[]), 1);
-    assert_eq!(findings(&audit), [("disclosure_lost", "home"), ("home_restored", "home")]);
+    assert_eq!(findings(&audit), [("disclosure_lost", HOME), ("home_restored", HOME)]);
     assert_eq!(audit["inconclusive"], json!([]));
-    assert!(audit["home"]["restores"][0]["receipts_lost"].as_u64() > Some(0), "{}", audit["home"]);
-    assert_eq!(audit["home"]["software"][0]["node"], 1);
+    let register = &audit["homes"][HOME]["register"];
+    assert!(register["restores"][0]["receipts_lost"].as_u64() > Some(0), "{register}");
+    assert_eq!(register["software"][0]["node"], 1);
 
     enter(&world, "2");
     world.quorate_ok(&["home", "backup", "target"]);
     let audit = value(run(&world, &kept, &[]), 0);
-    let events = audit["home"]["events"].as_array().unwrap();
+    let events = audit["homes"][HOME]["register"]["events"].as_array().unwrap();
     assert_eq!(Vec::from_iter(events.iter().map(|e| &e["kind"])), ["restore", "backup_gap"]);
     assert_eq!(audit["metadata"]["accounts"], 6);
     let fresh = value(run(&world, &world.scratch().join("fresh"), &[]), 0);
-    assert_eq!(findings(&fresh), [("home_restored", "home")]);
+    assert_eq!(findings(&fresh), [("home_restored", HOME)]);
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn each_rollback_of_a_home_is_a_finding_of_its_own() {
         with_disk(&world, |data| replace_dir(&image, data));
         simulated::skip(HOURS);
         let audit = value(run(&world, &kept, &[]), 1);
-        assert!(findings(&audit).iter().all(|f| *f == ("home_rolled_back", "home")), "{audit}");
+        assert!(findings(&audit).iter().all(|f| *f == ("home_rolled_back", HOME)), "{audit}");
         let say = ["--by", "Ada", "--reason", "a test", "--key", text(&key), "--keep", text(&kept)];
         world.quorate_ok(&[&["audit", "acknowledge", "home_rolled_back"][..], &say].concat());
         value(run(&world, &kept, &[]), 0);
@@ -132,7 +133,7 @@ fn an_unsigned_or_edited_journal_is_refused() {
         ["audit", "export", "--key", text(&key), "--keep", text(&kept), "--out", text(&bundle)];
     world.quorate_ok(&export);
     value(verify_edited(&world, &bundle, |_| {}), 0);
-    for name in ["home/register.json", "home/journal.json"] {
+    for name in ["homes/ae/register.json", "homes/ae/journal.json"] {
         let edited =
             verify_edited(&world, &bundle, |files| drop(files.insert(name.into(), "[]".into())));
         could_not_tell(edited, "policies", "its journal is refused");

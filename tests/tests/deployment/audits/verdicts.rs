@@ -298,9 +298,9 @@ fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
     for (removed, check, words) in [
         ("logs/ch/former", "history", "--keep DIR"),
         ("possession/", "possession", "quorate audit possession"),
-        ("drill.json", "drill", "quorate audit drill"),
-        ("home/receipts/", "receipts", "quorate audit journal"),
-        ("home/register.json", "register", "quorate audit journal"),
+        ("homes/ae/drill.json", "drill", "quorate audit drill"),
+        ("homes/ae/receipts/", "receipts", "quorate audit journal"),
+        ("homes/ae/register.json", "register", "quorate audit journal"),
         ("logs/ch/witnessed/", "witnesses", "no valid answer"),
         ("logs/sg/", "logs", NO_SG),
         ("descriptors/sg.json", "logs", NO_SG),
@@ -310,7 +310,7 @@ fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
     }
     let both = verify_edited(&world, &bundle, |files| {
         files.get_mut("logs/ch/checkpoint").unwrap().clear();
-        files.remove("drill.json");
+        files.remove("homes/ae/drill.json");
     });
     value(both, 1);
     let shown = world.quorate(&["audit", "verify", text(&bundle.with_extension("edited"))]).out;

@@ -6,7 +6,7 @@
 use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
 use crate::simulated;
-use crate::world::{HOME, World, eventually, message, node, offline, topology};
+use crate::world::{World, eventually, message, node, offline, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
 use serde_json::Value;
@@ -182,17 +182,14 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let answer = answer.unwrap();
     assert!(answer.contains("2 records"), "{answer}");
     refused(world.quorate(&execute), "is there already");
-    let sealed = std::fs::read_to_string(dir.join("part-000001.json")).unwrap();
+    let sealed = std::fs::read_to_string(dir.join("part-000002.json")).unwrap();
     assert!(!sealed.contains("in scope"), "the home's operator reads it");
 
     report_counts(&world, &officers, &dir);
 
     // The recipient gets only the records within the order's chat and dates.
-    let home = world.dir().join(HOME).join("descriptor.json");
-    let open = |dir: &Path| {
-        let with = ["--key", text(&key), "--descriptor", text(&home)];
-        world.quorate(&[&["order", "open-result", text(dir)][..], &with].concat())
-    };
+    let open =
+        |dir: &Path| world.quorate(&["order", "open-result", text(dir), "--key", text(&key)]);
     let answer = done(open(&dir));
     assert!(answer.contains("fingerprint"), "{answer}");
     let read = std::fs::read(dir.join("records.json")).unwrap();
@@ -224,7 +221,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         assert!(!altered.join("records.files").exists());
     };
     let rewritten = |dir: &Path, from: &str, to: &str| {
-        let part = dir.join("part-000001.json");
+        let part = dir.join("part-000002.json");
         let text = std::fs::read_to_string(&part).unwrap();
         assert!(text.contains(from), "{from}");
         std::fs::write(&part, text.replacen(from, to, 1)).unwrap();
@@ -232,7 +229,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let signature = "the signature is not by";
     let dates = |d: &Path| rewritten(d, "\\\"epoch\\\":0", "\\\"epoch\\\":1");
     change("another-epoch", &dates, signature);
-    let gone = |d: &Path| std::fs::remove_file(d.join("part-000001.json")).unwrap();
+    let gone = |d: &Path| std::fs::remove_file(d.join("part-000002.json")).unwrap();
     change("a-part-less", &gone, "incomplete");
     let part: Value = serde_json::from_str(&sealed).unwrap();
     let record = part["part"]["records"][0].as_str().unwrap();
@@ -249,12 +246,14 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         std::fs::write(&path, bytes).unwrap();
     };
     change("another-photo", &chunk, "is not the chunk that the object has there");
-    let custodian = world.dir().join("ch").join("descriptor.json");
-    let with = ["--key", text(&key), "--descriptor", text(&custodian)];
-    let args = [&["order", "open-result", text(&dir)][..], &with].concat();
-    refused(world.quorate(&args), "the result is refused");
+    let by_custodian = |d: &Path| {
+        let listing = d.join("part-000001.json");
+        let text = std::fs::read_to_string(&listing).unwrap();
+        std::fs::write(listing, text.replace(r#"\"home\":\"ae"#, r#"\"home\":\"ch"#)).unwrap();
+    };
+    change("another-home", &by_custodian, "the result is refused");
 
-    // The custodians' logs name the order, released or refused.
+    // The custodians' logs name the order. Without a quorum, the home asked for no key.
     for custodian in ["ch", "is"] {
         let at = node(custodian, 1);
         world.d.stop(&at).unwrap();
@@ -271,7 +270,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         assert!(under.iter().all(|e| e.event.order().unwrap().to_string() == id));
         let (released, refused): (Vec<_>, Vec<_>) = under.iter().partition(|e| e.refused.is_none());
         assert!(!released.is_empty(), "{custodian} did not release");
-        assert_eq!(refused.is_empty(), custodian == "ch", "{under:?}");
+        assert!(refused.is_empty(), "{under:?}");
     }
 }
 
@@ -390,11 +389,8 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     assert!(answer.unwrap().contains("2 records"));
     audit_needs_result_and_document(&world, &dir);
 
-    let home = world.dir().join(HOME).join("descriptor.json");
-    let open = |dir: &Path| {
-        let with = ["--key", text(&key), "--descriptor", text(&home)];
-        world.quorate(&[&["order", "open-result", text(dir)][..], &with].concat())
-    };
+    let open =
+        |dir: &Path| world.quorate(&["order", "open-result", text(dir), "--key", text(&key)]);
     done(open(&dir));
     let read = std::fs::read(dir.join("records.json")).unwrap();
     let read: Value = serde_json::from_slice(&read).unwrap();

@@ -237,7 +237,7 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     }
     skip(2 * HOUR);
     tester.exits(0, &format!("order execute {scratch}/order --out {scratch}/result"));
-    let keys = format!("--key {scratch}/court.key --descriptor {dir}/{HOME}/descriptor.json");
+    let keys = format!("--key {scratch}/court.key");
     let shown = tester.exits(0, &format!("order open-result {scratch}/result {keys}")).out;
     assert!(shown.contains("a pending deletion hides content"), "{shown}");
     let result = std::fs::read(world.scratch().join("result/records.json")).unwrap();

@@ -2,8 +2,10 @@
 
 mod accounts;
 mod attacks;
+mod audits;
 mod false_claims;
 mod moves;
+mod orders;
 mod setup;
 mod users;
 

@@ -120,8 +120,16 @@ fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
     let signed_order = signed_order(&recipient(1).public());
     let (id, order, public) = read_order(&signed_order, &D).unwrap();
     assert_eq!(public, recipient(1).public());
-    let open = |parts: &[Part], key: u8| open_result((&id, &order), &D, parts, &recipient(key));
-    let (manifests, records) = open(&whole(&id), 1).unwrap();
+    let (home, chats) = (HomeId::new("ae").unwrap(), order.scope.chats.clone());
+    let listing =
+        Listing { deployment: D, home, order: id, made_ms: 5_000, chats, lists: Vec::new() };
+    let manifest = serde_json::to_string(&listing).unwrap();
+    let first = [Part { manifest, encapsulated: String::new(), records: Vec::new() }];
+    let open = |parts: &[Part], key: u8| {
+        open_result((&id, &order), &D, &[&first[..], parts].concat(), &recipient(key))
+    };
+    assert!(open_result((&id, &order), &D, &whole(&id), &recipient(1)).is_err(), "no listing");
+    let (_, manifests, records) = open(&whole(&id), 1).unwrap();
     assert_eq!(manifests.len(), 3);
     let found: Vec<_> = records.iter().map(|r| (r.message, r.sent_ms)).collect();
     assert_eq!(found, [(1, 1_000), (3, 1_500), (9, 1_999)]);

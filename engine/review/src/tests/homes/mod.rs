@@ -1,3 +1,4 @@
 //! The checks of what homes report.
 
 mod register;
+mod several;

@@ -1,7 +1,7 @@
 //! The home's register: disclosures of metadata, restores and rollbacks.
 
-use crate::*;
 use crate::tests::world::*;
+use crate::*;
 use quorate_authz::officers::DocumentHash;
 use quorate_core::types::*;
 use quorate_log::{Event, *};
@@ -88,13 +88,13 @@ impl Home {
 
     fn audit_of(&self, period: Period) -> Audit {
         let mut files = self.w.files();
-        files.0.insert(TAKEDOWNS.into(), b"{}".into());
+        files.0.insert(home_file(&home(), TAKEDOWNS), b"{}".into());
         examine(&AuditRequest {
             files: &files,
             parties: &self.w.parties,
             trust: &self.w.trust(),
             results: Some(&[self.w.result()]),
-            register: Some(&self.entries),
+            registers: &registers(&self.entries),
             period,
         })
         .unwrap()
@@ -117,7 +117,7 @@ fn disclosures_are_counted_and_none_can_be_taken_back() {
     (1..=3).for_each(|n| h.enter(n, disclosure(n)));
     let whole = h.audit();
     assert!(whole.clean(), "{:#?}", whole.findings);
-    assert_eq!(whole.home.unwrap().witnessed_ms, Some(at(3)));
+    assert_eq!(whole.homes[&home()].register.clone().unwrap().witnessed_ms, Some(at(3)));
     let metadata = whole.metadata.unwrap();
     assert_eq!((metadata.disclosures, metadata.accounts, metadata.records), (3, 6, 30));
     assert_eq!((metadata.by_category["times"], metadata.by_category["kind 2"]), (3, 1));
@@ -125,16 +125,16 @@ fn disclosures_are_counted_and_none_can_be_taken_back() {
     assert_eq!(part.metadata.unwrap().accounts, 2);
 
     h.entries.pop();
-    assert_eq!(h.found(), ["home_rolled_back: home", "register_withdrawn: home"]);
+    assert_eq!(h.found(), ["home_rolled_back: ae", "register_withdrawn: ae"]);
     h.enter(4, disclosure(4));
-    assert_eq!(h.found(), ["home_rolled_back: home", "register_withdrawn: home"]);
+    assert_eq!(h.found(), ["home_rolled_back: ae", "register_withdrawn: ae"]);
 }
 
 #[test]
 fn entries_that_custodians_have_not_recorded_are_found() {
     let mut h = Home::new();
     h.enter_at(1, disclosure(1), 2);
-    assert_eq!(h.found(), ["register_unwitnessed: home or sg"]);
+    assert_eq!(h.found(), ["register_unwitnessed: ae or sg"]);
     let first = h.audit().findings.remove(0).id;
     h.enter_at(2, disclosure(2), 2);
     assert_ne!(h.audit().findings[0].id, first);
@@ -142,15 +142,15 @@ fn entries_that_custodians_have_not_recorded_are_found() {
     let mut skipped = Home::new();
     skipped.enter_at(1, disclosure(1), 0);
     skipped.enter(2, checkpoint());
-    assert_eq!(skipped.found(), ["register_unwitnessed: home"]);
+    assert_eq!(skipped.found(), ["register_unwitnessed: ae"]);
 
     let mut h = Home::new();
     let binary = HexBytes([7; 32]);
     h.enter_at(1, HomeEvent::Program { node: 2, version: "1".into(), binary }, 0);
     assert!(h.audit().clean());
-    assert_eq!(h.audit().home.unwrap().software[0].binary, binary);
+    assert_eq!(h.audit().homes[&home()].register.clone().unwrap().software[0].binary, binary);
     h.enter_at(2, checkpoint(), 0);
-    assert_eq!(h.found(), ["register_unwitnessed: home"]);
+    assert_eq!(h.found(), ["register_unwitnessed: ae"]);
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn a_restore_excuses_only_its_own_time() {
     };
     let audit = restored(|_| {}, |_| {}).audit();
     assert!(audit.clean(), "{:#?}", audit.findings);
-    assert_eq!((audit.findings[0].code, &*audit.findings[0].whom), (Code::HomeRestored, "home"));
-    assert_eq!(audit.home.unwrap().restores[0].receipts_lost, 1);
+    assert_eq!((audit.findings[0].code, &*audit.findings[0].whom), (Code::HomeRestored, "ae"));
+    assert_eq!(audit.homes[&home()].register.clone().unwrap().restores[0].receipts_lost, 1);
     for h in [restored(|h| h.release(3), |_| {}), restored(|_| {}, |h| h.release(9))] {
         assert_eq!(h.found(), ["release_without_receipt: ch"]);
     }
@@ -176,7 +176,7 @@ fn a_restore_excuses_only_its_own_time() {
         h.entries.pop();
         h.enter(2, checkpoint());
     };
-    assert_eq!(restored(earlier_rollback, |_| {}).found(), ["home_rolled_back: home"]);
+    assert_eq!(restored(earlier_rollback, |_| {}).found(), ["home_rolled_back: ae"]);
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_restore_cannot_be_invented_or_backdated() {
     assert_eq!(backdated.found(), ["release_without_receipt: ch"]);
     h.entries.pop();
     h.enter(5, declared);
-    assert_eq!(h.found(), ["home_rolled_back: home"]);
+    assert_eq!(h.found(), ["home_rolled_back: ae"]);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn a_disclosure_that_a_restore_lost_must_be_entered_again() {
     h.enter(2, disclosure(1));
     h.restore(3, 1);
     h.enter(4, disclosure(2));
-    assert_eq!(h.found(), ["disclosure_lost: home"]);
+    assert_eq!(h.found(), ["disclosure_lost: ae"]);
     h.enter(5, disclosure(1));
     assert!(h.audit().clean());
 }
@@ -253,18 +253,18 @@ fn a_takeover_without_a_restore_excuses_only_what_the_other_cluster_did() {
         h.enter(3, HomeEvent::Takeover { number: 1, backup_ms: Some(at(0)) });
         h.release(4);
         h.entries.truncate(1);
-        assert!(h.found().contains(&"home_rolled_back: home".to_owned()));
+        assert!(h.found().contains(&"home_rolled_back: ae".to_owned()));
         h.log_takeover(5, 2);
         h.enter(5, HomeEvent::Takeover { number: 2, backup_ms: None });
         h.found()
     };
     assert_eq!(reversed(&mut h.clone()), [""; 0]);
     h.enter(1, checkpoint());
-    assert_eq!(reversed(&mut h), ["home_rolled_back: home"]);
+    assert_eq!(reversed(&mut h), ["home_rolled_back: ae"]);
 
     let mut undeclared = Home::new();
     undeclared.log_takeover(1, 1);
-    assert_eq!(undeclared.found(), ["home_rolled_back: home"]);
+    assert_eq!(undeclared.found(), ["home_rolled_back: ae"]);
 }
 
 #[test]
@@ -274,14 +274,14 @@ fn a_rollback_is_the_homes_and_a_second_one_is_another_finding() {
         h.release(hour);
         h.enter(hour + 1, checkpoint());
         h.entries.pop();
-        assert_eq!(h.found(), ["home_rolled_back: home"]);
+        assert_eq!(h.found(), ["home_rolled_back: ae"]);
         h.audit().findings.remove(0).id
     };
     let (first, second) = (roll_back(1), roll_back(3));
     assert_ne!(first, second);
     h.release(7);
     h.enter(8, checkpoint());
-    assert_eq!(h.found(), ["home_rolled_back: home", "release_without_receipt: ch"]);
+    assert_eq!(h.found(), ["home_rolled_back: ae", "release_without_receipt: ch"]);
     assert_eq!(h.audit().findings[0].id, second);
 }
 
@@ -290,14 +290,22 @@ fn one_custodian_cannot_have_the_home_blamed() {
     let mut h = Home::new();
     h.enter_at(1, checkpoint(), 1);
     h.entries.pop();
-    assert_eq!(h.found(), ["register_disputed: home or ch"]);
+    assert_eq!(h.found(), ["register_disputed: ae or ch"]);
 }
 
 #[test]
 fn a_checkpoint_shows_a_gap_in_backups_and_fixes_the_takedowns() {
     let mut h = Home::new();
-    let gaps =
-        |h: &Home| h.audit().home.unwrap().events.iter().filter(|e| e.kind == "backup_gap").count();
+    let gaps = |h: &Home| {
+        h.audit().homes[&home()]
+            .register
+            .clone()
+            .unwrap()
+            .events
+            .iter()
+            .filter(|e| e.kind == "backup_gap")
+            .count()
+    };
     for (hour, expected) in [(26, 0), (27, 1)] {
         let (state, takedowns) = (StatementHash::default(), vec![(at(1), 2)]);
         h.enter(hour, HomeEvent::Checkpoint { state, backup_ms: Some(at(0)), takedowns });

@@ -13,7 +13,7 @@ mod objects;
 mod scope;
 
 use crate::context::Context;
-use crate::error::{Result, invalid, unavailable};
+use crate::error::{Result, unavailable};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::{Shard, blocking};
 use base64::Engine as _;
@@ -114,15 +114,12 @@ async fn part(
     Ok(part)
 }
 
-/// Builds the part that lists the chats of the order's accounts.
+/// Builds the part that lists this home's chats under the order.
 async fn listing(cx: &Context, request: &ExecuteOrder) -> Result<Part> {
-    let OrderScope { id, order, made_ms, .. } = in_force(cx, request)?;
-    if order.scope.accounts.is_empty() {
-        return Err(invalid(format!("order {id} names no account; name one of its chats")));
-    }
-    let Accounts { chats, answered, .. } = resolve_accounts(cx, &id, &order).await?;
+    let OrderScope { id, made_ms, .. } = in_force(cx, request)?;
+    let Accounts { chats, lists, .. } = resolve_accounts(cx, &id).await?;
     let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
-    let listing = Listing { deployment, home, order: id, made_ms, chats, answered };
+    let listing = Listing { deployment, home, order: id, made_ms, chats, lists };
     let manifest = serde_json::to_string(&listing).map_err(unavailable)?;
     Ok(Part { manifest, encapsulated: String::new(), records: Vec::new() })
 }

@@ -9,29 +9,31 @@ use crate::operations::disclosure::keys::too_few_releases;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
+use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
+use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{OrderAccountsReply, OrderAccountsRequest, Refusal, to_custodian};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Timeout for custodians' answers.
 const ORDER_MS_MAX: u64 = 4_000;
 
-/// The chats and devices of an order's accounts.
+/// This home's part of an order.
 pub struct Accounts {
-    /// Chats that at least one custodian releases under the order.
+    /// This home's chats that at least one custodian releases under the order.
     pub chats: BTreeSet<ChatId>,
     /// Devices that a quorum confirms.
     pub devices: BTreeSet<DeviceId>,
-    /// The custodians that answered.
-    pub answered: BTreeSet<CustodianId>,
+    /// The lists of the custodians that answered, which only the order's recipient can read.
+    pub lists: Vec<SealedChats>,
 }
 
-/// Asks every custodian about an order's accounts. Fails unless a quorum has approved the order.
-pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Result<Accounts> {
+/// Asks every custodian about an order's chats. Fails unless a quorum has approved the order.
+pub async fn resolve_accounts(cx: &Context, id: &OrderId) -> Result<Accounts> {
     let request = to_custodian::OrderAccounts(OrderAccountsRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,
@@ -40,9 +42,16 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
     let policy = &cx.current_policy();
     let (mut replies, mut refused) =
         (BTreeMap::<CustodianId, OrderAccountsReply>::new(), Vec::new());
-    let mut unreachable = BTreeSet::new();
+    let (mut unreachable, mut lied) = (BTreeSet::new(), BTreeSet::new());
+    // The recipient would not count such a list.
+    let is_false = |custodian: &CustodianId, list: &SealedChats| {
+        let key = cx.custodians.log_key(custodian);
+        list.custodian != *custodian
+            || !key.is_some_and(|key| list.is_by((&cx.config.deployment, id), &key))
+    };
     for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
         match value {
+            Ok(Some(value)) if is_false(&custodian, &value.list) => drop(lied.insert(custodian)),
             Ok(Some(value)) => drop(replies.insert(custodian, value)),
             Ok(None) => refused.push((custodian, Refusal::Order)),
 
@@ -54,7 +63,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
     }
     let answered: BTreeSet<CustodianId> = replies.keys().cloned().collect();
     if !policy.satisfied_by(&answered) {
-        let none = NoQuorum { answered, refused, unreachable, ..NoQuorum::default() };
+        let none = NoQuorum { answered, refused, unreachable, lied, ..NoQuorum::default() };
         return Err(too_few_releases(id, policy, &none));
     }
     let devices: BTreeSet<_> = replies.values().flat_map(|t| &t.devices).copied().collect();
@@ -63,17 +72,16 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId, order: &Order) -> Resu
         policy.satisfied_by(&say.map(|(c, _)| c.clone()).collect())
     });
     let devices = believed.collect();
-    let found: BTreeSet<ChatId> = replies.values().flat_map(|t| &t.chats).copied().collect();
-    let chats: BTreeSet<_> = found.difference(&order.scope.chats).copied().collect();
+    let chats: BTreeSet<ChatId> = replies.values().flat_map(|t| &t.chats).copied().collect();
     // Each custodian has a limit, so more chats than this mean a dishonest answer.
-    let most = policy.custodians().len() * quorate_custody::ORDER_CHATS_MAX;
+    let most = policy.custodians().len() * (quorate_custody::ORDER_CHATS_MAX + SCOPE_MAX);
     if chats.len() > most {
         return Err(invalid(format!(
             "order {id} covers {} chats; the limit is {most}",
             chats.len()
         )));
     }
-    Ok(Accounts { chats, devices, answered })
+    Ok(Accounts { chats, devices, lists: replies.into_values().map(|reply| reply.list).collect() })
 }
 
 /// An order in force, and its scope within one chat.
@@ -114,7 +122,7 @@ pub async fn resolve_scope(
         return Ok(scope);
     }
     if !order.scope.accounts.is_empty() {
-        let accounts = resolve_accounts(cx, id, order).await?;
+        let accounts = resolve_accounts(cx, id).await?;
         if accounts.chats.contains(chat) {
             return Ok(OrderScope { devices: Some(accounts.devices), ..scope });
         }
