@@ -420,7 +420,9 @@ fn recovery_waits_by_this_custodians_log() {
     unknown.effects(vec![
         register(authority("bank", "Bank", 100)),
         register(authority("post", "Post", 102)),
+        register_home("ae", "Home LLC", CA),
         of_account(founded(1), Source::Client),
+        by_quorum(Action::WithdrawHome { home: home("ae") }),
     ]);
     let effect = unknown.effect(of_account(begin.clone(), Source::Client));
     assert!(refused(&effect, "home_unknown"));

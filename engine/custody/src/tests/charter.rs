@@ -61,6 +61,9 @@ pub(super) fn accept(b: &mut Bench, revision: CharterRevision) -> Effect {
 /// A custodian without shares, whose permissions do not wait.
 fn founded(first: CharterRevision) -> Bench {
     let mut b = Bench::ready();
+    // The revisions here list only `ae`. A withdrawal of `zz` would itself affect them.
+    tables::HOME.delete(&mut b.kv, home("zz")).unwrap();
+    tables::HOME_ENTITY.delete(&mut b.kv, home("zz")).unwrap();
     assert_eq!(accept(&mut b, first), Effect::Done);
     b
 }
