@@ -81,7 +81,7 @@ pub fn check_unsigned_account_statement(
 }
 
 /// Returns the refusal of a new account statement that must come through another home.
-pub(crate) fn other_home(
+pub fn other_home(
     kv: &dyn KvRead,
     caller: &HomeId,
     statement: &Envelope,

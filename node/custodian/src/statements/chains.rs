@@ -158,7 +158,13 @@ impl Chains {
             };
             // Anybody who has seen a statement can repeat it, so that must not cause a write.
             let checked = self.check_account(source, &statement)?;
-            changes_account = checked.is_ok();
+            let misrouted = match &proposer.cluster {
+                Some(caller) => self
+                    .replica
+                    .view(|kv| quorate_custody::other_home(kv, &caller.home, &statement))?,
+                None => None,
+            };
+            changes_account = checked.is_ok() && misrouted.is_none();
             if checked.is_err_and(|e| e.is_repetition()) {
                 let answer = self.acknowledge_again(&place, &hash)?;
                 return Ok(self.confirm_statement(kind, answer, term, asked).await);

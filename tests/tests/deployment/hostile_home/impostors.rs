@@ -171,5 +171,5 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let grant = olga.grant(&alice, olga.claims(&alice, chat));
     let opened = dealt.release(&olga, &grant, chat, key_id).unwrap();
     assert_eq!(opened.expose(), share(&key_id).expose());
-    assert_eq!(own(), [StoreOutcome::Stored], "the first home stays approved");
+    assert_eq!(own(), [StoreOutcome::AlreadyStored], "the first home stays approved");
 }
