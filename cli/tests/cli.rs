@@ -170,7 +170,7 @@ fn chats_and_messages_from_the_beginning() {
     assert_eq!(
         s.ok(&["chat", "show", &chat]),
         format!(
-            "chat:     {chat}\nkind:     group\ncreated:  2023-11-14 22:13:20Z\nmessages: 3\nepochs:   1\ntimer:    off\nprofile:  {{\n            \"name\": \"tea\"\n          }}"
+            "chat:     {chat}\nkind:     group\nhome:     ae\ncreated:  2023-11-14 22:13:20Z\nmessages: 3\nepochs:   1\ntimer:    off\nprofile:  {{\n            \"name\": \"tea\"\n          }}"
         )
     );
     let list = s.ok(&["chat", "list", "--profile"]);
