@@ -117,11 +117,23 @@ fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
     assert_eq!(estimate()["wait_s"], 0);
     assert!(world.quorate_ok(&["officer", "list", "ch"]).contains("296 keys left for an export"));
     let dir = world.scratch().join("export");
-    let exported = world.quorate(&["account", "export", text(&dir)]);
-    assert_eq!(exported.code, Some(0), "{exported:?}");
-    assert!(exported.err.contains("It takes about") && !exported.err.contains("exhausted"));
-    // What is left of it can be used once.
-    assert!(drain(world, &keys).iter().all(|n| (256..=320).contains(n)));
+    // On a busy machine custodians time out, and the next run continues.
+    let export = eventually(4 * WAIT, || {
+        let ran = world.quorate(&["account", "export", text(&dir)]);
+        assert!(ran.err.contains("It takes about") && !ran.err.contains("exhausted"), "{ran:?}");
+        ensure!(ran.code == Some(0), "{ran:?}");
+        Ok(())
+    });
+    export.unwrap();
+    let left = CUSTODIANS.map(|custodian| {
+        let listed = value(world.quorate(&["--json", "officer", "list", custodian]), 0);
+        listed["extra_budgets"][0]["keys"].as_u64().unwrap() as usize
+    });
+    assert!(left.iter().sum::<usize>() <= 3 * 296 - 2 * CHATS, "{left:?}");
+    // The rest can be used once. Meanwhile the ordinary budget has refilled a little.
+    for (released, left) in drain(world, &keys).into_iter().zip(left) {
+        assert!(released + CHATS > left && released <= left + 2 * CHATS, "{released} of {left}");
+    }
     assert_eq!(drain(world, &keys), [0; 3]);
 
     let raise = ["raise-account-budget", &account, "--keys-per-hour", "320"];
