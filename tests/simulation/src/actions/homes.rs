@@ -135,6 +135,8 @@ fn write_client_file(dir: &str, home: &str) {
     (file.trust, file.operator) = (Some(layout.dir.join(home).join("trust")), Default::default());
     std::fs::create_dir(dir).unwrap();
     file.write(Path::new(dir)).unwrap();
+    // The layout leads to the keys of the identity authorities.
+    Layout { dir: dir.into(), ..layout }.create_file().unwrap();
 }
 
 /// Two devices change one account at the same moment, through different homes.
