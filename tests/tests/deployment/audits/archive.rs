@@ -3,12 +3,13 @@
 use crate::audits::audit::{auditor, text, value};
 use crate::lifecycle::guide::Shell;
 use crate::world::{
-    CUSTODIANS, HOME, Ran, World, content, eventually, message, node, offline, run_within, topology,
+    CUSTODIANS, HOME, Ran, World, all, content, eventually, message, node, offline, run_within,
+    topology,
 };
 use anyhow::ensure;
 use futures::TryStreamExt;
 use futures::future::join_all;
-use quorate_client::client::{Client, ClientOptions, NewChat};
+use quorate_client::client::{Client, ClientError, ClientOptions, NewChat};
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::TABLES;
@@ -44,6 +45,17 @@ fn log_size(world: &World, custodian: &str) -> u64 {
     world.metric(&node(custodian, 1), "quorate_custodian_log_entries") as u64
 }
 
+/// Repeats a request, because the readers can overload a small machine.
+async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(request: impl Fn() -> F) -> T {
+    for _ in 0..10 {
+        match request().await {
+            Ok(reply) => return reply,
+            Err(_) => tokio::time::sleep(Duration::from_secs(3)).await,
+        }
+    }
+    request().await.unwrap()
+}
+
 /// Has a new account read its chats in turn, so that almost every read needs a release.
 async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, AccountId) {
     let signer = world.d.log_in(&name).await.unwrap().signer(HOME.parse().unwrap()).unwrap();
@@ -53,13 +65,13 @@ async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, Accou
     let client = Client::new(&endpoints, &ca, Some(signer), ClientOptions::default()).unwrap();
     let mut chats = Vec::new();
     for n in 0..CHATS {
-        let chat = client.create_chat(&NewChat::new(format!("{name}-{n}"), content("read"))).await;
-        let chat = chat.unwrap().id;
-        client.append(&chat, vec![message("text")]).await.unwrap();
+        let (new, text) = (NewChat::new(format!("{name}-{n}"), content("read")), message("text"));
+        let chat = patiently(|| client.create_chat(&new)).await.id;
+        patiently(|| client.append(&chat, vec![text.clone()])).await;
         chats.push(chat);
     }
     for chat in chats.iter().cycle().take(reads as usize) {
-        client.page(chat, 1, 1).await.unwrap();
+        patiently(|| client.page(chat, 1, 1)).await;
     }
     (client, account)
 }
@@ -105,8 +117,8 @@ impl Scene {
 
     /// Runs `quorate --json` without a time limit that a long log could reach.
     fn quorate(&self, args: &[&str]) -> Ran {
-        let all = [&["--json", "--deployment", text(self.world.dir())], args].concat();
-        run_within(DAY, "quorate", &all)
+        let args = [&["--json", "--deployment", text(self.world.dir())], args].concat();
+        run_within(DAY, "quorate", &args)
     }
 
     fn audit(&self) -> Ran {
@@ -126,15 +138,15 @@ impl Scene {
     }
 
     fn releases(&self) -> Vec<KeyRelease> {
-        let (mut all, mut from, (client, account)) = (Vec::new(), None, &self.reader);
+        let (mut found, mut from, (client, account)) = (Vec::new(), None, &self.reader);
         loop {
             let query = ReleasesQuery { custodian: Some(self.names[0].parse().unwrap()), from };
             let page = self.world.wait(client.call(&ListKeyReleases { account: *account, query }));
             let page = page.unwrap();
-            all.extend(page.releases);
+            found.extend(page.releases);
             from = page.next;
             if from.is_none() {
-                return all;
+                return found;
             }
         }
     }
@@ -153,7 +165,7 @@ impl Scene {
 #[test]
 fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     let Some(mut scene) = Scene::start(800) else { return };
-    let ([name, second, _], releases) = (scene.names, scene.releases());
+    let ([name, second, third], releases) = (scene.names, scene.releases());
     assert!(releases.len() > 20, "{releases:?}");
 
     // The leader dies at each step.
@@ -187,16 +199,24 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     assert!(verified["problems"].to_string().contains(&file), "{verified}");
     world.wait(bucket.put(&file, good)).unwrap();
 
-    // While the server is silent, every custodian stores and this one releases.
-    scene.s3.pause();
-    let size = log_size(world, name);
-    world.wait(join_all((0..READERS).map(|n| read_in_turn(world, format!("late-{n}"), 8))));
-    assert!(log_size(world, name) > size + 2 * READERS * CHATS as u64);
-    scene.s3.resume();
     scene.choose(name, "a-wrong-secret");
     incomplete("the bucket with the archive of this log is unavailable");
     value(scene.quorate(&["custodian", "archive", "status", name]), 3);
     assert_eq!(world.metric(&node(name, 1), "quorate_custodian_archive_failing"), 1.0);
+
+    // While the server is silent, the custodian stores a share, and releases it.
+    scene.choose(name, SECRET);
+    scene.s3.pause();
+    let chat = world.chat("late");
+    world.send(&chat, &["late".into()]);
+    for stopped in [third, HOME] {
+        scene.world.d.stop(&node(stopped, 1)).unwrap();
+    }
+    scene.world.d.start_node(&node(HOME, 1)).unwrap();
+    let read = || scene.world.wait(all(&scene.world.client(), &chat));
+    assert_eq!(eventually(WAIT, read).unwrap(), ["late"]);
+    scene.world.d.start_node(&node(third, 1)).unwrap();
+    scene.s3.resume();
 
     // Control: a leader that drops the rows first loses entries when it dies.
     scene.choose(second, SECRET);
