@@ -33,8 +33,10 @@ pub fn add_home(w: &mut World) -> Option<()> {
     let (host, node_dir) = (node.host, node.dir.clone());
     let request = enrolment::prepare(&node_dir, &format!("{}:7001", host.ip())).unwrap();
     let invitation = w.as_company(first, "setup invite").field("invitation").unwrap();
-    let line =
-        format!("setup join {invitation} {home} --as-home --entity {home} --nodes {request}");
+    let line = format!(
+        "setup join {invitation} {home} --as-home --entity {home} --provider {home} \
+         --network {home} --nodes {request}"
+    );
     let reply = w.as_company(home, line);
     w.require_done(format!("{home} cannot join"), &reply)?;
     revise_everywhere(w, &reply.field("answer")?)?;
