@@ -26,7 +26,7 @@ pub(crate) fn auditor(world: &World) -> PathBuf {
     let key = world.scratch().join("auditor.key");
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
-    for custodian in world.d.layout.clusters[1..].iter().map(|cluster| cluster.name.as_str()) {
+    for custodian in world.d.layout.custodians().map(|cluster| cluster.name.as_str()) {
         let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
         let said = world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
