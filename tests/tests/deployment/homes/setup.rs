@@ -146,11 +146,13 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     assert_readable(&world, HOME, &old);
 }
 
-/// Has an officer of `ch` sign a revision.
+/// Has the officers of `ch` sign a revision.
 fn try_sign(shell: &Shell, file: &str) -> Ran {
     shell.execute(&format!(
-        "quorate officer accept {file} --key officers/anna.key --custodian ch \
-         --hash $(quorate --json setup show {file} | jq -r .hash)"
+        "hash=$(quorate --json setup show {file} | jq -r .hash)
+         for key in officers/*.key; do
+             quorate officer accept {file} --key $key --custodian ch --hash $hash
+         done"
     ))
 }
 
