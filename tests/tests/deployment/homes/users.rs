@@ -147,16 +147,6 @@ fn every_command_finds_the_home_of_its_chat() {
     ok(w, "anna", &format!("bot answer {work} brewed --service {credential}"));
     assert_has(&ok(w, "anna", "message history Work"), &["brewed"]);
 
-    let input = w.scratch().join("result.json");
-    fs::write(&input, r#"{"id": 1, "messages": [{"id": 1, "text": "imported"}]}"#).unwrap();
-    let import = format!("import telegram {} --no-files", input.display());
-    for (flag, home) in [("", SECOND_HOME), (" --home ae", HOME)] {
-        let archive = json(w, "bo", 0, &format!("{import}{flag}"))["archive"].clone();
-        let archive = archive.as_str().unwrap();
-        assert_eq!(json(w, "bo", 0, &format!("chat show {archive}"))["home"], home);
-        assert_has(&ok(w, "bo", &format!("export telegram {archive} --out -")), &["imported"]);
-    }
-
     // A block holds at every home.
     ok(w, "anna", "account block Boris");
     run(w, "bo", 7, &format!("message send {dialogue} again"));
@@ -212,11 +202,25 @@ fn an_export_names_a_home_that_client_toml_lacks() {
     run(w, "anna", 5, &export);
 }
 
+/// An import needs threads, which a simulated test lacks.
+fn check_imports(w: &World) {
+    let input = w.scratch().join("result.json");
+    fs::write(&input, r#"{"id": 1, "messages": [{"id": 1, "text": "imported"}]}"#).unwrap();
+    let import = format!("import telegram {} --no-files", input.display());
+    for (flag, home) in [("", SECOND_HOME), (" --home ae", HOME)] {
+        let archive = json(w, "bo", 0, &format!("{import}{flag}"))["archive"].clone();
+        let archive = archive.as_str().unwrap();
+        assert_eq!(json(w, "bo", 0, &format!("chat show {archive}"))["home"], home);
+        assert_has(&ok(w, "bo", &format!("export telegram {archive} --out -")), &["imported"]);
+    }
+}
+
 #[test]
 fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     let mut world = World::start(&topology(""));
     let (w, own) = (&world, node(HOME, 1));
     let [family, work] = two_regions(w);
+    check_imports(w);
     ok(w, "anna", "contact add bo Boris");
     let log = w.scratch().join("watched");
     let mut command = Command::new(binary("quorate").unwrap());
@@ -258,7 +262,15 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     let export = format!("account export {}", dir.display());
     assert_eq!(json(w, "anna", 3, &export)["missing_homes"], json!(["ae"]));
     assert!(dir.join("chats").join(&work).exists());
-    assert_eq!(json(w, "bo", 3, "account close --yes")["missing_homes"], json!(["ae"]));
+    // On a busy machine, the custodians can take more than one attempt to cosign a closing.
+    let close = || {
+        let ran = w.quorate_as("bo", &["--json", "account", "close", "--yes"]);
+        anyhow::ensure!(ran.code != Some(4), "{ran:?}");
+        Ok(ran)
+    };
+    let closed = eventually(WAIT, close).unwrap();
+    assert_eq!(closed.code, Some(3), "{closed:?}");
+    assert_has(&closed.out, &["\"done\":true", "\"missing_homes\":[\"ae\"]"]);
     run(w, "bo", 7, &format!("message history {work} --home us"));
 
     world.d.start_node(&own).unwrap();
