@@ -1,5 +1,5 @@
 import type { ExportResult } from "@quorate/sdk";
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { saveStream } from "../../lib/files.ts";
 import { count, size, time } from "../../lib/format.ts";
 import { regionsOf } from "../../lib/regions.ts";
@@ -11,6 +11,9 @@ export function Export() {
   const [result, setResult] = useState<ExportResult>();
   const stop = useMemo(() => new AbortController(), []);
   useEffect(() => () => stop.abort(), []);
+  // The user must not miss that an export is incomplete.
+  const status = useRef<HTMLDivElement>(null);
+  useEffect(() => void (result && status.current!.scrollIntoView({ block: "nearest" })), [result]);
 
   async function download() {
     setResult(undefined);
@@ -42,7 +45,7 @@ export function Export() {
       <h3>Your data</h3>
       <p class="muted">Get all your chats and their files as one archive. It is not encrypted.</p>
       <ActionButton action={download}>Export all chats</ActionButton>
-      <div role="status">
+      <div ref={status} role="status">
         {progress && <p class="waiting">{progress}</p>}
         {result?.complete && <p class="note">Exported {count(result.chats, "chat")}.</p>}
         {result?.complete === false && (

@@ -14,7 +14,7 @@ export function ChooseRegion(props: {
       <StepHeading>Choose your region</StepHeading>
       <p class="muted">
         The chats that you start, your drafts and your contacts are stored there. You can chat with
-        people of every region. You cannot change it later.
+        people of every region. You cannot change your region later.
       </p>
       <Form submit="Continue" action={async (field) => props.choose(field("home"))}>
         <fieldset class="choices regions">
