@@ -6,23 +6,19 @@
 use crate::state::audits::fields_kept_from;
 use crate::state::budget::decided::account_allowance;
 use crate::state::retention::{Age, Expires};
+use crate::state::rows::LastRelease;
 use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_log::archive::{ArchivedEntry, EntryMetadata};
 use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, KeyOutcome, PREVIOUS};
 use quorate_protocol::releases::{KeyRelease, KeyReleases};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The entries that are read for one page.
 pub const RELEASES_PER_PAGE: usize = 64;
 /// Limit for the links that are followed to remove an erased entry from its list.
 const LINKS_FOLLOWED_MAX: usize = 4_096;
-
-/// The entry of an account's newest release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LastRelease(u64);
 
 impl Expires for LastRelease {
     fn remainder(self, age: Age) -> Option<Self> {

@@ -607,3 +607,25 @@ pub struct ArchiveRow {
     /// The first bundle whose file of disclosed fields was not deleted.
     pub(crate) first_fields_file: u64,
 }
+
+/// A token bucket that pays for an account's releases before its ordinary budget does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExtraBudget {
+    /// The entry in which the officers decided it.
+    pub entry: u64,
+    /// The device whose export it is for. Such a bucket never refills.
+    pub exporter: Option<DeviceId>,
+    /// The capacity, and for a raised budget also the hourly refill.
+    pub keys: u32,
+    pub until_ms: WallMs,
+    pub level: u64,
+    pub time_ms: WallMs,
+}
+
+/// An account's extra budgets, in the order in which they pay: that for an export, the raised one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExtraBudgets(pub [Option<ExtraBudget>; 2]);
+
+/// The entry of an account's newest release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastRelease(pub u64);

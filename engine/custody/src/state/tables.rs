@@ -4,19 +4,18 @@
 //! `for_ever` with a reason, or for a year. Rows that are kept for a year expire without further
 //! code; `retention.rs` says how. A custodian has no backups.
 
-use super::budget::decided::ExtraBudgets;
 use super::erasure::charges::{AccountErasures, HomeErasures};
-use super::releases::LastRelease;
 use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, BucketRow, Cancellation, CharterRow,
-    ChatRow, ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
-    FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
-    KeptDeletionKey, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod,
-    MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestRow, ShareRow,
-    Spender, SweepRow, Tombstone, UnloggedRow, VersionRow, WaitingRow, Withdrawals, WitnessedRow,
+    ChatRow, ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ExtraBudgets, ForkRow,
+    FormerRoles, FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow,
+    HomeRow, KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow,
+    MandateRow, MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow,
+    PrunedRow, RequestRow, ShareRow, Spender, SweepRow, Tombstone, UnloggedRow, VersionRow,
+    WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::{KeyKind, Move};
 use quorate_authz::auditor::Auditor;

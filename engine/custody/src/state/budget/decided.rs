@@ -4,30 +4,15 @@
 
 use super::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
 use crate::state::retention::{Age, Expires};
-use crate::state::rows::Spender;
+use crate::state::rows::{ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
 use quorate_authz::officers::Action;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
-use serde::{Deserialize, Serialize};
 
 /// Limit for the buckets of homes' nodes, and for a list of accounts with an extra budget.
 const ROWS_MAX: usize = 4_096;
-
-/// A token bucket that pays for an account's releases before its ordinary budget does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ExtraBudget {
-    /// The entry in which the officers decided it.
-    pub entry: u64,
-    /// The device whose export it is for. Such a bucket never refills.
-    pub exporter: Option<DeviceId>,
-    /// The capacity, and for a raised budget also the hourly refill.
-    pub keys: u32,
-    pub until_ms: WallMs,
-    pub level: u64,
-    pub time_ms: WallMs,
-}
 
 impl ExtraBudget {
     pub(super) fn budget(&self) -> Budget {
@@ -53,10 +38,6 @@ impl ExtraBudget {
         }
     }
 }
-
-/// An account's extra budgets, in the order in which they pay: that for an export, the raised one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExtraBudgets([Option<ExtraBudget>; 2]);
 
 impl ExtraBudgets {
     pub(super) fn load(kv: &dyn KvRead, account: &AccountId) -> Result<Self, KvError> {

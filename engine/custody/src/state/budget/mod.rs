@@ -2,9 +2,9 @@
 
 pub(crate) mod decided;
 
-use crate::state::rows::{BucketRow, Spender};
+use crate::state::rows::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
-use decided::{ExtraBudget, ExtraBudgets, overall_budget, shared_budgets};
+use decided::{overall_budget, shared_budgets};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, DeviceId, HomeId, NodeId, WallMs};
 use quorate_log::Event;
