@@ -10,25 +10,35 @@ wanted=${2:-10000000} seconds=${3:-10}
 metric() {
     local address
     sed -n 's/^health = "\(.*\)"/\1/p' "$dir"/q/ch/node-*/config.toml | while read -r address; do
-        curl -sf "http://$address/metrics"
+        curl -sf "http://$address/metrics" || exit 1
     done | awk -v name="$1" '$1 ~ "^" name "({|$)" && $2 > most {most = $2} END {printf "%d\n", most}'
 }
 releases() { quorate_rate releases --custodian ch --clients 64 --time "$seconds"; }
-has_begun() { (($(metric quorate_custodian_shares_under_old_versions) > 0)); }
+is_rotating() {
+    local left
+    left=$(metric quorate_custodian_shares_under_old_versions) || fail "A node does not answer. See $dir/logs."
+    ((left > 0))
+}
 
 quorate_up q 11000 ch is sg
-while shares=$(metric quorate_custodian_shares) && ((shares < wanted)); do
+while true; do
+    shares=$(metric quorate_custodian_shares)
+    ((shares < wanted)) || break
     echo "$shares of $wanted shares" >&2
-    quorate_rate share-stores --custodian ch --clients 16 --batch 256 --time "$seconds" >/dev/null
+    quorate_rate share-stores --custodian ch --clients 4 --batch 256 --time "$seconds" >/dev/null
 done
 
 for _ in 1 2 3; do record idle releases; done
 shares=$(metric quorate_custodian_shares)
 began=$EPOCHREALTIME
 "$bin/quorate" custodian keys rotate ch --kind wrapping --reason benchmark >>"$dir/logs/bench"
-await has_begun
+await is_rotating
 # Releases run until the end. The last round does not count, because it was partly idle.
-while rate=$(releases) && has_begun; do record rotating echo "$rate"; done
+while true; do
+    rate=$(releases)
+    is_rotating || break
+    record rotating echo "$rate"
+done
 minutes=$(jq -n "(now - $began) / 60")
 for _ in 1 2 3; do record idle releases; done
 
