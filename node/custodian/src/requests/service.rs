@@ -48,7 +48,7 @@ use quorate_protocol::takeover::Takeovers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Attempts to store shares while the wrapping version keeps changing.
 const WRAP_AGAIN_MAX: usize = 3;
@@ -57,6 +57,8 @@ const FEEDS_HELD_MAX: usize = 256;
 
 /// Pages of accounts' releases that are read at once.
 const LOG_SEARCHES_MAX: usize = 8;
+/// Requests that read the archive at once. Each can hold megabytes, and auditors read it, too.
+const ARCHIVE_REQUESTS_MAX: usize = 8;
 
 /// The permits for one home's requests in progress.
 pub(crate) struct RequestLimits {
@@ -65,6 +67,7 @@ pub(crate) struct RequestLimits {
     pub drill_requests: Semaphore,
     pub feeds_held: Semaphore,
     pub log_searches: Semaphore,
+    pub archive_requests: Semaphore,
 }
 
 impl RequestLimits {
@@ -75,6 +78,7 @@ impl RequestLimits {
             drill_requests: Semaphore::new(DRILL_REQUESTS_MAX),
             feeds_held: Semaphore::new(FEEDS_HELD_MAX),
             log_searches: Semaphore::new(LOG_SEARCHES_MAX),
+            archive_requests: Semaphore::new(ARCHIVE_REQUESTS_MAX),
         }
     }
 }
@@ -243,6 +247,18 @@ impl HomeService {
         self.limits.lock().entry(cluster.to_owned()).or_insert_with(new).clone()
     }
 
+    /// Takes one of a home's permits for the archive, if `entry` is archived.
+    fn admit_to_archive<'a>(
+        &self,
+        limits: &'a RequestLimits,
+        entry: Option<u64>,
+    ) -> RequestResult<Option<SemaphorePermit<'a>>> {
+        let archived = self.replica.view(quorate_log::archived_until)?;
+        let is_archived = entry.is_some_and(|entry| entry < archived);
+        let turn = is_archived.then(|| limits.archive_requests.try_acquire());
+        turn.transpose().map_err(|_| busy("too many requests of this home read the archive"))
+    }
+
     fn error_reply(&self, why: Unanswered) -> CustodianReply {
         let error = match why {
             Unanswered::Failed(error) => error,
@@ -344,6 +360,7 @@ impl HomeService {
                     .map_err(|_| busy("the log is being searched"))?;
                 let page = self.publisher.releases(of, from, BTreeMap::new()).await?;
                 drop(turn);
+                let _turn = self.admit_to_archive(&limits, page.next)?;
                 reply.send(self.publisher.add_archived_releases(of, from, page).await?)
             }
             CustodianCall::Inventory(r, reply) => {
@@ -407,6 +424,8 @@ impl HomeService {
             }
             CustodianCall::Prove(r, reply) => {
                 approved(&r.home, r.deployment)?;
+                let limits = self.limits_of(r.home.as_str());
+                let _turn = self.admit_to_archive(&limits, r.entries.iter().min().copied())?;
                 reply.send(self.publisher.log_proof(r.entries).await?)
             }
             CustodianCall::Register(r, reply) => reply.send(

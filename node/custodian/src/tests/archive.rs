@@ -151,6 +151,31 @@ async fn a_changed_swapped_or_removed_file_is_named_and_nothing_is_dropped_witho
 }
 
 #[tokio::test]
+async fn a_home_that_floods_the_archive_delays_only_its_own_archived_reads() {
+    let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let c = bench.node(1);
+    fill(&bench, &c, &Home::meet(&c).await, 300).await;
+    start(&c, dir.path()).await.unwrap();
+    bench.until(|| archived(&c) == 256).await;
+    let (from, deployment) = (home_node(), place().deployment);
+    let prove = |entries: Vec<u64>| {
+        let request = ProveRequest { home: HomeId::new("ae").unwrap(), deployment, entries };
+        CustodianRequest::Prove(request)
+    };
+
+    let limits = c.home_service.limits_of("ae");
+    let taken = Vec::from_iter(std::iter::from_fn(|| limits.archive_requests.try_acquire().ok()));
+    assert!(matches!(c.answer(&from, prove(vec![299, 7])).await, CustodianReply::Busy { .. }));
+    assert!(matches!(releases(&c).await, Err(CustodianReply::Busy { .. })));
+    assert!(matches!(c.answer(&from, prove(vec![299])).await, CustodianReply::Proven(Some(_))));
+    read(&c, 0).await.unwrap();
+
+    drop(taken);
+    assert!(matches!(c.answer(&from, prove(vec![299, 7])).await, CustodianReply::Proven(Some(_))));
+    assert!(releases(&c).await.unwrap().len() > 200);
+}
+
+#[tokio::test]
 async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it() {
     let (world, outer) = (Arc::new(World::default()), tempfile::tempdir().unwrap());
     let (dir, away) = (outer.path().join("archive"), outer.path().join("away"));
