@@ -1,7 +1,6 @@
 //! Gives a command the client of the right home, and names the homes that do not answer.
 
 use super::Context;
-use super::names::ChatArg;
 use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::names::NameBook;
@@ -32,12 +31,6 @@ impl Context {
     /// A client of the home that a chat's genesis names.
     pub(crate) async fn client_of(&self, chat: ChatId) -> Result<Client, Failure> {
         self.homes()?.of_chat(chat).await
-    }
-
-    /// Finds the chat that an argument names, with the client of its home.
-    pub(crate) async fn chat_at_home(&self, given: &ChatArg) -> Result<(ChatId, Client), Failure> {
-        let chat = self.chat(given).await?;
-        Ok((chat, self.client_of(chat).await?))
     }
 
     /// Opens the titles and contacts for a list of all chats, and names the homes that it lacks.

@@ -54,6 +54,12 @@ impl Context {
         }
     }
 
+    /// Finds the chat that an argument names, with the client of its home.
+    pub(crate) async fn chat_at_home(&self, given: &ChatArg) -> Result<(ChatId, Client), Failure> {
+        let chat = self.chat(given).await?;
+        Ok((chat, self.client_of(chat).await?))
+    }
+
     /// Like [`Self::chat`], but refuses a name for a dialogue that the partner has left.
     pub(crate) async fn chat_to_send(&self, given: &ChatArg) -> Result<ChatId, Failure> {
         if let Ok(id) = given.0.parse() {
