@@ -176,6 +176,27 @@ async fn a_home_that_floods_the_archive_delays_only_its_own_archived_reads() {
 }
 
 #[tokio::test]
+async fn expired_files_are_deleted_while_uploads_fail() {
+    let (bench, outer) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let (c, dir) = (bench.node(1), outer.path().join("archive"));
+    let home = Home::meet(&c).await;
+    fill(&bench, &c, &home, 260).await;
+    start(&c, &dir).await.unwrap();
+    bench.until(|| archived(&c) == 256).await;
+
+    // A file in place of this folder makes each upload fail, as a full bucket does.
+    fs::remove_dir_all(dir.join("entries")).unwrap();
+    fs::write(dir.join("entries"), b"").unwrap();
+    fill(&bench, &c, &home, 520).await;
+    bench.until(|| c.archive.problems().iter().any(|p| p.contains("cannot write"))).await;
+    assert!(file(&dir, "fields", 0).is_some());
+
+    bench.set_clocks(T0 + 365 * DAY);
+    bench.until(|| file(&dir, "fields", 0).is_none()).await;
+    assert_eq!(archived(&c), 256);
+}
+
+#[tokio::test]
 async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it() {
     let (world, outer) = (Arc::new(World::default()), tempfile::tempdir().unwrap());
     let (dir, away) = (outer.path().join("archive"), outer.path().join("away"));

@@ -77,16 +77,21 @@ impl Archive {
         let Some(row) = row.filter(|_| self.replica.consensus.lead().is_leader) else {
             return Ok(Next::Idle);
         };
-        let (restored, erased, archived) = self.replica.view(|kv| {
+        let (restored, has_erased, archived) = self.replica.view(|kv| {
             let archived = due_for_archiving(kv, self.replica.now(), BUNDLES_PER_STEP_MAX)?;
-            Ok((due_for_restoring(kv)?, due_for_deletion(kv)?, archived))
+            Ok((due_for_restoring(kv)?, due_for_deletion(kv)?.is_some(), archived))
         })?;
         if let Some(entries) = restored {
             self.restore(&self.open(&row.url).await?, entries).await?;
         } else if !archived.is_empty() {
-            self.upload_and_drop(&row.url, archived).await?;
-        } else if let Some(files) = erased {
-            self.delete(&self.open_checked(&row.url).await?, &files).await?;
+            let uploaded = self.upload_and_drop(&row.url, archived).await;
+            // A full bucket needs the deletions to make room. Operators see the upload's error.
+            if uploaded.is_err() && has_erased {
+                let _ = self.delete_erased(&row.url).await;
+            }
+            uploaded?;
+        } else if has_erased {
+            self.delete_erased(&row.url).await?;
         } else {
             return Ok(Next::within_ms(LOOK_EVERY_MS));
         }
@@ -154,6 +159,16 @@ impl Archive {
                 return Ok(());
             }
         }
+    }
+
+    /// Deletes the oldest files whose keys are erased.
+    async fn delete_erased(&self, url: &str) -> TaskResult {
+        let folder = self.open_checked(url).await?;
+        for _ in 0..BUNDLES_PER_STEP_MAX {
+            let Some(files) = self.replica.view(due_for_deletion)? else { break };
+            self.delete(&folder, &files).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, folder: &Folder, files: &BundleFiles) -> TaskResult {
