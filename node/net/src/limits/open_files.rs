@@ -69,14 +69,17 @@ impl ConnectionLimits {
                  raise the hard limit to {OPEN_FILES_WANTED} or more"
             );
         }
-        let files = limit.min(OPEN_FILES_WANTED) as usize;
-        let public = connections_max.unwrap_or(files / 4);
         // An eighth as many connections may wait for a place.
-        let used = (files + public.saturating_sub(files / 4) * 9 / 8) as u64;
+        let used_with = |files: usize| {
+            (files + connections_max.unwrap_or(0).saturating_sub(files / 4) * 9 / 8) as u64
+        };
+        let files = limit.min(OPEN_FILES_WANTED) as usize;
+        let (public, used) = (connections_max.unwrap_or(files / 4), used_with(files));
         let spare = (limit.saturating_sub(used) / 4 * 3).min(SYNC_STREAMS_MAX as u64);
         let streams = streams_max.unwrap_or(spare as usize);
-        let needed = used + streams as u64;
-        if needed > limit {
+        if used + streams as u64 > limit {
+            // The reserve grows with the limit, so the advice must count all of it.
+            let needed = used_with(OPEN_FILES_WANTED as usize) + streams as u64;
             return Err(TooFewFiles::ForSettings { limit, needed });
         }
         Ok(Self { public, streams, peer: files / 8, management: files / 32 })

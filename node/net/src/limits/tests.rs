@@ -114,6 +114,7 @@ fn numbers_that_are_set_must_fit_the_open_files() {
     let fit = |files| ConnectionLimits::for_open_files(files, Some(9_024), Some(100_000));
     assert_eq!(fit(113_096).map(|l| (l.public, l.streams)).unwrap(), (9_024, 100_000));
     assert!(fit(113_095).unwrap_err().to_string().contains("sync_streams_max need 113096"));
+    assert!(fit(1_024).unwrap_err().to_string().contains("sync_streams_max need 113096"));
     let shrunk = ConnectionLimits::for_open_files(13_496, Some(9_024), None).unwrap();
     assert_eq!(shrunk.streams, 300);
 }

@@ -53,7 +53,7 @@ fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
     world.d.kill(&home);
     world.d.open_files = Some((512, 512));
     world.d.start_node(&home).unwrap();
-    eventually(WAIT, || says(&world, "limits.sync_streams_max need 514")).unwrap();
+    eventually(WAIT, || says(&world, "limits.sync_streams_max need 4098")).unwrap();
 }
 
 /// Reads the same keys at each custodian until it refuses, and returns how many it released.
