@@ -254,8 +254,9 @@ pub fn block(w: &mut World) -> Option<()> {
     let tips = w.custodians().into_iter().filter_map(|at| w.deployment.custodian_state(at, tip)?);
     let tip = tips.map(|tip| (tip.number, tip.hash)).max()?;
     let signer = attack.member.signer(attack.attacker.parse().unwrap()).unwrap();
+    let from_epoch = attack.keys.iter().map(|(epoch, _)| epoch + 1).max()?;
     for ttl_s in [Some(86_400), None] {
-        let change = ChatChange::SetTimer { ttl_s, from_epoch: 1 << 20 };
+        let change = ChatChange::SetTimer { ttl_s, from_epoch };
         let statement = signer.chat_statement(chat, tip, change, None);
         for home in attack.names() {
             let request = StatementRequest { home, deployment, statement: statement.clone() };
