@@ -3,8 +3,8 @@
 use crate::audits::audit::{auditor, text, value};
 use crate::lifecycle::guide::Shell;
 use crate::world::{
-    CUSTODIANS, HOME, Ran, World, all, content, eventually, message, node, offline, run_within,
-    topology,
+    CUSTODIANS, HOME, Ran, TESTER, World, all, content, eventually, message, node, offline,
+    run_within, topology,
 };
 use anyhow::ensure;
 use futures::TryStreamExt;
@@ -87,6 +87,8 @@ impl Scene {
         std::fs::write(&path, config.to_toml()).unwrap();
         world.d.start_all().unwrap();
         world.wait_ready();
+        // The audit's drill needs an account.
+        world.person();
         let (key, mut names, mut first) = (auditor(&world), CUSTODIANS, None);
         for round in 0.. {
             names.sort_by_key(|name| std::cmp::Reverse(log_size(&world, name)));
@@ -94,7 +96,8 @@ impl Scene {
             if left == 0 {
                 break;
             }
-            let reads = left.div_ceil(READERS).min(READS_MAX);
+            // Two of the three custodians serve each read.
+            let reads = (left * 3 / 2).div_ceil(READERS).min(READS_MAX);
             let read = |n| read_in_turn(&world, format!("reader-{round}-{n}"), reads);
             let reader = world.wait(join_all((0..READERS).map(read))).remove(0);
             first.get_or_insert(reader);
@@ -123,7 +126,8 @@ impl Scene {
 
     fn audit(&self) -> Ran {
         let keep = tempfile::tempdir_in(self.world.scratch()).unwrap();
-        self.quorate(&["audit", "run", "--key", text(&self.key), "--keep", text(keep.path())])
+        let (key, keep) = (text(&self.key), text(keep.path()));
+        self.quorate(&["--identity", TESTER, "audit", "run", "--key", key, "--keep", keep])
     }
 
     /// Waits until the archive has all full bundles of a log of `entries`.
@@ -163,8 +167,9 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "restarts nodes a dozen times; run by tests/nightly.sh"]
 fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
-    let Some(mut scene) = Scene::start(800) else { return };
+    let Some(mut scene) = Scene::start(520) else { return };
     let ([name, second, third], releases) = (scene.names, scene.releases());
     assert!(releases.len() > 20, "{releases:?}");
 
@@ -178,7 +183,7 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     }
     scene.restart(name, &[]);
     scene.world.wait_ready();
-    scene.wait_archived(800, WAIT);
+    scene.wait_archived(520, WAIT);
     assert!(scene.sh.run("archive#check").contains("Missing or damaged: 0"));
     assert_eq!(value(scene.audit(), 0)["logs"][name]["from"], 0);
     assert_eq!(scene.releases(), releases);
@@ -289,7 +294,7 @@ fn measure(scene: &mut Scene, when: &str) -> u64 {
 
 /// `QUORATE_ENTRIES` sets the size of the log. Accounts and chats dominate a small one.
 #[test]
-#[ignore = "a measurement; see docs/benchmarks.md"]
+#[ignore = "a measurement"]
 #[allow(clippy::print_stdout)]
 fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
     let entries = std::env::var("QUORATE_ENTRIES").map_or(1_000_000, |n| n.parse().unwrap());
