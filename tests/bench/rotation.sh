@@ -30,6 +30,8 @@ done
 
 for _ in 1 2 3; do record idle releases; done
 shares=$(metric quorate_custodian_shares)
+# Within 20 seconds of the last rotation, the request would count as its repetition.
+((SECONDS > 60)) || sleep 20
 began=$EPOCHREALTIME
 "$bin/quorate" custodian keys rotate ch --kind wrapping --reason benchmark >>"$dir/logs/bench"
 await is_rotating
