@@ -4,7 +4,9 @@
 
 use super::{Client, ClientError};
 use crate::accounts::now_ms;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesOrdered;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{
@@ -15,13 +17,16 @@ use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How far one step goes back in several chats.
 const WINDOW_MS: u64 = 90 * 24 * 60 * 60 * 1000;
-/// A search that is not exhaustive ends after the step that passes so many keys.
+/// A search that is not exhaustive leaves a home after the step that passes so many keys there.
 const KEYS_MAX: usize = 1_024;
 /// Replies in a row that bring a chat no further. Then the home is taken to be faulty.
 const STALLS_MAX: u32 = 8;
+/// How long a step waits for the next reply of one home among several.
+const REPLY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What to search for. The words and filters are those of [`SearchRequest`].
 #[derive(Clone, Debug)]
@@ -30,7 +35,7 @@ pub struct SearchOptions {
     pub filter: SearchRequest,
     /// Most hits, in all chats together.
     pub limit: usize,
-    /// Go on after 1,024 keys, and in chats that need more than 256 for 90 days.
+    /// Go on after 1,024 keys at a home, and in chats that need more than 256 for 90 days.
     pub exhaustive: bool,
 }
 
@@ -60,21 +65,21 @@ pub enum SearchEnd {
 pub enum SearchGap {
     /// The home could not search this epoch.
     Epoch(SkippedEpoch),
-    /// The chat has too many keys for its time.
+    /// The chat has too many keys for its time, or one home among several has used its keys.
     TooManyKeys {
         /// Messages that were stored before this time were not searched.
         before_ms: u64,
     },
     /// The home refused to search the chat, or the rest of it.
     Failed(ClientError),
+    /// One home among several reports that custodians release no more keys now.
+    Refused(SearchStop),
 }
 
 /// A search in progress. Call [`Search::step`] until [`Search::end`] returns a reason.
 pub struct Search {
     /// The client of each home that is asked.
     clients: Vec<Client>,
-    /// The index in `clients` for each chat.
-    homes: BTreeMap<ChatId, usize>,
     filter: SearchRequest,
     state: SearchState,
 }
@@ -98,8 +103,9 @@ impl Search {
             clients.push(client.collector().with_small_replies());
         }
         let all = Vec::from_iter(homes.keys().copied());
-        let state = SearchState::new(&all, options.limit, options.exhaustive, now_ms());
-        Self { clients, homes, filter: options.filter, state }
+        let mut state = SearchState::new(&all, options.limit, options.exhaustive, now_ms());
+        state.assign_homes(&homes);
+        Self { clients, filter: options.filter, state }
     }
 
     /// Goes further back, and returns the next hits, newest first. There may be none.
@@ -107,12 +113,13 @@ impl Search {
     /// A hit has no text: read it with [`Client::message`]. It may have changed meanwhile.
     /// A chat that its home refuses becomes a gap, unless all are refused. Among several homes,
     /// so do the chats of one that fails. After an error, the step can be repeated.
+    /// A home that is refused keys is asked again only after [`SearchEnd::Refused`].
     pub async fn step(&mut self) -> Result<Vec<(ChatId, SearchHit)>, ClientError> {
-        self.state.refused = None;
+        self.state.resume();
         let horizon_ms = self.state.horizon_ms();
         let (due, mut asked) = (self.state.due(horizon_ms), Vec::new());
         for home in 0..self.clients.len() {
-            let is_there = |n: &usize| self.homes[&self.state.chats[*n].id] == home;
+            let is_there = |n: &usize| self.state.chats[*n].home == home;
             asked.push(self.ask(home, due.iter().copied().filter(is_there).collect(), horizon_ms));
         }
         let replies = join_all(asked).await;
@@ -124,7 +131,7 @@ impl Search {
                     Err(e) if self.clients.len() == 1 => return Err(e),
                     Err(e) => {
                         let open = self.state.chats.iter_mut().filter(|chat| chat.is_open());
-                        for chat in open.filter(|chat| self.homes[&chat.id] == home) {
+                        for chat in open.filter(|chat| chat.home == home) {
                             chat.failure = Some(e.clone());
                         }
                     }
@@ -155,9 +162,10 @@ impl Search {
                 let access = Some(access.clone());
                 calls.push(async move { client.call_under(&operation, access).await });
             }
+            let wait_max = (self.clients.len() > 1).then_some(REPLY_WAIT_MAX);
             let replies = tokio::select! {
                 biased;
-                replies = join_all(calls) => replies,
+                replies = collect_replies(calls, wait_max) => replies,
                 e = client.until_unreachable(), if self.clients.len() > 1 => vec![Err(e)],
             };
             let mut is_last = false;
@@ -212,12 +220,35 @@ impl Search {
         for chat in &self.state.chats {
             let epochs = chat.skipped.iter().cloned().map(SearchGap::Epoch);
             let before_ms = chat.reached_ms;
-            let rest = chat.is_postponed.then_some(SearchGap::TooManyKeys { before_ms });
+            let is_halted = chat.is_open() && self.state.is_halted(chat);
+            let rest = match &self.state.homes[chat.home].refused {
+                Some(stop) if is_halted => Some(SearchGap::Refused(stop.clone())),
+                _ if is_halted || chat.is_postponed => Some(SearchGap::TooManyKeys { before_ms }),
+                _ => None,
+            };
             let failure = chat.failure.clone().map(SearchGap::Failed);
             gaps.extend(epochs.chain(rest).chain(failure).map(|gap| (chat.id, gap)));
         }
         gaps
     }
+}
+
+/// Returns the replies in order. If one takes longer than `wait_max`, an error ends the list.
+async fn collect_replies<F: Future<Output = Result<SearchPage, ClientError>>>(
+    calls: Vec<F>,
+    wait_max: Option<Duration>,
+) -> Vec<Result<SearchPage, ClientError>> {
+    let Some(wait) = wait_max else { return join_all(calls).await };
+    let (mut calls, mut replies) = (FuturesOrdered::from_iter(calls), Vec::new());
+    while !calls.is_empty() {
+        let Ok(reply) = tokio::time::timeout(wait, calls.next()).await else {
+            let detail = format!("the home did not answer within {} s", wait.as_secs());
+            replies.push(Err(ClientError::Unknown { detail }));
+            break;
+        };
+        replies.extend(reply);
+    }
+    replies
 }
 
 /// The decisions of a search, without I/O.
@@ -226,6 +257,15 @@ struct SearchState {
     /// Hits that may still be returned.
     wanted: usize,
     exhaustive: bool,
+    /// Keys of all homes together.
+    keys: usize,
+    /// Never empty.
+    homes: Vec<HomeProgress>,
+}
+
+/// What one home has reported. A home can lie, so this limits only its own chats.
+#[derive(Default)]
+struct HomeProgress {
     keys: usize,
     refused: Option<SearchStop>,
 }
@@ -233,6 +273,8 @@ struct SearchState {
 #[derive(Default)]
 struct ChatProgress {
     id: ChatId,
+    /// The index in [`SearchState::homes`] and [`Search::clients`].
+    home: usize,
     after: Option<SearchCursor>,
     reached_ms: u64,
     /// Hits that were not returned yet, because another chat may have newer ones.
@@ -263,12 +305,40 @@ impl SearchState {
         let distinct = std::collections::BTreeSet::from_iter(chats.iter().copied());
         let start = |id| ChatProgress { id, reached_ms: now_ms, ..ChatProgress::default() };
         let chats = distinct.into_iter().map(start).collect();
-        Self { chats, wanted, exhaustive, keys: 0, refused: None }
+        Self { chats, wanted, exhaustive, keys: 0, homes: vec![HomeProgress::default()] }
+    }
+
+    fn assign_homes(&mut self, homes: &BTreeMap<ChatId, usize>) {
+        for chat in &mut self.chats {
+            chat.home = homes[&chat.id];
+        }
+        let count = homes.values().max().map_or(1, |last| last + 1);
+        self.homes.resize_with(count, HomeProgress::default);
+    }
+
+    /// Forgets the refusals, unless other homes can still go on.
+    fn resume(&mut self) {
+        if self.homes.len() == 1 || matches!(self.end(), Some(SearchEnd::Refused(_))) {
+            self.homes.iter_mut().for_each(|home| home.refused = None);
+        }
+    }
+
+    fn is_interrupted(&self, home: &HomeProgress) -> bool {
+        home.refused.is_some() || self.is_out_of_keys(home)
+    }
+
+    /// Whether the other homes go on without this chat's home.
+    fn is_halted(&self, chat: &ChatProgress) -> bool {
+        self.homes.len() > 1 && self.is_interrupted(&self.homes[chat.home])
+    }
+
+    fn is_active(&self, chat: &ChatProgress) -> bool {
+        chat.is_pending(self.wanted) && !self.is_halted(chat)
     }
 
     /// No hit that is still to be found is newer than this.
     fn frontier_ms(&self) -> Option<u64> {
-        self.chats.iter().filter(|c| c.is_pending(self.wanted)).map(|c| c.reached_ms).max()
+        self.chats.iter().filter(|c| self.is_active(c)).map(|c| c.reached_ms).max()
     }
 
     /// A single chat has no other to keep pace with, so it saves the round trips.
@@ -279,7 +349,7 @@ impl SearchState {
 
     fn due(&self, horizon_ms: Option<u64>) -> Vec<usize> {
         let is_due = |chat: &ChatProgress| {
-            chat.is_pending(self.wanted) && chat.reached_ms >= horizon_ms.unwrap_or(0)
+            self.is_active(chat) && chat.reached_ms >= horizon_ms.unwrap_or(0)
         };
         (0..self.chats.len()).filter(|n| is_due(&self.chats[*n])).collect()
     }
@@ -318,7 +388,9 @@ impl SearchState {
             (chat.is_postponed, chat.window_keys) = (page.stopped.is_none(), 0);
         }
         self.keys += keys;
-        self.refused = self.refused.take().or(page.stopped);
+        let home = &mut self.homes[chat.home];
+        home.keys += keys;
+        home.refused = home.refused.take().or(page.stopped);
     }
 
     /// Returns an error if no chat could be searched at all, and lets all be asked again.
@@ -334,7 +406,7 @@ impl SearchState {
             self.chats.iter_mut().for_each(|chat| chat.is_postponed = false);
         }
         // An interrupted search returns what it has, although newer hits may be missing.
-        let is_interrupted = self.refused.is_some() || self.is_out_of_keys();
+        let is_interrupted = self.homes.iter().all(|home| self.is_interrupted(home));
         let from_ms = self.frontier_ms().filter(|_| !is_interrupted).unwrap_or(0);
         let mut ready = Vec::new();
         for (n, chat) in self.chats.iter_mut().enumerate() {
@@ -348,19 +420,22 @@ impl SearchState {
         ready.into_iter().map(|(n, hit)| (self.chats[n].id, hit)).collect()
     }
 
-    fn is_out_of_keys(&self) -> bool {
-        !self.exhaustive && self.keys >= KEYS_MAX
+    fn is_out_of_keys(&self, home: &HomeProgress) -> bool {
+        !self.exhaustive && home.keys >= KEYS_MAX
     }
 
     fn end(&self) -> Option<SearchEnd> {
+        let open = || self.chats.iter().filter(|chat| chat.is_open());
         if self.chats.iter().all(|chat| !chat.is_open() && chat.hits.is_empty()) {
             Some(SearchEnd::Finished)
         } else if self.wanted == 0 {
             Some(SearchEnd::Limit)
-        } else if let Some(stop) = &self.refused {
-            Some(SearchEnd::Refused(stop.clone()))
+        } else if open().any(|chat| !self.is_interrupted(&self.homes[chat.home])) {
+            None
+        } else if let Some(stop) = open().find_map(|chat| self.homes[chat.home].refused.clone()) {
+            Some(SearchEnd::Refused(stop))
         } else {
-            self.is_out_of_keys().then_some(SearchEnd::Keys)
+            open().next().is_some().then_some(SearchEnd::Keys)
         }
     }
 }
@@ -448,6 +523,60 @@ mod tests {
         assert_eq!((dates.len(), state.keys, state.chats[0].is_postponed), (1, 356, true));
         let (dates, state) = run(&chats, 20, true);
         assert_eq!((dates.len(), state.keys, state.chats[0].is_postponed), (2, 2_100, false));
+    }
+
+    /// Searches a chat at an honest home, and one at a home that always replies with `page`.
+    fn run_beside(page: &SearchPage) -> (usize, Search) {
+        let (ids, honest) = ([ChatId([0; 32]), ChatId([1; 32])], epochs(100, 7 * DAY_MS, 10));
+        let (mut state, mut hits) = (SearchState::new(&ids, 20, false, NOW_MS), 0);
+        state.assign_homes(&BTreeMap::from([(ids[0], 0), (ids[1], 1)]));
+        while state.end().is_none() {
+            state.resume();
+            let horizon_ms = state.horizon_ms();
+            for n in state.due(horizon_ms) {
+                let request = state.request(n, horizon_ms, &SearchRequest::default());
+                let mut reply = if n == 0 { answer(&honest, &request.body) } else { page.clone() };
+                reply.reached_ms = reply.reached_ms.or(horizon_ms.map(|ms| ms - 1));
+                state.record(n, horizon_ms, reply);
+            }
+            hits += state.take_hits().len();
+        }
+        (hits, Search { clients: Vec::new(), filter: SearchRequest::default(), state })
+    }
+
+    #[test]
+    fn a_refusal_at_one_home_leaves_out_only_its_chats() {
+        let next = Some(SearchCursor { epoch: 5, before: 9 });
+        let stop =
+            SearchStop { code: ErrorCode::AccountBudget, detail: "no".into(), retry_ms: None };
+        let page = SearchPage { next, stopped: Some(stop.clone()), ..SearchPage::default() };
+        let (hits, mut search) = run_beside(&page);
+        assert_eq!((hits, search.end()), (10, Some(SearchEnd::Refused(stop))));
+        assert!(matches!(search.gaps()[..], [(ChatId([1, ..]), SearchGap::Refused(_))]));
+        search.state.resume();
+        assert_eq!(search.state.due(None), [1]);
+    }
+
+    #[test]
+    fn one_home_cannot_use_up_the_keys_of_another() {
+        let next = Some(SearchCursor { epoch: 5, before: 9 });
+        let page = SearchPage { next, keys_fetched: usize::MAX, ..SearchPage::default() };
+        let (hits, search) = run_beside(&page);
+        assert_eq!((hits, search.end()), (10, Some(SearchEnd::Keys)));
+        assert!(matches!(search.gaps()[..], [(ChatId([1, ..]), SearchGap::TooManyKeys { .. })]));
+    }
+
+    #[tokio::test]
+    async fn a_home_that_hangs_fails_and_keeps_its_earlier_replies() {
+        let call = |hangs: bool| async move {
+            if hangs {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, ClientError>(SearchPage::default())
+        };
+        let wait_max = Some(Duration::from_millis(10));
+        let replies = collect_replies(vec![call(false), call(true)], wait_max).await;
+        assert!(matches!(replies[..], [Ok(_), Err(ClientError::Unknown { .. })]));
     }
 
     #[test]

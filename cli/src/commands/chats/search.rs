@@ -29,6 +29,8 @@ const READS_MAX: usize = 20;
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The home's `retry_ms` suffices for one key. This wait refills 85.
 const BUDGET_WAIT_MS_MIN: u64 = 5 * 60 * 1000;
+/// A hostile home can ask for any wait.
+const BUDGET_WAIT_MS_MAX: u64 = 15 * 60 * 1000;
 
 #[derive(Debug, clap::Args)]
 pub struct SearchArgs {
@@ -90,7 +92,7 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         printer.print(search.step().await?).await?;
         match search.end() {
             Some(SearchEnd::Refused(stop)) if args.all => {
-                let wait_ms = stop.retry_ms.unwrap_or(0).max(BUDGET_WAIT_MS_MIN);
+                let wait_ms = budget_wait_ms(stop.retry_ms);
                 let (reach, seconds) = (reach(&search), wait_ms.div_ceil(1000));
                 remark(format!("Searched {reach}. Waiting {seconds} s, because {}", stop.detail));
                 tokio::time::sleep(Duration::from_millis(wait_ms)).await;
@@ -192,6 +194,10 @@ async fn find_sender(
         }
         Err(e) => Err(e),
     }
+}
+
+fn budget_wait_ms(retry_ms: Option<u64>) -> u64 {
+    retry_ms.unwrap_or(0).clamp(BUDGET_WAIT_MS_MIN, BUDGET_WAIT_MS_MAX)
 }
 
 fn reach(search: &Search) -> String {
@@ -382,6 +388,7 @@ impl Gap {
                 let detail = format!("all before {before}, which needs many keys; add --all");
                 (None, "too_many_keys".into(), detail)
             }
+            SearchGap::Refused(stop) => (None, stop.code.to_string(), stop.detail),
             SearchGap::Failed(e) => {
                 let failure = Failure::from(e);
                 (None, failure.code.to_string(), failure.what)
@@ -434,6 +441,12 @@ mod tests {
 
     fn marked(words: &str, text: &str) -> String {
         Excerpt::new(text, &Query::parse(words).unwrap()).marked(("<", ">"))
+    }
+
+    #[test]
+    fn a_home_cannot_ask_for_an_endless_wait() {
+        assert_eq!(budget_wait_ms(None), BUDGET_WAIT_MS_MIN);
+        assert_eq!(budget_wait_ms(Some(u64::MAX)), BUDGET_WAIT_MS_MAX);
     }
 
     #[test]
