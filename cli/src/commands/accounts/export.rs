@@ -20,7 +20,7 @@ use quorate_client::accounts::now_ms;
 use quorate_client::directory::{Directory, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::{Answers, unlisted_home};
-use quorate_client::{Client, MissingHomes, objects};
+use quorate_client::{Client, ClientError, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
 use quorate_net::pki::files::make_dir;
@@ -141,6 +141,7 @@ struct Export<'a> {
     path: &'a Path,
     dir: Directory,
     account: AccountId,
+    has_several_homes: bool,
     progress: Progress,
 }
 
@@ -158,6 +159,8 @@ struct Collected {
     devices: BTreeMap<String, Value>,
     settings: BTreeMap<String, Value>,
     releases: BTreeMap<String, Vec<Value>>,
+    /// Whether the account's home has delivered `devices` and `settings`.
+    has_own_views: bool,
     /// The homes that custodians serve.
     served: BTreeSet<HomeId>,
     skipped: Vec<String>,
@@ -169,16 +172,21 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let homes = context.homes()?.map(|client| client.with_budget_wait(announce_budget_wait));
     let account = session.keystore.account;
     let progress = Progress::new("export", context.output, false);
-    let export = Export { path, dir: begin(path, account)?, account, progress };
+    let has_several_homes = homes.has_several();
+    let export = Export { path, dir: begin(path, account)?, account, has_several_homes, progress };
     let Answers { answered, mut missing } = homes.reachable().await?;
     let (own, mut all) = (homes.own_name().await?, Collected::default());
-    for (home, client) in &answered {
+    for (home, client) in own_first(&answered, &own) {
         let written = export.write_home(client, home, *home == own, &mut all);
         match homes.unless_down(home, written).await {
             Err(e) if homes.has_several() && e.code != ErrorCode::File => {
                 missing.insert(home.clone(), e);
             }
             result => result?,
+        }
+        // The next home may never finish.
+        if has_several_homes && *home == own {
+            export.write_lists(&all, &missing)?;
         }
     }
     export.progress.end();
@@ -206,6 +214,13 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let next = "once client.toml lists these homes and they answer, run the same command again; it keeps the finished chats";
     require_all(&missing, "the export is incomplete", next)?;
     Ok(if skipped.is_empty() { Exit::Ok } else { Exit::Partial })
+}
+
+/// Orders the homes so that no other one can hold up the account's own.
+fn own_first<'a, T>(homes: &'a BTreeMap<HomeId, T>, own: &HomeId) -> Vec<(&'a HomeId, &'a T)> {
+    let mut homes = Vec::from_iter(homes);
+    homes.sort_by_key(|(home, _)| *home != own);
+    homes
 }
 
 impl Export<'_> {
@@ -241,7 +256,7 @@ impl Export<'_> {
             }
             after = page.next.clone();
         }
-        read_custodians(&client.collector(), home, self.account, all).await?;
+        read_custodians(self, &client.collector(), (home, is_own), all).await?;
         let read = read_inbox(client, is_own, all).await;
         note_failure(read, "read marks, drafts and contacts", &mut all.skipped)?;
         all.blocks.push(client.blocks().await?);
@@ -399,11 +414,12 @@ async fn read_inbox(client: &Client, is_own: bool, all: &mut Collected) -> Resul
 
 /// Reads what each custodian stores about the account, and which keys it released to this home.
 async fn read_custodians(
+    export: &Export<'_>,
     client: &Client,
-    home: &HomeId,
-    account: AccountId,
+    (home, is_own): (&HomeId, bool),
     all: &mut Collected,
 ) -> Result<(), Failure> {
+    let account = export.account;
     let chain = client.call(&GetAccountChain { account, query: ChainQuery::default() }).await?;
     all.skipped.extend(chain.unreachable.iter().map(|id| format!("custodian {id}: no answer")));
     // One custodian alone must not keep every export from being complete.
@@ -416,13 +432,26 @@ async fn read_custodians(
     for (name, view) in &chain.custodians {
         let mut settings = json!(view);
         let devices = settings.as_object_mut().and_then(|o| o.shift_remove("devices"));
-        all.devices.entry(name.clone()).or_insert(json!(devices));
-        all.settings.entry(name.clone()).or_insert(settings);
+        if !all.has_own_views {
+            all.devices.entry(name.clone()).or_insert(json!(devices));
+            all.settings.entry(name.clone()).or_insert(settings);
+        }
+    }
+    all.has_own_views |= is_own;
+    for name in chain.custodians.keys() {
         let (mut found, mut from) = (Vec::new(), None);
         loop {
             let custodian = Some(name.parse().map_err(Failure::bad_answer)?);
             let query = ReleasesQuery { custodian, from };
-            let page = client.call(&ListKeyReleases { account, query }).await?;
+            let page = match client.call(&ListKeyReleases { account, query }).await {
+                // The home did answer, so it must not count as missing.
+                Err(e @ ClientError::Problem(_)) if export.has_several_homes => {
+                    let item = format!("key releases of custodian {name} to home {home}");
+                    all.skipped.push(format!("{item} are incomplete: {}", Failure::from(e).what));
+                    break;
+                }
+                result => result?,
+            };
             found.extend(page.releases);
             from = page.next.filter(|next| from.is_none_or(|from| *next < from));
             if from.is_none() {
@@ -471,4 +500,17 @@ pub fn verify(path: &Path, context: &Context) -> CommandResult {
             + &list("The export is incomplete. It lacks these homes", missing.iter())
     })?;
     Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_own_home_is_exported_first() {
+        let home = |name: &str| HomeId::new(name).unwrap();
+        let homes = BTreeMap::from([(home("ae"), 0), (home("eu"), 1), (home("us"), 2)]);
+        let order = Vec::from_iter(own_first(&homes, &home("us")).into_iter().map(|(_, n)| *n));
+        assert_eq!(order, [2, 0, 1]);
+    }
 }
