@@ -41,13 +41,16 @@ pub struct Limits {
     pub is_configured: bool,
 }
 
-impl From<&config::Limits> for Limits {
-    fn from(limits: &config::Limits) -> Self {
-        let connections_max = limits.connections_max.unwrap_or(CONNECTIONS_MAX);
+impl Limits {
+    /// Applies a file's `[limits]` to a listener that accepts `connections_max` connections.
+    ///
+    /// With few open files, that number is below the default that the file was checked against.
+    pub fn configured(limits: &config::Limits, connections_max: usize) -> Self {
+        let event_streams = limits.event_streams_max.unwrap_or(connections_max / 2);
         Self {
             request_ms_max: REQUEST_MS_MAX,
             requests_max: limits.client_in_flight_max,
-            event_streams_max: limits.event_streams_max.unwrap_or(connections_max / 2),
+            event_streams_max: event_streams.min(connections_max / 4 * 3),
             sync_streams_max: limits.sync_streams_max.unwrap_or(SYNC_STREAMS_MAX),
             large_bodies_max: limits.large_bodies_max,
             uploads_max: limits.uploads_max,
@@ -59,7 +62,7 @@ impl From<&config::Limits> for Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        let defaults = Self::from(&config::Limits::default());
+        let defaults = Self::configured(&config::Limits::default(), CONNECTIONS_MAX);
         Self { requests_max: REQUESTS_MAX, is_configured: false, ..defaults }
     }
 }
@@ -240,6 +243,16 @@ mod tests {
         assert!(greedy[limits.large_bodies_max].revoked.is_cancelled());
         drop(greedy[0].take());
         assert!(reply.now_or_never().is_some_and(|result| result.is_ok()), "it is served first");
+    }
+
+    #[test]
+    fn event_streams_leave_connections_for_requests() {
+        let streams = |event_streams_max, connections| {
+            let file = config::Limits { event_streams_max, ..config::Limits::default() };
+            Limits::configured(&file, connections).event_streams_max
+        };
+        assert_eq!([streams(None, 1_024), streams(None, 256)], [512, 128]);
+        assert_eq!([streams(Some(768), 1_024), streams(Some(768), 256)], [768, 192]);
     }
 
     #[test]

@@ -511,7 +511,7 @@ async fn start_planes(
         for source in &node.client_certs {
             source.watch(&node.workers, config.limits.cert_warn_days);
         }
-        let limits = Limits::from(&config.limits);
+        let limits = Limits::configured(&config.limits, connections.public);
         let mut router = quorate_home_node::client_plane().router(home.clone(), limits);
         if let Some(web) = config.web.as_ref().filter(|web| !web.origins.is_empty()) {
             router = router.layer(quorate_http::cors::layer(&web.origins));
