@@ -2,6 +2,7 @@
 
 use super::chains::{Site, World, custodian_id};
 use super::*;
+use quorate_bucket::{Access, Bucket};
 use quorate_custody::{Command, ExpireShares};
 use quorate_http::audit::{AuditApi, AuditError};
 use quorate_log::publish::{BundleFields, Checkpoint, Note, Tile, TileKind};
@@ -108,7 +109,7 @@ async fn a_changed_swapped_or_removed_file_is_named_and_nothing_is_dropped_witho
     fill(&bench, &c, &home, 520).await;
     start(&c, &dir).await.unwrap();
     bench.until(|| archived(&c) == 512).await;
-    for kind in ["hashes", "entries", "fields"] {
+    for kind in ["entries", "fields"] {
         let path = file(&dir, kind, 0).unwrap();
         let name = format!("{kind}/{}", path.file_name().unwrap().display());
         let (good, other) =
@@ -148,6 +149,72 @@ async fn a_changed_swapped_or_removed_file_is_named_and_nothing_is_dropped_witho
     bench.set_clocks(T0 + 365 * DAY);
     bench.until(|| file(&dir, "fields", 2).is_none()).await;
     assert_eq!(read(&c, 0).await.unwrap().1.entries, []);
+}
+
+#[tokio::test]
+async fn no_rows_are_dropped_while_a_node_has_a_directory_of_its_own() {
+    let (bench, outer) = (Bench::new(3).await, tempfile::tempdir().unwrap());
+    let (leader, follower) = (bench.node(1), bench.node(2));
+    let (dir, local) = (outer.path().join("archive"), outer.path().join("local"));
+    let mount = |path: &Path| {
+        let bucket = Bucket::open(&path.display().to_string(), &Access::default()).unwrap();
+        let url = dir.display().to_string();
+        *follower.archive.opened.lock() = Some((url, Access::default(), bucket));
+    };
+    let home = Home::meet(&leader).await;
+    fill(&bench, &leader, &home, 260).await;
+    mount(&local);
+    start(&leader, &dir).await.unwrap_err();
+    fs::create_dir_all(&local).unwrap();
+    fs::copy(dir.join("marker"), local.join("marker")).unwrap();
+    let refused = start(&leader, &dir).await.unwrap_err();
+    assert!(refused.to_string().contains("must share one directory"), "{refused}");
+
+    mount(&dir);
+    start(&leader, &dir).await.unwrap();
+    bench.until(|| archived(&leader) == 256).await;
+    mount(&local);
+    fill(&bench, &leader, &home, 520).await;
+    bench.until(|| leader.archive.problems().iter().any(|p| p.contains("node 2 says"))).await;
+    assert_eq!(archived(&leader), 256);
+    mount(&dir);
+    bench.until(|| archived(&leader) == 512).await;
+}
+
+#[tokio::test]
+async fn a_bad_hashes_file_is_rebuilt_from_the_entries() {
+    let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let (c, dir) = (bench.node(1), dir.path());
+    let home = Home::meet(&c).await;
+    fill(&bench, &c, &home, 520).await;
+    start(&c, dir).await.unwrap();
+    bench.until(|| archived(&c) == 512).await;
+    let [old, newest] = [0, 1].map(|bundle| file(dir, "hashes", bundle).unwrap());
+    let entries = file(dir, "entries", 0).unwrap();
+    let [good, other, sealed] = [&old, &newest, &entries].map(|path| fs::read(path).unwrap());
+
+    // Without the entries, the file stays bad and is named.
+    fs::remove_file(&entries).unwrap();
+    let mut changed = good.clone();
+    changed[100] ^= 1;
+    for bad in [None, Some(other.clone()), Some(good.repeat(2)), Some(changed)] {
+        bad.map_or_else(|| fs::remove_file(&old), |bytes| fs::write(&old, bytes)).unwrap();
+        let error = read(&c, 0).await.unwrap_err();
+        assert!(matches!(&error, AuditError::Unavailable(why) if why.contains("hashes/0-")));
+        assert!(c.check_archive().await.unwrap().problems[0].contains("hashes/0-"));
+    }
+    fs::write(&entries, sealed).unwrap();
+    assert_eq!(c.check_archive().await.unwrap().problems, [""; 0]);
+    assert_eq!(fs::read(&old).unwrap(), good);
+
+    fs::remove_file(&newest).unwrap();
+    fill(&bench, &c, &home, 800).await;
+    bench.until(|| archived(&c) == 768).await;
+    assert_eq!(fs::read(&newest).unwrap(), other);
+
+    fs::remove_file(&old).unwrap();
+    stop(&c).await;
+    bench.until(|| c.archive.view().unwrap().state == ArchiveState::Off).await;
 }
 
 #[tokio::test]

@@ -189,7 +189,9 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     .unwrap();
     w.tell(format!("the bucket of {custodian} {verb} a file in {folder} of bundle {bundle}"));
     let checked = w.quorate(format!("custodian archive verify {custodian}"));
-    if checked.is_whole || !checked.text.contains(&name) {
+    // A node may have rebuilt a file of hashes already.
+    let is_rebuilt = folder == "hashes" && fs::read(path).is_ok_and(|bytes| bytes == sound);
+    if !is_rebuilt && (checked.is_whole || !checked.text.contains(&name)) {
         let what = format!("{custodian} does not name the damaged {name}: {}", checked.last_line());
         w.violate(Invariant::VisibleFailure, None, what);
     }

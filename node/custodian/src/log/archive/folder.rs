@@ -3,8 +3,8 @@
 use crate::metrics::Metrics;
 use bytes::Bytes;
 use quorate_bucket::{Bucket, BucketError};
-use quorate_log::Hash;
 use quorate_log::archive::{ArchiveFile, ArchivedEntry, BundleFiles, EntryMetadata, bundle_range};
+use quorate_log::{Hash, leaf_hash};
 use quorate_net::platform::spawn_blocking;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +42,11 @@ impl ArchiveError {
             _ => format!("{self}; restore that file from a copy of the bucket"),
         }
     }
+}
+
+/// Names the temporary file that contains `probe`.
+pub(super) fn probe_name(probe: &[u8; 16]) -> String {
+    format!("probe-{}", hex::encode(probe))
 }
 
 #[derive(Clone)]
@@ -103,6 +108,18 @@ impl Folder {
         }
     }
 
+    /// Checks that the folder has the file that another node has just written.
+    pub(super) async fn find_probe(&self, probe: &[u8; 16]) -> ArchiveResult<()> {
+        match self.get(&probe_name(probe), probe.len() as u64).await {
+            Ok(bytes) if bytes[..] == probe[..] => Ok(()),
+            Err(e @ ArchiveError::Unavailable(_)) => Err(e),
+            _ => Err(unavailable(format!(
+                "{} lacks a file that another node has just written; all nodes must share one directory or server",
+                self.bucket
+            ))),
+        }
+    }
+
     /// Reads a file and passes it to `open`, which returns `None` for any other content.
     async fn read<T: Send + 'static>(
         &self,
@@ -117,6 +134,25 @@ impl Folder {
 
     pub(super) async fn leaves(&self, files: &BundleFiles) -> ArchiveResult<Vec<Hash>> {
         self.read(files, files.hashes(), BundleFiles::open_hashes).await
+    }
+
+    /// Returns the leaf hashes. If their file is bad, writes it again from the entries.
+    pub(super) async fn leaves_or_rebuild(&self, files: &BundleFiles) -> ArchiveResult<Vec<Hash>> {
+        let damage = match self.leaves(files).await {
+            Err(e @ (ArchiveError::Missing(_) | ArchiveError::Damaged(_))) => e,
+            other => return other,
+        };
+        let entries = match self.entries(files).await {
+            Ok(entries) => entries,
+            Err(e @ ArchiveError::Unavailable(_)) => return Err(e),
+            Err(_) => return Err(damage),
+        };
+        let bytes = Vec::from_iter(entries.iter().flat_map(|json| leaf_hash(json.as_bytes())));
+        let leaves = files.open_hashes(&bytes).ok_or(damage)?;
+        let name = files.hashes().name;
+        self.put(&name, bytes.into()).await?;
+        tracing::warn!("rebuilt the missing or damaged file {name} in the archive of the log");
+        Ok(leaves)
     }
 
     /// Returns the JSON of each entry, or nothing if they were pruned.

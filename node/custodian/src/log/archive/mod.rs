@@ -1,8 +1,8 @@
 //! The archive: the oldest bundles of the log, in a bucket.
 //!
 //! `quorate_log::archive` has the formats, and `quorate_custody` decides what moves. Every node
-//! reads the archive for auditors. Only the leader writes it, in `workers.rs`. Releases, stores and
-//! cosigning never wait for it.
+//! reads the archive for auditors. Only the leader adds bundles, in `workers.rs`. Releases, stores
+//! and cosigning never wait for it.
 
 mod folder;
 mod operator;
@@ -105,7 +105,7 @@ impl Archive {
             )));
         }
         if let Some(files) = newest {
-            folder.leaves(&files).await?;
+            folder.leaves_or_rebuild(&files).await?;
         }
         Ok(folder)
     }

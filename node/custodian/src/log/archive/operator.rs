@@ -1,6 +1,6 @@
 //! What operators can do with the archive.
 
-use super::folder::MARKER;
+use super::folder::{MARKER, probe_name};
 use super::{Archive, ArchiveError};
 use crate::consensus::PEER_WAIT_MAX;
 use crate::consensus::internal::to_node;
@@ -39,18 +39,38 @@ impl Archive {
         if archived == 0 && !folder.has_marker().await.map_err(refused)? {
             folder.put(MARKER, folder.marker.clone().into()).await.map_err(refused)?;
         }
-        self.probe(url).await.map_err(OperatorProblem::Refused)?;
-        let ask = |node| {
-            self.replica.ask_node(node, to_node::ProbeArchive(url.to_owned()), PEER_WAIT_MAX)
-        };
-        let answers = join_all(self.replica.other_nodes().into_iter().map(ask)).await;
-        let all = answers.into_iter().collect::<Result<(), String>>();
+        self.open_checked(url).await.map_err(refused)?;
+        // Separate folders can have equal markers. Only a new file proves that the nodes share one.
+        let probe: [u8; 16] = rand::random();
+        let name = probe_name(&probe);
+        folder.put(&name, probe.to_vec().into()).await.map_err(refused)?;
+        let answers = self.ask_others(url, Some(probe)).await;
+        folder.delete(&name).await.map_err(refused)?;
+        let all = answers.into_iter().try_for_each(|answer| answer?);
         all.map_err(|why| OperatorProblem::Refused(format!("every node must reach it: {why}")))
     }
 
-    /// Checks that this node finds this custodian's archive at `url`.
-    pub(crate) async fn probe(&self, url: &str) -> Result<(), String> {
-        self.open_checked(url).await.map(drop).map_err(|e| e.explain())
+    /// Has each other node run [`Self::probe`].
+    ///
+    /// The outer error means that a node gave no result.
+    pub(super) async fn ask_others(
+        &self,
+        url: &str,
+        probe: Option<[u8; 16]>,
+    ) -> Vec<Result<Result<(), String>, String>> {
+        let ask = |node| async move {
+            let request = to_node::ProbeArchive { url: url.to_owned(), probe };
+            let answer = self.replica.ask_node(node, request, PEER_WAIT_MAX).await;
+            answer.map(|found| found.map_err(|why| format!("node {node} says: {why}")))
+        };
+        join_all(self.replica.other_nodes().into_iter().map(ask)).await
+    }
+
+    /// Checks that this node finds the archive at `url`, with the file of `probe`.
+    pub(crate) async fn probe(&self, url: &str, probe: Option<[u8; 16]>) -> Result<(), String> {
+        let folder = self.open_checked(url).await.map_err(|e| e.explain())?;
+        let Some(probe) = probe else { return Ok(()) };
+        folder.find_probe(&probe).await.map_err(|e| e.explain())
     }
 
     /// Describes the archive, with the problems that this node has noticed.

@@ -3,7 +3,7 @@
 //! A leader can stop or lose its place at any `await`. Uploads repeat the same bytes under the same
 //! names, `apply` checks each step again, and a file is deleted only after its keys.
 
-use super::folder::Folder;
+use super::folder::{Folder, unavailable};
 use super::{Archive, ArchiveError, Health};
 use crate::options::TaskResult;
 use futures::future::try_join_all;
@@ -64,7 +64,8 @@ impl Archive {
                 return Ok(());
             };
             if let Some(files) = self.replica.view(|kv| bundle_files(kv, bundle))?
-                && !folder.verify(&files).await.is_empty()
+                && (folder.leaves_or_rebuild(&files).await.is_err()
+                    || !folder.verify(&files).await.is_empty())
             {
                 return Ok(());
             }
@@ -103,6 +104,11 @@ impl Archive {
             return super::planted::drop_first(self, url, bundles.start).await;
         }
         let folder = self.open_checked(url).await?;
+        // A node that is down does not pause the archive.
+        if let Some(why) = self.ask_others(url, None).await.into_iter().find_map(|a| a.ok()?.err())
+        {
+            return Err(unavailable(why).into());
+        }
         let uploads = stream::iter(bundles).map(|bundle| self.upload(&folder, url, bundle));
         let mut uploads = uploads.buffered(UPLOADS_MAX);
         while let Some(uploaded) = uploads.next().await {
@@ -139,7 +145,8 @@ impl Archive {
         let (files, lacks_leaves) =
             self.replica.view(|kv| Ok((bundle_files(kv, bundle)?, lacks_leaves(kv, bundle)?)))?;
         let Some(files) = files else { return Ok(()) };
-        let (leaves, mut rows) = tokio::try_join!(folder.leaves(&files), folder.rows(&files))?;
+        let (leaves, mut rows) =
+            tokio::try_join!(folder.leaves_or_rebuild(&files), folder.rows(&files))?;
         if lacks_leaves {
             self.propose(ArchiveStep::RecallLeaves { bundle, leaves }).await?;
         }
