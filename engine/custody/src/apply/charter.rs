@@ -95,11 +95,7 @@ impl Run<'_> {
             )?;
         }
         self.check_custodians(&revision.custodians, floor)?;
-        let tags = BTreeSet::from_iter(revision.homes.keys().map(|home| home.tag()));
-        require(
-            tags.len() == revision.homes.len(),
-            "two homes would give their keys the same tag; give the new home another name",
-        )?;
+        self.check_tags(revision.homes.keys())?;
         self.check_removals(revision)?;
         floor
             .admits(&policy.custodians(), &revision.members, &|set| policy.satisfied_by(set))

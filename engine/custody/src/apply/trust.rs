@@ -10,7 +10,7 @@ use crate::command::reply::Effect;
 use crate::command::trust::{CUSTODIANS_MAX, Party, Unapproved};
 use crate::command::{Chained, Command, Stamped};
 use crate::state::accounts::other_home;
-use crate::state::homes::{first_foreign_key, is_foreign_chat};
+use crate::state::homes::{first_foreign_key, is_foreign_chat, known_homes};
 use crate::state::moves::held_retirements::take_held;
 use crate::state::{tables, view};
 use quorate_authz::chain::Source;
@@ -57,9 +57,28 @@ pub(super) fn unapproved(draft: &mut Draft<'_>, c: &Unapproved) -> Effect {
 impl Run<'_> {
     pub(super) fn check_home(&self, home: &HomeId, entity: &str) -> ActionResult<()> {
         check_entity(entity)?;
+        self.check_tags([home])?;
         let known = view::home_entities(self.kv)?;
         let fits = known.len() < APPROVED_MAX || known.contains_key(home);
         require(fits, format!("{APPROVED_MAX} homes are approved already"))
+    }
+
+    /// Checks that none of `homes` shares its tag with another of them, or with a known home.
+    pub(super) fn check_tags<'h>(
+        &self,
+        homes: impl IntoIterator<Item = &'h HomeId>,
+    ) -> ActionResult<()> {
+        let mut known = known_homes(self.kv)?;
+        for home in homes {
+            let tag = home.tag();
+            if let Some(other) = known.iter().find(|other| *other != home && other.tag() == tag) {
+                return Err(impossible(format!(
+                    "homes {home} and {other} would give their keys the same tag; give the new home another name"
+                )));
+            }
+            known.insert(home.clone());
+        }
+        Ok(())
     }
 
     pub(super) fn check_authority(&self, record: &AuthorityRecord) -> ActionResult<()> {

@@ -22,6 +22,12 @@ pub fn is_foreign_chat(kv: &dyn KvRead, home: &HomeId, chat: &ChatId) -> Result<
         && tables::CHAT_SUMMARY.contains(kv, chat)?)
 }
 
+/// Returns the approved homes and the withdrawn ones, whose keys may still be here.
+pub(crate) fn known_homes(kv: &dyn KvRead) -> Result<BTreeSet<HomeId>, KvError> {
+    let withdrawn = Withdrawals::load(kv)?.homes.into_keys();
+    Ok(view::home_entities(kv)?.into_keys().chain(withdrawn).collect())
+}
+
 /// Returns those of `ids` that have the tag of another home, also of a withdrawn one.
 pub(crate) fn foreign_ids(
     kv: &dyn KvRead,
@@ -31,9 +37,7 @@ pub(crate) fn foreign_ids(
     let own = home.tag();
     let mut ids = BTreeSet::from_iter(ids.filter(|id| id.tag() != own));
     if !ids.is_empty() {
-        let withdrawn = Withdrawals::load(kv)?.homes.into_keys();
-        let homes = view::home_entities(kv)?.into_keys().chain(withdrawn);
-        let tags = BTreeSet::from_iter(homes.map(|home| home.tag()));
+        let tags = BTreeSet::from_iter(known_homes(kv)?.iter().map(HomeId::tag));
         ids.retain(|id| tags.contains(&id.tag()) && !planted(Fault::HomeUnchecked));
     }
     Ok(ids)

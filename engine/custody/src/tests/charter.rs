@@ -215,6 +215,38 @@ fn a_revision_adds_a_home_but_only_officers_remove_one() {
     assert_eq!(trusted(&b), "us bank");
 }
 
+/// Finds two names with the same tag, which takes a few thousand hashes.
+fn names_with_one_tag() -> (String, String) {
+    let mut seen = BTreeMap::new();
+    let collision = (0..1 << 20).map(|n: u32| format!("h{n}")).find_map(|name| {
+        seen.insert(home(&name).tag(), name.clone()).map(|earlier| (earlier, name))
+    });
+    collision.unwrap()
+}
+
+#[test]
+fn no_home_gets_the_tag_of_an_approved_or_withdrawn_one() {
+    let (first, second) = names_with_one_tag();
+    let with = |number, names: &[&str]| CharterRevision {
+        homes: kit::homes(names, 0xca),
+        ..revision(number)
+    };
+    let approve = |name: &str| {
+        let (entity, ca) = ("Other LLC".into(), KeyHash([1; 32]));
+        by_quorum(Action::ApproveHome { home: home(name), entity, ca })
+    };
+    let mut b = founded(revision(1));
+    assert!(refused(&accept(&mut b, with(2, &["ae", &first, &second]))).contains("same tag"));
+    assert_eq!(accept(&mut b, with(3, &["ae", &first])), Effect::Done);
+    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
+    assert_eq!(b.effect(by_quorum(Action::WithdrawHome { home: home(&first) })), Effect::Done);
+    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
+    assert!(refused(&accept(&mut b, with(4, &["ae", &second]))).contains("same tag"));
+
+    // Control: a home does not collide with itself.
+    assert_eq!(b.effect(approve(&first)), Effect::Done);
+}
+
 #[test]
 fn a_revision_withdraws_unlisted_parties_and_keeps_rotated_keys() {
     let mut b = founded(revision(1));
