@@ -1,7 +1,8 @@
-//! Lists the releases for one account, without reading the entries of others.
+//! Lists the releases for one account at one home, without reading the entries of others.
 //!
-//! Each release links to the account's previous one, and one row names the newest. Unlike an index
-//! by account, the links are in the order of the log, so they expire with its disclosed fields.
+//! Each release links to the account's previous one at the same home, and one row names the newest.
+//! Unlike an index by account, the links are in the order of the log, so they expire with its
+//! disclosed fields. Each home has its own list, because an entry's number tells when it was written.
 
 use crate::state::audits::fields_kept_from;
 use crate::state::budget::decided::account_allowance;
@@ -35,8 +36,12 @@ fn is_listed(entry: &Entry) -> bool {
     matches!(entry.kind(), EntryKind::Release | EntryKind::MandateRelease)
 }
 
-pub fn last_release(kv: &dyn KvRead, account: &AccountId) -> Result<Option<u64>, KvError> {
-    Ok(tables::LAST_RELEASE.get(kv, account)?.map(|last| last.0))
+fn parse_entry(json: &[u8]) -> Result<Entry, KvError> {
+    Entry::from_json(json).map_err(|e| KvError(e.to_string()))
+}
+
+fn last_release(kv: &dyn KvRead, list: (&AccountId, &HomeId)) -> Result<Option<u64>, KvError> {
+    Ok(tables::LAST_RELEASE.get(kv, list)?.map(|last| last.0))
 }
 
 /// Adds a new entry to its account's list, if it is a release under a grant or a deletion statement.
@@ -45,11 +50,12 @@ pub(crate) fn link(
     entry: &Entry,
     fields: &[DisclosedField],
 ) -> Result<(), KvError> {
-    let Some(account) = first_account(fields).filter(|_| is_listed(entry)) else { return Ok(()) };
-    if let Some(previous) = last_release(kv, &account)? {
+    let account = first_account(fields).filter(|_| is_listed(entry));
+    let Some(list) = account.as_ref().zip(entry.home.as_ref()) else { return Ok(()) };
+    if let Some(previous) = last_release(kv, list)? {
         PREVIOUS.put(kv, entry.index, &previous)?;
     }
-    tables::LAST_RELEASE.put(kv, account, &LastRelease(entry.index))
+    tables::LAST_RELEASE.put(kv, list, &LastRelease(entry.index))
 }
 
 /// Erases disclosed fields ahead of their time, and keeps the account's older releases listed.
@@ -59,10 +65,14 @@ pub(crate) fn erase_early(
     chat: Option<&ChatId>,
 ) -> Result<usize, KvError> {
     let account = first_account(&quorate_log::disclosed_fields(kv, index)?);
+    let home = match quorate_log::entry_bytes(kv, index)? {
+        Some(json) => parse_entry(&json)?.home,
+        None => None,
+    };
     let previous = PREVIOUS.get(kv, index)?;
     let erased = quorate_log::erase_fields(kv, index, chat)?;
-    let is_unlinked = match account.filter(|_| chat.is_none()) {
-        Some(account) => unlink(kv, &account, index, previous)?,
+    let is_unlinked = match account.as_ref().zip(home.as_ref()).filter(|_| chat.is_none()) {
+        Some(list) => unlink(kv, list, index, previous)?,
         None => false,
     };
     if let Some(previous) = previous.filter(|_| !is_unlinked) {
@@ -74,11 +84,11 @@ pub(crate) fn erase_early(
 /// Points the link to entry `index` at `previous`. Returns whether it found that link.
 fn unlink(
     kv: &mut dyn Kv,
-    account: &AccountId,
+    list: (&AccountId, &HomeId),
     index: u64,
     previous: Option<u64>,
 ) -> Result<bool, KvError> {
-    let (mut newer, mut at) = (None, last_release(kv, account)?);
+    let (mut newer, mut at) = (None, last_release(kv, list)?);
     for _ in 0..LINKS_FOLLOWED_MAX {
         let Some(later) = at.filter(|at| *at > index) else { break };
         (newer, at) = (Some(later), PREVIOUS.get(kv, later)?);
@@ -87,8 +97,8 @@ fn unlink(
         _ if at != Some(index) => return Ok(false),
         (Some(newer), Some(previous)) => PREVIOUS.put(kv, newer, &previous)?,
         (Some(newer), None) => PREVIOUS.delete(kv, newer)?,
-        (None, Some(previous)) => tables::LAST_RELEASE.put(kv, account, &LastRelease(previous))?,
-        (None, None) => tables::LAST_RELEASE.delete(kv, account)?,
+        (None, Some(previous)) => tables::LAST_RELEASE.put(kv, list, &LastRelease(previous))?,
+        (None, None) => tables::LAST_RELEASE.delete(kv, list)?,
     }
     Ok(true)
 }
@@ -107,7 +117,7 @@ pub fn account_releases(
     // Entry 0 is never a release, so a caller that wants only the budget can ask for it.
     let (first, mut releases) = (fields_kept_from(kv)?.max(1), Vec::new());
     let archived = quorate_log::archived_until(kv)?;
-    let mut next = from.or(last_release(kv, account)?).filter(|index| *index >= first);
+    let mut next = from.or(last_release(kv, (account, home))?).filter(|index| *index >= first);
     for _ in 0..RELEASES_PER_PAGE {
         let is_at_hand = |index: &mut u64| *index >= archived || fetched.contains_key(index);
         let Some(index) = next.take_if(is_at_hand) else { break };
@@ -115,33 +125,31 @@ pub fn account_releases(
             Some(entry) => (Some(entry.json.clone().into_bytes()), entry.metadata.clone()),
             None => (quorate_log::entry_bytes(kv, index)?, EntryMetadata::load(kv, index)?),
         };
-        match (first_account(&fields), json) {
-            // The home chooses `from`.
-            (Some(other), _) if other != *account => break,
-            (Some(_), Some(json)) => releases.extend(key_release(&json, &fields, home)?),
-            _ => {}
+        let Some(json) = json else { break };
+        let (entry, owner) = (parse_entry(&json)?, first_account(&fields));
+        // The home chooses `from`, so it can point into any list.
+        if entry.home.as_ref() != Some(home) || owner.is_some_and(|owner| owner != *account) {
+            break;
+        }
+        if owner.is_some() && is_listed(&entry) {
+            releases.push(key_release(&entry, &fields));
         }
         next = previous.filter(|index| *index >= first);
     }
     Ok(KeyReleases { releases, next, budget: account_allowance(kv, account, now_ms)? })
 }
 
-/// Describes the release in a log entry for the account's owner, if `home` asked for it.
-pub fn key_release(
-    json: &[u8],
-    fields: &[DisclosedField],
-    home: &HomeId,
-) -> Result<Option<KeyRelease>, KvError> {
-    let entry = Entry::from_json(json).map_err(|e| KvError(e.to_string()))?;
+/// Describes the release in a log entry for the account's owner.
+fn key_release(entry: &Entry, fields: &[DisclosedField]) -> KeyRelease {
     let of = |kind| fields.iter().filter(move |f| f.kind == kind).map(|f| f.value.to_string());
     let released = entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released).count();
-    Ok((is_listed(&entry) && entry.home.as_ref() == Some(home)).then(|| KeyRelease {
+    KeyRelease {
         entry: entry.index,
         time_ms: entry.time_ms,
-        reason: entry.reason,
+        reason: entry.reason.clone(),
         device: of(DisclosedKind::Device).next(),
         chats: of(DisclosedKind::Chat).collect(),
         released,
         refused: entry.keys.len() - released,
-    }))
+    }
 }

@@ -626,6 +626,6 @@ pub(crate) struct ExtraBudget {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExtraBudgets(pub [Option<ExtraBudget>; 2]);
 
-/// The entry of an account's newest release.
+/// The entry of an account's newest release at one home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastRelease(pub u64);

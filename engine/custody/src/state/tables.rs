@@ -63,11 +63,11 @@ quorate_core::tables! {
     /// The disclosed fields of each entry. Their expiry starts that of other metadata.
     LOG_FIELDS: Table<u64, Vec<DisclosedField>> = quorate_log::DISCLOSED_FIELDS,
         { about: About::Account, kept: until("it is 364 days old, or its entry is pruned") };
-    /// For a release, the entry of the same account's previous one.
+    /// For a release, the entry of the same account's previous one at the same home.
     LOG_PREVIOUS: Table<u64, u64> = quorate_log::PREVIOUS,
         { about: About::Account, kept: until("the disclosed fields of its entry are removed") };
-    /// The entry of each account's newest release.
-    pub(crate) LAST_RELEASE: Table<AccountId, LastRelease> = Table::new(0x1f, "last-release"),
+    /// The entry of each account's newest release at each home.
+    pub(crate) LAST_RELEASE: Table<(AccountId, HomeId), LastRelease> = Table::new(0x1f, "last-release"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// Where the archive is.
     pub ARCHIVE: Table<(), ArchiveRow> = Table::new(0x09, "log-archive"),

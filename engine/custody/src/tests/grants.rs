@@ -498,3 +498,32 @@ fn an_erased_release_hides_no_older_one_and_a_cursor_opens_no_other_account() {
     );
     assert_eq!(other.map(|page| (page.releases, page.next)), Ok((Vec::new(), None)));
 }
+
+#[test]
+fn a_list_of_releases_names_no_entry_of_another_home() {
+    let mut b = stored();
+    let mut entries = Vec::new();
+    for n in 0..70 {
+        b.effect(release(n, vec![key_ref(1, 1)]));
+        entries.insert(0, b.last_entry().index);
+    }
+    let page = |b: &Bench, from, fetched: &BTreeMap<_, _>| {
+        let page = account_releases(&b.kv, (&home("zz"), &person()), from, fetched, T0).unwrap();
+        (Vec::from_iter(page.releases.iter().map(|release| release.entry)), page.next)
+    };
+    let json = quorate_log::entry_bytes(&b.kv, entries[0]).unwrap().unwrap();
+    let archived = quorate_log::archive::ArchivedEntry {
+        json: String::from_utf8(json).unwrap(),
+        metadata: quorate_log::archive::EntryMetadata::load(&b.kv, entries[0]).unwrap(),
+    };
+    for fetched in [BTreeMap::new(), BTreeMap::from([(entries[0], archived)])] {
+        for from in [None, Some(entries[0])] {
+            assert_eq!(page(&b, from, &fetched), (Vec::new(), None));
+        }
+    }
+
+    // Control: each home gets its own entries.
+    b.effect(release_as("zz", 200, 1, vec![key_ref(1, 9)]));
+    assert_eq!(page(&b, None, &BTreeMap::new()), (vec![b.last_entry().index], None));
+    assert_eq!(listed(&b.kv), entries);
+}

@@ -31,7 +31,7 @@ pub struct ArchiveFile {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryMetadata {
     pub fields: Vec<DisclosedField>,
-    /// The previous release of the same account.
+    /// The previous release of the same account at the same home.
     pub previous: Option<u64>,
 }
 
