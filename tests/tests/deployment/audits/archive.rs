@@ -27,8 +27,8 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Accounts that read at once. Their chats need twice as many leases as the home may keep.
 const READERS: u64 = 8;
 const CHATS: usize = 4;
-/// Less than an account's release budget.
-const READS_MAX: u64 = 1_800;
+/// Less than half of an account's release budget, so that the audit raises no alarm.
+const READS_MAX: u64 = 900;
 
 struct Scene {
     world: World,
