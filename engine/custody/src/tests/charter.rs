@@ -235,14 +235,19 @@ fn no_home_gets_the_tag_of_an_approved_or_withdrawn_one() {
         let (entity, ca) = ("Other LLC".into(), KeyHash([1; 32]));
         by_quorum(Action::ApproveHome { home: home(name), entity, ca })
     };
+    let withdraw_first = || by_quorum(Action::WithdrawHome { home: home(&first) });
     let mut b = founded(revision(1));
     assert!(refused(&accept(&mut b, with(2, &["ae", &first, &second]))).contains("same tag"));
     assert_eq!(accept(&mut b, with(3, &["ae", &first])), Effect::Done);
-    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
-    assert_eq!(b.effect(by_quorum(Action::WithdrawHome { home: home(&first) })), Effect::Done);
-    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
+    assert_eq!(b.effect(withdraw_first()), Effect::Done);
     assert!(refused(&accept(&mut b, with(4, &["ae", &second]))).contains("same tag"));
 
+    // Officers approve a home directly only while no charter is in effect.
+    let mut b = Bench::ready();
+    assert_eq!(b.effect(approve(&first)), Effect::Done);
+    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
+    assert_eq!(b.effect(withdraw_first()), Effect::Done);
+    assert!(refused(&b.effect(approve(&second))).contains("same tag"));
     // Control: a home does not collide with itself.
     assert_eq!(b.effect(approve(&first)), Effect::Done);
 }
@@ -325,8 +330,12 @@ fn a_repeated_revision_only_renews_its_moves() {
 
 #[test]
 fn a_custodian_is_removed_without_its_cosignature() {
-    let mut b = in_use(moving(1, &any_of(2, "br ch nz")));
-    accept(&mut b, kit::revision(2, &any_of(2, "br ch nz")));
+    let to = any_of(2, "br ch nz");
+    let (mut b, route) = (in_use(moving(1, &to)), (policy().id(), to.id()));
+    let mut approval = tables::MOVE.get(&b.kv, route).unwrap().unwrap();
+    approval.used_by.insert(home("ae"));
+    tables::MOVE.put(&mut b.kv, route, &approval).unwrap();
+    accept(&mut b, kit::revision(2, &to));
     cosign(&mut b, &["br", "nz"]);
     assert!(custodians(&b.kv).unwrap().unwrap().others.keys().eq(&ids("br nz")));
 }

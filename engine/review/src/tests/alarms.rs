@@ -80,7 +80,9 @@ fn recoveries_of_many_accounts_do_not_flood_the_events() {
 
 fn lines(log: &mut Made, event: Logged, keys: std::ops::Range<u128>, outcome: KeyOutcome) {
     let is_replaced = matches!(&event, Logged::Erase { cause, .. } if *cause == "own".into());
+    let by = (!matches!(event, Logged::Expire {})).then(home);
     log.put(event, LATE, |l| {
+        l.entry.home = by;
         let chat = l.chat(CHAT);
         for n in keys {
             let line = KeyLine::new(KeyId((n + 1).to_be_bytes()), chat, outcome, None);

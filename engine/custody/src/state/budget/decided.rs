@@ -8,7 +8,7 @@ use crate::state::rows::{ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
 use quorate_authz::officers::Action;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, DeviceId, WallMs};
+use quorate_core::types::{AccountId, WallMs};
 use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
 
 /// Limit for the buckets of homes' nodes, and for a list of accounts with an extra budget.

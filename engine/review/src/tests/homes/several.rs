@@ -213,11 +213,13 @@ fn a_home_that_a_descriptor_the_charter_or_a_log_names_needs_its_journal() {
 #[test]
 fn a_journal_or_a_drill_under_another_homes_name_does_not_count() {
     let two = Two::new();
-    for (name, check) in [(HOME_POLICIES, Check::Policies), (DRILL, Check::Drill)] {
+    // Without its policies, a home's drill cannot be judged either.
+    let both = [(Check::Policies, "us"), (Check::Drill, "us")];
+    for (name, expected) in [(HOME_POLICIES, &both[..]), (DRILL, &both[1..])] {
         let mut files = two.files();
         let of_ae = files.0[&home_file(&home(), name)].clone();
         files.0.insert(home_file(&us(), name), of_ae);
-        assert_eq!(gaps(&two.audit_of(&files)), [(check, "us")]);
+        assert_eq!(gaps(&two.audit_of(&files)), expected);
     }
 }
 
