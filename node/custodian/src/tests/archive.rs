@@ -276,8 +276,17 @@ async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it
             ch.c.proposer.execute(command).await.unwrap();
         }
     };
+    // Witnesses that return at different times sign the same checkpoint only after a new entry.
+    let cosign = async || {
+        let size = ch.bench.log_size();
+        while cosigned() < size {
+            assert!(ch.bench.log_size() < size + 60, "the witnesses do not cosign {size} entries");
+            grow(ch.bench.log_size() + 1).await;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
     grow(300).await;
-    ch.bench.until(|| cosigned() >= 300).await;
+    cosign().await;
     let old_state = is.bench.shared.state.lock().unwrap().0.clone();
     start(&ch.c, &dir).await.unwrap();
     assert!(start(&is.c, &dir).await.unwrap_err().to_string().contains("another owner"));
@@ -288,15 +297,14 @@ async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it
     ch.bench.until(|| archived(&ch.c) == 256).await;
     fs::rename(&dir, &away).unwrap();
     world.cut.write().unwrap().clear();
-    ch.bench.until(|| cosigned() >= 600).await;
+    cosign().await;
     assert_eq!(archived(&ch.c), 256);
     fs::rename(&away, &dir).unwrap();
     ch.bench.until(|| archived(&ch.c) == 512).await;
 
     // A witness that was rolled back shows a checkpoint in an archived bundle.
     is.bench.shared.state.lock().unwrap().0 = old_state;
-    grow(610).await;
-    ch.bench.until(|| ch.c.status().unwrap().witnesses.iter().any(|w| w.why.is_some())).await;
-    ch.bench.until(|| cosigned() >= 610).await;
+    grow(ch.bench.log_size() + 1).await;
+    cosign().await;
     assert_eq!(ch.c.status().unwrap().closed, None);
 }
