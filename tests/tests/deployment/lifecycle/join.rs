@@ -325,6 +325,7 @@ fn assert_files_are_documented(all: &[Company]) {
             names += &format!("\n{}", ok(node, &format!("find node {list}")));
             assert!(ok(node, hashes).lines().all(|key| !own_keys.contains(key)));
         }
+        let names = names.replace("home-ae.crt", "home-NAME.crt");
         let missing: Vec<_> = names.lines().filter(|name| !documented.contains(name)).collect();
         assert_eq!(missing, [""; 0]);
     }
