@@ -344,7 +344,7 @@ pub enum TryingCommand {
     ///
     /// `share-stores`, `releases` and `scale` ask a custodian directly, as the home's first node. They leave unused shares there, and
     /// work only on local deployments (`dev`, `deploy init`).
-    Bench(bench::BenchArgs),
+    Bench(Box<bench::BenchArgs>),
     /// Print completions for a shell
     Completions {
         /// The shell
@@ -356,7 +356,7 @@ impl TryingCommand {
     async fn run(self, context: &Context) -> CommandResult {
         match self {
             Self::Local(command) => local::run(command, context).await,
-            Self::Bench(args) => bench::run(args, context).await,
+            Self::Bench(args) => bench::run(*args, context).await,
             Self::Completions { shell } => {
                 let mut text = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut text);
