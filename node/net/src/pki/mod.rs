@@ -12,10 +12,8 @@
 pub mod approvals;
 pub mod attest;
 pub mod ca;
-mod catch_up;
 pub mod charter;
 pub mod descriptor;
-mod drill;
 pub mod enrolment;
 pub mod entity;
 pub mod expiry;
@@ -25,7 +23,6 @@ mod nodes;
 pub mod people;
 pub mod person;
 pub mod renewal;
-mod revoke;
 pub mod rotate;
 pub mod tls;
 pub mod trust;

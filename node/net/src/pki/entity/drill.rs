@@ -2,10 +2,10 @@
 //!
 //! Its only private key is that of the drill certificate, so the machine cannot act as the home.
 
-use super::entity::{Entity, EntityError};
-use super::files::{self, Access};
-use super::identity::{CertIdentity, CertRole};
+use super::{Entity, EntityError};
 use crate::config::{ClusterNode, Config, HomeOptions, Keys, Limits, Listen, Tls, Trust};
+use crate::pki::files::{self, Access};
+use crate::pki::identity::{CertIdentity, CertRole};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 

@@ -1,8 +1,8 @@
 //! Brings an old copy of a company's directory up to date from signed descriptors.
 
-use super::descriptor::{Body, Descriptor};
-use super::entity::{Entity, EntityError, Skipped};
-use super::trust::updates::check_update;
+use super::{Entity, EntityError, Skipped};
+use crate::pki::descriptor::{Body, Descriptor};
+use crate::pki::trust::updates::check_update;
 
 /// Adds the nodes and revocations of `older` to `newer`. A node leaves only by its revocation.
 fn merge(mut newer: Body, older: &Body) -> Body {

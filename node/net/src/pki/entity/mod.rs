@@ -9,6 +9,10 @@
 //!
 //! `ca.key` and `identity.key` stay offline. Nodes make their own keys: see [`super::enrolment`].
 
+mod catch_up;
+mod drill;
+mod revoke;
+
 use super::ca::{AUTHORITY_DAYS, Authority, BACKDATE, LOOPBACK_NAMES, PkiError};
 use super::descriptor::{Body, Descriptor, DescriptorError, PublicKey, PublicPorts};
 use super::enrolment::{EnrolError, NodeRequest};

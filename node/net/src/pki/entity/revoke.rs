@@ -1,6 +1,6 @@
 //! Revokes a node's certificates in the entity's descriptor.
 
-use super::entity::{Entity, EntityError, Skipped};
+use super::{Entity, EntityError, Skipped};
 use quorate_core::types::NodeId;
 
 impl Entity {
