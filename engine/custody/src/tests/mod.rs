@@ -13,7 +13,6 @@ mod losses;
 mod mandates;
 mod model;
 mod moves;
-mod officer_recovery;
 mod officers;
 mod order_accounts;
 mod path;

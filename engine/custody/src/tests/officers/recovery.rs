@@ -1,8 +1,8 @@
 //! Replacing officers who have lost their quorum: operators cannot, the other custodians can.
 
-use super::officers::{DAY, carried, refused, signed_statement, submit_signed};
-use super::waiting::{cosign, watched};
-use super::*;
+use super::{DAY, carried, refused, signed_statement, submit_signed};
+use crate::tests::waiting::{cosign, watched};
+use crate::tests::*;
 use quorate_authz::officers::{Bootstrap, RosterRecovery, Waits};
 
 const BOTH: [(&str, u8); 2] = [("br", 1), ("is", 3)];

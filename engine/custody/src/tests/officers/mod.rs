@@ -1,5 +1,7 @@
 //! Quorums, refusals and the scope of orders, including random orders against a model.
 
+mod recovery;
+
 use super::*;
 use proptest::prelude::*;
 use quorate_authz::envelope::Envelope;
