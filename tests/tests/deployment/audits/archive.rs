@@ -9,7 +9,7 @@ use crate::world::{
 use anyhow::ensure;
 use futures::TryStreamExt;
 use futures::future::join_all;
-use quorate_client::client::{Client, ClientError, ClientOptions, NewChat};
+use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::TABLES;
@@ -19,13 +19,13 @@ use quorate_protocol::releases::{KeyRelease, ListKeyReleases, ReleasesQuery};
 use quorate_tests::s3::{S3Server, SECRET};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const WAIT: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// Accounts that read at once. Their chats need twice as many leases as the home may keep.
-const READERS: u64 = 8;
+/// Chats of each reader. The home may keep the leases of half of them.
 const CHATS: usize = 4;
 /// Less than half of an account's release budget, so that the audit raises no alarm.
 const READS_MAX: u64 = 900;
@@ -46,7 +46,7 @@ fn log_size(world: &World, custodian: &str) -> u64 {
 }
 
 /// Repeats a request, because the readers can overload a small machine.
-async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(request: impl Fn() -> F) -> T {
+async fn patiently<T, E: Debug, F: Future<Output = Result<T, E>>>(request: impl Fn() -> F) -> T {
     for _ in 0..10 {
         match request().await {
             Ok(reply) => return reply,
@@ -58,7 +58,7 @@ async fn patiently<T, F: Future<Output = Result<T, ClientError>>>(request: impl 
 
 /// Has a new account read its chats in turn, so that almost every read needs a release.
 async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, AccountId) {
-    let signer = world.d.log_in(&name).await.unwrap().signer(HOME.parse().unwrap()).unwrap();
+    let signer = patiently(|| world.d.log_in(&name)).await.signer(HOME.parse().unwrap()).unwrap();
     let endpoints = world.d.layout.client_endpoints();
     let endpoints = Vec::from_iter(endpoints.iter().map(|address| format!("https://{address}")));
     let (ca, account) = (std::fs::read(&world.d.layout.home().ca).unwrap(), signer.account());
@@ -77,29 +77,32 @@ async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, Accou
 }
 
 impl Scene {
-    /// Starts a deployment, and has users read until a log has `entries`.
-    fn start(entries: u64) -> Option<Self> {
+    /// Starts a deployment, and has users read until a log has `entries`, or for about `limit`.
+    fn start(entries: u64, limit: Duration) -> Option<Self> {
+        // More readers share more disk syncs, but their accounts would fill a small log.
+        let readers = (entries / READS_MAX).clamp(8, 32);
         let s3 = S3Server::start()?;
         let mut world = World::lay_out(&topology(1, [1; 3], ""));
         let path = world.d.node(&node(HOME, 1)).config.clone();
         let mut config = Config::load(&path).unwrap();
-        config.home.as_mut().unwrap().lease_count_max = 16;
+        config.home.as_mut().unwrap().lease_count_max = readers as usize * CHATS / 2;
         std::fs::write(&path, config.to_toml()).unwrap();
         world.d.start_all().unwrap();
         world.wait_ready();
         // The audit's drill needs an account.
         world.person();
         let (key, mut names, mut first) = (auditor(&world), CUSTODIANS, None);
+        let began = Instant::now();
         for round in 0.. {
             names.sort_by_key(|name| std::cmp::Reverse(log_size(&world, name)));
             let left = entries.saturating_sub(log_size(&world, names[0]));
-            if left == 0 {
+            if left == 0 || began.elapsed() > limit {
                 break;
             }
             // Two of the three custodians serve each read.
-            let reads = (left * 3 / 2).div_ceil(READERS).min(READS_MAX);
+            let reads = (left * 3 / 2).div_ceil(readers).min(READS_MAX);
             let read = |n| read_in_turn(&world, format!("reader-{round}-{n}"), reads);
-            let reader = world.wait(join_all((0..READERS).map(read))).remove(0);
+            let reader = world.wait(join_all((0..readers).map(read))).remove(0);
             first.get_or_insert(reader);
         }
         let sh = Shell::of(&world);
@@ -169,7 +172,7 @@ impl Scene {
 #[test]
 #[ignore = "restarts nodes a dozen times; run by tests/nightly.sh"]
 fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
-    let Some(mut scene) = Scene::start(520) else { return };
+    let Some(mut scene) = Scene::start(520, DAY) else { return };
     let ([name, second, third], releases) = (scene.names, scene.releases());
     assert!(releases.len() > 20, "{releases:?}");
 
@@ -259,13 +262,7 @@ const SHARE_TABLES: [&str; 2] = ["share", "chat-epoch"];
 #[allow(clippy::print_stdout)]
 fn measure(scene: &mut Scene, when: &str) -> u64 {
     let name = node(scene.names[0], 1);
-    // The node returns free pages in rounds, which are 30 s apart.
-    let file_bytes = || {
-        std::thread::sleep(Duration::from_secs(35));
-        scene.world.metric(&name, "quorate_state_bytes")
-    };
-    let mut on_disk = file_bytes();
-    while std::mem::replace(&mut on_disk, file_bytes()) > on_disk * 1.02 {}
+    let on_disk = scene.world.metric(&name, "quorate_state_bytes");
     scene.world.d.stop(&name).unwrap();
     let tables = offline(&scene.world.d.node(&name).config, 0, |kv| {
         let mut bytes = BTreeMap::new();
@@ -287,26 +284,28 @@ fn measure(scene: &mut Scene, when: &str) -> u64 {
     tables.retain(|(name, _)| !SHARE_TABLES.contains(name));
     tables.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let rows = tables.iter().map(|(_, bytes)| bytes).sum();
-    println!("{when}: {rows} bytes of rows without shares; the state takes {on_disk} on disk");
+    println!("{when}: {rows} bytes of rows without shares; the state took {on_disk} on disk");
     tables.iter().take(8).for_each(|(name, bytes)| println!("  {name}: {bytes}"));
     rows
 }
 
-/// `QUORATE_ENTRIES` sets the size of the log. Accounts and chats dominate a small one.
+/// `QUORATE_ENTRIES` sets the size of the log, and `QUORATE_FILL_S` limits the time to fill it.
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::print_stdout)]
 fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
-    let entries = std::env::var("QUORATE_ENTRIES").map_or(1_000_000, |n| n.parse().unwrap());
-    let began = Instant::now();
-    let Some(mut scene) = Scene::start(entries) else { return };
+    let number = |name: &str| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
+    let limit = number("QUORATE_FILL_S").map_or(DAY, Duration::from_secs);
+    let (wanted, began) = (number("QUORATE_ENTRIES").unwrap_or(1_000_000), Instant::now());
+    let Some(mut scene) = Scene::start(wanted, limit) else { return };
     let (name, releases) = (scene.names[0], scene.releases());
-    println!("{name} logged {} entries in {:.0?}", log_size(&scene.world, name), began.elapsed());
+    let entries = log_size(&scene.world, name);
+    println!("{name} logged {entries} entries in {:.0?}", began.elapsed());
     let before = measure(&mut scene, "before");
 
     let began = Instant::now();
-    scene.sh.run("archive#start");
-    scene.wait_archived(entries, DAY);
+    scene.sh.run_until("archive#start", "Started to archive");
+    scene.wait_archived(entries, WAIT + Duration::from_millis(entries));
     println!("archived in {:.1?}", began.elapsed());
     let bucket = scene.s3.bucket(name);
     let stored = bucket.list("").try_fold(0, async |sum, file| Ok(sum + file.bytes));
@@ -320,9 +319,14 @@ fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
     let began = Instant::now();
     value(scene.quorate(&["custodian", "archive", "verify", name]), 0);
     println!("verified all files in {:.1?}", began.elapsed());
+    // The node returns free pages in rounds, which are 30 s apart.
+    let on_disk = || scene.world.metric(&node(name, 1), "quorate_state_bytes");
+    println!("the state takes {} bytes on disk", on_disk());
     let began = Instant::now();
     let report: Value = value(scene.audit(), 0);
     assert_eq!((&report["clean"], &report["logs"][name]["from"]), (&true.into(), &0.into()));
     println!("the audit of all three logs is clean, after {:.1?}", began.elapsed());
-    assert!(entries < 1_000_000 || after * 10 <= before);
+    println!("the state takes {} bytes on disk", on_disk());
+    // Accounts and chats dominate a small log.
+    assert!(entries < 100_000 || after * 10 <= before);
 }
