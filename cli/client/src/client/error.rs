@@ -110,6 +110,10 @@ impl From<ClientError> for Failure {
 }
 
 fn problem_failure(p: &Problem) -> Failure {
+    // These codes end a whole command, which one home among several must not be able to do.
+    if matches!(p.code, ErrorCode::File | ErrorCode::Stdout) {
+        return Failure::bad_answer(format!("the server sent the code {}: {}", p.code, p.detail));
+    }
     let lacks_quorum = matches!(
         p.code,
         ErrorCode::QuorumRefused | ErrorCode::QuorumUnreachable | ErrorCode::NoQuorum
@@ -141,4 +145,23 @@ fn problem_failure(p: &Problem) -> Failure {
     }
     let quorum = p.quorum.clone().map(Box::new);
     Failure { quorum, ..Failure::new(exit, p.code.clone(), what, p.next_step.clone()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_home_cannot_feign_a_local_failure() {
+        for (sent, seen) in
+            [("file", "bad_answer"), ("stdout", "bad_answer"), ("corrupt", "corrupt")]
+        {
+            let problem = serde_json::json!({
+                "type": "", "title": "", "status": 400, "code": sent, "detail": "", "next_step": "",
+                "outcome": Outcome::NotDone, "request": "", "retry_ms": null,
+            });
+            let error = ClientError::Problem(serde_json::from_value(problem).unwrap());
+            assert_eq!(Failure::from(error).code.to_string(), seen);
+        }
+    }
 }
