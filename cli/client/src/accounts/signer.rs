@@ -30,7 +30,7 @@ use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -50,6 +50,8 @@ const RANGES_MAX: usize = 16;
 const GENESES_PER_FILE_MAX: usize = 256;
 /// How long a home remembers idempotency keys, in seconds: seven days.
 const KEY_LIFE_S: u64 = 7 * 24 * 60 * 60;
+/// The keystore's folder with one file for each home that the user has used on this device.
+const USED_HOMES_DIR: &str = "used-homes";
 
 /// Milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
@@ -84,6 +86,8 @@ pub struct Signer {
     geneses: Mutex<LruCache<String, Envelope>>,
     geneses_dir: OnceLock<PathBuf>,
     cleanup: Once,
+    /// Whether this process has called [`Self::use_home`].
+    is_home_used: AtomicBool,
 }
 
 impl std::fmt::Debug for Signer {
@@ -111,6 +115,7 @@ impl Signer {
             geneses: Mutex::new(LruCache::new(CACHED_MAX)),
             geneses_dir: OnceLock::new(),
             cleanup: Once::new(),
+            is_home_used: AtomicBool::new(false),
         })
     }
 
@@ -123,6 +128,29 @@ impl Signer {
     /// The directory of the keystore that this signer came from.
     pub(crate) fn keystore_dir(&self) -> Option<&Path> {
         self.geneses_dir.get()?.parent()
+    }
+
+    /// Records that the user has chosen to do something at this home.
+    ///
+    /// If the keystore is read-only, only this process remembers it.
+    pub(crate) fn use_home(&self) {
+        if !self.is_home_used.swap(true, Ordering::Relaxed)
+            && let Some(file) = self.used_home_file()
+            && read_limited(&file).is_err()
+            && file.parent().is_some_and(|dir| files::make_dir(dir).is_ok())
+        {
+            let _ = small_file::save(&file, &self.home);
+        }
+    }
+
+    /// Whether any process has called [`Self::use_home`] for this device and home.
+    pub(crate) fn has_used_home(&self) -> bool {
+        self.is_home_used.load(Ordering::Relaxed)
+            || self.used_home_file().is_some_and(|file| read_limited(&file).is_ok())
+    }
+
+    fn used_home_file(&self) -> Option<PathBuf> {
+        Some(self.keystore_dir()?.join(USED_HOMES_DIR).join(self.home.as_str()))
     }
 
     /// Derives the key of the name cache, which a keystore's passphrase thereby protects too.

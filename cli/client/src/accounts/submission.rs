@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// How long the home has to get a revocation or veto confirmed, before the client bypasses it.
 pub const HOME_WAIT: Duration = Duration::from_secs(10);
 
-/// Longest wait for all homes to confirm a statement that the custodians have already.
+/// Longest wait for each home to confirm a statement that the custodians have already.
 const ALL_HOMES_WAIT: Duration = Duration::from_secs(15);
 
 /// The ways from this machine to the custodians.
@@ -86,9 +86,13 @@ impl Submitter {
         if !homes.has_several() || !s.change.removes_rights() {
             return MissingHomes::new();
         }
-        let told = homes.ask_all(|home| post(home, s.account, statement));
-        let late = || Failure::new(Exit::Unavailable, "outcome_unknown", "no home answered", "");
-        match timeout(ALL_HOMES_WAIT, told).await.unwrap_or_else(|_| Err(late())) {
+        let account = s.account;
+        let tell = |home: Client| async move {
+            let late = |_| ClientError::Unknown { detail: "the home did not confirm it".into() };
+            let told = timeout(ALL_HOMES_WAIT, post(home, account, statement)).await;
+            told.map_err(late).and_then(|acks| acks)
+        };
+        match homes.ask_all(tell).await {
             Ok(answers) => answers.missing,
             Err(e) => homes.names().map(|name| (name.clone(), e.clone())).collect(),
         }
@@ -101,8 +105,18 @@ impl Submitter {
         started: Instant,
     ) -> Result<Submitted, Failure> {
         let AccountStatement { account, number, change, .. } = payload_of(statement)?;
+        let (chain, tip) = (ChainId::Account(account), (number, StatementHash(statement.hash())));
+        // A home's refusal is not signed, so the next home gets a change that every home takes.
+        let is_final = |answer: &Result<StatementAcks, Failure>| match (&self.trusted, answer) {
+            (Some(trusted), Ok(acks)) if !change.needs_own_home() => {
+                let acceptance = trusted.judge(chain, tip, acks);
+                acceptance.require_done(change.name(), !change.restricts()).is_ok()
+            }
+            (trusted, _) => trusted.is_none() || change.needs_own_home(),
+        };
         let through_home = async {
-            let answer = self.homes.clone()?.ask_any(|home| post(home, account, statement)).await;
+            let homes = self.homes.clone()?;
+            let answer = homes.ask_in_turn(|home| post(home, account, statement), is_final).await;
             // A refusal has the same exit code through the home as straight from the custodians.
             let acks = answer.map_err(|e| match e {
                 e if e.exit == Exit::Usage && matches!(e.code, ErrorCode::Statement(_)) => {
@@ -120,7 +134,6 @@ impl Submitter {
             let next = "run the command again; to bypass the home, client.toml must name the custodians under [audit]";
             Err(Failure::new(Exit::Unavailable, "outcome_unknown", what, next))
         });
-        let (chain, tip) = (ChainId::Account(account), (number, StatementHash(statement.hash())));
         let is_done = |acks: &StatementAcks| {
             self.trusted.as_ref().is_some_and(|t| t.judge(chain, tip, acks).done)
         };

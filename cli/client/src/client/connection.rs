@@ -90,6 +90,8 @@ impl Connection {
         if data.is_none() {
             self.open = None;
             self.node += 1;
+        } else {
+            self.client.traffic.advance();
         }
         Ok(data)
     }

@@ -16,7 +16,6 @@ use quorate_protocol::operation::Access;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 /// One slice can have all rows of an inbox.
 const EVENT_BYTES_MAX: usize = 16 << 20;
@@ -63,6 +62,12 @@ impl Inbox {
     /// Returns the [`Self::rows`] that have a read mark. Strangers cannot add to these.
     pub fn accepted(&self) -> impl Iterator<Item = &InboxRow> {
         self.rows().filter(|row| row.mark.is_some())
+    }
+
+    /// Returns the [`Self::accepted`] chats that have messages, and were not taken down.
+    pub fn searchable(&self) -> Vec<ChatId> {
+        let rows = self.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
+        rows.map(|row| row.chat).collect()
     }
 
     /// Returns the [`Self::rows`], with the latest message first.
@@ -152,10 +157,9 @@ impl Client {
     pub async fn inbox(&self) -> Result<Inbox, ClientError> {
         let mut stream = self.sync(Inbox::default());
         stream.connection.is_persistent = false;
-        let ms_max = self.options.attempt_ms_max.saturating_mul(self.options.attempts_max.into());
         let late = |_| ClientError::Unknown { detail: "the inbox did not arrive in time".into() };
         let synced = Box::pin(stream.until_synced());
-        tokio::time::timeout(Duration::from_millis(ms_max), synced).await.map_err(late)??;
+        tokio::time::timeout(self.request_time_max(), synced).await.map_err(late)??;
         Ok(stream.inbox)
     }
 
@@ -170,6 +174,13 @@ impl Client {
     /// Any mark accepts the chat, also 0. For an account that is not a member, it subscribes.
     pub async fn mark_read(&self, chat: ChatId, id: u64) -> Result<u64, ClientError> {
         Ok(self.call(&SetMark { chat, body: ReadMark { id } }).await?.id)
+    }
+
+    /// Accepts a chat or subscribes to it, as the user's own choice. Returns the read mark.
+    ///
+    /// Unlike [`Self::mark_read`], it also calls [`Self::use_home`].
+    pub async fn accept(&self, chat: ChatId) -> Result<u64, ClientError> {
+        self.mark_read(chat, 0).await.inspect(|_| self.use_home())
     }
 }
 

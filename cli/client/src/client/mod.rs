@@ -18,6 +18,7 @@ mod moderation;
 mod operations;
 mod search;
 mod settings;
+mod traffic;
 pub mod transport;
 
 pub use deletions::Replacement;
@@ -45,6 +46,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
+use traffic::Traffic;
 use transport::{REPLY_BYTES_MAX, Reply, SendError};
 
 /// Longest wait before another attempt.
@@ -88,6 +90,7 @@ pub struct Client {
     transport: Arc<Transport>,
     credentials: Credentials,
     choice: Arc<NodeChoice>,
+    traffic: Arc<Traffic>,
     options: ClientOptions,
     /// If set, requests wait for exhausted release budgets.
     on_budget_wait: Option<fn(Duration)>,
@@ -184,6 +187,7 @@ impl Client {
             transport,
             credentials: Credentials::None,
             choice: Arc::default(),
+            traffic: Arc::default(),
             options,
             on_budget_wait: None,
             reply_bytes_max: REPLY_BYTES_MAX,
@@ -211,6 +215,16 @@ impl Client {
             Credentials::Signer(signer) => Some(signer.home()),
             Credentials::Service(service) => Some(service.home()),
             Credentials::None | Credentials::Token(_) => None,
+        }
+    }
+
+    /// Lets this device's searches of all chats send their words to this home, from now on.
+    ///
+    /// Call it only for something that the user has chosen to do there. Creating or accepting
+    /// a chat calls it, and so does appending a message.
+    pub fn use_home(&self) {
+        if let (Some(signer), Some(_)) = (self.signer(), &self.label) {
+            signer.use_home();
         }
     }
 
@@ -387,11 +401,15 @@ impl Client {
                 self.search_leader(node, grant.as_deref());
             }
             if let Ok(reply) = &reply {
+                self.traffic.count(reply.body.len());
                 self.count_reply(&request.uri, &reply.body)?;
             }
             let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
             let error = match reply.and_then(|reply| success(&request.uri, reply)) {
-                Ok(body) => return Ok(body),
+                Ok(body) => {
+                    self.traffic.advance();
+                    return Ok(body);
+                }
                 Err(ClientError::NotSent { detail }) if sent => ClientError::Unknown { detail },
                 // That this attempt failed says nothing about the earlier one.
                 Err(ClientError::Problem(mut p)) if sent && p.status >= 500 => {
@@ -482,7 +500,7 @@ impl Client {
         node: usize,
         sending: impl Future<Output = Result<T, SendError>>,
     ) -> Result<T, SendError> {
-        let limit = Duration::from_millis(self.options.attempt_ms_max);
+        let limit = self.attempt_time_max();
         let late = |_| {
             let (node, seconds) = (self.transport.name(node), limit.as_secs());
             SendError::Unknown(format!("{node} did not answer within {seconds} s"))

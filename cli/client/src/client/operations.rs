@@ -69,7 +69,7 @@ impl Client {
                     again = false;
                     signer.forget_genesis(key);
                 }
-                other => return other,
+                other => return other.inspect(|_| self.use_home()),
             }
         }
     }
@@ -113,7 +113,8 @@ impl Client {
         messages: Vec<NewMessage>,
     ) -> Result<Appended, ClientError> {
         let chat = id(chat)?;
-        self.call_as_member(chat, &AppendMessages { chat, body: Append { messages } }).await
+        let append = AppendMessages { chat, body: Append { messages } };
+        self.call_as_member(chat, &append).await.inspect(|_| self.use_home())
     }
 
     /// Appends messages whose JSON is already written: the body of an [`Append`].

@@ -18,6 +18,7 @@ use quorate_protocol::operation::Access;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How far one step goes back in several chats.
 const WINDOW_MS: u64 = 90 * 24 * 60 * 60 * 1000;
@@ -25,8 +26,11 @@ const WINDOW_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 const KEYS_MAX: usize = 1_024;
 /// Replies in a row that bring a chat no further. Then the home is taken to be faulty.
 const STALLS_MAX: u32 = 8;
-/// How long a step waits for the next reply of one home among several.
-const REPLY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The default of [`Search::time_per_home`].
+const TIME_PER_HOME: Duration = Duration::from_secs(3 * 60);
+const TIME_PER_HOME_EXHAUSTIVE: Duration = Duration::from_secs(60 * 60);
+/// Hits of one home among several that may turn out false. Then the home is taken to be faulty.
+const DISCARDS_MAX: u32 = 8;
 
 /// What to search for. The words and filters are those of [`SearchRequest`].
 #[derive(Clone, Debug)]
@@ -81,6 +85,7 @@ pub struct Search {
     /// The client of each home that is asked.
     clients: Vec<Client>,
     filter: SearchRequest,
+    time_per_home: Duration,
     state: SearchState,
 }
 
@@ -95,6 +100,7 @@ impl Search {
     /// Prepares a search of chats at several homes.
     ///
     /// A home gets the words only if it has a chat here, and grants only for its own chats.
+    /// For all chats of an account, take them from [`Homes::search_scope`](crate::Homes::search_scope).
     pub fn new(mut chats: Vec<(Client, Vec<ChatId>)>, options: SearchOptions) -> Self {
         chats.retain(|(_, chats)| !chats.is_empty());
         let (mut clients, mut homes) = (Vec::new(), BTreeMap::new());
@@ -105,7 +111,29 @@ impl Search {
         let all = Vec::from_iter(homes.keys().copied());
         let mut state = SearchState::new(&all, options.limit, options.exhaustive, now_ms());
         state.assign_homes(&homes);
-        Self { clients, filter: options.filter, state }
+        let time_per_home =
+            if options.exhaustive { TIME_PER_HOME_EXHAUSTIVE } else { TIME_PER_HOME };
+        Self { clients, filter: options.filter, time_per_home, state }
+    }
+
+    /// Returns how long all steps together wait for each home; `None` if there is only one.
+    ///
+    /// The default is 3 minutes, or an hour if the search is exhaustive.
+    pub fn time_per_home(&self) -> Option<Duration> {
+        (self.clients.len() > 1).then_some(self.time_per_home)
+    }
+
+    /// Changes [`Self::time_per_home`].
+    pub fn set_time_per_home(&mut self, time: Duration) {
+        self.time_per_home = time;
+    }
+
+    /// Takes back a hit in `chat` whose message is gone, or does not match.
+    ///
+    /// Otherwise one home's false hits could use up the limit, and hide those of the others.
+    /// Returns whether another [`Self::step`] is due, which it never is with a single home.
+    pub fn discard_hit(&mut self, chat: ChatId) -> bool {
+        self.state.discard_hit(chat)
     }
 
     /// Goes further back, and returns the next hits, newest first. There may be none.
@@ -123,7 +151,8 @@ impl Search {
             asked.push(self.ask(home, due.iter().copied().filter(is_there).collect(), horizon_ms));
         }
         let replies = join_all(asked).await;
-        for (home, replies) in replies.into_iter().enumerate() {
+        for (home, (replies, waited)) in replies.into_iter().enumerate() {
+            self.state.homes[home].waited += waited;
             for (n, reply) in replies {
                 match reply {
                     Ok(page) => self.state.record(n, horizon_ms, page),
@@ -145,14 +174,28 @@ impl Search {
     }
 
     /// Gets the next page of the `due` chats of one home, until it fails or custodians refuse.
+    ///
+    /// Also returns how long that took.
     async fn ask(
         &self,
         home: usize,
         due: Vec<usize>,
         horizon_ms: Option<u64>,
-    ) -> Vec<(usize, Result<SearchPage, ClientError>)> {
+    ) -> (Vec<(usize, Result<SearchPage, ClientError>)>, Duration) {
         let (client, mut all) = (&self.clients[home], Vec::new());
+        let (has_others, began) = (self.clients.len() > 1, Instant::now());
+        let late = || {
+            let seconds = self.time_per_home.as_secs();
+            let detail = format!("the home did not finish the search within {seconds} s");
+            client.labelled(ClientError::Unknown { detail })
+        };
         for group in due.chunks(GRANT_CHATS_MAX) {
+            let waited = self.state.homes[home].waited + began.elapsed();
+            let time_left = self.time_per_home.saturating_sub(waited);
+            if has_others && time_left.is_zero() {
+                all.push((group[0], Err(late())));
+                break;
+            }
             // Under one grant, the home fetches the keys of all these chats together.
             let access = Access::search(group.iter().map(|n| self.state.chats[*n].id).collect());
             let token = client.signer().and_then(|signer| signer.token(&access).ok());
@@ -162,11 +205,12 @@ impl Search {
                 let access = Some(access.clone());
                 calls.push(async move { client.call_under(&operation, access).await });
             }
-            let wait_max = (self.clients.len() > 1).then_some(REPLY_WAIT_MAX);
+            let wait_max = has_others.then_some(client.attempt_time_max());
             let replies = tokio::select! {
                 biased;
                 replies = collect_replies(calls, wait_max) => replies,
-                e = client.until_unreachable(), if self.clients.len() > 1 => vec![Err(e)],
+                e = client.until_unreachable(), if has_others => vec![Err(e)],
+                () = tokio::time::sleep(time_left), if has_others => vec![Err(late())],
             };
             let mut is_last = false;
             for (&n, mut reply) in group.iter().zip(replies) {
@@ -185,7 +229,7 @@ impl Search {
                 break;
             }
         }
-        all
+        (all, began.elapsed())
     }
 
     /// Steps until the search ends, and returns all further hits.
@@ -268,6 +312,9 @@ struct SearchState {
 struct HomeProgress {
     keys: usize,
     refused: Option<SearchStop>,
+    /// The time that its replies took. The waits for other homes do not count.
+    waited: Duration,
+    discards: u32,
 }
 
 #[derive(Default)]
@@ -391,6 +438,21 @@ impl SearchState {
         let home = &mut self.homes[chat.home];
         home.keys += keys;
         home.refused = home.refused.take().or(page.stopped);
+    }
+
+    fn discard_hit(&mut self, id: ChatId) -> bool {
+        let found = self.chats.iter().find(|chat| chat.id == id).map(|chat| chat.home);
+        let Some(home) = found.filter(|_| self.homes.len() > 1) else { return false };
+        self.wanted += 1;
+        self.homes[home].discards += 1;
+        if self.homes[home].discards > DISCARDS_MAX {
+            let failure = ClientError::malformed("a search", "too many of its hits do not exist");
+            for chat in self.chats.iter_mut().filter(|chat| chat.home == home) {
+                chat.hits.clear();
+                chat.failure = Some(failure.clone());
+            }
+        }
+        true
     }
 
     /// Returns an error if no chat could be searched at all, and lets all be asked again.
@@ -541,7 +603,8 @@ mod tests {
             }
             hits += state.take_hits().len();
         }
-        (hits, Search { clients: Vec::new(), filter: SearchRequest::default(), state })
+        let (filter, time_per_home) = (SearchRequest::default(), TIME_PER_HOME);
+        (hits, Search { clients: Vec::new(), filter, time_per_home, state })
     }
 
     #[test]

@@ -12,8 +12,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a home that accepts connections may take after another one has answered.
-const SLOW_HOME_WAIT: Duration = Duration::from_secs(10);
 /// How long nobody waits again for a home that was given up. One command asks several times.
 const DOWN_REMEMBERED: Duration = Duration::from_secs(10);
 
@@ -29,11 +27,23 @@ pub struct Answers<T> {
     pub missing: MissingHomes,
 }
 
+/// What one home among several may use of long work, such as an export.
+///
+/// Only the home knows how much an account has there, so only limits end a hostile one's pages.
+#[derive(Clone, Copy, Debug)]
+pub struct HomeLimits {
+    /// Includes the waits for release budgets.
+    pub time: Duration,
+    /// The size of all its replies, in millions of bytes.
+    pub megabytes: u64,
+}
+
 impl Homes {
     /// Asks all homes at once. Fails only if none answers.
     ///
-    /// After the first answer, it waits about 3 s for a home that accepts no connection, and
-    /// 10 s for any other. So `ask` must be short, and must disclose nothing about a chat.
+    /// After the first answer, it waits about 3 s for a home that accepts no connection. Any other
+    /// has the time of one attempt for each reply or event, and that of all attempts in total
+    /// ([`ClientOptions`](crate::ClientOptions)). `ask` must disclose nothing about a chat.
     pub async fn ask_all<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &self,
         ask: impl Fn(Client) -> F,
@@ -72,7 +82,7 @@ impl Homes {
             let (asking, mut others) = (Box::pin(ask(client.clone())), has_answer.subscribe());
             let give_up = async move {
                 let _ = others.wait_for(|has_answer| *has_answer).await;
-                self.until_given_up(name, client, Some(SLOW_HOME_WAIT)).await
+                self.until_given_up(name, client, Some(client.attempt_time_max())).await
             };
             asked.push(async move { (name, unless(asking, give_up).await) });
         }
@@ -100,7 +110,18 @@ impl Homes {
         &self,
         ask: impl Fn(Client) -> F,
     ) -> Result<T, Failure> {
-        let mut missing = MissingHomes::new();
+        self.ask_in_turn(ask, |_| true).await
+    }
+
+    /// Like [`Self::ask_any`], but goes on until a result `is_final`. Else it returns the first.
+    ///
+    /// Use it if custodians sign the answer, so that no single home can refuse it.
+    pub async fn ask_in_turn<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
+        &self,
+        ask: impl Fn(Client) -> F,
+        is_final: impl Fn(&Result<T, Failure>) -> bool,
+    ) -> Result<T, Failure> {
+        let (mut missing, mut first) = (MissingHomes::new(), None);
         for (name, client) in &self.clients {
             let result = match client {
                 Ok(client) => self.unless_down(name, ask(client.clone())).await,
@@ -110,10 +131,11 @@ impl Homes {
                 Err(e) if client.is_err() || e.exit == Exit::Unavailable || is_other_home(&e) => {
                     missing.insert(name.clone(), e);
                 }
-                result => return result,
+                result if is_final(&result) => return result,
+                result => first = first.or(Some(result)),
             }
         }
-        Err(self.failure_of_all(missing))
+        first.unwrap_or_else(|| Err(self.failure_of_all(missing)))
     }
 
     /// Runs `work` at a home, but fails early if that home accepts no connection.
@@ -131,26 +153,48 @@ impl Homes {
         }
     }
 
+    /// Like [`Self::unless_down`], but also fails once a home among several exceeds `limits`.
+    pub async fn within<T, E: Into<Failure>>(
+        &self,
+        home: &HomeId,
+        limits: HomeLimits,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Failure> {
+        let (client, work) = (self.at(home)?, Box::pin(self.unless_down(home, work)));
+        if !self.has_several() {
+            return work.await;
+        }
+        let exceeded = async {
+            let received = client.until_received(limits.megabytes.saturating_mul(1_000_000));
+            let what = match tokio::time::timeout(limits.time, received).await {
+                Ok(()) => format!("the home sent more than {} MB", limits.megabytes),
+                Err(_) => format!("the home did not finish within {} s", limits.time.as_secs()),
+            };
+            Failure::new(Exit::Unavailable, "home_limit", what, "try again with a higher limit")
+        };
+        unless(work, exceeded).await
+    }
+
     async fn until_given_up(
         &self,
         name: &HomeId,
         client: &Client,
-        wait_max: Option<Duration>,
+        silence_max: Option<Duration>,
     ) -> Failure {
         let known = self.shared.down.lock().get(name).cloned();
         if let Some((_, failure)) = known.filter(|(at, _)| at.elapsed() < DOWN_REMEMBERED) {
             return failure;
         }
         let down = Box::pin(client.until_unreachable());
-        let failure = match wait_max {
+        let failure = match silence_max {
             None => Failure::from(down.await),
-            Some(wait) => tokio::time::timeout(wait, down).await.map_or_else(
-                |_| {
-                    let what = format!("home {name} did not answer within {} s", wait.as_secs());
-                    Failure::new(Exit::Unavailable, "unreachable", what, "try again later")
-                },
-                Failure::from,
-            ),
+            Some(silence_max) => tokio::select! {
+                biased;
+                e = down => Failure::from(e),
+                e = client.until_late(silence_max) => {
+                    Failure::new(Exit::Unavailable, "unreachable", e, "try again later")
+                }
+            },
         };
         self.shared.down.lock().insert(name.clone(), (Instant::now(), failure.clone()));
         failure

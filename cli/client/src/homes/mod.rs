@@ -7,9 +7,11 @@
 mod asking;
 mod inbox;
 mod routing;
+mod searching;
 
-pub use asking::{Answers, MissingHomes};
+pub use asking::{Answers, HomeLimits, MissingHomes};
 pub use inbox::{Inboxes, InboxesStream};
+pub use searching::SearchScope;
 
 use crate::accounts::signer::Signer;
 use crate::accounts::trust::TrustedCustodians;

@@ -34,7 +34,7 @@ const FETCHED_TITLES_MAX: usize = 1_024;
 const SEARCHED_CHATS_MAX: usize = 256;
 /// Requests that are sent at the same time.
 const REQUESTS_AT_ONCE: usize = 24;
-/// Longest wait for the contacts. Cached titles and ids work without them.
+/// Longest wait for each page of the contacts. Cached titles and ids work without them.
 const CONTACTS_WAIT: Duration = Duration::from_secs(10);
 /// The ceiling of a grant for one title. The second key allows for a retry of the home.
 const TITLE_KEYS_MAX: u32 = 2;
@@ -128,9 +128,12 @@ impl NameBook {
             cache.contacts.clear();
             cache.settings.clear();
             let client = self.homes.at(home)?;
-            let read = tokio::time::timeout(CONTACTS_WAIT, client.settings(inbox)).await;
-            let late = |_| ClientError::Unknown { detail: "the contacts did not arrive".into() };
-            let contacts = read.map_err(late)??.contacts().into_iter();
+            let read = tokio::select! {
+                biased;
+                read = client.settings(inbox) => read,
+                late = client.until_late(CONTACTS_WAIT) => Err(late),
+            };
+            let contacts = read?.contacts().into_iter();
             cache.contacts = contacts.map(|c| (c.account, clean(&c.name))).collect();
             cache.settings = settings;
         }

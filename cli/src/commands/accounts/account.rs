@@ -7,7 +7,9 @@ use super::{estimate, export};
 use crate::commands::Context;
 use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal};
 use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::homes::HomeLimits;
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum AccountCommand {
@@ -46,6 +48,12 @@ pub enum AccountCommand {
         /// Only say how long it will take, and what to ask the custodians' officers for
         #[arg(long)]
         estimate: bool,
+        /// With several homes, go on without one that takes longer
+        #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
+        seconds_per_home: u64,
+        /// With several homes, go on without one that sends more
+        #[arg(long, value_name = "MB", default_value_t = 10_000)]
+        megabytes_per_home: u64,
     },
     /// Check an export against its signed hashes, offline
     VerifyExport {
@@ -58,9 +66,16 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
     let (change, secret_fd, text) = match command {
         AccountCommand::Logins(command) => return logins::run(command, context).await,
         AccountCommand::Blocks(command) => return blocks::run(command, context).await,
-        AccountCommand::Export { dir: Some(dir), estimate: false } => {
-            estimate::announce(context).await;
-            return export::write(&dir, context).await;
+        AccountCommand::Export {
+            dir: Some(dir),
+            estimate: false,
+            seconds_per_home,
+            megabytes_per_home,
+        } => {
+            let time = Duration::from_secs(seconds_per_home);
+            let limits = HomeLimits { time, megabytes: megabytes_per_home };
+            estimate::announce(limits, context).await;
+            return export::write(&dir, limits, context).await;
         }
         AccountCommand::Export { .. } => return estimate::show(context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),

@@ -5,6 +5,7 @@ use crate::commands::Context;
 use crate::output::{list, remark};
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::homes::HomeLimits;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, CustodianId, DeviceId};
 use quorate_protocol::api::{ChainQuery, GetAccountChain};
@@ -12,7 +13,7 @@ use quorate_protocol::releases::{AccountAllowance, ListKeyReleases, ReleasesQuer
 use quorate_review::{counted, span};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Chats that an export reads at the same time.
 pub(super) const CHATS_AT_ONCE: usize = 16;
@@ -21,6 +22,8 @@ const PAGE: usize = 200;
 const REQUESTS_PER_CHAT: u64 = 6;
 /// Keys for what the device reads beside the export, on top of a quarter for repeated requests.
 const SPARE_KEYS: u64 = 256;
+/// What one home among several may use to list its chats, or the budgets.
+const LIMITS: HomeLimits = HomeLimits { time: Duration::from_secs(180), megabytes: 500 };
 
 #[derive(Default, Serialize)]
 struct Estimate {
@@ -68,19 +71,21 @@ impl Estimate {
         this.missing_homes.extend(reachable.missing.keys().map(ToString::to_string));
         for (home, client) in reachable.answered {
             let client = client.collector();
-            match homes.unless_down(&home, this.count(&client)).await {
-                Ok(()) => answering = answering.or(Some(client)),
+            let result = homes.within(&home, LIMITS, this.count(&client)).await;
+            match result {
+                Ok(()) => answering = answering.or(Some((home, client))),
                 Err(e) => {
                     this.missing_homes.push(home.to_string());
                     failure = Some(e);
                 }
             }
         }
-        let Some(client) = answering else { return failure.map_or(Ok(this), Err) };
+        let Some((home, client)) = answering else { return failure.map_or(Ok(this), Err) };
         let trusted = deployment.known(None).ok().flatten();
         let policy = trusted.as_ref().and_then(|trusted| trusted.policies().first());
         let device = deployment.signer(&keystore)?.device();
-        this.ask_custodians(&client, (keystore.account, device), policy).await?;
+        let asked = this.ask_custodians(&client, (keystore.account, device), policy);
+        homes.within(&home, LIMITS, asked).await?;
         Ok(this)
     }
 
@@ -159,9 +164,16 @@ impl Estimate {
 }
 
 /// Prints the estimate before an export. A failure is left to the export, which explains it.
-pub(super) async fn announce(context: &Context) {
-    if let Ok(estimate) = Estimate::of(context).await {
-        remark(estimate.text());
+pub(super) async fn announce(limits: HomeLimits, context: &Context) {
+    let Ok(estimate) = Estimate::of(context).await else { return };
+    remark(estimate.text());
+    let seconds = limits.time.as_secs();
+    if estimate.wait_s.max(estimate.transfer_s) > seconds
+        && context.homes().is_ok_and(|homes| homes.has_several())
+    {
+        remark(format!(
+            "This run gives each home {seconds} s. Raise --seconds-per-home, or run it again to continue."
+        ));
     }
 }
 

@@ -19,7 +19,7 @@ use quorate_authz::identity::device_id;
 use quorate_client::accounts::now_ms;
 use quorate_client::directory::{Directory, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::homes::{Answers, unlisted_home};
+use quorate_client::homes::{Answers, HomeLimits, unlisted_home};
 use quorate_client::{Client, ClientError, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
@@ -44,6 +44,7 @@ const HASHES: &str = "BLAKE3SUMS";
 const SIGNATURE: &str = "signature.json";
 /// The homes that the export lacks, each with the reason. A complete export has no such file.
 const INCOMPLETE: &str = "INCOMPLETE.json";
+const SKIPPED: &str = "skipped.json";
 const PAGE: usize = 200;
 
 /// The payload of [`SIGNATURE`].
@@ -117,11 +118,11 @@ fn begin(path: &Path, account: AccountId) -> Result<Directory, Failure> {
     for name in [OWNER, HASHES, SIGNATURE, INCOMPLETE] {
         dir.partial(name.as_bytes())?.discard();
     }
+    let has_gaps = path.join(INCOMPLETE).exists()
+        || load::<Vec<String>>(&dir, SKIPPED).is_some_and(|skipped| !skipped.is_empty());
     if dir.list("".as_ref()).map_err(|e| Failure::file("list", path, &e))?.is_empty() {
         save_json(&dir, OWNER, &owner)?;
-    } else if load(&dir, OWNER) != Some(owner)
-        || (path.join(SIGNATURE).exists() && !path.join(INCOMPLETE).exists())
-    {
+    } else if load(&dir, OWNER) != Some(owner) || (path.join(SIGNATURE).exists() && !has_gaps) {
         let what = format!("{} has a finished export or other files", path.display());
         return Err(Failure::new(Exit::Conflict, "file_exists", what, "name an empty directory"));
     }
@@ -167,7 +168,7 @@ struct Collected {
     resumed: usize,
 }
 
-pub async fn write(path: &Path, context: &Context) -> CommandResult {
+pub async fn write(path: &Path, limits: HomeLimits, context: &Context) -> CommandResult {
     let session = Session::open(context)?;
     let homes = context.homes()?.map(|client| client.with_budget_wait(announce_budget_wait));
     let account = session.keystore.account;
@@ -178,13 +179,13 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
     let (own, mut all) = (homes.own_name().await?, Collected::default());
     for (home, client) in own_first(&answered, &own) {
         let written = export.write_home(client, home, *home == own, &mut all);
-        match homes.unless_down(home, written).await {
+        match homes.within(home, limits, written).await {
             Err(e) if homes.has_several() && e.code != ErrorCode::File => {
                 missing.insert(home.clone(), e);
             }
             result => result?,
         }
-        // The next home may never finish.
+        // The user may not wait for the next home.
         if has_several_homes && *home == own {
             export.write_lists(&all, &missing)?;
         }
@@ -211,7 +212,7 @@ pub async fn write(path: &Path, context: &Context) -> CommandResult {
         format!("Exported {chats} chats to {} ({files} files)", path.display())
             + &list("Skipped", skipped.iter())
     })?;
-    let next = "once client.toml lists these homes and they answer, run the same command again; it keeps the finished chats";
+    let next = "once client.toml lists these homes and they answer, run the same command again; it keeps the finished chats. For a home with much data, raise --seconds-per-home or --megabytes-per-home";
     require_all(&missing, "the export is incomplete", next)?;
     Ok(if skipped.is_empty() { Exit::Ok } else { Exit::Partial })
 }
@@ -280,8 +281,11 @@ impl Export<'_> {
             std::fs::remove_dir_all(&folder).map_err(|e| Failure::file("remove", &folder, &e))?;
         }
         let result = write_chat(clients, (id, chat), &folder, &self.progress, &mut done).await;
+        // Without a state, the next run tries the chat again.
+        if result.is_ok() {
+            done.state = state_of(dir, id, chat);
+        }
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
-        done.state = state_of(dir, id, chat);
         save_json(dir, &name, &json!(done))?;
         Ok((done, false))
     }
@@ -296,7 +300,7 @@ impl Export<'_> {
             ("devices.json", json!(all.devices)),
             ("settings.json", json!(all.settings)),
             ("key-releases.json", json!(all.releases)),
-            ("skipped.json", json!(all.skipped)),
+            (SKIPPED, json!(all.skipped)),
         ] {
             save_json(&self.dir, name, &value)?;
         }

@@ -195,9 +195,10 @@ impl<'a> Session<'a> {
         let (homes, keystore, known) = (self.homes()?, &self.keystore, self.keystore.tip);
         let trusted = &trusted;
         let read = |tip: Option<Tip>| {
-            homes.ask_any(move |client: Client| async move {
+            let at_home = move |client: Client| async move {
                 VerifiedChain::read(&client, trusted, keystore, tip).await
-            })
+            };
+            homes.ask_in_turn(at_home, |chain| chain.is_ok())
         };
         let (chain, restart) = match read(Some(known)).await {
             // After a fork, the custodians may continue another branch than this keystore.

@@ -129,6 +129,7 @@ async fn find_dialogue(
         let chat = narrow.chat(&id.to_string(), false).await?;
         if chat.pending_until_ms.is_none() {
             narrow.mark_read(id, 0).await?;
+            client.use_home();
             return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
         }
     }

@@ -72,7 +72,10 @@ pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
         Some(id) => id,
         None => client.chat(&chat.to_string(), false).await?.messages,
     };
-    let mark = client.mark_read(chat, id).await?;
+    let mark = match args.command {
+        Some(InboxCommand::Accept { .. }) => client.accept(chat).await?,
+        _ => client.mark_read(chat, id).await?,
+    };
     context.done(&json!({"chat": chat, "mark": mark}), || match id {
         0 => format!("Accepted chat {}", short_id(&chat)),
         _ => format!("Marked chat {} as read up to message {mark}", short_id(&chat)),

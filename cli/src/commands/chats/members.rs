@@ -212,7 +212,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             "Allowed subscribers: every account can read the chat until it is made private".into(),
         ),
         M::Subscribe { .. } => {
-            session.client.mark_read(chat, 0).await.map_err(|error| {
+            session.client.accept(chat).await.map_err(|error| {
                 let mut failure = Failure::from(error);
                 if failure.code == ErrorCode::NotFound {
                     failure.next =
@@ -284,7 +284,8 @@ async fn join(given: &str, context: &Context) -> CommandResult {
     let invite = key.as_ref().map(|key| PublicKey(key.public()));
     let (session, change) =
         (MemberEditor::new(client, context)?, ChatChange::Join { invite, from_epoch });
-    session.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await
+    let joined = session.change(chat, &change, key.as_ref(), "Joined the chat", json!({})).await;
+    joined.inspect(|_| session.client.use_home())
 }
 
 async fn list_members(

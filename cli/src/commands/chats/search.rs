@@ -6,6 +6,7 @@ use crate::commands::names::{AccountArg, ChatArg, Names};
 use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
 use futures::StreamExt;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::homes::SearchScope;
 use quorate_client::{Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions};
 use quorate_core::types::content::SearchFields;
 use quorate_core::types::{AccountId, ChatId, HomeId};
@@ -56,6 +57,12 @@ pub struct SearchArgs {
     /// Go back to the beginning, however many keys it takes; wait if the search budget runs out
     #[arg(long)]
     all: bool,
+    /// Also search at this home, now and in later searches on this device; it sees your words
+    #[arg(long, value_name = "NAME", conflicts_with = "chat")]
+    include_home: Vec<HomeId>,
+    /// With several homes, stop waiting for one after this time [default: 180; with --all, 3600]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    seconds_per_home: Option<u64>,
 }
 
 pub async fn run(args: SearchArgs, context: &Context) -> CommandResult {
@@ -69,7 +76,7 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         let next = "give an --until after --since; a date means the start of that day";
         return Err(Failure::usage("no message can be between --since and --until", next));
     }
-    let (targets, inbox) = find_chats(&args, context).await?;
+    let (SearchScope { chats: targets, unused_homes }, inbox) = find_chats(&args, context).await?;
     let (mut clients, small) = (BTreeMap::new(), Client::with_small_replies);
     for (client, chats) in &targets {
         clients.extend(chats.iter().map(|chat| (*chat, small(client))));
@@ -84,15 +91,26 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         SearchRequest { words, sender, sender_name, since_ms, until_ms, ..Default::default() };
     let options = SearchOptions { filter, limit: args.limit as usize, exhaustive: args.all };
     let mut search = Search::new(targets, options);
+    if let Some(seconds) = args.seconds_per_home {
+        search.set_time_per_home(Duration::from_secs(seconds));
+    }
     let all = args.chat.is_none().then_some(&inbox);
     let mut printer =
         HitPrinter { context, clients, query, names: None, inbox: all, shown: 0, unread: 0 };
-    let mut reported = Instant::now();
+    let (mut reported, mut waited) = (Instant::now(), Duration::ZERO);
     let end = loop {
-        printer.print(search.step().await?).await?;
-        match search.end() {
+        let mut is_step_due = false;
+        for chat in printer.print(search.step().await?).await? {
+            is_step_due |= search.discard_hit(chat);
+        }
+        match search.end().filter(|_| !is_step_due) {
             Some(SearchEnd::Refused(stop)) if args.all => {
                 let wait_ms = budget_wait_ms(stop.retry_ms);
+                // A hostile home can report a spent budget for ever.
+                waited += Duration::from_millis(wait_ms);
+                if search.time_per_home().is_some_and(|time| waited > time) {
+                    break SearchEnd::Refused(stop);
+                }
                 let (reach, seconds) = (reach(&search), wait_ms.div_ceil(1000));
                 remark(format!("Searched {reach}. Waiting {seconds} s, because {}", stop.detail));
                 tokio::time::sleep(Duration::from_millis(wait_ms)).await;
@@ -107,15 +125,21 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     };
     let mut missing = inbox.missing.clone();
     for (chat, gap) in search.gaps() {
-        if let SearchGap::Failed(e @ (ClientError::NotSent { .. } | ClientError::Unknown { .. })) =
-            gap
-            && let Some((home, _)) = inbox.find(&chat)
-        {
-            missing.insert(home.clone(), e.into());
+        let failure = match gap {
+            SearchGap::Failed(e) if !matches!(e, ClientError::Problem(_)) => Failure::from(e),
+            SearchGap::Refused(stop) if args.all => {
+                let next = "to wait longer, raise --seconds-per-home";
+                Failure::new(Exit::Unavailable, stop.code, stop.detail, next)
+            }
+            _ => continue,
+        };
+        if let Some((home, _)) = inbox.find(&chat) {
+            missing.insert(home.clone(), failure);
         }
     }
     context.remark_missing(&missing);
     let names = printer.names.unwrap_or_default();
+    let has_gaps = !search.gaps().is_empty() || !missing.is_empty() || !unused_homes.is_empty();
     let describe = |(chat, gap): (ChatId, SearchGap)| Gap::new(chat, gap);
     let summary = Summary {
         event: "summary",
@@ -127,7 +151,7 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         more_chats: inbox.has_more(),
         keys_fetched: search.keys_fetched(),
         reached_ms: search.reached_ms(),
-        complete: end == SearchEnd::Finished && search.gaps().is_empty() && missing.is_empty(),
+        complete: end == SearchEnd::Finished && !has_gaps,
         end: match &end {
             SearchEnd::Finished => "finished".into(),
             SearchEnd::Limit => "limit".into(),
@@ -136,11 +160,11 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         },
         only_home: context.global.home.clone().filter(|_| args.chat.is_none()),
         missing_homes: names_of(&missing),
+        unused_homes,
         skipped: search.gaps().into_iter().map(describe).collect(),
     };
-    context.show(&summary, || summary.text(&reach(&search), &end, &names))?;
+    context.show(&summary, || summary.text(&reach(&search), &end, args.all, &names))?;
     let is_refused = matches!(end, SearchEnd::Refused(_));
-    let has_gaps = !summary.skipped.is_empty() || !missing.is_empty();
     let is_partial = is_refused || printer.unread > 0 || has_gaps;
     Ok(if is_partial { Exit::Partial } else { Exit::Ok })
 }
@@ -149,24 +173,31 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
 async fn find_chats(
     args: &SearchArgs,
     context: &Context,
-) -> Result<(Vec<(Client, Vec<ChatId>)>, Inboxes), Failure> {
+) -> Result<(SearchScope, Inboxes), Failure> {
+    let only = |client: Client, chats: Vec<ChatId>| SearchScope {
+        chats: vec![(client, chats)],
+        unused_homes: Vec::new(),
+    };
     if let Some(chat) = &args.chat {
         let (chat, client) = context.chat_at_home(chat).await?;
-        return Ok((vec![(client, vec![chat])], Inboxes::default()));
+        return Ok((only(client, vec![chat]), Inboxes::default()));
     }
-    let (homes, mut targets) = (context.homes()?, Vec::new());
-    let inboxes = match &context.global.home {
-        Some(home) => {
-            let inbox = homes.at(home)?.inbox().await?;
-            Inboxes { homes: [(home.clone(), inbox)].into(), ..Inboxes::default() }
-        }
-        None => homes.inbox().await?,
-    };
-    for (home, inbox) in &inboxes.homes {
-        let searched = inbox.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
-        targets.push((homes.at(home)?, searched.map(|row| row.chat).collect()));
+    let homes = context.homes()?;
+    for home in &args.include_home {
+        homes.at(home)?.use_home();
     }
-    Ok((targets, inboxes))
+    if let Some(home) = &context.global.home {
+        let client = homes.at(home)?;
+        let inbox = client.inbox().await?;
+        let scope = only(client, inbox.searchable());
+        return Ok((
+            scope,
+            Inboxes { homes: [(home.clone(), inbox)].into(), ..Inboxes::default() },
+        ));
+    }
+    let inboxes = homes.inbox().await?;
+    let scope = homes.search_scope(&inboxes).await?;
+    Ok((scope, inboxes))
 }
 
 /// Returns the account that `given` names, and the name to look for in imported messages.
@@ -230,9 +261,11 @@ struct HitPrinter<'a> {
 }
 
 impl HitPrinter<'_> {
-    async fn print(&mut self, hits: Vec<(ChatId, SearchHit)>) -> Result<(), Failure> {
+    /// Returns the chat of each hit whose message is gone, or no longer matches.
+    async fn print(&mut self, hits: Vec<(ChatId, SearchHit)>) -> Result<Vec<ChatId>, Failure> {
+        let mut discarded = Vec::new();
         if hits.is_empty() {
-            return Ok(());
+            return Ok(discarded);
         }
         let context = self.context;
         let names = match &mut self.names {
@@ -255,6 +288,7 @@ impl HitPrinter<'_> {
                 Ok(message) => {
                     let text = searched_text(&message.content);
                     if message.revision != hit.revision && !self.query.matches(normalize(&text)) {
+                        discarded.push(chat);
                         continue;
                     }
                     let excerpt = Excerpt::new(&text, &self.query);
@@ -265,7 +299,10 @@ impl HitPrinter<'_> {
                         + &excerpt.marked(marks_for_stdout())
                 }
                 // It was deleted after the search.
-                Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => continue,
+                Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => {
+                    discarded.push(chat);
+                    continue;
+                }
                 Err(e) => {
                     self.unread += 1;
                     value["error"] = Failure::from(e.clone()).to_json()["error"].take();
@@ -279,7 +316,7 @@ impl HitPrinter<'_> {
                 false => context.output.line(&line)?,
             }
         }
-        Ok(())
+        Ok(discarded)
     }
 }
 
@@ -365,6 +402,8 @@ struct Summary {
     /// The home that `--home` limits the search to.
     only_home: Option<HomeId>,
     missing_homes: Vec<HomeId>,
+    /// The homes that list chats, but got no words.
+    unused_homes: Vec<HomeId>,
     skipped: Vec<Gap>,
 }
 
@@ -399,7 +438,7 @@ impl Gap {
 }
 
 impl Summary {
-    fn text(&self, reach: &str, end: &SearchEnd, names: &Names) -> String {
+    fn text(&self, reach: &str, end: &SearchEnd, is_all: bool, names: &Names) -> String {
         let count = |n: usize, noun| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         let (hits, chats) = (count(self.hits, "message"), count(self.chats, "chat"));
         let except = if self.skipped.is_empty() { "" } else { ", except for the parts below" };
@@ -410,14 +449,20 @@ impl Summary {
             SearchEnd::Keys => text += " Add --all to go further back.",
             SearchEnd::Refused(stop) => {
                 let why = &stop.detail;
-                text += &format!("\nThe search stopped, because {why}. Add --all to wait for it.");
+                let next = if is_all { "Raise --seconds-per-home" } else { "Add --all" };
+                text += &format!("\nThe search stopped, because {why}. {next} to wait for it.");
             }
         }
         if let Some(home) = &self.only_home {
             text += &format!("\nSearched only home {home}, which --home or QUORATE_HOME names.");
         }
         for home in &self.missing_homes {
-            text += &format!("\nLeft out the chats of home {home}, which did not answer.");
+            text += &format!("\nLeft out chats of home {home}, which did not answer or finish.");
+        }
+        for home in &self.unused_homes {
+            text += &format!(
+                "\nLeft out the chats of home {home}, which you have not used on this device. To send it your search words from now on, add --include-home {home}."
+            );
         }
         if self.unopened_chats > 0 {
             let chats = count(self.unopened_chats, "chat");

@@ -1,4 +1,5 @@
 //! A home that tells clients that it has chats which belong elsewhere, or which nobody signed.
+//! It also sends endless pages.
 
 use super::users::{json, ok, run, two_regions};
 use crate::homes::topology;
@@ -9,8 +10,10 @@ use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_client::client::transport::tls_config;
 use quorate_client::deployment::ClientFile;
 use quorate_client::{ClientError, Keystore};
+use quorate_core::types::AccountId;
 use quorate_net::pki::{CertSource, tls};
 use quorate_protocol::api::sync::{InboxRow, SyncEvent};
+use quorate_protocol::api::{SearchCursor, SearchHit, SearchPage};
 use quorate_protocol::code::ErrorCode;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -24,6 +27,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 struct Front {
     /// The row that it shows instead of the real inbox.
     claim: Mutex<Option<InboxRow>>,
+    /// If set, searches and lists of objects never end: the pages so far, and the hits of each.
+    endless: Mutex<Option<(u64, Vec<SearchHit>)>>,
     /// Each request with its body, followed by the chats that its grant names.
     seen: Mutex<Vec<String>>,
 }
@@ -71,7 +76,7 @@ impl Front {
         let chats = grant.iter().flat_map(|grant| &grant.claims().chats);
         let named = String::from_iter(chats.map(|range| format!("\ngrant for {}", range.chat)));
         self.seen.lock().unwrap().push(format!("{head}{}{named}", String::from_utf8_lossy(&body)));
-        if let Some(body) = self.false_answer(&head) {
+        if let Some(body) = self.endless_page(&head).or_else(|| self.false_answer(&head)) {
             let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length";
             client.write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
         } else {
@@ -83,6 +88,20 @@ impl Front {
             tokio::io::copy(&mut home, &mut client).await?;
         }
         Ok(client.shutdown().await?)
+    }
+
+    fn endless_page(&self, head: &str) -> Option<String> {
+        let mut endless = self.endless.lock().unwrap();
+        let (count, hits) = endless.as_mut()?;
+        *count += 1;
+        let path = head.split([' ', '?']).nth(1)?;
+        if path.ends_with("/search") {
+            let next = Some(SearchCursor { epoch: 0, before: u64::MAX - *count });
+            let page = SearchPage { next, hits: hits.clone(), ..SearchPage::default() };
+            return Some(json!(page).to_string());
+        }
+        let page = json!({"objects": [], "next": format!("{count:032x}")});
+        path.ends_with("/objects").then(|| format!("{page}{}", " ".repeat(200_000)))
     }
 
     fn false_answer(&self, head: &str) -> Option<String> {
@@ -100,6 +119,8 @@ impl Front {
             }]})
         } else if head.starts_with(&format!("GET /v1/chats/{chat}/head")) {
             json!({"number": 0, "hash": chat, "genesis": genesis})
+        } else if head.starts_with("POST /v1/accounts/") {
+            json!({"acks": [], "refused": [], "unreachable": []})
         } else {
             return None;
         };
@@ -188,4 +209,63 @@ fn a_home_gets_nothing_for_a_chat_that_it_falsely_claims() {
     ok(w, "bo", "chat create --with anna");
     ok(w, "anna", "message send Boris secret-for-bo");
     assert!(front.switch_to(None).contains("secret-for-bo"));
+
+    check_invented_group(w, &front, &real, &work);
+    check_endless_pages(w, &front, &family);
+
+    // The home of bo drops his renewal, and the other home takes it.
+    front.switch_to(Some(real));
+    ok(w, "bo", "device renew");
+    assert!(front.switch_to(None).contains("POST /v1/accounts/"));
+}
+
+/// An account of `ae` sends its words to `us` only after it has chosen to.
+fn check_invented_group(w: &World, front: &Front, like: &InboxRow, work: &str) {
+    ok(w, "cy", "login --name cy");
+    let invented = invent(like, |_| {});
+    let chat = invented.chat;
+    front.switch_to(Some(invented));
+    let refused = run(w, "cy", 6, "search needle");
+    assert!(refused.out.contains("--include-home us"), "{refused:?}");
+    let seen = front.switch_to(None);
+    assert!(seen.contains("GET /v1/sync") && !seen.contains("needle"), "{seen}");
+    assert!(!seen.contains(&format!("grant for {chat}")), "{seen}");
+
+    // Control: it accepts a chat that somebody else has added it to.
+    ok(w, "anna", &format!("chat add {work} cy"));
+    ok(w, "anna", &format!("message send {work} needle"));
+    ok(w, "cy", &format!("inbox accept {work}"));
+    assert_eq!(json(w, "cy", 0, "search needle")["hits"], 1);
+
+    // A device that has done nothing there must include the home once.
+    std::fs::remove_dir_all(w.dir().join("keystores/cy/used-homes")).unwrap();
+    let found = json(w, "cy", 6, "search needle");
+    assert_eq!((&found["unused_homes"], &found["complete"]), (&json!(["us"]), &json!(false)));
+    for line in ["search needle --include-home us", "search needle"] {
+        assert_eq!(json(w, "cy", 0, line)["hits"], 1);
+    }
+}
+
+/// Searches and exports end, have everything of `ae`, and name `us`.
+fn check_endless_pages(w: &World, front: &Front, family: &str) {
+    let (account, at_ms) = (AccountId([0; 32]), u64::MAX / 2);
+    let false_hit = SearchHit { id: 999, revision: 0, account, epoch: 0, stored_ms: at_ms, at_ms };
+    for (hits, flag) in [(vec![false_hit], "--limit 1"), (Vec::new(), "--seconds-per-home 5")] {
+        *front.endless.lock().unwrap() = Some((0, hits));
+        let found = json(w, "anna", 6, &format!("search tea {flag}"));
+        assert_eq!((&found["hits"], &found["missing_homes"]), (&json!(1), &json!(["us"])));
+    }
+    let dir = w.scratch().join("endless");
+    let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
+    let export = |flag: &str| format!("account export {} {flag}", dir.display());
+    for (flag, reason) in [("--megabytes-per-home 1", "1 MB"), ("--seconds-per-home 5", "5 s")] {
+        assert_eq!(json(w, "anna", 3, &export(flag))["missing_homes"], json!(["us"]));
+        assert!(read("INCOMPLETE.json").contains(reason), "{}", read("INCOMPLETE.json"));
+        assert!(read(&format!("chats/{family}/telegram/result.json")).contains("tea-in-ae"));
+    }
+
+    // Control: an honest home stays within the limit.
+    *front.endless.lock().unwrap() = None;
+    assert_eq!(json(w, "anna", 0, "search tea --seconds-per-home 5")["hits"], 2);
+    assert_eq!(json(w, "anna", 0, &export("--megabytes-per-home 1"))["missing_homes"], json!([]));
 }

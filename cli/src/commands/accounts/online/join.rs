@@ -270,7 +270,7 @@ impl Joining<'_> {
         keystore.enrolled = true;
         let (homes, of) = (self.deployment.homes(&keystore, None)?, &keystore);
         let read = |client| async move { VerifiedChain::read(&client, trusted, of, None).await };
-        let chain = homes.ask_any(read).await?;
+        let chain = homes.ask_in_turn(read, |chain| chain.is_ok()).await?;
         let own = PublicKey(self.key.public());
         let mut added = chain.statements.iter().filter_map(|s| payload_of(s).ok()?.change.added());
         if !added.any(|(public, _)| public == own) {
