@@ -327,7 +327,18 @@ impl World {
 
     /// Has a company's officers and operator accept a revision. Pushes it if a node of theirs runs.
     #[track_caller]
-    pub fn accept(&self, company: &str, (file, hash): &(PathBuf, String)) -> Ran {
+    pub fn accept(&self, company: &str, revision: &(PathBuf, String)) -> Ran {
+        self.accept_with(company, revision, &[])
+    }
+
+    /// Like [`Self::accept`], with further options for the operator's command.
+    #[track_caller]
+    pub fn accept_with(
+        &self,
+        company: &str,
+        (file, hash): &(PathBuf, String),
+        options: &[&str],
+    ) -> Ran {
         let mut args = vec!["accept", file.to_str().unwrap(), "--hash", hash];
         let sign = |key: &String| {
             let own = ["--key", key, "--custodian", company];
@@ -340,7 +351,7 @@ impl World {
         args.extend(signatures.iter().map(String::as_str));
         let runs = simulated::is_active() || self.d.running.keys().any(|name| name.0 == company);
         args.extend((!runs).then_some("--no-push"));
-        self.setup(company, &args)
+        self.setup(company, &[&args[..], options].concat())
     }
 
     fn officer_keys(&self) -> [String; 3] {

@@ -206,7 +206,9 @@ pub(crate) fn charter() -> Target {
         assert_eq!(Charter::from_json(&read.to_json()).unwrap().hash(), read.hash());
         for known in [&first, &second] {
             assert_eq!(read.hash() == known.hash(), *read == **known);
-            let descends = read.hash() == known.hash() || read.earlier.contains(&known.hash());
+            let descends = read.hash() == known.hash()
+                || read.earlier.contains(&known.hash())
+                || read.merged.contains(&(known.revision, known.hash()));
             assert!(descends || read.check_follows(known).is_err(), "a fork is accepted");
         }
         read.statements(&name("ch")).is_ok()

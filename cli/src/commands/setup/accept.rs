@@ -275,8 +275,8 @@ pub(super) async fn as_operator(args: AcceptArgs, context: &Context) -> CommandR
         text += "\nWarning: it lacks your latest revocations. A new member learns of them only when its nodes reach the others.";
     }
     if let Some(own) = company.proposed()?
-        && charter.hash_of(own.revision) != Some(own.hash())
-        && own.hash_of(charter.revision) != Some(charter.hash())
+        && !charter.includes(own.revision, own.hash())
+        && !own.includes(charter.revision, charter.hash())
     {
         text += &format!(
             "\nWarning: it competes with the revision {} that you wrote. Tell everybody to discard yours, and write it again afterwards.",

@@ -168,7 +168,8 @@ impl Company {
         let path = self.dir.join(PROPOSED_FILE);
         let is_ahead_of = |charter: &Charter, accepted: &Charter| {
             charter.revision > accepted.revision
-                && charter.hash_of(accepted.revision).is_none_or(|hash| hash == accepted.hash())
+                && (charter.hash_of(accepted.revision).is_none()
+                    || charter.includes(accepted.revision, accepted.hash()))
         };
         let accepted = self.accepted.charter.as_ref();
         let proposed = path.exists().then(|| Charter::load(&path)).transpose()?;

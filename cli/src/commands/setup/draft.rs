@@ -67,6 +67,9 @@ pub struct ReviseArgs {
     /// Replace this revision of another home, which some officers have already signed
     #[arg(long, value_name = "CHARTER")]
     after: Option<PathBuf>,
+    /// Also follow this competing revision, which some companies have accepted, and add its members; repeat for each
+    #[arg(long, value_name = "CHARTER")]
+    merge: Vec<PathBuf>,
     #[command(flatten)]
     rivals: RivalArgs,
     /// Bring back a member that officers have withdrawn, or that was declared lost
@@ -109,28 +112,9 @@ impl CharterArgs {
         Ok(())
     }
 
-    /// Numbers the charter, stores it, and shows it.
-    ///
-    /// `last` is the proposal that it replaces.
-    fn issue(
-        &self,
-        home: &Company,
-        mut charter: Charter,
-        last: Option<Charter>,
-        context: &Context,
-    ) -> CommandResult {
+    /// Stores the charter, and shows it.
+    fn issue(&self, home: &Company, charter: &Charter, context: &Context) -> CommandResult {
         let accepted = home.accepted.charter.as_ref();
-        check_members(&charter, accepted)?;
-        // Somebody may have signed the last proposal, and nobody signs one number twice.
-        if let Some(last) = last {
-            let (revision, earlier, issued_ms) =
-                (last.revision, last.earlier.clone(), last.issued_ms);
-            let is_repeat = *last == Terms { revision, earlier, issued_ms, ..(*charter).clone() };
-            charter = match is_repeat && (issued_ms..last.signatures_end_ms()).contains(&now_ms()) {
-                true => last,
-                false => Terms::from(charter).after(&last).try_into().map_err(unusable)?,
-            };
-        }
         let default = || home.dir.join(format!("revision-{}.charter", charter.revision));
         let out = self.out.clone().unwrap_or_else(default);
         for path in [&home.dir.join(PROPOSED_FILE), &out] {
@@ -141,24 +125,44 @@ impl CharterArgs {
             format!(
                 "{}\n\nWrote {out}. Send it to all operators and officers, and arrange one phone call with them.\n\
                  During the call, run: quorate setup accept {out}",
-                describe(&charter, accepted),
+                describe(charter, accepted),
                 out = out.display()
             )
         })
     }
 }
 
+/// Numbers `charter` after the proposal `last`, or returns that one if it says the same.
+///
+/// Somebody may have signed `last`, and nobody signs one number twice. `parents` are the revisions
+/// that `charter` follows directly.
+fn numbered(
+    charter: Charter,
+    last: Option<Charter>,
+    parents: &[Charter],
+) -> Result<Charter, Failure> {
+    let Some(last) = last else { return Ok(charter) };
+    let (revision, issued_ms) = (last.revision, last.issued_ms);
+    let (earlier, merged) = (last.earlier.clone(), last.merged.clone());
+    let is_repeat = *last == Terms { revision, earlier, merged, issued_ms, ..(*charter).clone() }
+        && parents.iter().all(|parent| last.includes(parent.revision, parent.hash()));
+    match is_repeat && (issued_ms..last.signatures_end_ms()).contains(&now_ms()) {
+        true => Ok(last),
+        false => Terms::from(charter).after(&last).try_into().map_err(unusable),
+    }
+}
+
 /// Refuses members that are valid, but most likely a mistake.
-fn check_members(charter: &Charter, accepted: Option<&Charter>) -> Result<(), Failure> {
+fn check_members(charter: &Charter, parents: &[Charter]) -> Result<(), Failure> {
     if charter.of_role(ClusterRole::Authority).next().is_none() {
         let what = "the charter has no identity authority, so nobody could get an account";
         return Err(refused(what, "add the answer from a `quorate setup join … --authority`"));
     }
-    let is_new = |name: &String| accepted.is_none_or(|known| !known.members.contains_key(name));
+    let is_new = |name: &String| parents.iter().all(|known| !known.members.contains_key(name));
     let (in_policy, mut owners) = (charter.policy().policy.custodians(), BTreeMap::new());
     for (name, member) in &charter.members {
         if is_new(name) && member.custodian().is_some_and(|id| !in_policy.contains(&id)) {
-            let next = match accepted {
+            let next = match parents.first() {
                 Some(_) => format!("add --replace OLD={name}, or --custodians and --threshold"),
                 None => "leave its answer out, or repeat `quorate setup new` with it".into(),
             };
@@ -195,7 +199,9 @@ pub(super) fn charter(args: &CharterArgs, context: &Context) -> CommandResult {
     let mut terms = Terms::first(std::slice::from_ref(&home.own), &plan.policy_file, now_ms());
     args.add_to(&mut terms)?;
     require_answers(&terms, plan.custodians())?;
-    args.issue(&home, terms.try_into().map_err(unusable)?, home.proposed()?, context)
+    let charter = Charter::try_from(terms).map_err(unusable)?;
+    check_members(&charter, &[])?;
+    args.issue(&home, &numbered(charter, home.proposed()?, &[])?, context)
 }
 
 fn require_answers(terms: &Terms, mut custodians: BTreeSet<CustodianId>) -> Result<(), Failure> {
@@ -221,7 +227,7 @@ impl ReviseArgs {
         if other.revision == accepted.revision {
             return Err(refused("you have already accepted that revision", "leave out --after"));
         }
-        Ok(own.filter(|own| own.hash_of(other.revision) == Some(other.hash())).or(Some(other)))
+        Ok(own.filter(|own| own.includes(other.revision, other.hash())).or(Some(other)))
     }
 
     /// Fails if removing `member` can make chats unreadable by mistake.
@@ -320,7 +326,16 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
     let _lock = lock(&home.dir)?;
     let unfounded = || refused("you have accepted no charter yet", "run `quorate setup status`");
     let accepted = home.accepted.charter.as_ref().ok_or_else(unfounded)?;
-    let mut terms = accepted.next(now_ms());
+    let (mut terms, mut parents) = (accepted.next(now_ms()), vec![accepted.clone()]);
+    for path in &args.merge {
+        let other = load_charter(path)?;
+        if accepted.includes(other.revision, other.hash()) {
+            let what = format!("you have already accepted {}, or a successor", path.display());
+            return Err(refused(what, "name the revision that the other companies have accepted"));
+        }
+        terms = terms.merge(&other);
+        parents.push(other);
+    }
     args.files.add_to(&mut terms)?;
     if terms.members[&home.own.id].revision < home.own.revision {
         terms.members.insert(home.own.id.clone(), home.own.clone());
@@ -340,7 +355,7 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
         }
     }
     let charter = with_updates(accepted.revised(terms).map_err(unusable)?, &*home.trusted()?);
-    charter.check_follows(accepted).map_err(unusable)?;
+    parents.iter().try_for_each(|parent| charter.check_follows(parent)).map_err(unusable)?;
     let [before, after] = [accepted, &charter].map(|c| fault_tolerance(&c.policy().policy));
     if after < before && !args.lower_fault_tolerance {
         let what = format!("the new policy lowers the fault tolerance from {before} to {after}");
@@ -348,9 +363,19 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
     }
     let named = charter.policy().policy.custodians();
     let replaced = &(&accepted.policy().policy.custodians() - &named) - &charter.lost;
-    let last = args.last_proposal(&home, accepted)?;
-    args.rivals.check(&home, last.as_ref().unwrap_or(accepted), true).await?;
-    let exit = args.files.issue(&home, charter, last, context)?;
+    check_members(&charter, &parents)?;
+    let charter = numbered(charter, args.last_proposal(&home, accepted)?, &parents)?;
+    args.rivals.check(&home, &charter, true).await?;
+    let exit = args.files.issue(&home, &charter, context)?;
+    for other in
+        parents[1..].iter().filter(|other| other.policy().policy != charter.policy().policy)
+    {
+        remark(format!(
+            "warning: the merged revision {} has another policy: {}. To keep that one, repeat this command with --replace or --policy",
+            other.revision,
+            other.policy().in_words()
+        ));
+    }
     for name in args.lost.iter().filter(|name| named.contains(*name)) {
         remark(format!(
             "warning: {name} is declared lost, but stays in the policy. Check the name, or add --replace {name}=NEW"

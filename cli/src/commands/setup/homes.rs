@@ -4,7 +4,7 @@
 //! does not know all that the others need, or whether one of them has written another one.
 
 use super::company::{Company, refused};
-use super::status::ONE_ATTEMPT;
+use super::status::{ONE_ATTEMPT, is_on_other_branch};
 use crate::commands::admin::moves::require_unneeded;
 use futures::future::join_all;
 use quorate_client::client::Client;
@@ -25,9 +25,9 @@ pub(super) struct RivalArgs {
 impl RivalArgs {
     /// Fails if a custodian has a revision in effect that contradicts `charter`.
     ///
-    /// Custodians never change to another branch, so accepting both would divide them for good.
+    /// Accepting both would divide the custodians until everybody accepts a merge.
     /// The phone call rules that out; this check catches a call that not everybody attended.
-    /// With `is_new`, a new revision is to follow `charter`, so a later one contradicts that too.
+    /// With `is_new`, the caller has just written `charter`, so a later one contradicts it too.
     pub async fn check(
         &self,
         company: &Company,
@@ -35,25 +35,21 @@ impl RivalArgs {
         is_new: bool,
     ) -> Result<(), Failure> {
         let accepted = company.accepted.charter.as_ref();
-        let Some(accepted) = accepted.filter(|known| known.homes().count() > 1) else {
+        if accepted.is_none_or(|known| known.homes().count() == 1) {
             return Ok(());
-        };
+        }
         let mut custodians = company.trusted()?.custodians();
         custodians
             .retain(|id, _| !charter.lost.contains(id) && !self.ignore_custodian.contains(id));
         let answers = join_all(custodians.values().map(|member| in_effect_at(member))).await;
         for (id, known) in custodians.keys().zip(answers) {
-            let Some(CharterView { number, hash }) = known else { continue };
-            let contradicts = match charter.hash_of(number) {
-                Some(listed) => listed.to_string() != hash,
-                None => is_new && number > accepted.revision,
-            };
-            if contradicts {
-                let hash = hash.escape_debug();
+            let Some(known) = known else { continue };
+            if is_on_other_branch(charter, &known) || (is_new && known.number > charter.revision) {
+                let (number, hash) = (known.number, known.hash.escape_debug());
                 return Err(refused(
                     format!("{id} has another revision {number} in effect, with the hash {hash}"),
                     format!(
-                        "nothing was changed; get that revision from the home that wrote it, and have everybody accept it. Then write your change again. If {id} lies, add --ignore-custodian {id}"
+                        "nothing was changed; get that revision from the home that wrote it. If nobody has accepted a competing one, have everybody accept it, and write your change again. Otherwise a home runs `quorate setup revise --merge CHARTER` with each one that it has not accepted. If {id} lies, add --ignore-custodian {id}"
                     ),
                 ));
             }

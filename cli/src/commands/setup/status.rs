@@ -11,6 +11,7 @@ use quorate_net::pki::Descriptor;
 use quorate_net::pki::charter::Charter;
 use quorate_protocol::api::audit::GetCharter;
 use quorate_protocol::api::moves::{GetMove, MoveState};
+use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::operator::{GetHomeStatus, GetNodeStatus, GetTrust, OperatorStatus};
 use serde::Serialize;
 use serde_json::json;
@@ -23,6 +24,7 @@ pub(super) const ONE_ATTEMPT: ClientOptions =
 const ENROL: &str = "`quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
 const NEW_CA: &str = "if it has a new CA, it enrols all its nodes again, the home runs `quorate setup revise` with its descriptor.json, and everybody accepts that. Otherwise find out who answers at this address";
 const BEHIND: &str = "you are behind: get that revision, and accept it. In a person's directory, install a new file from `quorate person renew NAME`";
+const MERGE: &str = "there are two charters with one number: call all companies. Then a home runs `quorate setup revise --merge CHARTER` with the one that it has not accepted, and everybody accepts the result";
 const ACCEPT: &str = "its officers run `quorate officer accept CHARTER`, then its operator `quorate setup accept CHARTER`";
 
 #[derive(Debug, clap::Args)]
@@ -252,6 +254,12 @@ async fn ask_home(node: &Client, name: &str) -> Result<Standing, Failure> {
     })
 }
 
+/// Returns whether `charter` has an ancestor with the number of `known`, but not `known` itself.
+pub(super) fn is_on_other_branch(charter: &Charter, known: &CharterView) -> bool {
+    charter.hash_of(known.number).is_some()
+        && !known.hash.parse().is_ok_and(|hash| charter.includes(known.number, hash))
+}
+
 async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<Standing, Failure> {
     let answer = node.call(&GetCharter {}).await?;
     let details = format!("`quorate custodian status {name}` there");
@@ -272,9 +280,8 @@ async fn ask_custodian(node: &Client, name: &str, charter: &Charter) -> Result<S
         }
     } else if known.number > charter.revision {
         Standing::your_turn(name, state, BEHIND)
-    } else if known.number == charter.revision {
-        let next = "there are two charters with one number: call all companies";
-        Standing::your_turn(name, format!("{state}, but ANOTHER one than you"), next)
+    } else if is_on_other_branch(charter, &known) {
+        Standing::your_turn(name, format!("{state}, but ANOTHER one than you"), MERGE)
     } else if answer.is_waiting {
         Standing::waits(name, format!("{state}; a later one waits for cosignatures"), details)
     } else {

@@ -78,6 +78,12 @@ fn changed_terms(old: &Descriptor, new: &Descriptor) -> String {
 
 fn changes(new: &Charter, old: &Charter) -> Vec<String> {
     let mut all = Vec::new();
+    for (revision, hash) in new.merged.iter().filter(|merged| !old.merged.contains(merged)) {
+        all.push(format!(
+            "MERGED: the competing revision {revision} with the hash {}",
+            spoken(hash)
+        ));
+    }
     for (name, member) in &new.members {
         match old.members.get(name).map(|known| changed_terms(known, member)) {
             None => all.push(format!("NEW: {}", title(member))),

@@ -31,6 +31,9 @@ pub struct CharterRevision {
     pub hash: DocumentHash,
     /// The hashes of up to [`EARLIER_REVISIONS_MAX`] revisions before it, oldest first.
     pub earlier: Vec<DocumentHash>,
+    /// The numbers and hashes of up to [`EARLIER_REVISIONS_MAX`] ancestors on other branches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub merged: Vec<(u64, DocumentHash)>,
     /// 1 to [`HOMES_MAX`].
     pub homes: BTreeMap<HomeId, ApprovedHome>,
     pub authorities: Vec<AuthorityRecord>,

@@ -96,6 +96,7 @@ pub fn revision(number: u8, policy: &quorate_core::policy::Policy) -> CharterRev
         number: number.into(),
         hash: DocumentHash([number; 32]),
         earlier: earlier.map(|n| DocumentHash([n; 32])).collect(),
+        merged: Vec::new(),
         homes: homes(&["ae"], 0xca),
         authorities: Vec::new(),
         custodians,

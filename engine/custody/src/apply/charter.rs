@@ -24,6 +24,8 @@ use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 use std::collections::BTreeSet;
 
+const MERGE: &str = "if other companies have accepted the other branch, ask a home for a revision that follows both: `quorate setup revise --merge CHARTER`";
+
 impl Run<'_> {
     /// Checks that `revision` descends from the one in effect, and from those decided before `entry`.
     pub(super) fn check_succession(
@@ -47,14 +49,15 @@ impl Run<'_> {
         for (known, hash) in accepted.into_iter().rev() {
             let why = match revision.ancestor(known) {
                 Some(listed) if *listed == hash => continue,
+                Some(_) if revision.merged.contains(&(known, hash)) => continue,
                 _ if planted(Fault::CharterAncestryUnchecked) => continue,
-                Some(_) => "does not descend from it; ask the home why there are two versions",
-                None if (number, revision.hash) == (known, hash) => "needs no second acceptance",
-                None if number == known => {
-                    "has another hash; ask the home why there are two versions"
+                Some(_) => format!("does not descend from it; {MERGE}"),
+                None if (number, revision.hash) == (known, hash) => {
+                    "needs no second acceptance".into()
                 }
-                None if number < known => "is older",
-                None => "is too far ahead to list it; first accept a revision in between",
+                None if number == known => format!("has another hash; {MERGE}"),
+                None if number < known => "is older".into(),
+                None => "is too far ahead to list it; first accept a revision in between".into(),
             };
             return Err(impossible(format!(
                 "the officers have accepted revision {known} with hash {hash}, and this revision {number} {why}"
@@ -73,6 +76,7 @@ impl Run<'_> {
         for (what, count, max) in [
             ("homes", revision.homes.len(), HOMES_MAX),
             ("authorities", revision.authorities.len(), APPROVED_MAX),
+            ("merged revisions", revision.merged.len(), EARLIER_REVISIONS_MAX),
             ("former policies", revision.moves_from.len(), FORMER_POLICIES_MAX),
             ("lost custodians", revision.lost.len(), CUSTODIANS_MAX),
         ] {

@@ -181,6 +181,33 @@ fn revisions_wait_for_cosignatures_and_each_number_is_accepted_once() {
 }
 
 #[test]
+fn custodians_on_two_branches_accept_one_revision_that_merges_them() {
+    let with = |number, names: &[&str]| CharterRevision {
+        homes: kit::homes(names, 0xca),
+        ..revision(number)
+    };
+    let rival = CharterRevision { hash: DocumentHash([0; 32]), ..with(2, &["ae", "jp"]) };
+    let merged = vec![(2, rival.hash)];
+    let merge =
+        |number, names: &[&str]| CharterRevision { merged: merged.clone(), ..with(number, names) };
+    let all = &["ae", "jp", "us"];
+    for branch in [with(2, &["ae", "us"]), rival.clone()] {
+        let mut b = founded(branch);
+        assert_eq!(accept(&mut b, merge(3, all)), Effect::Done);
+        assert_eq!((in_effect(&b), trusted(&b).as_str()), (3, "ae jp us bank"));
+    }
+
+    // A merge must name the branch, have a higher number, keep its homes, and have a quorum.
+    let mut b = founded(rival);
+    assert!(refused(&accept(&mut b, with(3, all))).contains("setup revise --merge"));
+    assert!(refused(&accept(&mut b, merge(2, all))).contains("another hash"));
+    assert!(refused(&accept(&mut b, merge(3, &["ae", "us"]))).contains("withdraw-home jp"));
+    let alone = submit_signed(signed(merge(3, all), b.clock, &[1]));
+    assert!(refused(&b.effect(alone)).contains("2 officers must sign"));
+    assert_eq!((in_effect(&b), trusted(&b).as_str()), (2, "ae jp bank"));
+}
+
+#[test]
 fn a_waiting_revision_fails_as_a_whole() {
     let next =
         CharterRevision { homes: kit::homes(&["ae"], 1), ..moving(2, &any_of(2, "br ch nz")) };

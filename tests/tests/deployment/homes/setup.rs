@@ -39,10 +39,13 @@ fn revise(world: &World, home: &str, args: &[&str]) -> Revision {
 /// Has the companies accept a revision, and waits until it is in effect at the custodians.
 fn accept(world: &World, companies: &[&str], revision: &Revision) {
     companies.iter().for_each(|name| _ = done(world.accept(name, revision)));
-    let number = Charter::load(&revision.0).unwrap().revision;
-    let expected = format!("has revision {number} in effect");
     let custodians = world.d.layout.custodians().filter(|c| companies.contains(&c.name.as_str()));
-    let count = custodians.count();
+    wait_in_effect(world, Charter::load(&revision.0).unwrap().revision, custodians.count());
+}
+
+/// Waits until `count` custodians have a revision with this number in effect.
+fn wait_in_effect(world: &World, number: u64, count: usize) {
+    let expected = format!("has revision {number} in effect");
     let in_effect = eventually(WAIT, || {
         let status = world.setup("ch", &["status"]);
         ensure!(status.out.matches(&expected).count() == count, "{status:?}");
@@ -144,6 +147,10 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     accept(&world, &[HOME, "ch", "is", "sg"], &revision(world.dir().join("fourth.charter")));
     assert!(!world.dir().join("ch/trust/us.json").exists());
     assert_readable(&world, HOME, &old);
+
+    ae.set("OTHER", "third.charter").set("CHARTER", "merged.charter");
+    let merged = ae.run("homes#merge-competing-revisions");
+    assert!(merged.contains("MERGED: the competing revision 3"), "{merged}");
 }
 
 /// Has the officers of `ch` sign a revision.
@@ -154,6 +161,27 @@ fn try_sign(shell: &Shell, file: &str) -> Ran {
              quorate officer accept {file} --key $key --custodian ch --hash $hash
          done"
     ))
+}
+
+/// Divides the custodians, as companies do that accept two revisions 4 at the same moment.
+fn check_that_a_merge_reunites(world: &World) {
+    let of_ae = revise(world, HOME, &[]);
+    let of_us = revise(world, SECOND_HOME, &["--readmit", "ch"]);
+    accept(world, &[HOME, "ch"], &of_ae);
+    for company in [SECOND_HOME, "is", "nz"] {
+        done(world.accept_with(company, &of_us, &["--ignore-custodian", "ch"]));
+    }
+    wait_in_effect(world, 4, 3);
+    let step = "quorate setup revise --merge";
+    assert!(done(world.setup("ch", &["status"])).contains(step));
+    assert_refused(world.setup(HOME, &["revise"]), step);
+    assert_refused(world.accept(SECOND_HOME, &of_ae), step);
+
+    let merge = ["--merge", of_us.0.to_str().unwrap()];
+    let merged = revise(world, HOME, &merge);
+    assert_eq!(revise(world, HOME, &merge), merged, "a repeated command writes the same file");
+    accept(world, &[HOME, SECOND_HOME, "ch", "is", "nz"], &merged);
+    assert!(!done(world.setup("ch", &["status"])).contains(step));
 }
 
 #[test]
@@ -202,6 +230,7 @@ fn competing_revisions_do_not_divide_custodians_and_none_drops_one_too_early() {
     assert_refused(world.accept(SECOND_HOME, &without), needed);
     move_keys(SECOND_HOME);
     accept(&world, &[HOME, SECOND_HOME, "ch", "is", "nz"], &without);
+    check_that_a_merge_reunites(&world);
     for (home, chat) in [HOME, SECOND_HOME].into_iter().zip(&chats) {
         assert_readable(&world, home, chat);
     }

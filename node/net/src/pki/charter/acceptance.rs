@@ -77,6 +77,7 @@ impl Charter {
             number: self.revision,
             hash: self.hash(),
             earlier: self.earlier.clone(),
+            merged: self.merged.clone(),
             homes: homes.collect::<Result<_, _>>()?,
             authorities: self.members.values().filter_map(Descriptor::authority).collect(),
             custodians: custodians.collect(),

@@ -44,7 +44,9 @@ pub enum CharterError {
     Policy(#[from] LoadError),
     #[error("this is revision {got}, but you have already accepted revision {accepted}")]
     Outdated { got: u64, accepted: u64 },
-    #[error("this charter contradicts revision {0}, which you have accepted")]
+    #[error(
+        "this charter contradicts revision {0}, which you have accepted; if other companies have accepted it, a home must write a revision that follows both: `quorate setup revise --merge CHARTER`"
+    )]
     Fork(u64),
     #[error("revision {0}, which you accepted last, is too old; accept one in between first")]
     TooFarAhead(u64),
@@ -105,6 +107,9 @@ pub struct Terms {
     pub revision: u64,
     /// The hashes of up to [`EARLIER_REVISIONS_MAX`] revisions before this one, oldest first.
     pub earlier: Vec<DocumentHash>,
+    /// The numbers and hashes of up to [`EARLIER_REVISIONS_MAX`] ancestors on other branches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub merged: Vec<(u64, DocumentHash)>,
     pub issued_ms: WallMs,
     pub members: BTreeMap<String, Descriptor>,
     /// The names of the members that are homes, oldest first. New accounts default to the first.
@@ -127,6 +132,7 @@ impl Terms {
             format: FORMAT,
             revision: 1,
             earlier: Vec::new(),
+            merged: Vec::new(),
             issued_ms: now_ms,
             members: members.iter().map(|d| (d.id.clone(), d.clone())).collect(),
             home_order: homes.map(|home| home.id.clone()).collect(),
@@ -137,12 +143,61 @@ impl Terms {
         }
     }
 
-    /// Numbers these terms as the revision after `previous`.
+    /// Returns the number and hash of each listed revision before this one, on all branches.
+    fn ancestors(&self) -> impl Iterator<Item = (u64, DocumentHash)> {
+        let line = (0..self.revision).rev().zip(self.earlier.iter().rev().copied());
+        line.chain(self.merged.iter().copied())
+    }
+
+    /// Numbers these terms as a revision after `previous`, and after their present ancestors.
     #[must_use]
-    pub fn after(self, previous: &Charter) -> Self {
-        let mut earlier = [&previous.earlier[..], &[previous.hash()]].concat();
-        earlier.drain(..earlier.len().saturating_sub(EARLIER_REVISIONS_MAX));
-        Self { revision: previous.revision.saturating_add(1), earlier, ..self }
+    pub fn after(mut self, previous: &Charter) -> Self {
+        let mut all = Vec::from_iter(self.ancestors());
+        all.push((previous.revision, previous.hash()));
+        all.extend(previous.ancestors());
+        let revision = previous.revision.saturating_add(1);
+        if revision >= self.revision {
+            let mut earlier = [&previous.earlier[..], &[previous.hash()]].concat();
+            earlier.drain(..earlier.len().saturating_sub(EARLIER_REVISIONS_MAX));
+            (self.revision, self.earlier) = (revision, earlier);
+        }
+        self.merged.clear();
+        for ancestor in all {
+            let is_recent =
+                self.revision.saturating_sub(ancestor.0) <= EARLIER_REVISIONS_MAX as u64;
+            let is_listed = self.ancestors().any(|listed| listed == ancestor);
+            if is_recent && !is_listed && self.merged.len() < EARLIER_REVISIONS_MAX {
+                self.merged.push(ancestor);
+            }
+        }
+        self
+    }
+
+    /// Follows the competing revision `other`, too, and adds its members and lost custodians.
+    ///
+    /// The policy stays. That of `other` becomes a former one, because keys may have moved to it.
+    #[must_use]
+    pub fn merge(mut self, other: &Charter) -> Self {
+        for member in other.homes().chain(other.members.values()) {
+            let is_older = |own: &Descriptor| {
+                own.fingerprint() == member.fingerprint() && own.revision < member.revision
+            };
+            if self.members.get(&member.id).is_none_or(is_older) {
+                self.insert(member.clone());
+            }
+        }
+        self.lost.extend(other.lost.iter().cloned());
+        for policy in other.former_policies.iter().cloned().chain([other.policy_as_former()]) {
+            self.add_former(policy);
+        }
+        self.after(other)
+    }
+
+    fn add_former(&mut self, policy: FormerPolicy) {
+        let former = &mut self.former_policies;
+        former.retain(|known| known.id != policy.id);
+        former.push(policy);
+        former.drain(..former.len().saturating_sub(FORMER_POLICIES_MAX));
     }
 
     pub fn of_role(&self, role: ClusterRole) -> impl Iterator<Item = &Descriptor> {
@@ -179,6 +234,11 @@ impl Terms {
         require(
             ancestors == Some(self.earlier.len() as u64),
             invalid(format!("revision {revision} does not name each revision before it")),
+        )?;
+        require(
+            self.merged.len() <= EARLIER_REVISIONS_MAX
+                && self.merged.iter().all(|(number, _)| *number < revision),
+            invalid("it merges too many revisions, or one that is not before it"),
         )?;
         require(
             self.former_policies.len() <= FORMER_POLICIES_MAX,
@@ -310,6 +370,11 @@ impl Charter {
         self.earlier.iter().copied().chain([self.hash()]).nth_back(steps)
     }
 
+    /// Returns whether this charter is the given revision, or lists it as an ancestor.
+    pub fn includes(&self, revision: u64, hash: DocumentHash) -> bool {
+        self.hash_of(revision) == Some(hash) || self.merged.contains(&(revision, hash))
+    }
+
     pub fn deployment(&self) -> DeploymentId {
         self.0.deployment
     }
@@ -317,6 +382,10 @@ impl Charter {
     /// Returns the policy under which all keys are to be split.
     pub fn policy(&self) -> &NamedPolicy {
         &self.0.policies.policies[DEFAULT_POLICY]
+    }
+
+    fn policy_as_former(&self) -> FormerPolicy {
+        FormerPolicy { id: self.policy().policy.id(), policy_file: self.policy_file.clone() }
     }
 
     pub fn policies(&self) -> &PolicyFile {
@@ -340,11 +409,10 @@ impl Charter {
     /// Validates the next revision. If its policy is new, the present one becomes a former policy.
     pub fn revised(&self, mut terms: Terms) -> Result<Self, CharterError> {
         let new = Self::try_from(terms.clone())?.policy().policy.id();
-        let (id, policy_file) = (self.policy().policy.id(), self.policy_file.clone());
-        let former = &mut terms.former_policies;
-        former.push(FormerPolicy { id, policy_file });
-        former.retain(|policy| policy.id != new);
-        former.drain(..former.len().saturating_sub(FORMER_POLICIES_MAX));
+        terms.former_policies.retain(|policy| policy.id != new);
+        if new != self.policy().policy.id() {
+            terms.add_former(self.policy_as_former());
+        }
         terms.try_into()
     }
 
@@ -359,8 +427,8 @@ impl Charter {
     pub fn check_follows(&self, accepted: &Self) -> Result<(), CharterError> {
         let (got, known) = (self.revision, accepted.revision);
         require(got >= known, CharterError::Outdated { got, accepted: known })?;
-        let ancestor = self.hash_of(known).ok_or(CharterError::TooFarAhead(known))?;
-        require(ancestor == accepted.hash(), CharterError::Fork(known))?;
+        require(self.hash_of(known).is_some(), CharterError::TooFarAhead(known))?;
+        require(self.includes(known, accepted.hash()), CharterError::Fork(known))?;
         // The check below compares that home's fingerprint, which includes the deployment.
         let keeps_a_home = accepted.homes().any(|home| self.home(&home.id).is_some());
         require(keeps_a_home, CharterError::OtherHomes(known))?;

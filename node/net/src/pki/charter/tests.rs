@@ -72,6 +72,42 @@ fn a_company_catches_up_but_never_goes_back_or_to_another_branch() {
 }
 
 #[test]
+fn a_merge_follows_both_branches_and_has_the_members_and_policies_of_both() {
+    let (dir, ch, _, first) = founded();
+    let with_home = |name: &str| {
+        let home = entity(dir.path(), ClusterRole::Home, name, 1);
+        revise(&first, |t| t.insert(home.descriptor.clone())).unwrap()
+    };
+    let (short, rival) = (with_home("us"), with_home("jp"));
+    let long = revise(&rival, |t| t.policy_file = POLICY.replace("sg", "nz")).unwrap();
+    ch.accept_charter(&short, &[]).unwrap();
+    assert_refused(ch.accept_charter(&long, &[]), "setup revise --merge");
+
+    let merge = |own: &Charter, other: &Charter| own.revised(own.next(9).merge(other)).unwrap();
+    let merges = [merge(&short, &long), merge(&long, &short)];
+    for (merged, [own, other]) in merges.iter().zip([[&short, &long], [&long, &short]]) {
+        assert_eq!((merged.revision, merged.homes().count()), (4, 3));
+        assert_eq!(merged.approvals().unwrap().merged, [(2, short.hash())]);
+        assert_eq!(merged.policy(), own.policy());
+        assert_eq!(merged.former(), [other.policy().clone()]);
+        // A company that misses the merge can still accept the revision after it.
+        let later = revise(merged, |_| {}).unwrap();
+        for known in [&first, &short, &rival, &long] {
+            merged.check_follows(known).unwrap();
+            later.check_follows(known).unwrap();
+        }
+        let unnamed = revise(&first, |_| {}).unwrap();
+        assert_refused(merged.check_follows(&unnamed), "contradicts revision 2");
+    }
+
+    // Two homes can also write merges at the same moment.
+    ch.accept_charter(&merges[0], &[]).unwrap();
+    assert_refused(ch.accept_charter(&merges[1], &[]), "contradicts revision 4");
+    ch.accept_charter(&merge(&merges[1], &merges[0]), &[]).unwrap();
+    assert_refused(revise(&first, |t| t.merged.push((2, rival.hash()))), "not before it");
+}
+
+#[test]
 fn homes_join_in_order_and_are_independent_of_every_custodian() {
     let (dir, ch, _, first) = founded();
     let home = |name: &str, jurisdiction: &str| {
