@@ -63,7 +63,7 @@ const verdicts = (status, found, gaps) => {
     gaps.length && banner("gaps", "unknown", "a part of the status is missing", gaps),
     warnings.length && banner("warnings", "warn", many(warnings.length, "warning"), warnings),
   ].filter(Boolean);
-  return banners.length ? banners : [banner("healthy", "good", "this node reports no problem", [])];
+  return banners.length ? banners : [banner("healthy", "good", "this node reports no problem" + (found.others?.length ? ` at home ${status.cluster}; not asked: ${found.others.join(", ")}` : ""), [])];
 };
 
 const certificates = (status, clusters) => {
@@ -163,16 +163,24 @@ const custodian = async (read, status) => {
   ]};
 };
 
+// Homes have no connections to each other, and a certificate opens the operator plane of only one.
+const otherHomes = (homes) => panel("homes", "Other homes",
+  table("Other homes", ["name", "run by", "state"], homes.map((h) =>
+    [h.id, [h.legal_entity, el("div", {class: "soft"}, h.jurisdiction.toUpperCase())], pill("soft", "not asked")])),
+  none("This page says nothing about them. Open their consoles, or run `quorate --home NAME status`."));
+
 const home = async (read, status) => {
-  const [view, all, register] = await Promise.all([read("/v1/cluster"), read("/v1/deployment"), read("/v1/disclosures/0")]);
+  const [view, all, register, trust] = await Promise.all(["/v1/cluster", "/v1/deployment", "/v1/disclosures/0", "/v1/trust"].map(read));
+  const homes = (trust ? trust.descriptors : []).map((file) => file.descriptor).filter((d) => d.role === "home" && d.id !== status.cluster);
+  const others = homes.map((h) => h.id);
   const clusters = all ? all.clusters : [], peers = clusters.filter((c) => c.role === "home").flatMap((c) => c.nodes);
-  const common = [certificates(status, clusters), workers(status, peers), view && cluster(view, status)];
-  if (!all) return {panels: common};
+  const common = [homes.length ? otherHomes(homes) : null, certificates(status, clusters), workers(status, peers), view && cluster(view, status)];
+  if (!all) return {others, panels: common};
   const policy = all.policy, custodians = all.clusters.filter((c) => c.role === "custodian");
   const healthy = custodians.filter((c) => c.state === "ok").length, leases = all.leases, backup = all.backup_age_ms;
   const margin = policy.margin;
   const seen = register && Object.entries(register.seen).filter(([, s]) => s.number >= register.last_disclosure).map(([name]) => name);
-  return {outages: all.outages, warnings: all.warnings, headline: margin == null && "no message can be read", panels: [
+  return {others, outages: all.outages, warnings: all.warnings, headline: margin == null && "no message can be read", panels: [
     el("ul", {id: "tiles", class: "tiles"},
       tile(margin == null ? "bad" : policy.under_replicated || !margin ? "warn" : "good", margin == null ? "too few" : count(margin), margin == null ? "custodians for a quorum" : "more custodians may be lost"),
       tile(margin == null ? "bad" : healthy < custodians.length ? "warn" : "good", healthy + " of " + custodians.length, "custodians are healthy"),
@@ -258,7 +266,7 @@ const refresh = async () => {
     const status = await get("/v1/status");
     const found = await (status.role === "home" ? home : custodian)(read, status);
     byId("name").textContent = status.cluster;
-    byId("what").textContent = `${status.role}, node ${status.node}, version ${status.version}`;
+    byId("what").textContent = `${status.role}, node ${status.node}, version ${status.version}` + (found.others?.length ? `. Homes not shown: ${found.others.join(", ")}` : "");
     show([...verdicts(status, found, gaps), ...found.panels, status.notes?.length && panel("notes", "Notes", list(status.notes))]);
     askedMs = startedMs;
     setState("ready");
