@@ -6,6 +6,7 @@ mod audits;
 mod false_claims;
 mod moves;
 mod orders;
+mod restores;
 mod setup;
 mod users;
 

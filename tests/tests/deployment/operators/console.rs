@@ -153,6 +153,17 @@ fn a_silent_node_does_not_look_healthy(browser: &Browser, console: &str) {
     }
 }
 
+/// Checks that the first home's console names the home `other`, and does not vouch for it.
+pub(crate) fn check_names_other_home(world: &World, other: &str) {
+    let Some(program) = chromium() else { return };
+    people::add(world, HOME, &format!("viewer-{HOME}"), "view");
+    let page = Browser { program, scratch: world.scratch() }.page(&forwarder(world, HOME));
+    assert!(page.contains(&format!("Homes not shown: {other}<")), "{page}");
+    let (_, panel) = page.split_once("<section id=\"homes\"").expect("a panel of other homes");
+    let (panel, _) = panel.split_once("</section>").unwrap();
+    assert!(panel.contains(&format!(">{other}</th>")) && panel.contains("not asked"), "{panel}");
+}
+
 #[test]
 fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secrets() {
     let Some(program) = chromium() else { return };
@@ -262,6 +273,7 @@ fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secret
     ] {
         assert!(page.contains(shown), "{shown}: {page}");
     }
+    assert!(!page.contains("Other homes") && !page.contains("Homes not shown"), "{page}");
     browser.pictures("console-home", &home);
 
     let (keep, report) = (scratch.join("kept"), scratch.join("report.html"));

@@ -1,4 +1,4 @@
-//! `quorate dev` starts after a long pause in a moved directory, and commands end with their reader.
+//! `quorate dev --homes` starts after a long pause in a moved directory, and commands end with their reader.
 
 use crate::world::{Slot, eventually, quorate_shifted, topology_text};
 use anyhow::Context;
@@ -53,11 +53,14 @@ fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     let [file, old, new] = ["topology.toml", "old", "new"].map(|name| tmp.path().join(name));
     let options = format!("base_port = {}\n", slot.base_port());
     std::fs::write(&file, topology_text(1, [1; 3], &options)).unwrap();
-    let dev = start(LONG_AGO, &old, &["dev", "--topology", file.to_str().unwrap()]);
+    let dev =
+        start(LONG_AGO, &old, &["dev", "--topology", file.to_str().unwrap(), "--homes", "ae,us"]);
     let dev = after_first_line(dev);
     succeed(LONG_AGO, &old, &["login", "--name", "anna"]);
     let chat = succeed(LONG_AGO, &old, &["chat", "create", "tea"]);
     succeed(LONG_AGO, &old, &["message", "send", &chat, "long ago"]);
+    let far = succeed(LONG_AGO, &old, &["chat", "create", "coffee", "--home", "us"]);
+    succeed(LONG_AGO, &old, &["message", "send", &far, "far away"]);
     assert!(!stop_reading(dev).contains("Renewed"));
 
     std::fs::rename(&old, &new).unwrap();
@@ -74,6 +77,9 @@ fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     let history = succeed(NOW, &new, &["message", "history", &chat]);
     assert!(history.contains("long ago") && history.contains("today"), "{history}");
     succeed(NOW, &new, &["custodian", "status", "ch"]);
+    assert!(succeed(NOW, &new, &["message", "history", &far]).contains("far away"));
+    let inbox = succeed(NOW, &new, &["inbox"]);
+    assert!(inbox.contains("tea") && inbox.contains("at home us"), "{inbox}");
 
     // Both are larger than a pipe's buffer.
     let lines = "line\n".repeat(20_000);
@@ -90,7 +96,7 @@ fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     }
     assert_eq!(stop_reading(idle), "");
     let remarks = stop_reading(dev);
-    for renewed in ["certificates of ae, ch, is, sg", "statement key", "device of anna"] {
+    for renewed in ["certificates of ae, us, ch, is, sg", "statement key", "device of anna"] {
         assert!(remarks.contains(&format!("Renewed the {renewed}")), "{remarks}");
     }
     assert!(!old.exists());
