@@ -9,6 +9,7 @@ import { Names } from "./accounts/names.ts";
 import { keepRenewed } from "./accounts/renewal.ts";
 import type { Session } from "./api/accounts.ts";
 import { QuorateError } from "./api/errors.ts";
+import { Blocks } from "./chats/blocks.ts";
 import { followAll } from "./chats/changes.ts";
 import { chatOf } from "./chats/chat.ts";
 import { makeContext } from "./chats/context.ts";
@@ -24,7 +25,6 @@ import { Titles } from "./chats/titles.ts";
 import * as s from "./core/shape.ts";
 import { deviceId } from "./core/statement.ts";
 import { mapLimited } from "./core/tasks.ts";
-import { askAll } from "./net/homes.ts";
 
 const ADD_MANY_MAX = 128;
 
@@ -42,6 +42,7 @@ export function openSession(
     identity.home,
   );
   const account = manageAccount(d, signer, identity.home, connections);
+  const blocks = new Blocks(homes);
   const settings = new Settings(homes);
   const names = new Names(d, signer, (id) => settings.contactName(id));
   const titles = new Titles((id) => names.person(id));
@@ -57,6 +58,7 @@ export function openSession(
 
     async inbox({ limit = 50, offset = 0, requests, previews, home, signal } = {}) {
       const end = s.givenCount(offset, "offset") + s.givenCount(limit, "limit");
+      blocks.copy();
       const all = await homes.rows({ home, signal });
       const rows = all.rows.filter(
         (row) => requests === undefined || requests === (row.mark === undefined),
@@ -66,6 +68,7 @@ export function openSession(
       return Object.assign(page.entries, { missingHomes });
     },
     async chats(options) {
+      blocks.copy();
       const { rows, missingHomes } = await homes.rows(options);
       return Object.assign(rows.map(stateOf), { missingHomes });
     },
@@ -89,7 +92,10 @@ export function openSession(
     },
     join: async (link) => chat(await join(homes, link)),
     search: (words, options = {}) => search(homes, words, options),
-    changes: (options = {}) => followAll(homes.all, options, account.noticesUpTo),
+    changes(options = {}) {
+      blocks.copy();
+      return followAll(homes.all, options, account.noticesUpTo);
+    },
     keyHolders() {
       const answering = homes.all.find((cx) => !cx.inbox.outage) ?? homes.all[0];
       return keyHolders(answering, undefined, identity.home);
@@ -108,19 +114,7 @@ export function openSession(
       await names.setOwn(change);
       return names.person(signer.account);
     },
-    async setBlocked(id, blocked) {
-      const [method, path] = [
-        blocked ? "PUT" : "DELETE",
-        `/v1/blocks/${s.givenId(id, "an account")}`,
-      ];
-      const call = { method, path, access: { act: "write", chats: [] } } as const;
-      const stop = new AbortController();
-      // A late attempt must not undo the user's next choice.
-      const { missingHomes } = await askAll(homes.all, ({ home }) =>
-        home.call({ ...call, signal: stop.signal }, s.anything),
-      ).finally(() => stop.abort());
-      return { missingHomes };
-    },
+    setBlocked: async (id, blocked) => blocks.set(s.givenId(id, "an account"), blocked),
 
     async signOut() {
       await account.signOut();

@@ -49,8 +49,12 @@ impl Inboxes {
 
 impl Homes {
     /// Gets the state of all the account's chats, without any key. Fails if no home answers.
+    ///
+    /// It also copies the blocks at the account's home to other homes that lack them.
     pub async fn inbox(&self) -> Result<Inboxes, Failure> {
-        let Answers { answered, missing } = self.ask_all(|client| self.inbox_at(client)).await?;
+        let Answers { mut answered, missing } =
+            self.ask_all(|client| self.inbox_at(client)).await?;
+        self.copy_blocks(&mut answered).await;
         Ok(Inboxes { homes: answered, missing })
     }
 

@@ -5,6 +5,7 @@
 //! delay the others for long, nor get anything about their chats.
 
 mod asking;
+mod blocks;
 mod inbox;
 mod routing;
 mod searching;

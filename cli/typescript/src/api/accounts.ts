@@ -255,7 +255,8 @@ export interface Session {
   /**
    * Blocks or unblocks an account: it cannot write to this one, or add it to a chat.
    *
-   * Each home keeps its own list, so repeat the call when a missing home is back.
+   * Each home keeps its own list, so repeat the call when a missing home is back. `inbox`, `chats`
+   * and `changes` copy the blocks of the account's home to homes that lack them.
    */
   setBlocked(account: string, blocked: boolean): Promise<FromHomes>;
 

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { loadIdentity } from "../../src/accounts/deployment.ts";
 import { accountId, chatId, statementHash } from "../../src/core/statement.ts";
 import { type Change, type FromHomes, Quorate, memoryStore } from "../../src/index.ts";
@@ -234,6 +235,27 @@ for (const [down, fault] of [
     assert.ok(at(up).some(({ body }) => body.statement?.payload.includes("revoke")));
   });
 }
+
+test("a home gets the blocks that it lacks, and cannot spread its own", async (t) => {
+  const [common, invented] = ["c0".repeat(32), "1e".repeat(32)];
+  const blocking =
+    (...accounts: string[]): Answer =>
+    (request) =>
+      request.path === "/v1/blocks" ? { accounts } : honest()(request);
+  const homes = { ae: blocking(common, OTHER), us: honest() };
+  const { me, at } = await session(t, homes);
+  const changed = (home: "ae" | "us") =>
+    at(home).flatMap(({ path }) => path.match(/^\/v1\/blocks\/(.+)/)?.[1] ?? []);
+  // The first list of `us` is malformed, so a later call has to try again.
+  await me.inbox();
+  const wasAsked = () => at("us").some(({ path }) => path === "/v1/blocks");
+  for (let round = 0; round < 500 && !wasAsked(); round++) await setTimeout(10);
+  homes.us = blocking(common, invented);
+  for (let round = 0; round < 500 && changed("us").length === 0; round++) {
+    await Promise.all([me.inbox(), setTimeout(10)]);
+  }
+  assert.deepEqual([changed("ae"), changed("us")], [[], [OTHER]]);
+});
 
 test("a new chat does not go to another region while the account's home is down", async (t) => {
   const { me, at } = await session(t, { ae: refuses, us: honest() });

@@ -1,5 +1,6 @@
 //! Adds, runs and removes a home, with the commands of `docs/operations/homes.md`.
 
+use super::users::{json, ok, run};
 use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, Ran, SECOND_HOME, World, eventually, node, topology};
 use anyhow::ensure;
@@ -82,6 +83,10 @@ fn company(world: &World, name: &str) -> Shell {
 fn a_home_joins_a_running_deployment_and_is_removed_again() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let old = chat_at(&world, HOME);
+    for name in ["anna", "bo"] {
+        ok(&world, name, &format!("login --name {name}"));
+    }
+    ok(&world, "anna", "account block bo");
     let (ae, us, both) = (company(&world, HOME), company(&world, SECOND_HOME), Shell::of(&world));
     assert!(Shell::new(world.scratch()).run("homes#run-several-homes").contains("us/node-3"));
 
@@ -102,6 +107,7 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     let new = chat_at(&world, SECOND_HOME);
     assert_readable(&world, SECOND_HOME, &new);
     assert_readable(&world, HOME, &old);
+    check_that_an_earlier_block_holds(&world);
     us.run("homes#tell-clients-and-auditors");
     let file = std::fs::read(world.dir().join("app-trust.json")).unwrap();
     let homes = &serde_json::from_slice::<Value>(&file).unwrap()["homes"];
@@ -151,6 +157,19 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     ae.set("OTHER", "third.charter").set("CHARTER", "merged.charter");
     let merged = ae.run("homes#merge-competing-revisions");
     assert!(merged.contains("MERGED: the competing revision 3"), "{merged}");
+}
+
+/// Anna has blocked bo before the second home joined.
+fn check_that_an_earlier_block_holds(world: &World) {
+    // Control: the new home cannot know of the block before she connects.
+    let dialogue = ok(world, "bo", "chat create --with anna --home us");
+    let send = format!("message send {dialogue} spam");
+    ok(world, "bo", &send);
+    assert_eq!(json(world, "anna", 0, "inbox")["requests"][0], Value::Null);
+    run(world, "bo", 7, &send);
+    ok(world, "anna", "account unblock bo");
+    assert_eq!(json(world, "anna", 0, "inbox")["requests"][0]["unread"], 1);
+    ok(world, "bo", &send);
 }
 
 /// Has the officers of `ch` sign a revision.

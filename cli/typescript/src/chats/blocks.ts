@@ -1,0 +1,68 @@
+// Blocks at all homes. Homes have no connections to each other, so a device tells each one.
+//
+// It copies only from the account's home and lifts no block, so that another home can neither
+// invent nor end blocks elsewhere.
+
+import * as s from "../core/shape.ts";
+import { mapLimited } from "../core/tasks.ts";
+import { NO_CHAT } from "../net/home.ts";
+import { askAll } from "../net/homes.ts";
+import type { Context } from "./context.ts";
+import type { Homes } from "./homes.ts";
+
+const BLOCKS_MAX = 1_000;
+const COPIES_AT_ONCE = 8;
+
+const blocksShape = s.object({ accounts: s.list(s.id, BLOCKS_MAX) });
+
+const list = async ({ home, closed }: Context) =>
+  (await home.call({ path: "/v1/blocks", access: NO_CHAT, signal: closed }, blocksShape)).accounts;
+
+function change({ home }: Context, account: string, blocked: boolean, signal: AbortSignal) {
+  const [method, path] = [blocked ? "PUT" : "DELETE", `/v1/blocks/${account}`];
+  return home.call({ method, path, access: { act: "write", chats: [] }, signal }, s.anything);
+}
+
+export class Blocks {
+  readonly #homes: Homes;
+  /** The homes that are up to date, or that are getting their copies. */
+  readonly #copied = new Set<Context>();
+  /** The accounts that this session has unblocked. An older list must not block them again. */
+  readonly #lifted = new Set<string>();
+
+  constructor(homes: Homes) {
+    this.#homes = homes;
+  }
+
+  async set(account: string, blocked: boolean) {
+    if (blocked) this.#lifted.delete(account);
+    else this.#lifted.add(account);
+    const stop = new AbortController();
+    // A late attempt must not undo the user's next choice.
+    const { missingHomes } = await askAll(this.#homes.all, (cx) =>
+      change(cx, account, blocked, stop.signal),
+    ).finally(() => stop.abort());
+    return { missingHomes };
+  }
+
+  /** Copies blocks to the homes that lack them, in the background. The next call repeats failures. */
+  copy(): void {
+    const [own, ...others] = this.#homes.all;
+    const due = others.filter((cx) => !this.#copied.has(cx));
+    if (!own.isOwn || due.length === 0) return;
+    const blocked = list(own);
+    for (const cx of due) {
+      this.#copied.add(cx);
+      blocked.then((accounts) => this.#copyTo(cx, accounts)).catch(() => this.#copied.delete(cx));
+    }
+  }
+
+  async #copyTo(cx: Context, blocked: string[]): Promise<void> {
+    if (blocked.length === 0) return;
+    const known = new Set(await list(cx));
+    await mapLimited(blocked, COPIES_AT_ONCE, async (account) => {
+      if (known.has(account) || this.#lifted.has(account)) return;
+      await change(cx, account, true, cx.closed);
+    });
+  }
+}
