@@ -1,12 +1,12 @@
 //! Commands about checkpoints and audits of logs.
 
 use super::Operator;
-use quorate_core::types::{AuditorId, CustodianId, HomeId};
+use quorate_core::types::{AuditorId, CustodianId, HomeId, NodeId};
 use quorate_log::Hash;
 use quorate_log::archive::ArchivedEntry;
 use quorate_protocol::peer::RegisterCheckpoint;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Audits {
@@ -30,7 +30,9 @@ pub struct SetArchive {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ArchiveStep {
     /// Drops a bundle. The leader wrote its files with this tag to `url`, and read them back.
-    DropRows { url: String, bundle: u64, tag: Option<[u8; 16]> },
+    ///
+    /// `seen_by` has the nodes that have found the files since, and the leader.
+    DropRows { url: String, bundle: u64, tag: Option<[u8; 16]>, seen_by: BTreeSet<NodeId> },
     /// Keeps the leaf hashes of an archived bundle in the state.
     RecallLeaves { bundle: u64, leaves: Vec<Hash> },
     /// Brings back the archived entries from `from` on. There are none if they were pruned.

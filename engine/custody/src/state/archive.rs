@@ -5,11 +5,13 @@ use crate::state::chains::custodians;
 use crate::state::losses::lost_witnesses;
 use crate::state::rows::ArchiveRow;
 use crate::state::tables;
+use crate::state::view::voters;
 use crate::state::witness::{cosigned, lost};
-use quorate_core::types::WallMs;
 use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{NodeId, WallMs};
 use quorate_log::archive::{BUNDLE_ENTRIES, BUNDLES, BundleFiles, bundle_range};
 use quorate_log::{Log, archived_until};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub fn archive(kv: &dyn KvRead) -> Result<Option<ArchiveRow>, KvError> {
@@ -67,6 +69,14 @@ pub fn due_for_archiving(
         end += 1;
     }
     Ok(first..end)
+}
+
+/// Returns whether rows may be dropped once these nodes have found their files.
+///
+/// Raft kept the rows at a majority of the voters, so as many must reach the files.
+pub fn is_seen_by_enough(kv: &dyn KvRead, nodes: &BTreeSet<NodeId>) -> Result<bool, KvError> {
+    let voters = voters(kv)?;
+    Ok(2 * voters.intersection(nodes).count() > voters.len())
 }
 
 /// Returns the archived entries that come back next. They are of one bundle.

@@ -38,7 +38,7 @@ fn fill(b: &mut Bench, size: u64, pause_ms: u64) {
 
 fn drop_rows(b: &Bench, bundle: u64) -> ArchiveStep {
     let tag = PackedBundle::read(&b.kv, bundle).unwrap().tag();
-    ArchiveStep::DropRows { url: URL.into(), bundle, tag }
+    ArchiveStep::DropRows { url: URL.into(), bundle, tag, seen_by: [1, 3].into() }
 }
 
 /// Starts the archive, and moves all bundles that are due.
@@ -172,6 +172,29 @@ fn only_the_next_old_bundle_that_every_witness_cosigned_is_dropped() {
     assert!(refusal(&mut b, &deleted).contains("still needed"));
     b.effect(set(None));
     assert!(refusal(&mut b, &second).contains("not the next"), "stopping");
+}
+
+#[test]
+fn rows_stay_until_a_majority_of_the_voters_has_found_their_files() {
+    let mut b = Bench::ready();
+    fill(&mut b, 520, 0);
+    b.effect(set(Some((URL, 0))));
+    let drop_if_seen = |b: &mut Bench, bundle, nodes: &[u64]| {
+        let tag = PackedBundle::read(&b.kv, bundle).unwrap().tag();
+        let seen_by = nodes.iter().copied().collect();
+        step(b, ArchiveStep::DropRows { url: URL.into(), bundle, tag, seen_by })
+    };
+    // Nodes 8 and 9 do not vote.
+    for nodes in [vec![], vec![1], vec![1, 8, 9]] {
+        assert!(refused(&drop_if_seen(&mut b, 0, &nodes)).contains("no majority"));
+    }
+    assert_eq!(archived_until(&b.kv).unwrap(), 0);
+    assert_eq!(drop_if_seen(&mut b, 0, &[2, 3]), Effect::Done);
+
+    tables::VOTERS.put(&mut b.kv, (), &BTreeSet::from([1, 2])).unwrap();
+    assert!(refused(&drop_if_seen(&mut b, 1, &[1])).contains("no majority"));
+    tables::VOTERS.put(&mut b.kv, (), &BTreeSet::from([1])).unwrap();
+    assert_eq!(drop_if_seen(&mut b, 1, &[1]), Effect::Done);
 }
 
 #[test]

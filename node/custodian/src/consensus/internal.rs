@@ -61,8 +61,8 @@ quorate_protocol::requests! {
     Allows(access: KeyAccess) => Allows(bool),
     /// Send the log and witness keys, sealed to this one-time key.
     SigningKeys(to: RecipientPublic) => SigningKeys(SealedKeys),
-    /// Check that this custodian's archive is at this URL, with the file of this probe.
-    ProbeArchive { url: String, probe: Option<[u8; 16]> } => ArchiveFound(Result<(), String>),
+    /// Find these files, with these sizes, at this URL. Without files, check the archive there.
+    ProbeArchive { url: String, files: Vec<(String, u64)> } => ArchiveFound(Result<(), String>),
 }
 
 /// A fact about a node that it asks the leader to record.

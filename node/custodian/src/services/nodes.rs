@@ -85,8 +85,8 @@ impl InternalService {
             }
             NodeCall::AuditSigned(note, reply) => reply.send(self.audits.audit_signed(note).await?),
             NodeCall::SigningKeys(to, reply) => reply.send(signing_keys::seal(&self.signing, &to)?),
-            NodeCall::ProbeArchive(url, probe, reply) => {
-                reply.send(self.archive.probe(&url, probe).await)
+            NodeCall::ProbeArchive(url, files, reply) => {
+                reply.send(self.archive.probe(&url, &files).await)
             }
             NodeCall::Versions(reply) => reply.send(self.keys.vault.lock().stored_versions()),
             NodeCall::IsUnlocked(reply) => reply.send(self.keys.unlocked()),

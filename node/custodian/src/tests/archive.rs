@@ -177,7 +177,22 @@ async fn no_rows_are_dropped_while_a_node_has_a_directory_of_its_own() {
     fill(&bench, &leader, &home, 520).await;
     bench.until(|| leader.archive.problems().iter().any(|p| p.contains("node 2 says"))).await;
     assert_eq!(archived(&leader), 256);
+
+    // An up-to-date copy passes every check but that of the new files.
+    let has_problem = |part: &str| leader.archive.problems().iter().any(|p| p.contains(part));
+    let hashes = file(&dir, "hashes", 0).unwrap();
+    fs::create_dir_all(local.join("hashes")).unwrap();
+    fs::copy(&hashes, local.join("hashes").join(hashes.file_name().unwrap())).unwrap();
+    bench.until(|| has_problem("must share one directory")).await;
+    assert_eq!(archived(&leader), 256);
+
+    // Silence confirms nothing, but one node that is down does not matter.
+    bench.wire.cut.store(true, Ordering::SeqCst);
     mount(&dir);
+    bench.until(|| has_problem("no majority")).await;
+    assert_eq!(archived(&leader), 256);
+    let _down = bench.wire.nodes.write().unwrap().remove(&3);
+    bench.wire.cut.store(false, Ordering::SeqCst);
     bench.until(|| archived(&leader) == 512).await;
 }
 

@@ -3,7 +3,9 @@
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{ArchiveStep, SetArchive};
-use crate::state::archive::{archive, archive_refusal, due_for_archiving, due_for_restoring};
+use crate::state::archive::{
+    archive, archive_refusal, due_for_archiving, due_for_restoring, is_seen_by_enough,
+};
 use crate::state::audits::{fields_kept_from, kept_from};
 use crate::state::rows::ArchiveRow;
 use crate::state::tables;
@@ -58,9 +60,12 @@ impl Run<'_> {
         let Some(mut row) = archive(self.kv)? else { return refuse("the log has no archive") };
         let (kept_from, fields_from) = (kept_from(self.kv)?, fields_kept_from(self.kv)?);
         match step {
-            ArchiveStep::DropRows { url, bundle, tag } => {
+            ArchiveStep::DropRows { url, bundle, tag, seen_by } => {
                 if *url != row.url || !due_for_archiving(self.kv, now_ms, 1)?.contains(bundle) {
                     return refuse("this bundle is not the next one for this archive");
+                }
+                if !is_seen_by_enough(self.kv, seen_by)? {
+                    return refuse("no majority of the nodes has found the bundle's files");
                 }
                 let packed = PackedBundle::read(self.kv, *bundle)?;
                 if packed.tag() != *tag {

@@ -44,11 +44,6 @@ impl ArchiveError {
     }
 }
 
-/// Names the temporary file that contains `probe`.
-pub(super) fn probe_name(probe: &[u8; 16]) -> String {
-    format!("probe-{}", hex::encode(probe))
-}
-
 #[derive(Clone)]
 pub(super) struct Folder {
     pub bucket: Bucket,
@@ -108,16 +103,16 @@ impl Folder {
         }
     }
 
-    /// Checks that the folder has the file that another node has just written.
-    pub(super) async fn find_probe(&self, probe: &[u8; 16]) -> ArchiveResult<()> {
-        match self.get(&probe_name(probe), probe.len() as u64).await {
-            Ok(bytes) if bytes[..] == probe[..] => Ok(()),
-            Err(e @ ArchiveError::Unavailable(_)) => Err(e),
-            _ => Err(unavailable(format!(
-                "{} lacks a file that another node has just written; all nodes must share one directory or server",
-                self.bucket
-            ))),
+    /// Checks that the folder has a file that another node has just written and read back.
+    pub(super) async fn find(&self, name: &str, bytes: u64) -> ArchiveResult<()> {
+        let size = self.request(("size", 0), self.bucket.size(name)).await?.map_err(unavailable)?;
+        if size == Some(bytes) {
+            return Ok(());
         }
+        Err(unavailable(format!(
+            "{} lacks {name}, which another node has just written; all nodes must share one directory or server",
+            self.bucket
+        )))
     }
 
     /// Reads a file and passes it to `open`, which returns `None` for any other content.

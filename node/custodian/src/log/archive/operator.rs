@@ -1,16 +1,18 @@
 //! What operators can do with the archive.
 
-use super::folder::{MARKER, probe_name};
+use super::folder::MARKER;
 use super::{Archive, ArchiveError};
 use crate::consensus::PEER_WAIT_MAX;
 use crate::consensus::internal::to_node;
 use crate::problem::OperatorProblem;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
+use quorate_core::types::NodeId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{archive_refusal, bundle_files, cosigned_by_all};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
 use quorate_protocol::api::archive::{ArchiveState, ArchiveView, VerifiedBundles};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const HOUR_MS: u64 = 60 * 60 * 1000;
 /// Bundles that one request verifies, all at once.
@@ -42,35 +44,44 @@ impl Archive {
         self.open_checked(url).await.map_err(refused)?;
         // Separate folders can have equal markers. Only a new file proves that the nodes share one.
         let probe: [u8; 16] = rand::random();
-        let name = probe_name(&probe);
+        let name = format!("probe-{}", hex::encode(probe));
         folder.put(&name, probe.to_vec().into()).await.map_err(refused)?;
-        let answers = self.ask_others(url, Some(probe)).await;
+        let (others, files) = (self.replica.other_nodes(), [(name.clone(), probe.len() as u64)]);
+        let answers = self.ask_nodes(&others, url, &files).await;
         folder.delete(&name).await.map_err(refused)?;
-        let all = answers.into_iter().try_for_each(|answer| answer?);
+        let all = answers.into_values().try_for_each(|answer| answer?);
         all.map_err(|why| OperatorProblem::Refused(format!("every node must reach it: {why}")))
     }
 
-    /// Has each other node run [`Self::probe`].
+    /// Has each of `nodes` run [`Self::probe`].
     ///
     /// The outer error means that a node gave no result.
-    pub(super) async fn ask_others(
+    pub(super) async fn ask_nodes(
         &self,
+        nodes: &BTreeSet<NodeId>,
         url: &str,
-        probe: Option<[u8; 16]>,
-    ) -> Vec<Result<Result<(), String>, String>> {
-        let ask = |node| async move {
-            let request = to_node::ProbeArchive { url: url.to_owned(), probe };
+        files: &[(String, u64)],
+    ) -> BTreeMap<NodeId, Result<Result<(), String>, String>> {
+        let ask = |node: NodeId| async move {
+            let request = to_node::ProbeArchive { url: url.to_owned(), files: files.to_vec() };
             let answer = self.replica.ask_node(node, request, PEER_WAIT_MAX).await;
-            answer.map(|found| found.map_err(|why| format!("node {node} says: {why}")))
+            (node, answer.map(|found| found.map_err(|why| format!("node {node} says: {why}"))))
         };
-        join_all(self.replica.other_nodes().into_iter().map(ask)).await
+        let asked = Vec::from_iter(nodes.iter().copied().map(ask));
+        BTreeMap::from_iter(join_all(asked).await)
     }
 
-    /// Checks that this node finds the archive at `url`, with the file of `probe`.
-    pub(crate) async fn probe(&self, url: &str, probe: Option<[u8; 16]>) -> Result<(), String> {
-        let folder = self.open_checked(url).await.map_err(|e| e.explain())?;
-        let Some(probe) = probe else { return Ok(()) };
-        folder.find_probe(&probe).await.map_err(|e| e.explain())
+    /// Checks that this node finds `files` at `url`, or without any, this custodian's archive.
+    pub(crate) async fn probe(&self, url: &str, files: &[(String, u64)]) -> Result<(), String> {
+        if files.is_empty() {
+            return self.open_checked(url).await.map(drop).map_err(|e| e.explain());
+        }
+        let folder = self.open(url).await.map_err(|e| e.explain())?;
+        let mut lookups = Vec::new();
+        for (name, bytes) in files {
+            lookups.push(folder.find(name, *bytes));
+        }
+        try_join_all(lookups).await.map(drop).map_err(|e| e.explain())
     }
 
     /// Describes the archive, with the problems that this node has noticed.

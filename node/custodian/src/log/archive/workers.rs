@@ -9,14 +9,16 @@ use crate::options::TaskResult;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use quorate_core::planted::{Fault, planted};
+use quorate_core::types::NodeId;
 use quorate_custody::{
     ArchiveStep, RESTORE_BYTES_MAX, bundle_files, due_for_archiving, due_for_deletion,
-    due_for_restoring,
+    due_for_restoring, is_seen_by_enough,
 };
 use quorate_log::archive::{BUNDLE_ENTRIES, BundleFiles, PackedBundle, lacks_leaves};
 use quorate_net::failpoint;
 use quorate_net::platform::spawn_blocking;
 use quorate_net::workers::{Next, WorkResult, Workers};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -84,15 +86,11 @@ impl Archive {
         })?;
         if let Some(entries) = restored {
             self.restore(&self.open(&row.url).await?, entries).await?;
-        } else if !archived.is_empty() {
+        } else if has_erased || !archived.is_empty() {
             let uploaded = self.upload_and_drop(&row.url, archived).await;
             // A full bucket needs the deletions to make room. Operators see the upload's error.
-            if uploaded.is_err() && has_erased {
-                let _ = self.delete_erased(&row.url).await;
-            }
-            uploaded?;
-        } else if has_erased {
-            self.delete_erased(&row.url).await?;
+            let deleted = if has_erased { self.delete_erased(&row.url).await } else { Ok(()) };
+            uploaded.and(deleted)?;
         } else {
             return Ok(Next::within_ms(LOOK_EVERY_MS));
         }
@@ -100,16 +98,16 @@ impl Archive {
     }
 
     async fn upload_and_drop(&self, url: &str, bundles: Range<u64>) -> TaskResult {
+        if bundles.is_empty() {
+            return Ok(());
+        }
         if planted(Fault::ArchiveUnconfirmed) {
             return super::planted::drop_first(self, url, bundles.start).await;
         }
         let folder = self.open_checked(url).await?;
-        // A node that is down does not pause the archive.
-        if let Some(why) = self.ask_others(url, None).await.into_iter().find_map(|a| a.ok()?.err())
-        {
-            return Err(unavailable(why).into());
-        }
-        let uploads = stream::iter(bundles).map(|bundle| self.upload(&folder, url, bundle));
+        let others = self.nodes_that_reach(url).await?;
+        let uploads =
+            stream::iter(bundles).map(|bundle| self.upload(&folder, url, &others, bundle));
         let mut uploads = uploads.buffered(UPLOADS_MAX);
         while let Some(uploaded) = uploads.next().await {
             let step = uploaded?;
@@ -120,14 +118,51 @@ impl Archive {
         Ok(())
     }
 
-    /// Writes the files of a bundle and reads them back. Returns the step that drops its rows.
-    async fn upload(&self, folder: &Folder, url: &str, bundle: u64) -> TaskResult<ArchiveStep> {
+    /// Returns the other nodes that find the archive. With this one, they are a majority.
+    ///
+    /// A node that is down is left out. One that answers with a problem pauses the archive.
+    async fn nodes_that_reach(&self, url: &str) -> TaskResult<BTreeSet<NodeId>> {
+        let (all, mut found, mut silent) =
+            (self.replica.other_nodes(), BTreeSet::new(), Vec::new());
+        for (node, answer) in self.ask_nodes(&all, url, &[]).await {
+            match answer {
+                Ok(Ok(())) => _ = found.insert(node),
+                Ok(Err(why)) => return Err(unavailable(why).into()),
+                Err(why) => silent.push(why),
+            }
+        }
+        let seen_by = self.with_own_node(&found);
+        if !self.replica.view(|kv| is_seen_by_enough(kv, &seen_by))? {
+            let why = format!(
+                "no majority of the nodes confirms that it reaches the bucket; check that they run, and that the bucket answers them quickly ({})",
+                silent.join("; ")
+            );
+            return Err(unavailable(why).into());
+        }
+        Ok(found)
+    }
+
+    fn with_own_node(&self, others: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        others.iter().copied().chain([self.replica.consensus.node()]).collect()
+    }
+
+    /// Writes the files of a bundle, reads them back, and has each of `others` find them.
+    ///
+    /// Returns the step that drops its rows.
+    async fn upload(
+        &self,
+        folder: &Folder,
+        url: &str,
+        others: &BTreeSet<NodeId>,
+        bundle: u64,
+    ) -> TaskResult<ArchiveStep> {
         let replica = self.replica.clone();
         let pack = move || {
             let packed = replica.view(|kv| PackedBundle::read(kv, bundle));
             packed.map(|packed| (packed.tag(), packed.files()))
         };
         let (tag, files) = spawn_blocking(pack).await??;
+        let sizes = Vec::from_iter(files.iter().map(|file| (file.0.clone(), file.1.len() as u64)));
         failpoint!("custodian-archive-before-upload");
         try_join_all(files.into_iter().map(|(name, bytes)| async move {
             folder.put(&name, bytes.into()).await?;
@@ -135,7 +170,10 @@ impl Archive {
             Ok::<_, ArchiveError>(())
         }))
         .await?;
-        Ok(ArchiveStep::DropRows { url: url.into(), bundle, tag })
+        let answers = self.ask_nodes(others, url, &sizes).await;
+        answers.into_values().try_for_each(|answer| answer?).map_err(unavailable)?;
+        let seen_by = self.with_own_node(others);
+        Ok(ArchiveStep::DropRows { url: url.into(), bundle, tag, seen_by })
     }
 
     /// Brings back `wanted`, the newest first.
