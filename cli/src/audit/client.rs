@@ -34,6 +34,10 @@ pub fn is_pruned(e: &Failure) -> bool {
     e.code == ErrorCode::EntriesPruned
 }
 
+pub fn is_lost(e: &Failure) -> bool {
+    e.code == ErrorCode::EntriesLost
+}
+
 pub struct LogClient {
     wire: Transport,
     pub place: LogSource,
@@ -176,7 +180,7 @@ impl LogClient {
                 let failure = self.refused(path, status, &body);
                 missing |= failure.exit == Exit::Conflict;
                 missing |= posted.is_some() && failure.exit == Exit::Unavailable;
-                if failure.exit == Exit::Denied || is_pruned(&failure) {
+                if failure.exit == Exit::Denied || is_pruned(&failure) || is_lost(&failure) {
                     return Err(failure);
                 }
                 last = Some(failure);
@@ -218,6 +222,8 @@ impl LogClient {
     }
 
     /// Downloads those of `tiles` that `dir` lacks. Returns the refusal if some were pruned.
+    ///
+    /// If some are lost, it fails after it has downloaded the others.
     pub async fn download(
         &self,
         dir: &Dir,
@@ -227,16 +233,19 @@ impl LogClient {
             let entries = tile.kind == TileKind::Entries;
             match self.get(&tile.to_string(), entries).await {
                 Ok(bytes) => dir.write(&tile.to_string(), &bytes).map(|()| None),
-                Err(e) if is_pruned(&e) => Ok(Some(e)),
+                Err(e) if is_pruned(&e) || is_lost(&e) => Ok(Some(e)),
                 Err(e) => Err(e),
             }
         }))
         .buffer_unordered(CONCURRENT_TILES);
-        let mut pruned = None;
+        let (mut pruned, mut loss) = (None, None);
         while let Some(done) = asked.next().await {
-            pruned = done?.or(pruned);
+            match done? {
+                Some(e) if is_lost(&e) => loss = Some(e),
+                other => pruned = other.or(pruned),
+            }
         }
-        Ok(pruned)
+        loss.map_or(Ok(pruned), Err)
     }
 
     /// Fetches the hashes that prove entry `index` of a tree of `size`.

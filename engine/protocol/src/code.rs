@@ -136,6 +136,7 @@ quorate_core::open_enum! {
         TileUnknown = "tile_unknown",
         AuditRefused = "audit_refused",
         EntriesPruned = "entries_pruned",
+        EntriesLost = "entries_lost",
         NotConsistent = "not_consistent",
         NotLive = "not_live",
         NoStateHash = "no_state_hash",

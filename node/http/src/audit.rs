@@ -50,6 +50,9 @@ pub enum AuditError {
     /// The entries or disclosed fields have been deleted.
     #[error("{0}")]
     Pruned(String),
+    /// The custodian's officers have declared their files in the archive lost.
+    #[error("{0}")]
+    Lost(String),
     /// The custodian refused an auditor's signed checkpoint.
     #[error("{0}")]
     Refused(String),
@@ -116,6 +119,7 @@ impl From<AuditError> for Failure {
         match error {
             AuditError::Unknown(_) => problem::TILE_UNKNOWN.because(error),
             AuditError::Pruned(_) => problem::ENTRIES_PRUNED.because(error),
+            AuditError::Lost(_) => problem::ENTRIES_LOST.because(error),
             AuditError::Refused(_) => problem::AUDIT_REFUSED.because(error),
             AuditError::Unavailable(_) => Self::unavailable(error),
         }

@@ -1,7 +1,7 @@
 //! Updates the kept copy of one log. Files that the log now contradicts are set aside as evidence.
 
 use super::checkpoint::Witnessed;
-use crate::audit::client::{LogClient, is_pruned};
+use crate::audit::client::{LogClient, is_lost, is_pruned};
 use crate::audit::files::Dir;
 use quorate_client::exit::Failure;
 use quorate_log::publish::{
@@ -13,6 +13,7 @@ use quorate_review::{
     Files, entry_tiles, load_hashes, log_file, read_json, signed_checkpoint, witness_file,
 };
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 pub struct KeptLog<'a> {
     pub client: &'a LogClient,
@@ -80,6 +81,7 @@ impl KeptLog<'_> {
     /// Entries come last: after a failure, none is judged with older disclosed fields or orders.
     pub async fn private_part(&self, size: u64) -> Result<(), Failure> {
         self.renew(ORDERS.relative(), |file: SubmittedOrders| file.orders).await?;
+        let mut lost = BTreeMap::new();
         // Disclosed fields may have been erased since the last audit, so fetch them all again.
         for bundle in 0..size.div_ceil(WIDTH.into()) {
             match self
@@ -88,10 +90,15 @@ impl KeptLog<'_> {
             {
                 // The copy from an earlier audit stays.
                 Err(e) if is_pruned(&e) => {}
+                // A loss must not keep later entries from the auditor.
+                Err(e) if is_lost(&e) => _ = lost.insert(bundle, e),
                 other => other?,
             }
         }
-        self.client.download(&self.tiles()?, entry_tiles(size)).await.map(drop)
+        let mut wanted = Vec::from_iter(entry_tiles(size));
+        wanted.retain(|tile| !lost.contains_key(&tile.index));
+        self.client.download(&self.tiles()?, wanted.into_iter()).await?;
+        lost.into_values().next().map_or(Ok(()), Err)
     }
 
     /// Fetches a list again, and sets the kept one aside if it has an item that is gone.

@@ -74,7 +74,7 @@ async fn status(custodian: &str, context: &Context) -> CommandResult {
 fn describe(view: &ArchiveView) -> String {
     let ArchiveView { entries, cosigned, archived, .. } = view;
     let (url, hours) = (plain(view.url.as_deref().unwrap_or_default()), view.keep_hours);
-    match view.state {
+    let state = match view.state {
         ArchiveState::Off => {
             format!("The archive is off. No entry of the {entries} is in a bucket")
         }
@@ -86,6 +86,12 @@ fn describe(view: &ArchiveView) -> String {
              An entry stays on the nodes for {} hours, and until every witness has cosigned it. They have cosigned {cosigned}",
             hours.unwrap_or_default()
         ),
+    };
+    match view.first_lost_bundle {
+        Some(first) => format!(
+            "{state}\nBundles that officers declared lost did not come back; the oldest is {first}. Keep what is left of their files"
+        ),
+        None => state,
     }
 }
 

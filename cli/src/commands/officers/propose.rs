@@ -167,6 +167,16 @@ pub enum ProposalArgs {
         #[arg(value_name = "NAME")]
         lost: Vec<CustodianId>,
     },
+    /// Declare bundles of the archived log lost, so that `custodian archive stop` can finish
+    ///
+    /// The stop leaves out only those that it cannot read. Audits then stay inconclusive, and name the loss.
+    /// First make sure that no copy of the bucket has the files.
+    DeclareBundlesLost {
+        /// The first bundle: the number N in a file's name, such as entries/N-TAG
+        first: u64,
+        /// The last bundle, which may be the same
+        last: u64,
+    },
     /// End a freeze
     Thaw {
         /// A chat's id [default: the freeze of everything]
@@ -378,6 +388,7 @@ impl ProposalArgs {
             }
             Self::WithdrawBudget { account } => Action::WithdrawBudget { account },
             Self::Leave => Action::Leave,
+            Self::DeclareBundlesLost { first, last } => Action::DeclareBundlesLost { first, last },
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWitnesses { witnesses } => {
                 let others =

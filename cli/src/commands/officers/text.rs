@@ -139,6 +139,9 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
             format!("replace the key of officer {} with {public}", name(officer))
         }
         Action::Leave => "end this custodian's log, and never store a share again".into(),
+        Action::DeclareBundlesLost { first, last } => format!(
+            "give up those of the archived bundles {first} to {last} that cannot be read. Warning: an operator who has destroyed evidence would ask for this, too"
+        ),
         Action::SetQuorum { quorum } => format!("require {quorum} officers to agree"),
         Action::RaiseFloor { floor: to } => floor(to),
         Action::SetWitnesses { witnesses: None } => {

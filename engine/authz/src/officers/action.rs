@@ -189,6 +189,13 @@ pub enum Action {
     AcceptCharter(Box<CharterRevision>),
     /// Ends the log for audits: this custodian holds no share, and never takes one again.
     Leave,
+    /// Lets a stop of the archive leave out those of these bundles that cannot be read.
+    ///
+    /// It replaces the earlier declaration, except for bundles that were left out already.
+    DeclareBundlesLost {
+        first: u64,
+        last: u64,
+    },
 }
 
 /// How many keys a home may have destroyed in a day. The larger of the two numbers applies.

@@ -22,6 +22,7 @@ use quorate_authz::officers::{
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, DeviceId, WallMs};
+use quorate_log::archive::{BUNDLE_ENTRIES, is_archived};
 use quorate_log::{Event, Subject};
 use quorate_protocol::peer::{FreezeScope, KeyRef};
 
@@ -161,6 +162,15 @@ impl Run<'_> {
                 ))
             }
             Action::Leave => self.check_leaving(),
+            Action::DeclareBundlesLost { first, last } => {
+                let count = quorate_log::archived_until(self.kv)?.div_ceil(BUNDLE_ENTRIES);
+                if first > last || *last >= count {
+                    return Err(impossible(format!(
+                        "name the first and the last of the {count} archived bundles that are lost; `quorate custodian archive verify` names their files"
+                    )));
+                }
+                Ok(())
+            }
             Action::DeclareLost { policy: None, custodians } => self.check_losses(custodians),
             Action::ApprovePolicy { canonical, members }
             | Action::ApproveMove { canonical, members, .. } => {
@@ -265,6 +275,12 @@ impl Run<'_> {
             }
             Action::Leave if tables::LEFT.contains(self.kv, ())? => return Ok(Effect::Unchanged),
             Action::Leave => tables::LEFT.put(self.kv, (), &entry)?,
+            Action::DeclareBundlesLost { first, last } => {
+                let row = tables::ARCHIVE.get(self.kv, ())?;
+                let mut row = row.ok_or_else(|| impossible("the log has no archive"))?;
+                row.declared_lost = Some((*first..=*last, entry));
+                tables::ARCHIVE.put(self.kv, (), &row)?;
+            }
             Action::Thaw { scope } => self.thaw(&freeze_scope(scope), draft.time_ms())?,
             Action::Hold { chat } => {
                 tables::HOLD.put(self.kv, chat, &HoldRow { until_ms: draft.time_ms() + HOLD_MS })?
@@ -348,9 +364,10 @@ impl Run<'_> {
         // Do not commit to the chat: this entry would then disclose what was just erased.
         let scope = if c.chat.is_some() { Subject::Chats } else { Subject::All };
         draft.record(Event::EraseFields { entries: c.entries.clone(), scope });
-        let archived = quorate_log::archived_until(self.kv)?;
-        if c.entries.iter().any(|index| *index < archived) {
-            return Ok(draft.refuse("an entry is archived; stop the archive first"));
+        for index in &c.entries {
+            if is_archived(self.kv, *index)? {
+                return Ok(draft.refuse("an entry is archived or lost; stop the archive first"));
+            }
         }
         let mut erased = 0;
         for index in &c.entries {

@@ -39,6 +39,8 @@ pub enum ArchiveStep {
     RestoreRows { from: u64, entries: Vec<ArchivedEntry> },
     /// Records that a bundle's file of disclosed fields was deleted, and perhaps that of entries.
     FilesDeleted { bundle: u64, with_entries: bool },
+    /// Leaves out the bundle that should come back next. The leader found a bad file in it.
+    SkipLost { bundle: u64 },
 }
 
 /// Records that an auditor signed for a prefix of this log.

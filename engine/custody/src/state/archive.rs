@@ -9,7 +9,7 @@ use crate::state::view::voters;
 use crate::state::witness::{cosigned, lost};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{NodeId, WallMs};
-use quorate_log::archive::{BUNDLE_ENTRIES, BUNDLES, BundleFiles, bundle_range};
+use quorate_log::archive::{BUNDLE_ENTRIES, BUNDLES, BundleFiles, LOST_BUNDLES, bundle_range};
 use quorate_log::{Log, archived_until};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,6 +21,18 @@ pub fn archive(kv: &dyn KvRead) -> Result<Option<ArchiveRow>, KvError> {
 /// Returns the files of a bundle, or `None` if all its rows are in the state.
 pub fn bundle_files(kv: &dyn KvRead, bundle: u64) -> Result<Option<BundleFiles>, KvError> {
     BundleFiles::of(kv, bundle, fields_kept_from(kv)?)
+}
+
+/// Returns the entry in which the officers declared this bundle lost, if they did.
+pub fn bundle_declared_lost(kv: &dyn KvRead, bundle: u64) -> Result<Option<u64>, KvError> {
+    let newest = archive(kv)?.and_then(|row| row.declared_lost);
+    let newest = newest.and_then(|(bundles, entry)| bundles.contains(&bundle).then_some(entry));
+    Ok(LOST_BUNDLES.get(kv, bundle)?.or(newest))
+}
+
+/// Returns the oldest bundle that a stop has left out.
+pub fn first_lost_bundle(kv: &dyn KvRead) -> Result<Option<u64>, KvError> {
+    Ok(LOST_BUNDLES.all().keys(kv, 1)?.pop())
 }
 
 /// Explains why the archive cannot be at `url`, if so.
@@ -94,6 +106,8 @@ pub fn due_for_restoring(kv: &dyn KvRead) -> Result<Option<Range<u64>>, KvError>
 pub fn due_for_deletion(kv: &dyn KvRead) -> Result<Option<BundleFiles>, KvError> {
     let Some(row) = archive(kv)? else { return Ok(None) };
     for (from, end) in [(0, kept_from(kv)?), (row.first_fields_file, fields_kept_from(kv)?)] {
+        // The row of a lost bundle can be beyond the archive.
+        let end = end.min(archived_until(kv)?);
         let first = BUNDLES.all().from(from).keys(kv, 1)?.pop();
         if let Some(bundle) = first.filter(|bundle| bundle_range(*bundle).end <= end) {
             return bundle_files(kv, bundle);

@@ -11,7 +11,7 @@ use crate::state::rows::LastRelease;
 use crate::state::tables;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, HomeId};
-use quorate_log::archive::{ArchivedEntry, EntryMetadata};
+use quorate_log::archive::{ArchivedEntry, EntryMetadata, is_archived};
 use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, KeyOutcome, PREVIOUS};
 use quorate_protocol::releases::{KeyRelease, KeyReleases};
 use std::collections::BTreeMap;
@@ -116,11 +116,13 @@ pub fn account_releases(
 ) -> Result<KeyReleases, KvError> {
     // Entry 0 is never a release, so a caller that wants only the budget can ask for it.
     let (first, mut releases) = (fields_kept_from(kv)?.max(1), Vec::new());
-    let archived = quorate_log::archived_until(kv)?;
     let mut next = from.or(last_release(kv, (account, home))?).filter(|index| *index >= first);
     for _ in 0..RELEASES_PER_PAGE {
-        let is_at_hand = |index: &mut u64| *index >= archived || fetched.contains_key(index);
-        let Some(index) = next.take_if(is_at_hand) else { break };
+        let Some(index) = next else { break };
+        if !fetched.contains_key(&index) && is_archived(kv, index)? {
+            break;
+        }
+        next = None;
         let (json, EntryMetadata { fields, previous }) = match fetched.get(&index) {
             Some(entry) => (Some(entry.json.clone().into_bytes()), entry.metadata.clone()),
             None => (quorate_log::entry_bytes(kv, index)?, EntryMetadata::load(kv, index)?),

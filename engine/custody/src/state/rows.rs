@@ -606,6 +606,8 @@ pub struct ArchiveRow {
     pub is_stopping: bool,
     /// The first bundle whose file of disclosed fields was not deleted.
     pub(crate) first_fields_file: u64,
+    /// The bundles that the officers last declared lost, and the entry of that decision.
+    pub(crate) declared_lost: Option<(std::ops::RangeInclusive<u64>, u64)>,
 }
 
 /// A token bucket that pays for an account's releases before its ordinary budget does.

@@ -78,6 +78,9 @@ quorate_core::tables! {
     /// The keys of each archived bundle. Those of its disclosed fields go when these expire.
     LOG_BUNDLE: Table<u64, ArchivedBundle> = archive::BUNDLES,
         { about: About::Account, kept: until("the bundle is pruned, or comes back") };
+    /// The bundles that a stop of the archive left out, and the entry of the officers' decision.
+    LOG_LOST_BUNDLE: Table<u64, u64> = archive::LOST_BUNDLES,
+        { about: About::Custodian, kept: until("the bundle comes back") };
     /// The leaf hashes of bundles that are or were archived.
     LOG_LEAVES: Table<u64, Raw> = quorate_log::LEAVES,
         { about: About::Custodian, kept: until("the bundle is archived again") };

@@ -176,6 +176,7 @@ pub fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::AdmitAuditor { .. }
         | Action::SettleChat(_)
         | Action::SettleFork { .. }
+        | Action::DeclareBundlesLost { .. }
         | Action::AddOfficer { .. }
         | Action::ReplaceKey { .. } => true,
         Action::DeclareLost { custodians, .. } => !custodians.is_empty(),

@@ -326,3 +326,74 @@ fn an_audit_of_archived_entries_is_recorded_and_pruning_erases_them() {
     let has_entries = |n| bundle_range(n).any(|at| entry_bytes(&b.kv, at).unwrap().is_some());
     assert_eq!([0, 1, 2].map(has_entries), [false, false, true]);
 }
+
+fn declare_lost(first: u64, last: u64) -> Command {
+    by_quorum(Action::DeclareBundlesLost { first, last })
+}
+
+/// Brings entries back until `bundle` is the next one.
+fn restore_down_to(b: &mut Bench, files: &Files, bundle: u64) {
+    while archived_until(&b.kv).unwrap() > bundle_range(bundle).end {
+        let (from, entries) = next_restore(b, files).unwrap();
+        assert_eq!(step(b, ArchiveStep::RestoreRows { from, entries }), Effect::Done);
+    }
+}
+
+#[test]
+fn a_stop_leaves_out_only_a_bundle_that_officers_declared_lost() {
+    let mut b = Bench::ready();
+    fill(&mut b, 800, 0);
+    let (before, files) = (rows(&b, 800), archive_all(&mut b));
+    let skip = |b: &mut Bench, bundle| step(b, ArchiveStep::SkipLost { bundle });
+    for (first, last) in [(1, 0), (1, 3), (9, 9)] {
+        assert!(refused(&b.effect(declare_lost(first, last))).contains("3 archived bundles"));
+    }
+    b.effect(set(None));
+    assert!(refused(&skip(&mut b, 2)).contains("not declared"), "an operator alone");
+    assert_eq!(b.effect(declare_lost(1, 1)), Effect::Done);
+    let declared = b.last_entry().index;
+    assert!(refused(&skip(&mut b, 2)).contains("not declared"));
+    assert!(refused(&skip(&mut b, 1)).contains("not the entries"));
+    restore_down_to(&mut b, &files, 1);
+    assert_eq!(skip(&mut b, 1), Effect::Done);
+    restore_all(&mut b, &files);
+    let after = rows(&b, 800);
+    assert!(after[..256] == before[..256] && after[512..] == before[512..]);
+    assert_eq!(first_lost_bundle(&b.kv).unwrap(), Some(1));
+    assert_eq!(bundle_declared_lost(&b.kv, 1).unwrap(), Some(declared));
+
+    // Nothing takes the gap for an empty or another history.
+    assert_eq!(has_checkpoint(&b.kv, (300, &[7; 32]), &BTreeMap::new()).unwrap(), None);
+    let (ae, none) = (home("ae"), BTreeMap::new());
+    let page = account_releases(&b.kv, (&ae, &person()), Some(513), &none, b.clock).unwrap();
+    assert_eq!((page.releases.len(), page.next), (2, Some(511)));
+
+    // A new archive passes the gap. If the files turn up, the next stop brings them back.
+    assert_eq!((archive_all(&mut b).len(), archived_until(&b.kv).unwrap()), (6, 768));
+    restore_all(&mut b, &files);
+    assert!(rows(&b, 800) == before);
+    assert_eq!(first_lost_bundle(&b.kv).unwrap(), None);
+}
+
+#[test]
+fn a_loss_waits_for_cosignatures_and_its_fields_still_expire() {
+    let mut b = watched(Bench::ready());
+    fill(&mut b, 520, 0);
+    cosign(&mut b, &["is", "br"]);
+    let files = archive_all(&mut b);
+    b.effect(set(None));
+    assert_eq!(b.effect(declare_lost(1, 1)), Effect::Waits { needed: 2, of: 2 });
+    let skip = ArchiveStep::SkipLost { bundle: 1 };
+    assert!(refused(&step(&mut b, skip.clone())).contains("not declared"));
+    cosign(&mut b, &["is", "br"]);
+    assert_eq!(step(&mut b, skip), Effect::Done);
+    restore_all(&mut b, &files);
+
+    assert!(files_of(&b, 1).fields().is_some());
+    b.clock += 365 * DAY;
+    expire_due_fields(&mut b);
+    assert_eq!(files_of(&b, 1).fields(), None);
+    // Deleting a file beyond the archive would never count as done.
+    b.effect(set(Some((URL, 0))));
+    assert!(due_for_deletion(&b.kv).unwrap().is_none());
+}

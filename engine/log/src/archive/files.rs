@@ -1,8 +1,8 @@
 //! The files of an archived bundle: how they are made from rows, and verified when they are read.
 
 use super::{
-    ArchivedBundle, BUNDLE_ENTRIES, BUNDLES, PERIOD_MS_MAX, Period, SealedPart, archived_until,
-    bundle_range,
+    ArchivedBundle, BUNDLE_ENTRIES, BUNDLES, PERIOD_MS_MAX, Period, SealedPart, bundle_range,
+    is_archived, is_lost,
 };
 use crate::entry::{DisclosedField, Entry};
 use crate::log::{
@@ -83,7 +83,20 @@ impl SealedPart {
 
 impl PackedBundle {
     /// Reads a full bundle that is not archived. Fails if its rows do not lead to its root.
+    ///
+    /// A lost bundle has no files.
     pub fn read(kv: &dyn KvRead, bundle: u64) -> Result<Self, KvError> {
+        if is_lost(kv, bundle)? {
+            let (leaves, entries, fields) = (Vec::new(), Vec::new(), Vec::new());
+            return Ok(Self {
+                bundle,
+                row: None,
+                root: root(kv, bundle)?,
+                leaves,
+                entries,
+                fields,
+            });
+        }
         let range = bundle_range(bundle);
         let entries = range.clone().filter_map(|index| entry_bytes(kv, index).transpose());
         let entries = entries.collect::<Result<Vec<_>, _>>()?;
@@ -127,6 +140,9 @@ impl PackedBundle {
 
     /// Returns the name and the content of each file.
     pub fn files(&self) -> Vec<(String, Vec<u8>)> {
+        if self.leaves.is_empty() {
+            return Vec::new();
+        }
         let (bundle, root, row) = (self.bundle, self.root, self.row.clone());
         let names = BundleFiles { bundle, root, row, fields_from: 0 };
         let mut files = vec![(names.hashes().name, self.leaves.concat())];
@@ -178,7 +194,7 @@ pub struct BundleFiles {
 impl BundleFiles {
     /// Returns `None` if no entry of the bundle is archived.
     pub fn of(kv: &dyn KvRead, bundle: u64, fields_from: u64) -> Result<Option<Self>, KvError> {
-        if bundle_range(bundle).start >= archived_until(kv)? {
+        if !is_archived(kv, bundle_range(bundle).start)? {
             return Ok(None);
         }
         let (root, row) = (root(kv, bundle)?, BUNDLES.get(kv, bundle)?);

@@ -33,6 +33,10 @@ use std::ops::Range;
 pub const ARCHIVED_UNTIL: Table<(), u64> = Table::new(0x06, "log-archived-until");
 /// The archived bundles by number, until their encrypted files are deleted.
 pub const BUNDLES: Table<u64, ArchivedBundle> = Table::new(0x07, "log-archived-bundle");
+/// The bundles that could not come back, with the entry that declared them lost.
+///
+/// They count as archived and keep their keys, so that files which turn up can still be read.
+pub const LOST_BUNDLES: Table<u64, u64> = Table::new(0x0a, "log-lost-bundle");
 
 /// Entries in a bundle.
 pub const BUNDLE_ENTRIES: u64 = WIDTH as u64;
@@ -77,6 +81,16 @@ pub fn archived_until(kv: &dyn KvRead) -> Result<u64, KvError> {
     Ok(ARCHIVED_UNTIL.get(kv, ())?.unwrap_or(0))
 }
 
+/// Returns whether a stop of the archive has left this bundle out.
+pub fn is_lost(kv: &dyn KvRead, bundle: u64) -> Result<bool, KvError> {
+    LOST_BUNDLES.contains(kv, bundle)
+}
+
+/// Returns whether an entry has to be read from the archive, or is lost.
+pub fn is_archived(kv: &dyn KvRead, index: u64) -> Result<bool, KvError> {
+    Ok(index < archived_until(kv)? || is_lost(kv, index / BUNDLE_ENTRIES)?)
+}
+
 /// Returns the time of an archived entry, or one that is up to [`PERIOD_MS_MAX`] later.
 ///
 /// It is exact for the last entry of a bundle.
@@ -87,7 +101,7 @@ pub fn archived_time(kv: &dyn KvRead, index: u64) -> Result<Option<WallMs>, KvEr
 
 /// Returns whether the leaf hashes of a bundle are only in the archive.
 pub fn lacks_leaves(kv: &dyn KvRead, bundle: u64) -> Result<bool, KvError> {
-    Ok(bundle_range(bundle).start < archived_until(kv)? && !LEAVES.contains(kv, bundle)?)
+    Ok(is_archived(kv, bundle_range(bundle).start)? && !LEAVES.contains(kv, bundle)?)
 }
 
 /// Returns the bundle whose leaf hashes are missing for the root of the first `size` entries.
@@ -99,6 +113,9 @@ pub fn leaves_needed(kv: &dyn KvRead, size: u64) -> Result<Option<u64>, KvError>
 /// Deletes the rows of the first bundle that is not archived. Its files must be stored.
 pub fn drop_rows(kv: &mut dyn Kv, packed: &PackedBundle) -> Result<(), KvError> {
     let range = bundle_range(packed.bundle);
+    if is_lost(kv, packed.bundle)? {
+        return ARCHIVED_UNTIL.put(kv, (), &range.end);
+    }
     for index in range.clone() {
         if packed.row.is_none() {
             NODES.delete(kv, (0, index))?;
@@ -178,9 +195,16 @@ pub fn restore_rows(
     }
     if from == range.start {
         BUNDLES.delete(kv, bundle)?;
+        LOST_BUNDLES.delete(kv, bundle)?;
     }
     ARCHIVED_UNTIL.put(kv, (), &from)?;
     Ok(true)
+}
+
+/// Leaves out the newest archived bundle, which the entry `declared` has declared lost.
+pub fn skip_lost(kv: &mut dyn Kv, bundle: u64, declared: u64) -> Result<(), KvError> {
+    LOST_BUNDLES.put(kv, bundle, &declared)?;
+    ARCHIVED_UNTIL.put(kv, (), &bundle_range(bundle).start)
 }
 
 /// Adds leaf hashes from the archive, by bundle, to those of the state.

@@ -25,6 +25,8 @@ pub struct ArchiveView {
     pub cosigned: u64,
     /// The entries that are only in the archive.
     pub archived: u64,
+    /// The oldest bundle that a stop has left out, because officers declared it lost.
+    pub first_lost_bundle: Option<u64>,
     pub problems: Vec<String>,
 }
 

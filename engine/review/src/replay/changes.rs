@@ -153,6 +153,9 @@ impl Names {
                 list(custodians),
                 short(policy)
             ),
+            Action::DeclareBundlesLost { first, last } => {
+                format!("declared bundles {first} to {last} of its archived log lost")
+            }
             Action::Leave => "ended its log, to leave the deployment".into(),
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Hold { .. } => HOLD_BEGUN.into(),

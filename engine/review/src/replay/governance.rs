@@ -537,6 +537,7 @@ impl Governance {
             | Action::SetWaits { .. }
             | Action::SetWitnesses { .. }
             | Action::DeclareLost { .. }
+            | Action::DeclareBundlesLost { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
             | Action::SettleChat(_)

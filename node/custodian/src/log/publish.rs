@@ -49,7 +49,10 @@ enum Stored<T> {
 
 impl From<ArchiveError> for AuditError {
     fn from(e: ArchiveError) -> Self {
-        Self::Unavailable(e.to_string())
+        match e {
+            ArchiveError::Lost { .. } => Self::Lost(e.to_string()),
+            _ => Self::Unavailable(e.to_string()),
+        }
     }
 }
 

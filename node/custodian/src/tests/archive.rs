@@ -233,6 +233,30 @@ async fn a_bad_hashes_file_is_rebuilt_from_the_entries() {
 }
 
 #[tokio::test]
+async fn a_stop_gives_up_only_unreadable_bundles_that_officers_declared_lost() {
+    let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let (c, dir) = (bench.node(1), dir.path());
+    fill(&bench, &c, &Home::meet(&c).await, 800).await;
+    let (oldest, newest) = (read(&c, 0).await.unwrap(), read(&c, 2).await.unwrap());
+    start(&c, dir).await.unwrap();
+    bench.until(|| archived(&c) == 768).await;
+    fs::remove_file(file(dir, "entries", 1).unwrap()).unwrap();
+    stop(&c).await;
+    bench.until(|| c.archive.problems().iter().any(|p| p.contains("declare-bundles-lost"))).await;
+    assert_eq!(archived(&c), 512);
+
+    decide(&c, Action::DeclareBundlesLost { first: 0, last: 1 }).await.unwrap();
+    bench.until(|| c.archive.view().unwrap().state == ArchiveState::Off).await;
+    assert_eq!(c.archive.view().unwrap().first_lost_bundle, Some(1));
+    assert!(read(&c, 0).await.unwrap() == oldest && read(&c, 2).await.unwrap() == newest);
+    for error in [read(&c, 1).await.unwrap_err(), c.disclosed_fields(1).await.unwrap_err()] {
+        assert!(matches!(&error, AuditError::Lost(why) if why.contains("256 to 511")), "{error}");
+    }
+    assert!(releases(&c).await.is_err(), "an owner's list must not look complete");
+    assert!(c.publisher.log_proof(vec![300]).await.unwrap().is_some(), "the hashes came back");
+}
+
+#[tokio::test]
 async fn a_home_that_floods_the_archive_delays_only_its_own_archived_reads() {
     let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
     let c = bench.node(1);

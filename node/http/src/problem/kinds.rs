@@ -155,6 +155,8 @@ kinds! {
         "sign a checkpoint of this log with a key that its officers admitted";
     ENTRIES_PRUNED = 410, EntriesPruned, "The entries were deleted",
         "ask the auditor who signed for them, or use a saved bundle (`quorate audit verify`)";
+    ENTRIES_LOST = 410, EntriesLost, "The entries are lost",
+        "use a copy from an earlier audit, and ask the custodian's officers to explain the loss";
     NOT_CONSISTENT = 422, NotConsistent, "Not cosigned",
         "send a consistency proof from the last cosigned checkpoint to this one";
 

@@ -30,6 +30,10 @@ pub(super) fn custodian(view: &dyn View, print: Printer<'_>) -> Result<(), KvErr
         print(json!({"archived": archived}))?;
     }
     for index in kept_from.max(archived)..log.size() {
+        if quorate_log::archive::is_archived(view, index)? {
+            print(json!({"lost": index}))?;
+            continue;
+        }
         let Some(bytes) = quorate_log::entry_bytes(view, index)? else {
             return Err(KvError(format!("log entry {index} is missing")));
         };

@@ -241,6 +241,24 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     let lost = value(scene.quorate(&["custodian", "archive", "verify", second]), 6);
     assert!(lost["problems"].to_string().contains("entries/0-"), "{lost}");
 
+    // The stop waits for the officers, and audits name the loss from then on.
+    scene.sh.run_until("archive#stop/1", "Began to bring");
+    let names_next_step = || {
+        let status = scene.quorate(&["custodian", "archive", "status", second]);
+        ensure!(status.out.contains("declare-bundles-lost"), "{status:?}");
+        ensure!(status.out.contains("stopping"), "{status:?}");
+        Ok(())
+    };
+    eventually(WAIT, names_next_step).unwrap();
+    Shell::at(&scene.world, second, 1)
+        .set("FIRST", 0)
+        .set("LAST", 0)
+        .run("archive#if-a-file-is-lost");
+    let status = scene.sh.run_until("archive#stop/2", "The archive is off");
+    assert!(status.contains("declared lost"), "{status}");
+    let gaps = value(scene.audit(), 2)["inconclusive"].to_string();
+    assert!(gaps.contains("entries 0 to 255 of this log are lost"), "{gaps}");
+
     // Everything comes back, although the leader dies on the way.
     scene.choose(name, SECRET);
     scene.restart(name, &[("FAILPOINTS", "worker::archive-log=return")]);

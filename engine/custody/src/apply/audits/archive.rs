@@ -4,7 +4,8 @@ use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{ArchiveStep, SetArchive};
 use crate::state::archive::{
-    archive, archive_refusal, due_for_archiving, due_for_restoring, is_seen_by_enough,
+    archive, archive_refusal, bundle_declared_lost, due_for_archiving, due_for_restoring,
+    is_seen_by_enough,
 };
 use crate::state::audits::{fields_kept_from, kept_from};
 use crate::state::rows::ArchiveRow;
@@ -31,8 +32,9 @@ impl Run<'_> {
                     return Ok(draft.refuse(why));
                 }
                 let first_fields_file = before.as_ref().map_or(0, |row| row.first_fields_file);
+                let declared_lost = before.as_ref().and_then(|row| row.declared_lost.clone());
                 let (url, keep_ms) = (url.clone(), *keep_ms);
-                ArchiveRow { url, keep_ms, is_stopping: false, first_fields_file }
+                ArchiveRow { url, keep_ms, is_stopping: false, first_fields_file, declared_lost }
             }
         };
         let is_changed = before.as_ref() != Some(&row);
@@ -85,6 +87,16 @@ impl Run<'_> {
                     || !rows::restore_rows(self.kv, *from, entries, (kept_from, fields_from))?
                 {
                     return refuse("these are not the entries that come back next");
+                }
+            }
+            ArchiveStep::SkipLost { bundle } => {
+                let next = due_for_restoring(self.kv)?.map(|due| due.start / BUNDLE_ENTRIES);
+                match bundle_declared_lost(self.kv, *bundle)? {
+                    Some(entry) if next == Some(*bundle) => {
+                        rows::skip_lost(self.kv, *bundle, entry)?
+                    }
+                    Some(_) => return refuse("these are not the entries that come back next"),
+                    None => return refuse("the officers have not declared this bundle lost"),
                 }
             }
             ArchiveStep::FilesDeleted { bundle, with_entries } => {

@@ -26,6 +26,10 @@ pub(crate) enum ArchiveError {
     Missing(String),
     #[error("file {0} in the archive of this log was changed or damaged")]
     Damaged(String),
+    #[error(
+        "entries {first} to {last} of this log are lost, as its officers declared in entry {declared}"
+    )]
+    Lost { first: u64, last: u64, declared: u64 },
 }
 
 pub(crate) type ArchiveResult<T> = Result<T, ArchiveError>;
@@ -39,8 +43,15 @@ impl ArchiveError {
     pub(crate) fn explain(&self) -> String {
         match self {
             Self::Unavailable(cause) => format!("the archive of the log is unavailable: {cause}"),
-            _ => format!("{self}; restore that file from a copy of the bucket"),
+            Self::Lost { .. } => self.to_string(),
+            Self::Missing(_) | Self::Damaged(_) => format!(
+                "{self}; restore that file from a copy of the bucket, or if there is none, have officers run `quorate officer propose … declare-bundles-lost`"
+            ),
         }
+    }
+
+    pub(super) fn is_bad_file(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_))
     }
 }
 

@@ -17,9 +17,10 @@ use crate::options::{CustodianOptions, TaskResult};
 use folder::{Folder, MARKER, unavailable};
 use parking_lot::Mutex;
 use quorate_bucket::{Access, Bucket};
-use quorate_custody::{ArchiveStep, Command, Place, bundle_files};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_custody::{ArchiveStep, Command, Place, bundle_declared_lost, bundle_files};
 use quorate_log::archive::{
-    ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, EntryMetadata, leaves_needed,
+    ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, EntryMetadata, bundle_range, leaves_needed,
 };
 use quorate_log::{Hash, archived_until};
 use quorate_net::platform::spawn_blocking;
@@ -64,6 +65,11 @@ pub(crate) struct Archive {
     pub health: Mutex<Health>,
 }
 
+/// Returns the files of an archived bundle, unless officers have declared it lost.
+fn expected_files(kv: &dyn KvRead, bundle: u64) -> Result<Option<BundleFiles>, KvError> {
+    if bundle_declared_lost(kv, bundle)?.is_some() { Ok(None) } else { bundle_files(kv, bundle) }
+}
+
 impl Archive {
     /// Reads the credentials each time, so that they can be replaced without a restart.
     async fn open(&self, url: &str) -> ArchiveResult<Folder> {
@@ -95,7 +101,7 @@ impl Archive {
     /// Opens a folder, and checks that it is this custodian's, and not an old copy.
     async fn open_checked(&self, url: &str) -> ArchiveResult<Folder> {
         let newest = self.replica.view(|kv| match archived_until(kv)?.checked_sub(1) {
-            Some(last) => bundle_files(kv, last / BUNDLE_ENTRIES),
+            Some(last) => expected_files(kv, last / BUNDLE_ENTRIES),
             None => Ok(None),
         });
         let (newest, folder) = (newest.map_err(unavailable)?, self.open(url).await?);
@@ -118,15 +124,29 @@ impl Archive {
     ) -> ArchiveResult<T> {
         let turn = tokio::time::timeout(TURN_WAIT_MAX, self.reads.acquire()).await;
         let _turn = turn.map_err(|_| unavailable("too many reads wait for it"))?;
-        let result = read(self.open_current().await?).await;
-        result.inspect_err(|e| self.note_damage(bundle, e))
+        let result = match self.open_current().await {
+            Ok(folder) => read(folder).await,
+            Err(e) => Err(e),
+        };
+        result.map_err(|e| self.note_failure(bundle, e))
     }
 
-    fn note_damage(&self, bundle: u64, error: &ArchiveError) {
+    /// Returns the declared loss that explains `error`, or else remembers a bad file.
+    fn note_failure(&self, bundle: u64, error: ArchiveError) -> ArchiveError {
+        let state = self.replica.view(|kv| {
+            Ok((bundle_declared_lost(kv, bundle)?, quorate_custody::archive(kv)?.is_none()))
+        });
+        if let Ok((Some(declared), is_off)) = state
+            && (is_off || error.is_bad_file())
+        {
+            let range = bundle_range(bundle);
+            return ArchiveError::Lost { first: range.start, last: range.end - 1, declared };
+        }
         let mut health = self.health.lock();
-        if !matches!(error, ArchiveError::Unavailable(_)) && health.damaged.len() < DAMAGED_MAX {
+        if error.is_bad_file() && health.damaged.len() < DAMAGED_MAX {
             health.damaged.entry(bundle).or_insert_with(|| error.clone());
         }
+        error
     }
 
     fn cached_leaves(&self, bundle: u64) -> Option<Vec<Hash>> {

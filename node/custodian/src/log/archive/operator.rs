@@ -8,7 +8,7 @@ use crate::problem::OperatorProblem;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::KvError;
-use quorate_custody::{archive_refusal, bundle_files, cosigned_by_all};
+use quorate_custody::{archive_refusal, bundle_files, cosigned_by_all, first_lost_bundle};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
 use quorate_protocol::api::archive::{ArchiveState, ArchiveView, VerifiedBundles};
@@ -98,6 +98,7 @@ impl Archive {
                 entries: Log::load(kv)?.size(),
                 cosigned: cosigned_by_all(kv)?,
                 archived: archived_until(kv)?,
+                first_lost_bundle: first_lost_bundle(kv)?,
                 problems: if row.is_some() { self.problems() } else { Vec::new() },
                 url: row.map(|row| row.url),
             })
@@ -107,12 +108,13 @@ impl Archive {
     /// Reads all files of some bundles, starting at `first`.
     pub(crate) async fn verify(&self, first: u64) -> Result<VerifiedBundles, OperatorProblem> {
         let read = self.replica.view(|kv| {
-            let bundles = first..first.saturating_add(VERIFIED_MAX);
+            let total = archived_until(kv)?.div_ceil(BUNDLE_ENTRIES);
+            let bundles = first..first.saturating_add(VERIFIED_MAX).min(total);
             let files = bundles.filter_map(|bundle| bundle_files(kv, bundle).transpose());
-            Ok((files.collect::<Result<Vec<_>, _>>()?, archived_until(kv)?))
+            Ok((files.collect::<Result<Vec<_>, _>>()?, total))
         });
-        let (bundles, archived) = read.map_err(|e| busy(e.0))?;
-        let (end, total) = (first + bundles.len() as u64, archived.div_ceil(BUNDLE_ENTRIES));
+        let (bundles, total) = read.map_err(|e| busy(e.0))?;
+        let end = first + bundles.len() as u64;
         let mut problems = Vec::new();
         if !bundles.is_empty() {
             let folder = self.open_current().await.map_err(|e| busy(e.explain()))?;
@@ -122,11 +124,12 @@ impl Archive {
                     if let ArchiveError::Unavailable(_) = error {
                         return Err(busy(error.explain()));
                     }
-                    self.note_damage(bundle, &error);
-                    problems.push(error.explain());
+                    problems.push(self.note_failure(bundle, error).explain());
                 }
             }
         }
+        // All files of a lost bundle have the same text.
+        problems.dedup();
         Ok(VerifiedBundles { end, total, problems })
     }
 }

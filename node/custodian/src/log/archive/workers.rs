@@ -4,15 +4,15 @@
 //! names, `apply` checks each step again, and a file is deleted only after its keys.
 
 use super::folder::{Folder, unavailable};
-use super::{Archive, ArchiveError, Health};
+use super::{Archive, ArchiveError, Health, expected_files};
 use crate::options::TaskResult;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::NodeId;
 use quorate_custody::{
-    ArchiveStep, RESTORE_BYTES_MAX, bundle_files, due_for_archiving, due_for_deletion,
-    due_for_restoring, is_seen_by_enough,
+    ArchiveStep, RESTORE_BYTES_MAX, bundle_declared_lost, bundle_files, due_for_archiving,
+    due_for_deletion, due_for_restoring, is_seen_by_enough,
 };
 use quorate_log::archive::{BUNDLE_ENTRIES, BundleFiles, PackedBundle, lacks_leaves};
 use quorate_net::failpoint;
@@ -65,7 +65,7 @@ impl Archive {
             let Some(bundle) = self.health.lock().damaged.keys().next().copied() else {
                 return Ok(());
             };
-            if let Some(files) = self.replica.view(|kv| bundle_files(kv, bundle))?
+            if let Some(files) = self.replica.view(|kv| expected_files(kv, bundle))?
                 && (folder.leaves_or_rebuild(&files).await.is_err()
                     || !folder.verify(&files).await.is_empty())
             {
@@ -183,11 +183,21 @@ impl Archive {
         let (files, lacks_leaves) =
             self.replica.view(|kv| Ok((bundle_files(kv, bundle)?, lacks_leaves(kv, bundle)?)))?;
         let Some(files) = files else { return Ok(()) };
-        let (leaves, mut rows) =
-            tokio::try_join!(folder.leaves_or_rebuild(&files), folder.rows(&files))?;
-        if lacks_leaves {
-            self.propose(ArchiveStep::RecallLeaves { bundle, leaves }).await?;
+        let (leaves, rows) = tokio::join!(folder.leaves_or_rebuild(&files), folder.rows(&files));
+        // The hashes come back even if the entries are lost, because proofs need them.
+        let rows = match leaves {
+            _ if !lacks_leaves => rows,
+            Ok(leaves) => {
+                self.propose(ArchiveStep::RecallLeaves { bundle, leaves }).await?;
+                rows
+            }
+            Err(e) => Err(e),
+        };
+        let is_declared = self.replica.view(|kv| bundle_declared_lost(kv, bundle))?.is_some();
+        if is_declared && rows.as_ref().is_err_and(ArchiveError::is_bad_file) {
+            return self.propose(ArchiveStep::SkipLost { bundle }).await;
         }
+        let mut rows = rows?;
         rows.retain(|index, _| wanted.contains(index));
         let mut left = Vec::from_iter(rows.into_values());
         loop {
