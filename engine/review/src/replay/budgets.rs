@@ -16,6 +16,8 @@ pub(super) struct Budgets {
     rows: MemKv,
     /// The times of the decisions, by entry, that may have given an unknown account an extra budget.
     unreadable: BTreeMap<u64, WallMs>,
+    /// The first account for which a release has cited each unreadable decision.
+    beneficiaries: BTreeMap<u64, AccountId>,
     /// Whether the latest decision about the overall budget may have been pruned.
     pub(super) is_overall_unknown: bool,
 }
@@ -60,15 +62,18 @@ impl Replay {
         {
             set_overall_budget(&mut self.budgets.rows, keys_per_hour).expect(SANE);
         }
+        // A decision concerns one account, so it must not excuse the releases of any other.
+        let is_excused = release.extra_budget.is_some_and(|decided| {
+            self.is_unreadable_budget(decided, entry.time_ms)
+                && *self.budgets.beneficiaries.entry(decided).or_insert(account) == account
+        });
         let (kv, at_ms, node) = (&self.budgets.rows, entry.time_ms, release.node);
         let reason = entry.reason.as_deref().filter(|_| entry.kind() == EntryKind::Release);
         let ordinary = || ReleaseBudget::open(kv, at_ms, &account, home, node);
         let budget = match (reason, release.extra_budget) {
             (Some(RESTORE_DRILL), _) => ReleaseBudget::open_for_drill(kv, at_ms, &account, home),
             (Some(SEARCH), _) => ReleaseBudget::open_for_search(kv, at_ms, &account, home, node),
-            (Some(_), Some(decided)) if self.is_unreadable_budget(decided, at_ms) => {
-                ordinary().map(ReleaseBudget::without_account)
-            }
+            (Some(_), _) if is_excused => ordinary().map(ReleaseBudget::without_account),
             (Some(reason), Some(decided)) => {
                 let reader = Some(device).filter(|_| reason == "read");
                 ordinary().and_then(|b| b.with_extra(kv, account, reader, Some(decided)))

@@ -462,6 +462,7 @@ fn releases_are_judged_by_the_budgets_that_officers_decided() {
         (vec![raise.clone()], "readable", Some(2_560)),
         (vec![raise.clone(), withdraw], "readable", Some(2_048)),
         (vec![raise.clone()], "erased", None),
+        (vec![raise.clone()], "erased, and used by another account", Some(2_048)),
         (vec![raise], "pruned", None),
         (vec![small.clone()], "readable", Some(1_024)),
         (vec![small.clone()], "pruned", Some(1_024)),
@@ -480,7 +481,22 @@ fn releases_are_judged_by_the_budgets_that_officers_decided() {
             let event = Event::OfficerProposal(OfficersStatement { acts, ..Default::default() });
             log.put(event, LATE, |l| _ = l.open(DisclosedKind::Account, account.0));
             log.last().attach_proposal(act);
-            log.last().disclosed_fields.retain(|_| fate != "erased");
+            log.last().disclosed_fields.retain(|_| !fate.starts_with("erased"));
+        }
+        if fate.ends_with("another account") {
+            let release = Release {
+                request: RequestId([8; 16]),
+                node: 1,
+                authority: HexBytes([8; 32]),
+                lease_key: HexBytes([8; 32]),
+                extra_budget: Some(decided),
+                overall_budget: None,
+            };
+            log.put(Event::Release(release), LATE, |l| {
+                (l.entry.home, l.entry.reason) = (Some(home()), Some("read".into()));
+                l.person(AccountId([0xbb; 32]), DeviceId([1; 32]));
+                l.keys(CHAT, &[1], KeyOutcome::Released);
+            });
         }
         let (first, is_small) = (log.lines.len() as u64, decisions.contains(&small));
         for _ in 0..12 {
