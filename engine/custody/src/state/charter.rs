@@ -27,7 +27,9 @@ impl Withdrawals {
     pub(crate) fn after(mut self, revision: &CharterRevision, signed_ms: WallMs) -> Self {
         let stays =
             |name: &str, at_ms: WallMs| signed_ms <= at_ms || !revision.readmitted.contains(name);
-        self.homes.retain(|id, at_ms| stays(id.as_str(), *at_ms));
+        // A home must stay either approved or withdrawn, or another one could get its tag.
+        self.homes
+            .retain(|id, at_ms| stays(id.as_str(), *at_ms) || !revision.homes.contains_key(id));
         self.authorities.retain(|id, at_ms| stays(id.as_str(), *at_ms));
         self.losses.retain(|id, at_ms| stays(id.as_str(), *at_ms));
         self

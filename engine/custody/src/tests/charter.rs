@@ -280,6 +280,26 @@ fn no_home_gets_the_tag_of_an_approved_or_withdrawn_one() {
 }
 
 #[test]
+fn a_home_that_is_readmitted_but_not_listed_keeps_its_tag() {
+    let (first, second) = names_with_one_tag();
+    let with = |number, names: &[&str]| CharterRevision {
+        homes: kit::homes(names, 0xca),
+        readmitted: [first.clone()].into(),
+        ..revision(number)
+    };
+    let mut b = founded(with(1, &["ae", &first]));
+    assert_eq!(b.effect(by_quorum(Action::WithdrawHome { home: home(&first) })), Effect::Done);
+    assert_eq!(accept(&mut b, with(2, &["ae"])), Effect::Done);
+    assert!(withdrawn_parties(&b.kv).unwrap().contains(&first));
+    assert!(refused(&accept(&mut b, with(3, &["ae", &second]))).contains("same tag"));
+
+    // Control: a revision that lists it brings it back.
+    assert_eq!(accept(&mut b, with(4, &["ae", &first])), Effect::Done);
+    assert!(tables::HOME.contains(&b.kv, home(&first)).unwrap());
+    assert!(withdrawn_parties(&b.kv).unwrap().is_empty());
+}
+
+#[test]
 fn a_revision_withdraws_unlisted_parties_and_keeps_rotated_keys() {
     let mut b = founded(revision(1));
     assert_eq!(trusted(&b), "ae bank");
