@@ -10,7 +10,7 @@ use crate::state::budget::{
 };
 use crate::state::erasure::pending::pending;
 use crate::state::retention::prune;
-use crate::state::rows::{self, RequestRow, ShareRow, TombstoneCause};
+use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
 use quorate_authz::deletion::MandateRefusal;
@@ -35,6 +35,12 @@ pub(super) struct ReleaseCall<'a> {
     pub authority: [u8; 32],
     pub lease_key: [u8; 32],
     pub keys: &'a [KeyRef],
+}
+
+impl ReleaseCall<'_> {
+    fn request_key(&self) -> RequestKey {
+        RequestKey { home: self.home.clone(), id: self.request }
+    }
 }
 
 /// A valid grant, mandate or disclosure order.
@@ -194,13 +200,17 @@ impl Run<'_> {
             permission.save(self.kv, draft)?;
         }
         if request.charged.len() > charged_before {
-            tables::REQUEST.put(self.kv, call.request, &request)?;
+            tables::REQUEST.put(self.kv, call.request_key(), &request)?;
         }
         Ok(results)
     }
 
     /// Frees the id of a new request that got no log entry, so that it leaves no rows either.
-    pub(super) fn unbind_request(&mut self, id: &RequestId, now_ms: WallMs) -> Result<(), KvError> {
+    pub(super) fn unbind_request(
+        &mut self,
+        id: &RequestKey,
+        now_ms: WallMs,
+    ) -> Result<(), KvError> {
         let row = tables::REQUEST.get(self.kv, id)?;
         if row.is_some_and(|row| row.time_ms == now_ms && row.charged.is_empty()) {
             tables::REQUEST.delete(self.kv, id)?;
@@ -217,12 +227,13 @@ impl Run<'_> {
     ) -> Result<Option<RequestRow>, KvError> {
         let fields = (call.keys, call.authority, call.lease_key, call.home, call.node);
         let binding = blake3::derive_key(labels::REQUEST_BINDING, &codec::encode(1, &fields));
-        if let Some(row) = tables::REQUEST.get(self.kv, call.request)? {
+        let id = call.request_key();
+        if let Some(row) = tables::REQUEST.get(self.kv, &id)? {
             return Ok((row.binding == binding).then_some(row));
         }
         let row = RequestRow { binding, time_ms, charged: BTreeSet::new() };
-        tables::REQUEST.put(self.kv, call.request, &row)?;
-        tables::REQUEST_AGE.insert(self.kv, (time_ms, call.request))?;
+        tables::REQUEST.put(self.kv, &id, &row)?;
+        tables::REQUEST_AGE.insert(self.kv, (time_ms, &id))?;
         let end_ms = time_ms.saturating_sub(REQUEST_KEEP_MS);
         prune(self.kv, tables::REQUEST, tables::REQUEST_AGE, end_ms)?;
         Ok(Some(row))

@@ -13,7 +13,7 @@ use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
-    GrantId, HomeId, KeyEpoch, KeyId, NodeId, PolicyId, StatementHash, WallMs,
+    GrantId, HomeId, KeyEpoch, KeyId, NodeId, PolicyId, RequestId, StatementHash, WallMs,
 };
 use quorate_log::Hash;
 use quorate_log::publish::SeenCheckpoint;
@@ -176,6 +176,14 @@ pub(crate) struct MoveApproval {
     /// The homes that have completed a batch of this move, or had left the old policy before.
     pub(crate) used_by: BTreeSet<HomeId>,
 }
+
+/// Identifies a request. Each home chooses the ids of its own requests.
+pub(crate) struct RequestKey {
+    pub(crate) home: HomeId,
+    pub(crate) id: RequestId,
+}
+
+quorate_core::key_part! { struct RequestKey { home, id } }
 
 /// Binds a request id to the contents of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

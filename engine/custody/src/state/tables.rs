@@ -14,8 +14,8 @@ use super::rows::{
     FormerRoles, FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow,
     HomeRow, KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow,
     MandateRow, MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow,
-    PrunedRow, RequestRow, ShareRow, Spender, SweepRow, Tombstone, UnloggedRow, VersionRow,
-    WaitingRow, Withdrawals, WitnessedRow,
+    PrunedRow, RequestKey, RequestRow, ShareRow, Spender, SweepRow, Tombstone, UnloggedRow,
+    VersionRow, WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::{KeyKind, Move};
 use quorate_authz::auditor::Auditor;
@@ -28,7 +28,7 @@ use quorate_authz::orders::OrderState;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
-    OfficerId, OrderId, PolicyId, PublicKey, RequestId, StatementHash, WallMs,
+    OfficerId, OrderId, PolicyId, PublicKey, StatementHash, WallMs,
 };
 use quorate_log::archive::{self, ArchivedBundle};
 use quorate_log::{DisclosedField, Log};
@@ -142,11 +142,11 @@ quorate_core::tables! {
     pub(crate) FROZEN_PERIODS: Table<FreezeScope, Vec<(WallMs, WallMs)>> =
         Table::new(0xa2, "frozen-periods"),
         { about: About::Chat, kept: for_ever("a deletion statement does not age during a freeze") };
-    /// What each request id is bound to.
-    pub(crate) REQUEST: Table<RequestId, RequestRow> = Table::new(0x14, "request"),
+    /// What each request id of each home is bound to.
+    pub(crate) REQUEST: Table<RequestKey, RequestRow> = Table::new(0x14, "request"),
         { about: About::Home, kept: until("its row in `REQUEST_AGE` is removed") };
     /// Requests by their time.
-    pub(crate) REQUEST_AGE: TimeIndex<RequestId> = Table::new(0x15, "request-age"),
+    pub(crate) REQUEST_AGE: TimeIndex<RequestKey> = Table::new(0x15, "request-age"),
         { about: About::Home, kept: a_year_with(REQUEST) };
     /// The keys that were charged to each grant.
     pub(crate) GRANT: Table<GrantKey, GrantRow> = Table::new(0x31, "grant"),

@@ -175,6 +175,21 @@ fn a_home_uses_up_only_its_own_budget() {
 }
 
 #[test]
+fn a_home_cannot_take_the_request_id_of_another() {
+    let mut b = Bench::ready();
+    let (of_ae, of_zz) = (key_ref(1, 1), key_ref(2, 2));
+    b.effects(vec![store_as("ae", of_ae), store_as("zz", of_zz)]);
+    assert_eq!(results(&b.effect(release_as("zz", 7, 1, vec![of_zz]))), [Ok(1)]);
+    assert_eq!(results(&b.effect(release_as("ae", 7, 1, vec![of_ae]))), [Ok(1)]);
+
+    // Control: each home's id stays bound to its own first request.
+    for (name, key) in [("ae", of_ae), ("zz", of_zz)] {
+        let with_other_lease = b.effect(release_as(name, 7, 2, vec![key]));
+        assert_eq!(results(&with_other_lease), [Err(Refusal::RequestMismatch)]);
+    }
+}
+
+#[test]
 fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
     let mut w = World::new();
     let Ok(AccountPayload::Genesis(mut g)) = super::chains::founded(5).read("genesis") else {

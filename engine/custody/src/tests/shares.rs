@@ -87,12 +87,8 @@ fn releases_are_decided_and_recorded_key_by_key() {
     assert_eq!(results(&again)[0], Err(Frozen));
     b.effect(thaw(FreezeScope::All));
     assert_eq!(results(&b.effect(release(1, ask.clone()))), results(&effect));
-    // Under the same id: other keys, another lease key, another home.
-    for other in [
-        release(1, vec![key_ref(1, 1)]),
-        release_as("ae", 1, 2, ask.clone()),
-        release_as("zz", 1, 1, ask.clone()),
-    ] {
+    // Under the same id: other keys, or another lease key.
+    for other in [release(1, vec![key_ref(1, 1)]), release_as("ae", 1, 2, ask.clone())] {
         let refused = b.effect(other);
         assert!(results(&refused).iter().all(|r| *r == Err(RequestMismatch)));
         assert!(!b.last_entry().is_done());

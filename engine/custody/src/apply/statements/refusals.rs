@@ -6,7 +6,7 @@ use crate::command::{Audits, Command};
 use crate::state::budget::{
     Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, UNLOGGED_SUFFIX,
 };
-use crate::state::rows::{Spender, UnloggedRow};
+use crate::state::rows::{RequestKey, Spender, UnloggedRow};
 use crate::state::{chains, tables};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -58,10 +58,11 @@ impl Run<'_> {
         {
             let is_drill = draft.entry.reason.as_deref() == Some(RESTORE_DRILL);
             let home = home.clone();
+            let request = RequestKey { home: home.clone(), id: release.request };
             let sender = if is_drill { Spender::Drills(home) } else { Spender::Home(home) };
             let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, &sender)?;
             if !logged {
-                self.unbind_request(&release.request, draft.time_ms())?;
+                self.unbind_request(&request, draft.time_ms())?;
             }
             return Ok(logged);
         }
