@@ -179,7 +179,14 @@ impl Chains {
             self.reservations.wait_for_turn(account, hash).await;
         }
         let committed = proposer.submit(command).await?;
-        self.reservations.finish(&hash);
+        let is_applied =
+            matches!(committed.value().effect, Effect::Chained { .. } | Effect::Unchanged);
+        if kind == Kind::Chat {
+            let sender = proposer.cluster.as_ref().map(|caller| &caller.home);
+            self.reservations.finish_chat_statement(&hash, sender, is_applied);
+        } else if changes_account || is_applied {
+            self.reservations.finish_change(&hash);
+        }
         let term = committed.position().term;
         let applied = committed.into_value();
         let logged = applied.is_logged();

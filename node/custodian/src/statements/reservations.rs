@@ -31,6 +31,10 @@ impl Pending {
         }
     }
 
+    fn remove(&mut self, statement: &StatementHash) {
+        self.0.retain(|(hash, _), _| hash != statement);
+    }
+
     fn has(&self, account: AccountId) -> bool {
         self.0.iter().any(|((_, of), until)| *of == account && *until > Instant::now())
     }
@@ -71,12 +75,47 @@ impl Reservations {
         }
     }
 
-    /// Notes that a statement of either kind was applied or refused.
-    pub(super) fn finish(&self, statement: &StatementHash) {
-        let mut state = self.0.lock();
-        for of_home in state.chat_statements.values_mut() {
-            of_home.0.retain(|(hash, _), _| hash != statement);
+    /// Ends the reservations of a chat statement that was applied, or refused to `sender`.
+    ///
+    /// A refusal ends only the sender's own, because any home can submit a statement that it has seen.
+    pub(super) fn finish_chat_statement(
+        &self,
+        statement: &StatementHash,
+        sender: Option<&HomeId>,
+        is_applied: bool,
+    ) {
+        for (home, pending) in &mut self.0.lock().chat_statements {
+            if is_applied || sender == Some(home) {
+                pending.remove(statement);
+            }
         }
-        state.account_changes.0.retain(|(hash, _), _| hash != statement);
+    }
+
+    /// Ends the turn that [`Self::wait_for_turn`] began.
+    pub(super) fn finish_change(&self, change: &StatementHash) {
+        self.0.lock().account_changes.remove(change);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_to_one_home_ends_no_reservation_of_another() {
+        let [ae, zz] = ["ae", "zz"].map(|name| HomeId::new(name).unwrap());
+        let (account, statement) = (AccountId([1; 32]), StatementHash([2; 32]));
+        for (sender, is_applied, stays) in [
+            (Some(&zz), false, true),
+            (None, false, true),
+            (Some(&ae), false, false),
+            (None, true, false),
+        ] {
+            let reservations = Reservations::default();
+            assert!(reservations.reserve(&ae, account, statement).is_ok());
+            reservations.finish_chat_statement(&statement, sender, is_applied);
+            let is_reserved = reservations.0.lock().chat_statements[&ae].has(account);
+            assert_eq!(is_reserved, stays, "{sender:?}, {is_applied}");
+        }
     }
 }
