@@ -65,28 +65,39 @@ fn quorum_wait_s(waits: &BTreeMap<CustodianId, u64>, policy: Option<&Policy>) ->
 impl Estimate {
     async fn of(context: &Context) -> Result<Self, Failure> {
         let Session { deployment, keystore, .. } = Session::open(context)?;
-        let (mut this, mut answering, mut failure) = (Self::default(), None, None);
+        let (mut this, mut counted_homes, mut failure) = (Self::default(), Vec::new(), None);
         let homes = context.homes()?;
         let reachable = homes.reachable().await?;
         this.missing_homes.extend(reachable.missing.keys().map(ToString::to_string));
         for (home, client) in reachable.answered {
-            let client = client.collector();
+            let (client, keys_before) = (client.collector(), this.keys);
             let result = homes.within(&home, LIMITS, this.count(&client)).await;
             match result {
-                Ok(()) => answering = answering.or(Some((home, client))),
+                Ok(()) => counted_homes.push((this.keys - keys_before, home, client)),
                 Err(e) => {
                     this.missing_homes.push(home.to_string());
                     failure = Some(e);
                 }
             }
         }
-        let Some((home, client)) = answering else { return failure.map_or(Ok(this), Err) };
         let trusted = deployment.known(None).ok().flatten();
         let policy = trusted.as_ref().and_then(|trusted| trusted.policies().first());
-        let device = deployment.signer(&keystore)?.device();
-        let asked = this.ask_custodians(&client, (keystore.account, device), policy);
-        homes.within(&home, LIMITS, asked).await?;
-        Ok(this)
+        let reader = (keystore.account, deployment.signer(&keystore)?.device());
+        // An extra budget applies at each home, so the largest need must be the last one.
+        counted_homes.sort_by_key(|(keys, ..)| *keys);
+        let mut is_answered = false;
+        for (keys, home, client) in counted_homes {
+            let asked = this.ask_custodians((&client, keys), reader, policy);
+            let result = homes.within(&home, LIMITS, asked).await;
+            match result {
+                Ok(()) => is_answered = true,
+                Err(e) => {
+                    this.missing_homes.push(home.to_string());
+                    failure = Some(e);
+                }
+            }
+        }
+        failure.filter(|_| !is_answered).map_or(Ok(this), Err)
     }
 
     async fn count(&mut self, client: &Client) -> Result<(), Failure> {
@@ -106,10 +117,10 @@ impl Estimate {
         }
     }
 
-    /// Reads the account's budgets. The time that this takes stands for that of a request.
+    /// Adds the wait for `keys` at one home. The time that this takes stands for that of a request.
     async fn ask_custodians(
         &mut self,
-        client: &Client,
+        (client, keys): (&Client, u64),
         (account, device): (AccountId, DeviceId),
         policy: Option<&Policy>,
     ) -> Result<(), Failure> {
@@ -122,7 +133,7 @@ impl Estimate {
             let asked = Instant::now();
             if let Ok(page) = client.call(&ListKeyReleases { account, query }).await {
                 round_trips_ms.push(asked.elapsed().as_millis() as u64);
-                waits.insert(custodian, wait_s(&page.budget, &device, self.keys));
+                waits.insert(custodian, wait_s(&page.budget, &device, keys));
             }
         }
         round_trips_ms.sort_unstable();
@@ -133,9 +144,10 @@ impl Estimate {
         let requests = self.chats * REQUESTS_PER_CHAT + self.messages / PAGE as u64;
         let at_once = self.chats.clamp(1, CHATS_AT_ONCE as u64);
         self.transfer_s = requests.saturating_mul(*round_trip_ms) / at_once / 1000 + 1;
-        self.wait_s = quorum_wait_s(&waits, policy);
-        let keys = self.keys + self.keys / 4 + SPARE_KEYS;
-        for (custodian, _) in waits.into_iter().filter(|(_, s)| *s > 0 && self.wait_s > 0) {
+        let home_wait_s = quorum_wait_s(&waits, policy);
+        self.wait_s = self.wait_s.saturating_add(home_wait_s);
+        let keys = keys + keys / 4 + SPARE_KEYS;
+        for (custodian, _) in waits.into_iter().filter(|(_, s)| *s > 0 && home_wait_s > 0) {
             let command = format!(
                 "quorate officer propose {custodian} --reason REASON allow-export {account} --device {device} --keys {keys}"
             );

@@ -138,7 +138,7 @@ pub fn account_releases(
         }
         next = previous.filter(|index| *index >= first);
     }
-    Ok(KeyReleases { releases, next, budget: account_allowance(kv, account, now_ms)? })
+    Ok(KeyReleases { releases, next, budget: account_allowance(kv, (account, home), now_ms)? })
 }
 
 /// Describes the release in a log entry for the account's owner.

@@ -338,6 +338,8 @@ pub(crate) enum Spender {
     Moves(HomeId),
     /// A home's checkpoints of its register.
     Register(HomeId),
+    /// The releases for an account at one home.
+    Reader(AccountId, HomeId),
 }
 
 quorate_core::key_part! {
@@ -349,6 +351,7 @@ quorate_core::key_part! {
         Drills(home) = 4,
         Moves(home) = 5,
         Register(home) = 6,
+        Reader(account, home) = 7,
     }
 }
 
@@ -633,8 +636,14 @@ pub(crate) struct ExtraBudget {
 }
 
 /// An account's extra budgets, in the order in which they pay: that for an export, the raised one.
+///
+/// Each home has its own copy, so that it can neither see nor use up what the account has at others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExtraBudgets(pub [Option<ExtraBudget>; 2]);
+pub(crate) struct ExtraBudgets {
+    pub decided: [Option<ExtraBudget>; 2],
+    /// The copies that have paid for a release.
+    pub used: BTreeMap<HomeId, [Option<ExtraBudget>; 2]>,
+}
 
 /// The entry of an account's newest release at one home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -169,9 +169,13 @@ quorate_core::tables! {
     /// Token buckets by the budget's number, except those of accounts.
     pub(crate) BUDGET: Table<(u8, Spender), BucketRow> = Table::new(0x1a, "budget"),
         { about: About::Home, kept: for_ever("there are only a few for each home and node") };
-    /// An account's token buckets, by the budget's number.
+    /// An account's token buckets for all homes together, by the budget's number.
     pub(crate) ACCOUNT_BUCKET: Table<(AccountId, u8), BucketRow> =
         Table::new(0x1c, "account-budget"),
+        { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
+    /// An account's token buckets for releases at each home, by the budget's number.
+    pub(crate) READER_BUCKET: Table<(AccountId, HomeId, u8), BucketRow> =
+        Table::new(0x2f, "reader-budget"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The overall release budget that officers have set, in keys per hour.
     pub(crate) RELEASE_BUDGET: Table<(), u32> = Table::new(0x1d, "release-budget"),

@@ -190,6 +190,39 @@ fn a_home_cannot_take_the_request_id_of_another() {
 }
 
 #[test]
+fn a_home_neither_sees_nor_drains_the_budget_of_an_account_at_another() {
+    let mut b = Bench::ready();
+    let (of_ae, of_zz) = (key_ref(1, 1), key_ref(2, 2));
+    b.effects(vec![store_as("ae", of_ae), store_as("zz", of_zz)]);
+    let keys_per_hour = std::num::NonZeroU32::new(512).unwrap();
+    let raise =
+        Action::RaiseAccountBudget { account: person(), keys_per_hour, until_ms: T0 + HOUR };
+    change_budget(&mut b.kv, &raise, 1, T0).unwrap();
+    let seen_by = |b: &Bench, name: &str| {
+        let budget = account_allowance(&b.kv, (&person(), &home(name)), T0).unwrap();
+        (budget.keys, budget.extra[0].keys)
+    };
+    // A repeated request is free for the grant, but the account's budget pays each time.
+    let drain = |b: &mut Bench, name: &str, key: KeyRef| {
+        let all = (0..11).flat_map(|_| results(&b.effect(release_as(name, 1, 1, vec![key; 256]))));
+        all.filter(Result::is_ok).count() as u64
+    };
+    let full = ACCOUNT_BUDGET.capacity;
+    assert_eq!(drain(&mut b, "zz", of_zz), full + 512);
+    assert_eq!([seen_by(&b, "zz"), seen_by(&b, "ae")], [(0, 0), (full, 512)]);
+    assert_eq!(extra_budgets(&b.kv, T0).unwrap()[0].keys, 0, "officers see the lowest");
+
+    // The other home's budget gives a thief no key of this one.
+    let through_ae = b.effect(release_as("ae", 2, 1, vec![of_zz]));
+    assert_eq!(results(&through_ae), [Err(Refusal::NotAuthorised)]);
+    assert_eq!(drain(&mut b, "ae", of_ae), full + 512);
+
+    // A new decision counts at both homes.
+    change_budget(&mut b.kv, &raise, 2, T0).unwrap();
+    assert_eq!([seen_by(&b, "zz"), seen_by(&b, "ae")], [(0, 512); 2]);
+}
+
+#[test]
 fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
     let mut w = World::new();
     let Ok(AccountPayload::Genesis(mut g)) = super::chains::founded(5).read("genesis") else {

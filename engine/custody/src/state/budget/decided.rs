@@ -8,7 +8,7 @@ use crate::state::rows::{ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
 use quorate_authz::officers::Action;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, WallMs};
+use quorate_core::types::{AccountId, HomeId, WallMs};
 use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
 
 /// Limit for the buckets of homes' nodes, and for a list of accounts with an extra budget.
@@ -21,11 +21,15 @@ impl ExtraBudget {
         Budget { name: "raised account", capacity, per_hour, ..ACCOUNT_BUDGET }
     }
 
+    /// Returns its position in [`ExtraBudgets`].
+    fn slot(&self) -> usize {
+        usize::from(self.exporter.is_none())
+    }
+
     /// Returns the bucket as it is at `time_ms`, unless it has ended.
     fn at(self, time_ms: WallMs) -> Option<Self> {
         let level = self.budget().refilled(self.level, time_ms.saturating_sub(self.time_ms));
-        let is_used_up = self.exporter.is_some() && level < HOUR_MS;
-        (time_ms < self.until_ms && !is_used_up).then_some(Self { level, time_ms, ..self })
+        (time_ms < self.until_ms).then_some(Self { level, time_ms, ..self })
     }
 
     fn view(&self, account: &AccountId) -> ExtraBudgetView {
@@ -44,26 +48,51 @@ impl ExtraBudgets {
         Ok(tables::EXTRA_BUDGET.get(kv, account)?.unwrap_or_default())
     }
 
-    pub(super) fn in_force(self, time_ms: WallMs) -> impl Iterator<Item = ExtraBudget> {
-        self.0.into_iter().flatten().filter_map(move |extra| extra.at(time_ms))
+    /// Returns the budgets that have not ended and are not used up at `home`.
+    pub(super) fn in_force(
+        mut self,
+        home: &HomeId,
+        time_ms: WallMs,
+    ) -> impl Iterator<Item = ExtraBudget> + use<> {
+        let used = self.used.remove(home).unwrap_or_default();
+        let all = used.into_iter().zip(self.decided);
+        all.filter_map(move |(used, decided)| used.or(decided)?.at(time_ms))
+            .filter(|extra| extra.exporter.is_none() || extra.level >= HOUR_MS)
     }
 
-    /// Replaces the account's extra budget of the same kind.
-    pub(super) fn store(
+    /// Replaces the account's extra budget of the same kind, at all homes.
+    fn store_decided(
         kv: &mut dyn Kv,
         account: &AccountId,
         extra: ExtraBudget,
     ) -> Result<(), KvError> {
         let mut all = Self::load(kv, account)?;
-        all.0[usize::from(extra.exporter.is_none())] = Some(extra);
+        all.decided[extra.slot()] = Some(extra);
+        for used in all.used.values_mut() {
+            used[extra.slot()] = None;
+        }
+        tables::EXTRA_BUDGET.put(kv, account, &all)
+    }
+
+    /// Stores what is left of an extra budget at one home.
+    pub(super) fn store_used(
+        kv: &mut dyn Kv,
+        (account, home): (&AccountId, &HomeId),
+        extra: ExtraBudget,
+    ) -> Result<(), KvError> {
+        let mut all = Self::load(kv, account)?;
+        all.used.entry(home.clone()).or_default()[extra.slot()] = Some(extra);
         tables::EXTRA_BUDGET.put(kv, account, &all)
     }
 }
 
 impl Expires for ExtraBudgets {
-    fn remainder(self, age: Age) -> Option<Self> {
-        let left = self.0.map(|extra| extra.filter(|extra| age.now_ms < extra.until_ms));
-        left.iter().any(Option::is_some).then_some(Self(left))
+    fn remainder(mut self, age: Age) -> Option<Self> {
+        for extra in self.used.values_mut().flatten().chain(&mut self.decided) {
+            *extra = extra.filter(|extra| age.now_ms < extra.until_ms);
+        }
+        self.used.retain(|_, used| used.iter().any(Option::is_some));
+        self.decided.iter().any(Option::is_some).then_some(self)
     }
 }
 
@@ -108,10 +137,10 @@ pub fn change_budget(
     match *act {
         Action::SetReleaseBudget { keys_per_hour } => set_overall_budget(kv, keys_per_hour),
         Action::RaiseAccountBudget { account, keys_per_hour, until_ms } => {
-            ExtraBudgets::store(kv, &account, full(None, keys_per_hour.get(), until_ms))
+            ExtraBudgets::store_decided(kv, &account, full(None, keys_per_hour.get(), until_ms))
         }
         Action::AllowExport { account, device, keys, until_ms } => {
-            ExtraBudgets::store(kv, &account, full(Some(device), keys.get(), until_ms))
+            ExtraBudgets::store_decided(kv, &account, full(Some(device), keys.get(), until_ms))
         }
         Action::WithdrawBudget { account: Some(account) } => {
             tables::EXTRA_BUDGET.delete(kv, account)
@@ -125,23 +154,31 @@ pub fn change_budget(
 }
 
 /// Lists the extra budgets that are in force, of up to 4,096 accounts.
+///
+/// Each shows what is left at the home that has used most of it.
 pub fn extra_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ExtraBudgetView>, KvError> {
     let mut views = Vec::new();
     for (account, all) in tables::EXTRA_BUDGET.all().rows(kv, ROWS_MAX)? {
-        views.extend(all.in_force(now_ms).map(|extra| extra.view(&account)));
+        for (slot, decided) in all.decided.into_iter().enumerate() {
+            let copies = all.used.values().map(|used| used[slot]).chain([decided]);
+            let lowest =
+                copies.filter_map(|extra| extra?.at(now_ms)).min_by_key(|extra| extra.level);
+            views.extend(lowest.map(|extra| extra.view(&account)));
+        }
     }
     Ok(views)
 }
 
-/// Returns how many keys the account can have released now, and how fast that number grows.
+/// Returns how many keys the account can have released to `home` now, and how fast that grows.
 pub fn account_allowance(
     kv: &dyn KvRead,
-    account: &AccountId,
+    (account, home): (&AccountId, &HomeId),
     now_ms: WallMs,
 ) -> Result<AccountAllowance, KvError> {
-    let extra = ExtraBudgets::load(kv, account)?.in_force(now_ms);
+    let extra = ExtraBudgets::load(kv, account)?.in_force(home, now_ms);
+    let reader = Spender::Reader(*account, home.clone());
     Ok(AccountAllowance {
-        keys: ACCOUNT_BUDGET.level(kv, &Spender::Account(*account), now_ms)? / HOUR_MS,
+        keys: ACCOUNT_BUDGET.level(kv, &reader, now_ms)? / HOUR_MS,
         keys_per_hour: ACCOUNT_BUDGET.per_hour,
         extra: extra.map(|extra| extra.view(account)).collect(),
     })

@@ -50,11 +50,13 @@ pub const POSSESSION_BUDGET: Budget =
 /// Entries of one home's register, limited so that they cannot fill the log.
 pub const REGISTER_BUDGET: Budget =
     Budget { name: "registers", capacity: 1024, per_hour: 256, id: 10 };
-/// Keys released for one account: two epochs of 1,000 chats at once, then one key in four seconds.
-/// This slows down a stolen device that reads everything.
+/// Keys released for one account at one home.
+///
+/// That is two epochs of 1,000 chats at once, then one key in four seconds. This slows down a stolen
+/// device that reads everything. A chat has one home, so more homes open no chat faster.
 pub const ACCOUNT_BUDGET: Budget =
     Budget { name: "account", capacity: 2048, per_hour: 1024, id: 3 };
-/// Keys released for one account's searches, instead of [`ACCOUNT_BUDGET`].
+/// Keys released for one account's searches at one home, instead of [`ACCOUNT_BUDGET`].
 pub const SEARCH_BUDGET: Budget = Budget { name: "search", capacity: 8192, per_hour: 1024, id: 6 };
 /// Keys released to one node of a home: a quarter of the overall budget.
 pub const HOME_NODE_BUDGET: Budget =
@@ -113,6 +115,9 @@ impl Budget {
     fn load(&self, kv: &dyn KvRead, spender: &Spender) -> Result<Option<BucketRow>, KvError> {
         match spender {
             Spender::Account(account) => tables::ACCOUNT_BUCKET.get(kv, (account, self.id)),
+            Spender::Reader(account, home) => {
+                tables::READER_BUCKET.get(kv, (account, home, self.id))
+            }
             other => tables::BUDGET.get(kv, (self.id, other)),
         }
     }
@@ -120,6 +125,9 @@ impl Budget {
     fn store(&self, kv: &mut dyn Kv, spender: &Spender, row: &BucketRow) -> Result<(), KvError> {
         match spender {
             Spender::Account(account) => tables::ACCOUNT_BUCKET.put(kv, (account, self.id), row),
+            Spender::Reader(account, home) => {
+                tables::READER_BUCKET.put(kv, (account, home, self.id), row)
+            }
             other => tables::BUDGET.put(kv, (self.id, other), row),
         }
     }
@@ -174,6 +182,7 @@ pub struct Exhausted {
 ///
 /// An extra budget pays instead of the first bucket, the account's, for as long as it can.
 pub struct ReleaseBudget {
+    home: HomeId,
     time_ms: WallMs,
     buckets: [(Budget, Spender, u64); 3],
     /// Whether this release must leave half of each bucket to others.
@@ -237,9 +246,10 @@ impl ReleaseBudget {
             Ok((budget, spender, level))
         };
         Ok(Self {
+            home: home.clone(),
             time_ms,
             buckets: [
-                bucket(account.0, Spender::Account(*account.1))?,
+                bucket(account.0, Spender::Reader(*account.1, home.clone()))?,
                 bucket(if caller.0.is(of_node) { of_node } else { caller.0 }, caller.1)?,
                 bucket(of_all, Spender::Home(home.clone()))?,
             ],
@@ -261,10 +271,11 @@ impl ReleaseBudget {
         reader: Option<DeviceId>,
         decided: Option<u64>,
     ) -> Result<Self, KvError> {
-        let extra = ExtraBudgets::load(kv, &account)?.in_force(self.time_ms).find(|extra| {
-            (extra.exporter.is_none() || extra.exporter == reader)
-                && decided.is_none_or(|entry| entry == extra.entry)
-        });
+        let extra =
+            ExtraBudgets::load(kv, &account)?.in_force(&self.home, self.time_ms).find(|extra| {
+                (extra.exporter.is_none() || extra.exporter == reader)
+                    && decided.is_none_or(|entry| entry == extra.entry)
+            });
         Ok(Self { extra: extra.map(|extra| (account, extra)), ..self })
     }
 
@@ -329,7 +340,9 @@ impl ReleaseBudget {
             let row = BucketRow { level: *level, time_ms: self.time_ms };
             budget.store(kv, spender, &row)?;
         }
-        self.extra.map_or(Ok(()), |(account, extra)| ExtraBudgets::store(kv, &account, extra))
+        self.extra.map_or(Ok(()), |(account, extra)| {
+            ExtraBudgets::store_used(kv, (&account, &self.home), extra)
+        })
     }
 }
 

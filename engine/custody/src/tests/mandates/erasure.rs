@@ -158,7 +158,12 @@ fn a_statement_erases_for_60_days_by_the_rights_at_its_date_and_these_are_forgot
         let is_listed = |key: &&Vec<u8>| tables.iter().any(|table| key[0] == table.number);
         b.kv.0.keys().filter(names_account).filter(is_listed).count()
     };
-    let budgets = [tables::BUDGET.id, tables::ACCOUNT_BUCKET.id, tables::ACCOUNT_ERASURES.id];
+    let budgets = [
+        tables::BUDGET.id,
+        tables::ACCOUNT_BUCKET.id,
+        tables::READER_BUCKET.id,
+        tables::ACCOUNT_ERASURES.id,
+    ];
     for (age_ms, expired) in [(364 * DAY - 1, false), (365 * DAY - HOUR, true)] {
         b.clock = T0 + age_ms;
         assert_eq!(fields_are_due(&b.kv, b.clock).unwrap(), expired);
