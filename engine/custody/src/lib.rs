@@ -40,11 +40,11 @@ pub use state::rows::{
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, archive::*, audits::*, budget::decided::*, budget::*, chains::*, charter::*,
-    erasure::budget::*, erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*,
-    erasure::remaining::*, erasure::*, homes::*, inventory::*, key_access::*, losses::*,
-    memberships::*, moves::held_retirements::*, moves::inherited_freezes::*, moves::*, releases::*,
-    standings::*, view::*, waiting::*, witness::*,
+    accounts::*, archive::*, audits::*, budget::decided::*, budget::storage::*, budget::*,
+    chains::*, charter::*, erasure::budget::*, erasure::holds::*, erasure::kept_deletions::*,
+    erasure::pending::*, erasure::remaining::*, erasure::*, homes::*, inventory::*, key_access::*,
+    losses::*, memberships::*, moves::held_retirements::*, moves::inherited_freezes::*, moves::*,
+    releases::*, standings::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

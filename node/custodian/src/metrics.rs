@@ -1,7 +1,8 @@
 //! A custodian's metrics. Labels never contain keys, chats or accounts.
 
 use metrics::{counter, gauge, histogram};
-use quorate_core::types::{CustodianId, NodeId};
+use quorate_core::types::{CustodianId, HomeId, NodeId};
+use quorate_custody::HomeStorage;
 use quorate_protocol::api::erasures::ErasureBudgetView;
 use quorate_protocol::peer::{Refusal, ReleaseReply, ShareResult, StoreOutcome};
 use std::sync::Arc;
@@ -18,6 +19,8 @@ const COSIGN_ENTRIES: &str = "quorate_custodian_cosigning_lag_entries";
 const COSIGN_SECONDS: &str = "quorate_custodian_cosigning_lag_seconds";
 const ERASURES_USED: &str = "quorate_custodian_erasure_budget_used_ratio";
 const ERASURES_EXCEEDED: &str = "quorate_custodian_erasure_budget_exceeded";
+const STORAGE_BYTES: &str = "quorate_custodian_home_storage_bytes";
+const STORAGE_USED: &str = "quorate_custodian_home_storage_used_ratio";
 pub(crate) const CLOCK_OFF: &str = "quorate_custodian_clock_off_seconds";
 const ARCHIVE_REQUESTS: &str = "quorate_custodian_archive_requests_total";
 const BATCH: &str = "quorate_custodian_commands_per_proposal";
@@ -76,6 +79,12 @@ impl Metrics {
         of!(gauge, self, ERASURES_USED, "home" => budget.home.to_string()).set(used);
         of!(gauge, self, ERASURES_EXCEEDED, "home" => budget.home.to_string())
             .set(f64::from(budget.is_exceeded));
+    }
+
+    pub(crate) fn home_storage(&self, home: &HomeId, storage: HomeStorage) {
+        let used = storage.bytes_max.map_or(0.0, |max| storage.bytes as f64 / max as f64);
+        of!(gauge, self, STORAGE_BYTES, "home" => home.to_string()).set(storage.bytes as f64);
+        of!(gauge, self, STORAGE_USED, "home" => home.to_string()).set(used);
     }
 
     pub(crate) fn stored(&self, outcomes: &[StoreOutcome]) {

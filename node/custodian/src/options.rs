@@ -1,7 +1,7 @@
 //! Settings and limits, which several parts of a custodian need.
 
 use quorate_core::types::HomeId;
-use quorate_custody::HANDOVER_MS_MIN;
+use quorate_custody::{HANDOVER_MS_MIN, StorageLimit};
 use quorate_net::config::{Limits, Rotation};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,6 +32,7 @@ pub struct CustodianOptions {
     /// How long an unused wrapping version is kept for releases that are still in flight.
     pub drop_after: Duration,
     pub limits: Limits,
+    pub storage: StorageLimit,
     /// The maintenance interval.
     pub tick: Duration,
     /// How long after its last proof of possession a restarted node can get keys from a peer.
@@ -54,6 +55,7 @@ impl Default for CustodianOptions {
             wrapping_rotate: Duration::from_secs(30 * 24 * 60 * 60),
             rewraps_per_tick: Rotation::default().rewraps_s_max,
             limits: Limits::default(),
+            storage: StorageLimit::default(),
             rechecks_per_tick: 64,
             recovered_s: None,
             drop_after: Duration::from_secs(10),

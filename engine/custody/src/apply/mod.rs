@@ -31,6 +31,7 @@ pub use {
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, Stamped};
 use crate::state::budget::Budget;
+use crate::state::budget::storage::{MeteredKv, charge_storage};
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
@@ -48,6 +49,7 @@ use quorate_log::{
 };
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{FreezeScope, KeyRef};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -111,10 +113,12 @@ impl Machine for Custody {
                 return Ok(ApplyReply::Undecodable { reason }.encode());
             }
         };
+        let (log, written) = (Log::load(kv)?, Cell::new(0));
+        let mut metered = MeteredKv { kv, written: &written };
         let mut run = Run {
             custody: self,
-            log: Log::load(kv)?,
-            kv,
+            log,
+            kv: &mut metered,
             clock_ms: proposal.clock_ms,
             live: BTreeMap::new(),
             keys_of_homes: BTreeMap::new(),
@@ -122,7 +126,10 @@ impl Machine for Custody {
         };
         let mut applied = Vec::with_capacity(proposal.commands.len());
         for stamped in &proposal.commands {
-            applied.push(run.one(stamped)?);
+            written.set(0);
+            let one = run.one(stamped)?;
+            charge_storage(run.kv, stamped, written.get(), one.entry.time_ms)?;
+            applied.push(one);
             run.log_ended_waits(&stamped.randomness)?;
             run.flush_live()?;
         }

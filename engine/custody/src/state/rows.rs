@@ -362,6 +362,15 @@ pub(crate) struct BucketRow {
     pub(super) time_ms: WallMs,
 }
 
+/// The bytes of all rows that one home's commands have written. Removing rows gives none back.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct StorageRow {
+    pub(crate) bytes: u64,
+    /// The hour since 1970 of the latest command.
+    pub(crate) hour: u64,
+    pub(crate) bytes_in_hour: u64,
+}
+
 /// An account's refusal goes unlogged only within minutes after an entry that names the account.
 impl Subject for Spender {
     fn all(named: &Named) -> Vec<Self> {

@@ -14,8 +14,8 @@ use super::rows::{
     FormerRoles, FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow,
     HomeRow, KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow,
     MandateRow, MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow,
-    PrunedRow, RequestKey, RequestRow, ShareRow, Spender, SweepRow, Tombstone, UnloggedRow,
-    VersionRow, WaitingRow, Withdrawals, WitnessedRow,
+    PrunedRow, RequestKey, RequestRow, ShareRow, Spender, StorageRow, SweepRow, Tombstone,
+    UnloggedRow, VersionRow, WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::{KeyKind, Move};
 use quorate_authz::auditor::Auditor;
@@ -128,6 +128,9 @@ quorate_core::tables! {
     /// The number of each home's keys, by the policy of their oldest share.
     pub(crate) HOME_KEYS: Table<(HomeId, PolicyId), u64> = Table::new(0x2b, "home-keys"),
         { about: About::Home, kept: until("the last of these keys is destroyed or has moved") };
+    /// The bytes that each home has written.
+    pub(crate) HOME_STORAGE: Table<HomeId, StorageRow> = Table::new(0x2c, "home-storage"),
+        { about: About::Home, kept: for_ever("tombstones and chains stay, too") };
     /// The epochs that were exempted from a chat's timer.
     pub(crate) EXEMPTIONS: Table<(ChatId, HomeId), Exemptions> =
         Table::new(0xc9, "timer-exemptions"),

@@ -222,6 +222,102 @@ fn a_home_neither_sees_nor_drains_the_budget_of_an_account_at_another() {
     assert_eq!([seen_by(&b, "zz"), seen_by(&b, "ae")], [(0, 512); 2]);
 }
 
+fn is_admitted(b: &Bench, limit: StorageLimit, name: &str, command: &Command) -> bool {
+    limit.admit(&b.kv, (&home(name), command), b.clock).unwrap().is_ok()
+}
+
+/// Applies the commands until the leader refuses one, and returns by how much the store grew.
+fn flood(
+    b: &mut Bench,
+    limit: StorageLimit,
+    name: &str,
+    commands: impl Iterator<Item = Command>,
+) -> u64 {
+    let size = |b: &Bench| b.kv.0.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>();
+    let before = size(b);
+    for command in commands {
+        if !is_admitted(b, limit, name, &command) {
+            return size(b) - before;
+        }
+        through(b, name, command);
+    }
+    panic!("nothing was refused")
+}
+
+/// Returns a key of its own chat for each number.
+fn numbered_key(name: &str, n: u32) -> KeyRef {
+    let hash = *blake3::hash(&n.to_be_bytes()).as_bytes();
+    let key_id = KeyId(*hash.first_chunk().unwrap()).tagged(home(name).tag());
+    KeyRef { chat: ChatId(hash), key_id }
+}
+
+#[test]
+fn a_home_fills_only_its_own_part_of_the_disk() {
+    let limit = StorageLimit { bytes_max: None, disk_bytes: Some(400_000) };
+    let fresh = |n| store_as("zz", numbered_key("zz", n));
+    // A repeated store adds only log entries.
+    for step in [1, 0] {
+        let mut b = Bench::ready();
+        let stores = (0..10_000).map(|n| fresh(n * step));
+        let grown = flood(&mut b, limit, "zz", stores);
+        let most = if step == 1 { 100_000 } else { 1 << 20 };
+        assert!((most / 2..most + 2_000).contains(&grown), "{grown}");
+        let full = limit.admit(&b.kv, (&home("zz"), &fresh(10_000)), T0).unwrap().unwrap_err();
+        assert!(full.to_string().contains("raise limits.home_storage_bytes_max"), "{full}");
+
+        // Control: the other home is served, and so is this one after a larger setting.
+        assert!(is_admitted(&b, limit, "ae", &store_as("ae", key_ref(1, 1))));
+        assert_eq!(limit.of(&b.kv, &home("ae")).unwrap().bytes, 0);
+        let raised = StorageLimit { bytes_max: Some(2 << 20), ..limit };
+        assert!(is_admitted(&b, raised, "zz", &fresh(10_000)));
+        b.effect(by_quorum(Action::WithdrawHome { home: home("ae") }));
+        assert!(is_admitted(&b, limit, "zz", &fresh(10_000)), "an only home has no default");
+    }
+}
+
+#[test]
+fn releases_erasures_and_revocations_go_on_at_the_limit_of_storage() {
+    let (mut w, limit) = (World::new(), StorageLimit { bytes_max: Some(1), disk_bytes: None });
+    let chat = w.chat();
+    let (held, add) = (KeyRef { chat, key_id: key(1) }, of_chat(w.add(chat), Source::Client));
+    through(&mut w.b, "ae", store_as("ae", held));
+    let erase = |chat, ids: Vec<KeyId>| {
+        let epoch = KeyEpoch::Content(EPOCH);
+        let keys = ids.into_iter().map(|key_id| EraseKey { epoch, key_id, successor: None });
+        let cause = EraseCause::Expiry;
+        Command::Erase(Erase { home: home("ae"), ca: CA, chat, cause, keys: keys.collect() })
+    };
+    let genesis = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap().remove(0);
+    let refused = [store_as("ae", key_ref(2, 2)), of_chat(genesis, Source::Client)];
+    let successor = store_as("ae", KeyRef { key_id: key(3), ..held });
+    let rationed = [successor, add, erase(chat, vec![key(4)]), abandon(vec![held])];
+    let revoke = AccountChange::Revoke { device: device_id(&public(1)) };
+    let served = [
+        release(1, vec![held]),
+        erase(chat, vec![held.key_id]),
+        of_chat(w.next(chat, ChatChange::Remove { account: w.accounts[1] }), Source::Client),
+        of_account(w.account_next(revoke, &[1]), Source::Client),
+    ];
+    let admitted = |b: &Bench| {
+        [&refused[..], &rationed[..], &served[..]]
+            .map(|all| all.iter().filter(|command| is_admitted(b, limit, "ae", command)).count())
+    };
+    assert_eq!(admitted(&w.b), [0, 4, 4]);
+
+    // The home has keys forbidden that it never stored.
+    let invented = (0..1_000).map(|n| {
+        let ids = (0..256).map(|k| numbered_key("ae", 256 * n + k).key_id);
+        erase(ChatId([9; 32]), ids.collect())
+    });
+    assert!(flood(&mut w.b, limit, "ae", invented) < (1 << 20) + 100_000);
+    assert_eq!(admitted(&w.b), [0, 0, 4]);
+    let before = limit.of(&w.b.kv, &home("ae")).unwrap();
+    assert_eq!(results(&through(&mut w.b, "ae", served[0].clone())), [Ok(1)]);
+    assert_eq!(limit.of(&w.b.kv, &home("ae")).unwrap(), before, "releases are not counted");
+    w.b.clock += HOUR;
+    assert_eq!(admitted(&w.b), [0, 4, 4]);
+}
+
 #[test]
 fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
     let mut w = World::new();

@@ -142,7 +142,10 @@ pub fn explain(condition: &Condition) -> Option<(&'static str, &'static str)> {
             "gave a share that does not match its commitment",
             "its officers must find out whether it was broken into",
         ),
-        DiskFull => ("has full disks, and stores no new shares", "its operators must free space"),
+        DiskFull => (
+            "has no space for this home, and stores no new shares",
+            "its operators must free space, or raise `limits.home_storage_bytes_max`",
+        ),
         NotReady | Restoring | Drill | Other(_) => {
             ("runs, but does not serve this home", "`quorate custodian status` there says why")
         }

@@ -6,8 +6,8 @@ use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
 use crate::metrics::Metrics;
 use parking_lot::RwLock;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{NodeId, WallMs};
-use quorate_custody::{Applied, Command, Committed, Effect, HomeCluster, Place};
+use quorate_core::types::{HomeId, NodeId, WallMs};
+use quorate_custody::{Applied, Command, Committed, Effect, HomeCluster, Place, StorageLimit};
 use quorate_net::clock::NodeClock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub(crate) struct Replica {
     pub peers: Arc<dyn Peers>,
     pub clock: NodeClock,
     pub metrics: Metrics,
+    pub storage: StorageLimit,
     /// Wakes long-polling feed requests when a freeze or thaw may have been committed.
     pub restrictions: watch::Sender<u64>,
     batcher: Batcher,
@@ -35,12 +36,23 @@ impl Replica {
         consensus: Arc<dyn Consensus>,
         peers: Arc<dyn Peers>,
         clock: NodeClock,
+        storage: StorageLimit,
         stop: CancellationToken,
     ) -> Self {
         let metrics = Metrics::new(&place.custodian, consensus.node());
         let batcher = Batcher::start(consensus.clone(), metrics.clone(), stop);
         let (restrictions, clock_state) = Default::default();
-        Self { place, consensus, peers, clock, metrics, restrictions, batcher, clock_state }
+        Self {
+            place,
+            consensus,
+            peers,
+            clock,
+            metrics,
+            storage,
+            restrictions,
+            batcher,
+            clock_state,
+        }
     }
 
     /// Reads this node's applied state.
@@ -58,6 +70,21 @@ impl Replica {
         }
         let lead = self.consensus.lead();
         if lead.is_leader { Ok(lead) } else { Err(SubmitError::NotLeader { leader: lead.leader }) }
+    }
+
+    /// Fails if `home` has reached its limit of storage, and `command` must wait for that reason.
+    pub(crate) fn check_storage(
+        &self,
+        home: &HomeId,
+        command: &Command,
+    ) -> Result<(), SubmitError> {
+        if !command.uses_storage() {
+            return Ok(());
+        }
+        self.view(|kv| self.storage.admit(kv, (home, command), self.now()))?.map_err(|full| {
+            quorate_net::warn_throttled!("{full}");
+            busy(full)
+        })
     }
 
     pub(crate) fn other_nodes(&self) -> BTreeSet<NodeId> {
@@ -93,6 +120,9 @@ impl Proposer {
         let term = self.replica.require_leader()?.term;
         if matches!(command, Command::StoreShares(_)) {
             self.replica.consensus.check_space()?;
+        }
+        if let Some(caller) = &self.cluster {
+            self.replica.check_storage(&caller.home, &command)?;
         }
         if matches!(
             command,

@@ -3,6 +3,7 @@
 use crate::custodian::Custodian;
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_core::types::HomeId;
 use quorate_core::types::kv::KvError;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_protocol::api::Condition;
@@ -25,6 +26,10 @@ impl Custodian {
     fn condition(&self, home: &PeerIdentity) -> Result<Condition, KvError> {
         let consensus = &self.replica.consensus;
         let lead = consensus.lead();
+        let is_storage_full = || match HomeId::new(&home.cluster) {
+            Ok(id) => self.replica.view(|kv| Ok(self.replica.storage.of(kv, &id)?.is_full())),
+            Err(_) => Ok(false),
+        };
         Ok(if !self.unlocked() {
             Condition::Locked
         } else if lead.leader.is_none() || consensus.is_cut_off() {
@@ -38,7 +43,7 @@ impl Custodian {
             Condition::Closed
         } else if self.replica.clock_state().out() {
             Condition::WrongClock
-        } else if consensus.check_space().is_err() {
+        } else if consensus.check_space().is_err() || is_storage_full()? {
             Condition::DiskFull
         } else {
             Condition::Ok
@@ -102,6 +107,9 @@ impl Custodian {
             metrics.set(name, value);
         }
         erasures.budgets.iter().for_each(|budget| metrics.erasure_budget(budget));
+        for home in replica.view(quorate_custody::homes)?.keys() {
+            metrics.home_storage(home, replica.view(|kv| replica.storage.of(kv, home))?);
+        }
         for lag in self.cosigning.witness_lags()? {
             metrics.cosigning_lag(&lag.witness, lag.entries, lag.age_ms);
             metrics::gauge!("quorate_custodian_witness_silent_seconds", "witness" => lag.witness.to_string())

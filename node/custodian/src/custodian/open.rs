@@ -18,7 +18,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::unlock::Provider;
-use quorate_custody::{Custody, Place};
+use quorate_custody::{Custody, Place, StorageLimit};
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::{ClusterRole, Config, KeyProvider};
@@ -29,6 +29,7 @@ use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::files::{self, FileError};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
+use quorate_raft::space::Space;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,6 +89,10 @@ impl Custodian {
             sealing_rotate: hours(rotation.sealing_h),
             wrapping_rotate: hours(24 * rotation.wrapping_days),
             limits: config.limits.clone(),
+            storage: StorageLimit {
+                bytes_max: config.limits.home_storage_bytes_max,
+                disk_bytes: Space::of(&config.data_dir).map(|space| space.total_bytes),
+            },
             // A tick is a second.
             rewraps_per_tick: rotation.rewraps_s_max,
             rechecks_per_tick: config.possession.unwrap_or_default().checks_s_max,

@@ -84,8 +84,9 @@ impl Custodian {
         let keys = Arc::new(LoadedKeys::new(given.vault, given.provider));
         given.consensus.may_lead(keys.unlocked() && signing.keys().is_ok());
         let stop = workers.stop_token();
+        let (place, clock, storage) = (given.place, given.clock, options.storage);
         let replica =
-            Arc::new(Replica::start(given.place, given.consensus, given.peers, given.clock, stop));
+            Arc::new(Replica::start(place, given.consensus, given.peers, clock, storage, stop));
         let proposer = Arc::new(Proposer::own(&replica));
 
         // A part can use only those above it, so there is no cycle.

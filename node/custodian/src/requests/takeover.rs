@@ -122,6 +122,8 @@ impl ServedClusters {
             if caller.and_then(|caller| caller.id) != Some(step.body.cluster) {
                 return Err(invalid("the takeover names another cluster"));
             }
+            // Steps from peers are not limited: other homes' erasures wait for their reports.
+            self.replica.check_storage(home, &Command::Takeover(step.clone()))?;
             self.record_takeover(*step).await?;
         }
         self.replica.consensus.read_index().await?;

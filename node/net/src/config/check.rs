@@ -268,6 +268,9 @@ fn check_ranges(c: &Config, out: &mut Problems) {
             out.range(&format!("limits.{name}"), value as u64, min, max);
         }
     }
+    if let Some(bytes) = l.home_storage_bytes_max {
+        out.range("limits.home_storage_bytes_max", bytes, 1, 1 << 60);
+    }
     out.range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
     out.range("limits.idle_s_max", l.idle_s_max, 1, 3_600);
 }

@@ -484,6 +484,10 @@ pub struct Limits {
     pub store_cache_bytes_max: usize,
     /// Concurrent requests of each home; custodian only.
     pub home_requests_max: usize,
+    /// Bytes that each home may write in total, apart from releases; custodian only.
+    /// Default: a quarter of the disk if there are several homes, and no limit for an only home.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home_storage_bytes_max: Option<u64>,
     /// Days before a certificate expires at which warnings start.
     pub cert_warn_days: u64,
     /// An HTTP connection is closed after this long without a request, or with an unread reply.
@@ -512,6 +516,7 @@ impl Default for Limits {
             grant_cache_bytes_max: None,
             store_cache_bytes_max: 32 << 20,
             home_requests_max: 2_048,
+            home_storage_bytes_max: None,
             cert_warn_days: 14,
             idle_s_max: 30,
             proxies: Vec::new(),

@@ -2,11 +2,12 @@
 
 use crate::audits::audit::{auditor, text, value};
 use crate::custody::officers::wait_for_permissions;
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology};
+use crate::world::{CUSTODIANS, HOME, World, content, eventually, node, offline, topology};
 use anyhow::ensure;
 use futures::future::select;
 use quorate_authz::grant::Claims;
 use quorate_cli::local::attacks::home_node::HomeNode;
+use quorate_client::client::NewChat;
 use quorate_client::operation::Access;
 use quorate_custody::Held;
 use quorate_net::config::{Config, Limits};
@@ -54,6 +55,49 @@ fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
     world.d.open_files = Some((512, 512));
     world.d.start_node(&home).unwrap();
     eventually(WAIT, || says(&world, "limits.sync_streams_max need 4098")).unwrap();
+}
+
+#[test]
+fn a_home_at_its_limit_of_storage_reads_but_creates_no_chat_until_it_is_raised() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let chat = world.chat("before");
+    world.send(&chat, &["kept".into()]);
+    let (home, ch) = (node(HOME, 1), node("ch", 1));
+    let restart_with = |world: &mut World, home_storage_bytes_max| {
+        // The home forgets its leases, so that reading needs a release.
+        world.d.stop(&home).unwrap();
+        for name in CUSTODIANS.map(|cluster| node(cluster, 1)) {
+            let path = world.d.node(&name).config.clone();
+            let mut config = Config::load(&path).unwrap();
+            config.limits.home_storage_bytes_max = home_storage_bytes_max;
+            std::fs::write(&path, config.to_toml()).unwrap();
+            world.d.stop(&name).unwrap();
+            world.d.start_node(&name).unwrap();
+        }
+        world.d.start_node(&home).unwrap();
+    };
+    assert!(world.metric(&ch, "quorate_custodian_home_storage_bytes") > 1_000.0);
+    restart_with(&mut world, Some(1_000));
+    let is_named = eventually(WAIT, || {
+        let ran = world.quorate(&["status"]);
+        ensure!(ran.out.contains("limits.home_storage_bytes_max"), "{ran:?}");
+        let ran = world.quorate(&["message", "history", &chat]);
+        ensure!(ran.out.contains("kept"), "{ran:?}");
+        Ok(())
+    });
+    is_named.unwrap();
+    assert!(world.metric(&ch, "quorate_custodian_home_storage_used_ratio") > 1.0);
+    let (client, request) = (world.client(), NewChat::new("ab".repeat(16), content("refused")));
+    let created = world.wait(async {
+        tokio::time::timeout(Duration::from_secs(3), client.create_chat(&request)).await
+    });
+    assert!(!matches!(created, Ok(Ok(_))));
+    let log = std::fs::read_to_string(world.d.log_of(&ch)).unwrap();
+    assert!(log.contains("must raise limits.home_storage_bytes_max"), "{log}");
+
+    restart_with(&mut world, None);
+    world.wait_ready();
+    world.chat("after");
 }
 
 /// Reads the same keys at each custodian until it refuses, and returns how many it released.

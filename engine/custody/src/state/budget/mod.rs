@@ -1,6 +1,7 @@
 //! Token buckets in replicated state, refilled by entry time.
 
 pub(crate) mod decided;
+pub(crate) mod storage;
 
 use crate::state::rows::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
