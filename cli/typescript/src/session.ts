@@ -14,7 +14,7 @@ import { followAll } from "./chats/changes.ts";
 import { chatOf } from "./chats/chat.ts";
 import { makeContext } from "./chats/context.ts";
 import { findDialogue } from "./chats/dialogues.ts";
-import { exportAccount } from "./chats/export.ts";
+import { exportAccount } from "./export/export.ts";
 import { keyHolders } from "./chats/holders.ts";
 import { Homes } from "./chats/homes.ts";
 import { changeChat, createChat, join } from "./chats/members.ts";

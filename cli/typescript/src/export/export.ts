@@ -4,14 +4,14 @@ import type { Device, ExportOptions, ExportResult } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { utf8 } from "../core/bytes.ts";
 import { hasCode, hasKind, sleep } from "../core/tasks.ts";
-import { ZipWriter } from "../core/zip.ts";
-import type { Context } from "./context.ts";
-import { type FileRef, attachmentsOf, download, objectsOf } from "./files.ts";
-import type { Homes } from "./homes.ts";
-import { readPage } from "./messages.ts";
-import { type Row, stateOf } from "./rows.ts";
-import type { Settings } from "./settings.ts";
-import type { Titles } from "./titles.ts";
+import { ZipWriter } from "./zip.ts";
+import type { Context } from "../chats/context.ts";
+import { type FileRef, attachmentsOf, download, objectsOf } from "../chats/files.ts";
+import type { Homes } from "../chats/homes.ts";
+import { readPage } from "../chats/messages.ts";
+import { type Row, stateOf } from "../chats/rows.ts";
+import type { Settings } from "../chats/settings.ts";
+import type { Titles } from "../chats/titles.ts";
 
 /** Chats whose title and first page are read while an earlier one is written. */
 const CHATS_AHEAD = 8;

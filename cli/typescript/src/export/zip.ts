@@ -2,7 +2,7 @@
 //
 // Sizes follow the data, so a file can end wherever its source fails.
 
-import { type Bytes, concat, utf8 } from "./bytes.ts";
+import { type Bytes, concat, utf8 } from "../core/bytes.ts";
 
 const U32_MAX = 0xffff_ffff;
 /** Version 4.5, which has ZIP64. */
