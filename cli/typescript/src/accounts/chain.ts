@@ -146,11 +146,12 @@ export class AccountChain {
           (await this.#extend(at, [...this.links], signal)) ?? (await this.#extend(at, [], signal));
         const tip = found?.links.at(-1);
         if (!found || !tip) throw s.malformed("the account's statements do not form a chain");
-        return { ...found, tip, clock: at.clock };
+        return { ...found, tip, at };
       };
       const own = this.#homes.find(({ isOwn }) => isOwn)?.name;
-      const { links, served, tip, clock } = await askAny(this.#homes, own, read, signal);
-      this.#d.clock.observe(clock.now());
+      const { links, served, tip, at } = await askAny(this.#homes, own, read, signal);
+      // A wrong clock would spoil the account's statements at all homes.
+      if (at.isOwn || this.#homes.length === 1) this.#d.clock.observe(at.clock.now());
       this.servedHomes = served;
       // An old answer must not undo what this device has seen.
       if (this.links[tip.number]?.hash !== tip.hash) this.links = links;
@@ -177,8 +178,12 @@ export class AccountChain {
       if (links[reply.number]?.hash === reply.hash) {
         await requireSigned(this.#d.trust, { account }, reply, reply.acks, false);
         const views = Object.values(reply.custodians ?? {}).slice(0, 64);
-        const served = new Set(views.flatMap((view) => viewShape(view, "custodians").homes ?? []));
-        return { links: links.slice(0, reply.number + 1), served: [...served] };
+        const lists = views.map((view) => viewShape(view, "custodians").homes ?? []);
+        // One custodian alone must not keep every export from being complete.
+        const isServed = (name: string) =>
+          lists.filter((list) => list.includes(name)).length >= Math.min(2, lists.length);
+        const served = [...new Set(lists.flat())].filter(isServed);
+        return { links: links.slice(0, reply.number + 1), served };
       }
       if (reply.statements.length === 0) return undefined;
     }

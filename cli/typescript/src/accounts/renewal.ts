@@ -38,17 +38,19 @@ export function renew(
     const stored = await loadIdentity(d.store);
     const soonMs = Math.max(identity.expiresMs, d.clock.now() + RENEW_BEFORE_MS);
     if (stored?.keyName === keyName && stored.expiresMs > soonMs) return stored.expiresMs;
-    const expiresMs = d.clock.now() + DEVICE_LIFE_MS;
-    await racing(async () => {
+    const expiresMs = await racing(async () => {
       // An expired device gets no answer from the home.
       const { state } = await readAccount(d, asDevice);
-      const change = { renew: { device: deviceId(key.publicKey), expires_ms: expiresMs } };
+      // That call has corrected the clock, which a home may have set.
+      const expires_ms = d.clock.now() + DEVICE_LIFE_MS;
+      const change = { renew: { device: deviceId(key.publicKey), expires_ms } };
       const signed = await countersign(
         d,
         asDevice,
         await signChange(d, account, state, change, [key]),
       );
       await submit(d, signed.statement, caller.signal);
+      return expires_ms;
     });
     await updateIdentity(d.store, keyName, { expiresMs, isRefused: false });
     return expiresMs;

@@ -35,6 +35,10 @@ export type AccountChange =
   | { announce_code: Codes & { device: string } }
   | { recover_with_code: Codes & { public: string; expires_ms: number; revoke: string[] } };
 
+const restricts = (change: AccountChange) => change === "veto" || "revoke" in change;
+const needsOwnHome = (change: AccountChange) =>
+  change !== "veto" && !("revoke" in change || "renew" in change || "recover_with_code" in change);
+
 const accountShape = s.object({
   state: s.object({
     ...tipFields,
@@ -63,7 +67,10 @@ export async function signChange(
   change: AccountChange,
   keys: DeviceKey[],
 ): Promise<Statement> {
-  const at_ms = Math.min(Math.max(clock.now(), tip.atMs), clock.now() + AHEAD_MS_MAX);
+  // A restriction is never too old, so no server's false time can make custodians refuse it.
+  const at_ms = restricts(change)
+    ? Math.max(Math.min(clock.now(), Date.now()), tip.atMs)
+    : Math.min(Math.max(clock.now(), tip.atMs), clock.now() + AHEAD_MS_MAX);
   const statement = { account, number: tip.number + 1, previous: tip.hash, at_ms, change };
   const signed = await signStatement(ACCOUNT, trust.deployment, { statement }, keys);
   // Any other statement gets a notice, even with this device's key: a thief may have used that.
@@ -101,7 +108,6 @@ export async function submit(
     change: AccountChange;
   };
   const tip = { number, hash: statementHash(statement.payload) };
-  const restricts = change === "veto" || "revoke" in change;
   const send = async (home: HomeNodes, signal: AbortSignal | undefined) => {
     const { acks } = await home.nodes.send({
       method: "POST",
@@ -112,12 +118,12 @@ export async function submit(
       signal,
       read: (response) => readJson(response, s.object({ acks: acksShape })),
     });
-    await requireSigned(d.trust, { account }, tip, acks, !restricts);
+    await requireSigned(d.trust, { account }, tip, acks, !restricts(change));
     return home;
   };
   const identity = (await d.store.get(IDENTITY)) as Identity | undefined;
   const own = identity?.account === account ? identity.home : undefined;
-  const first = await askAny(d.homes, own, send, signal);
+  const first = await askAny(d.homes, own, send, signal, needsOwnHome(change));
   if (change === "veto" || !("revoke" in change || "recover_with_code" in change))
     return { missingHomes: [] };
   const stop = new AbortController();

@@ -6,7 +6,8 @@ import { base64url, concat, utf8 } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { Notifier, abortable, backoffMs, hasKind, onAbort, sleep } from "../core/tasks.ts";
 import { type Home, NO_CHAT } from "../net/home.ts";
-import { silent } from "../net/homes.ts";
+import { type HomeNodes, silent, slow } from "../net/homes.ts";
+import type { Nodes } from "../net/nodes.ts";
 import type { Reader } from "./genesis.ts";
 import { type Row, rowShape } from "./rows.ts";
 
@@ -18,8 +19,7 @@ const STEADY_MS = 5_000;
 /** Streams in a row that end before `synced`, after which the device counts as offline. */
 const BROKEN_MAX = 3;
 const AWAITED_MAX = 64;
-/** Among several homes, one has an outage if its inbox pauses this long, or is late by `LATE_MS`. */
-const PAUSE_MS = 3_000;
+/** Among several homes, one has an outage if its inbox takes this long, or pauses for two probes. */
 const LATE_MS = 10_000;
 
 const sliceOf = (chat: string) => parseInt(chat.slice(0, 2), 16) >> 2;
@@ -52,6 +52,7 @@ export class Inbox {
   outage: QuorateError | undefined;
   readonly #home: Home;
   readonly #name: string;
+  readonly #nodes: Nodes;
   readonly #hasPeers: boolean;
   readonly #row: s.Shape<Row>;
   readonly #closed: AbortSignal;
@@ -63,9 +64,10 @@ export class Inbox {
   #lateTimer: ReturnType<typeof setTimeout> | undefined;
   #running: AbortController | undefined;
 
-  constructor(home: Home, reader: Reader, closed: AbortSignal, hasPeers: boolean) {
+  constructor(home: Home, reader: Reader & HomeNodes, closed: AbortSignal, hasPeers: boolean) {
     this.#home = home;
     this.#name = reader.name;
+    this.#nodes = reader.nodes;
     this.#hasPeers = hasPeers;
     this.#row = rowShape(reader);
     this.#closed = closed;
@@ -129,8 +131,9 @@ export class Inbox {
   #expectProgress(beganMs: number): void {
     clearTimeout(this.#lateTimer);
     if (!this.#hasPeers || this.isSynced || this.outage) return;
-    const waitMs = Math.min(PAUSE_MS, beganMs + LATE_MS - Date.now());
-    this.#lateTimer = setTimeout(() => this.#noteOutage(silent(this.#name)), waitMs);
+    const [pauseMs, leftMs] = [2 * this.#nodes.probeMs, beganMs + LATE_MS - Date.now()];
+    const note = () => this.#noteOutage((leftMs < pauseMs ? slow : silent)(this.#name));
+    this.#lateTimer = setTimeout(note, Math.min(pauseMs, leftMs));
   }
 
   #stop(): void {

@@ -8,8 +8,10 @@ import { isRefusal } from "./problem.ts";
 
 /** How long the first home has before the others are asked, too. */
 const HEAD_START_MS = 1_000;
+/** How long the others have after the account's home has refused. */
+const SECOND_OPINION_MS = 10_000;
 /** How long a home that passes its probes may take after another home has answered. */
-const PATIENCE_MS_MAX = 20_000;
+export const PATIENCE_MS = 20_000;
 
 export interface HomeNodes {
   name: string;
@@ -22,6 +24,12 @@ export const silent = (home: string) =>
     home,
   });
 
+export const slow = (home: string) =>
+  new QuorateError("offline", "home_slow", `home ${home} answers, but has not finished in time`, {
+    nextStep: "try again; the chats of other homes work meanwhile",
+    home,
+  });
+
 /** Sorts the account's own home before the others. */
 export const ownFirst = <H extends HomeNodes>(homes: readonly H[], own: string | undefined) =>
   homes.toSorted((a, b) => Number(b.name === own) - Number(a.name === own));
@@ -29,14 +37,15 @@ export const ownFirst = <H extends HomeNodes>(homes: readonly H[], own: string |
 /**
  * Returns the first answer of any home. `ask` must verify it, and be safe to repeat.
  *
- * The others are asked only if the account's own home fails or is slow. Only that home's refusal
- * ends the call at once, because any other could refuse in order to do harm.
+ * The others are asked only if the account's own home fails or is slow. Any home could refuse in
+ * order to do harm. So a refusal ends the call at once only if the call `needsOwn` home.
  */
 export async function askAny<H extends HomeNodes, T>(
   homes: readonly H[],
   own: string | undefined,
   ask: (home: H, signal: AbortSignal) => Promise<T>,
   signal?: AbortSignal,
+  needsOwn = false,
 ): Promise<T> {
   const [first, ...others] = ownFirst(homes, own) as [H, ...H[]];
   const stop = new AbortController();
@@ -44,7 +53,12 @@ export async function askAny<H extends HomeNodes, T>(
   const asked = ask(first, stop.signal);
   const failed = asked.then(
     () => new Promise<never>(() => {}),
-    (error: unknown) => void (first.name === own && isRefusal(error) && stop.abort(error)),
+    (error: unknown) => {
+      if (first.name !== own || !isRefusal(error)) return;
+      const end = () => stop.abort(error);
+      if (needsOwn) end();
+      else sleep(SECOND_OPINION_MS, stop.signal).then(end, end);
+    },
   );
   const late = sleep(first.nodes.isSilent ? 0 : HEAD_START_MS, stop.signal).then(() => {
     first.nodes.isSilent = true;
@@ -81,6 +95,9 @@ export async function askAll<H extends HomeNodes, T>(
   ask: (home: H) => Promise<T>,
   options: {
     signal?: AbortSignal | undefined;
+    /** `Infinity` is only for an `ask` that limits its own time. */
+    patienceMs?: number | undefined;
+    probeMs?: number;
     outage?: (home: H, signal: AbortSignal) => Promise<QuorateError>;
   } = {},
 ): Promise<Answers<H, T>> {
@@ -99,10 +116,12 @@ export async function askAll<H extends HomeNodes, T>(
     ),
   );
   const watch = async ({ name, nodes }: H) => {
-    const deadline = Date.now() + PATIENCE_MS_MAX;
-    do await sleep(PROBE_AFTER_MS, stop.signal);
-    while (Date.now() < deadline && (await nodes.answers()));
-    return silent(name);
+    const deadline = Date.now() + (options.patienceMs ?? PATIENCE_MS);
+    while (Date.now() < deadline) {
+      await sleep(PROBE_AFTER_MS, stop.signal);
+      if (!(await nodes.answers(options.probeMs))) return silent(name);
+    }
+    return slow(name);
   };
   try {
     const first = Promise.any(calls).catch(({ errors }: AggregateError) => {

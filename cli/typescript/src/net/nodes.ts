@@ -18,6 +18,8 @@ const RETRY_MS_MAX = 15_000;
 const SILENT_ROUNDS_MAX = 4;
 /** How long a node may be silent before it is probed. */
 export const PROBE_AFTER_MS = 1_500;
+/** A hostile home can be slow on purpose, so it does not get more time than this. */
+const PROBE_MS_MAX = 5_000;
 
 export interface Request<T> {
   method: string;
@@ -68,6 +70,8 @@ export class Nodes {
   readonly #clock: Clock;
   readonly #probePath: string;
   #preferred = 0;
+  /** How long the latest answer took to begin. */
+  #latencyMs = 0;
   /** Concurrent requests share one probe. */
   #probe: Promise<void> | undefined;
 
@@ -88,14 +92,21 @@ export class Nodes {
     });
   }
 
+  /** The time for a small answer. It is longer for servers that have been slow. */
+  get probeMs(): number {
+    return Math.min(Math.max(PROBE_AFTER_MS, 4 * this.#latencyMs), PROBE_MS_MAX);
+  }
+
   /** Whether any node passes a probe. */
-  async answers(): Promise<boolean> {
-    const probes = this.urls.map(async (url) => (await this.#answers(url)) || Promise.reject());
+  async answers(probeMs = this.probeMs): Promise<boolean> {
+    const probes = this.urls.map(
+      async (url) => (await this.#answers(url, probeMs)) || Promise.reject(),
+    );
     return Promise.any(probes).catch(() => false);
   }
 
-  #answers(url: string | undefined): Promise<boolean> {
-    const signal = AbortSignal.timeout(PROBE_AFTER_MS);
+  #answers(url: string | undefined, probeMs = PROBE_AFTER_MS): Promise<boolean> {
+    const signal = AbortSignal.timeout(probeMs);
     const probe = this.#fetch(url + this.#probePath, { signal }).then(readBytes);
     return probe.then(Boolean, () => false);
   }
@@ -152,8 +163,10 @@ export class Nodes {
     let isOver = false;
     try {
       const init = { method, headers, body, signal: attempt.signal };
+      const sentMs = Date.now();
       const response = await this.#fetch(this.urls[node] + path, init);
       this.isSilent = false;
+      this.#latencyMs = Date.now() - sentMs;
       this.#clock.observe(Date.parse(response.headers.get("date") ?? ""));
       if (response.ok) return await request.read(response);
       const problem = await readJson(response, problemShape).catch((error: unknown) => {
