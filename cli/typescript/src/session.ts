@@ -14,7 +14,6 @@ import { followAll } from "./chats/changes.ts";
 import { chatOf } from "./chats/chat.ts";
 import { makeContext } from "./chats/context.ts";
 import { findDialogue } from "./chats/dialogues.ts";
-import { exportAccount } from "./export/export.ts";
 import { keyHolders } from "./chats/holders.ts";
 import { Homes } from "./chats/homes.ts";
 import { changeChat, createChat, join } from "./chats/members.ts";
@@ -73,16 +72,16 @@ export function openSession(
       return Object.assign(rows.map(stateOf), { missingHomes });
     },
     chat,
-    async dialogue(who, { acceptChange, evenIfMissing } = {}) {
+    async dialogue(who, { acceptChange, evenIfMissing, home = identity.home } = {}) {
       const partner = await names.resolve(who, acceptChange);
-      const find = () => findDialogue(homes, partner, evenIfMissing);
+      const find = () => findDialogue(homes, partner, home, evenIfMissing);
       return chat(await store.lock(`${signer.account}/dialogue`, find));
     },
     async createGroup(name, { members = [], kind = "group", home = identity.home } = {}) {
       const cx = homes.named(home);
       const accounts = [...new Set(await mapLimited(members, 4, (who) => names.resolve(who)))];
       const id = await createChat(cx, kind, { name });
-      homes.note(id, cx);
+      await homes.noteUsed(homes.note(id, cx));
       while (accounts.length > 0) {
         await changeChat(cx, id, {
           add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0 },
@@ -100,8 +99,13 @@ export function openSession(
       const answering = homes.all.find((cx) => !cx.inbox.outage) ?? homes.all[0];
       return keyHolders(answering, undefined, identity.home);
     },
-    export: (sink, options = {}) =>
-      exportAccount({ homes, settings, titles, readAccount: account.read }, sink, options),
+    // Few sessions export, so a bundler may load that code later.
+    estimateExport: async ({ signal } = {}) =>
+      (await import("./export/estimate.ts")).estimateExport(homes, signal),
+    async export(sink, options = {}) {
+      const { exportAccount } = await import("./export/export.ts");
+      return exportAccount({ homes, settings, names, readAccount: account.read }, sink, options);
+    },
 
     drafts: () => settings.drafts(),
     contacts: () => settings.contacts(),

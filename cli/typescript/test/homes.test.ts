@@ -1,9 +1,9 @@
 // The SDK against two real homes. Each step needs those before it.
 
 import assert from "node:assert/strict";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import { HOME, SECOND_HOME, WAIT_MS, eventually, temporaryDirectory } from "@quorate/harness";
 import type { Chat, FromHomes, Session } from "../src/index.ts";
 import { type Device, World, follow } from "./deployment/world.ts";
@@ -29,6 +29,15 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
     eventually(() =>
       assert.rejects(me.chat(chat.id).history(), { code: "device_revoked" }).then(() => true),
     );
+
+  const verifyExport = async (files: Record<string, string>) => {
+    const dir = temporaryDirectory();
+    for (const [path, text] of Object.entries(files)) {
+      mkdirSync(dirname(join(dir, path)), { recursive: true });
+      writeFileSync(join(dir, path), text);
+    }
+    return JSON.parse(await world.deployment.quorate("--json", "account", "verify-export", dir));
+  };
 
   before(async () => {
     world = await World.start({ twoHomes: true });
@@ -67,14 +76,35 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
   });
 
   it("searches and exports both homes, and proves a deletion at the other", async () => {
+    assert.deepEqual((await fromAll(() => ana.me.search("tea"))).unusedHomes, [SECOND_HOME]);
+    await far.accept();
     const { hits, complete } = await fromAll(() => ana.me.search("tea"));
     assert.deepEqual(
       [hits.map(({ message }) => message.chat), complete],
       [[near.id, far.id], true],
     );
     await far.saveDraft("a draft");
-    const { files, ...result } = await fromAll(() => exported(ana.me));
-    assert.deepEqual(result, { complete: true, chats: 2, missingHomes: [], skipped: [] });
+    const estimate = await fromAll(() => ana.me.estimateExport());
+    assert.deepEqual([estimate.chats, estimate.messages, estimate.askOfficers], [2, 3, []]);
+    const { files, zip, ...result } = await fromAll(() => exported(ana.me));
+    assert.deepEqual(result, {
+      complete: true,
+      chats: 2,
+      subscriptions: 0,
+      missingHomes: [],
+      skipped: [],
+    });
+    const about = JSON.parse(files[`chats/${near.id}/chat.json`]!);
+    assert.deepEqual([about.title, about.membership.role], ["near", "creator"]);
+    const releases = Object.keys(files).filter((path) =>
+      path.includes(`${SECOND_HOME}/key-releases`),
+    );
+    assert.ok(releases.some((path) => files[path]!.includes(far.id)));
+    assert.equal((await verifyExport(files)).device, ana.me.device);
+    await assert.rejects(
+      verifyExport({ ...files, "drafts.json": "{}" }),
+      /drafts.json was changed/,
+    );
     assert.match(files[`chats/${near.id}/messages.jsonl`]!, /tea next door/);
     assert.equal(files[`chats/${far.id}/files/${hits[1]!.message.files[0]!.id}-tea.txt`], "leaves");
     assert.deepEqual(JSON.parse(files["drafts.json"]!), { [far.id]: "a draft" });
@@ -83,6 +113,19 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
     const proof = join(temporaryDirectory(), "proof.json");
     writeFileSync(proof, deletion.proof!);
     await world.deployment.quorate("deletion", "verify", proof);
+
+    await (await near.send({ text: "tee" })).edit({ text: "edited" });
+    const first = await fromAll(() => exported(ana.me, { previous: new Blob([zip]) }));
+    assert.match(first.files[`chats/${far.id}/deletions.jsonl`]!, new RegExp(deletion.id));
+    await (await near.history()).messages.at(-1)!.edit({ text: "edited again" });
+    const sentBefore = ana.wire.sent.length;
+    const second = await fromAll(() => exported(ana.me, { previous: new Blob([first.zip]) }));
+    assert.match(second.files[`chats/${near.id}/messages.jsonl`]!, /edited again/);
+    const paths = ana.wire.sent.slice(sentBefore).map(({ path }) => path);
+    assert.ok(
+      !paths.some((path) => path.includes(`${far.id}/messages`) || path.endsWith("/content")),
+    );
+    assert.ok(second.complete && (await verifyExport(second.files)));
 
     for (const [home, [origin]] of Object.entries(world.deployment.homes)) {
       const sent = ana.wire.sent.filter((request) => request.origin === origin);

@@ -9,6 +9,15 @@ import { signUpProgram } from "./program.ts";
 import { User } from "./user.ts";
 
 const US_IS_DOWN = "Chats in the region United States are not available.";
+/** Runs in the page, and deletes the note that this device has used Bo's home. */
+const FORGET_BOS_HOME = `indexedDB.databases().then(([{ name }]) => new Promise((resolve) => {
+  indexedDB.open(name).onsuccess = ({ target: { result: database } }) => {
+    const table = database.transaction("values", "readwrite").objectStore("values");
+    table.getAllKeys().onsuccess = ({ target: { result: keys } }) =>
+      table.delete(keys.find((key) => key.endsWith("/used/${HOME}")));
+    table.transaction.oncomplete = () => resolve(database.close());
+  };
+}))`;
 
 it("one inbox has the chats of two regions, and works while one is down", async (t) => {
   const [site, browser] = await Promise.all([startSite({ twoHomes: true }), launch()]);
@@ -24,12 +33,16 @@ it("one inbox has the chats of two regions, and works while one is down", async 
     await anna.press("Chat details");
     return anna.get("list", "Region").innerText();
   };
-  /** Returns the bytes of the archive, which has no compression. */
-  const exportAll = async () => {
+  /** Returns the path of the archive, and its bytes, which have no compression. */
+  const exportAll = async (estimate: RegExp, previous?: string) => {
     // A test cannot answer the browser's file dialog.
     await page.evaluate("window.showSaveFilePicker = undefined");
     await anna.press("Settings");
-    return readFileSync(await anna.download("Export all chats"), "latin1");
+    await anna.press("Export all chats");
+    await page.getByText(estimate).waitFor();
+    if (previous) await page.getByLabel(/Continue an earlier archive/).setInputFiles(previous);
+    const path = await anna.download("Save the archive");
+    return { path, bytes: readFileSync(path, "latin1") };
   };
   const search = async (words: string) => {
     await anna.get("searchbox", "Search messages").fill(words);
@@ -63,9 +76,16 @@ it("one inbox has the chats of two regions, and works while one is down", async 
     await anna.close();
     await search("tea");
     await page.getByText("Found 2 messages.").waitFor();
+    await page.evaluate(FORGET_BOS_HOME);
     await search("");
-    const whole = await exportAll();
-    assert.ok(["Tea at eight?", "Tea or coffee?"].every((text) => whole.includes(text)));
+    await search("tea");
+    await page.getByText(/Found 1 message.*Left out the chats of the region United Arab/).waitFor();
+    await checkScreen("region-unused");
+    await anna.press("Always search United Arab Emirates");
+    await page.getByText("Found 2 messages.").waitFor();
+    await search("");
+    const whole = await exportAll(/has 2 chats\. It takes a minute or less/);
+    assert.ok(["Tea at eight?", "Tea or coffee?"].every((text) => whole.bytes.includes(text)));
     await page.getByText("Exported 2 chats.").waitFor();
     await anna.close();
 
@@ -81,8 +101,8 @@ it("one inbox has the chats of two regions, and works while one is down", async 
     await checkScreen("region-down");
     await search("tea");
     await page.getByText(/Found 1 message.*region United States could not be searched/).waitFor();
-    const part = await exportAll();
-    assert.ok(part.includes("Still there?") && !part.includes("Tea at eight?"));
+    const { bytes } = await exportAll(/United States could not be counted/, whole.path);
+    assert.ok(bytes.includes("Still there?") && !bytes.includes("Tea at eight?"));
     await page.getByText(/lacks chats of the region United States/).scrollIntoViewIfNeeded();
     await checkScreen("region-export");
 

@@ -174,14 +174,47 @@ export interface ChangesOptions extends Abortable {
   messages?: (chat: ChatState) => boolean;
 }
 
+/** What an export will have, and how long it will take without its files. */
+export interface ExportEstimate extends FromHomes {
+  chats: number;
+  messages: number;
+  /** One for each epoch. The real number can be smaller. */
+  keys: number;
+  /** The longer of the time for the requests and the wait for the account's release budget. */
+  durationMs: number;
+  /** The time for the requests. An export with a budget of its own takes this long. */
+  transferMs: number;
+  /** If the budget is too small: the commands with which custodians' officers allow this export. */
+  askOfficers: string[];
+}
+
+export interface ExportProgress {
+  chatsDone: number;
+  /** It grows while homes list their chats. */
+  chats: number;
+  bytes: number;
+  /** The home that the export reads or waits for. */
+  home: string;
+  /** Set while the export waits for the account's release budget. */
+  waitsUntilMs: number | undefined;
+  /** Goes on without the rest of `home`. */
+  skipHome(): void;
+  /** Ends the archive with what it has. Unlike the signal, it leaves one that can be `previous`. */
+  finish(): void;
+}
+
+/** What one home may use in one export. Data that is copied from `previous` does not count. */
+export interface HomeLimits {
+  ms: number;
+  bytes: number;
+}
+
 export interface ExportOptions extends Abortable {
-  /** `waitsUntilMs` is set while the export waits for the account's release budget. */
-  onProgress?: (progress: {
-    chatsDone: number;
-    chats: number;
-    bytes: number;
-    waitsUntilMs: number | undefined;
-  }) => void;
+  /** By default an hour and 10 GB if there are several homes, and no limit for one. */
+  homeLimits?: Partial<HomeLimits> | undefined;
+  /** An earlier archive of this device. Its unchanged chats and files are copied, and need no key. */
+  previous?: Blob | undefined;
+  onProgress?: (progress: ExportProgress) => void;
 }
 
 /** What an export has. The archive's `export.json` says the same. */
@@ -189,6 +222,8 @@ export interface ExportResult extends FromHomes {
   /** Whether no home is missing, and nothing was skipped. */
   complete: boolean;
   chats: number;
+  /** Channels that the account only subscribes to. They are listed without their messages. */
+  subscriptions: number;
   /** What is missing or cut short, in words, with the code of the reason. */
   skipped: { home: string | undefined; item: string; code: string }[];
 }
@@ -210,13 +245,14 @@ export interface Session {
    * Finds or creates the dialogue with an account or `@username`.
    *
    * It looks at all homes first. If one does not answer and no other has the dialogue, it fails with
-   * the code `home_missing`, unless `evenIfMissing` is set.
+   * the code `home_missing`, unless `evenIfMissing` is set. A new one goes to `home`, by default the
+   * account's.
    *
    * @throws NameChangedError if the name belonged to another account before.
    */
   dialogue(
     who: string,
-    options?: { acceptChange?: boolean; evenIfMissing?: boolean },
+    options?: { acceptChange?: boolean; evenIfMissing?: boolean; home?: string },
   ): Promise<Chat>;
   /**
    * Creates a group, or another `kind` of chat. `members` are accounts or `@username`s.
@@ -238,7 +274,9 @@ export interface Session {
    */
   changes(options?: ChangesOptions): AsyncIterableIterator<Change>;
   keyHolders(): Promise<KeyHolders>;
-  /** Writes the chats of all homes with their files as a ZIP archive, and closes `sink`. */
+  /** Predicts how long `export` takes. It needs no key. */
+  estimateExport(options?: Abortable): Promise<ExportEstimate>;
+  /** Writes the account's data at all homes as a signed ZIP archive, and closes `sink`. */
   export(sink: WritableStream<Uint8Array>, options?: ExportOptions): Promise<ExportResult>;
 
   /** Gets all drafts by chat id. */

@@ -257,10 +257,18 @@ export interface Invite {
 }
 
 export interface SearchOptions extends ChatsOptions {
-  /** Ids of chats; all accepted chats by default. */
+  /** Ids of chats; by default the accepted chats at the homes that this device has used. */
   chats?: readonly string[];
-  /** Stop after this many hits; 50 by default. */
+  /** Stop after this many hits at each home; 50 by default. */
   limit?: number;
+  /** Homes that get the words of this and all later searches. Ask the user first. */
+  includeHomes?: readonly string[] | undefined;
+  /**
+   * How long each home may search; by default 20 s if there are several.
+   *
+   * Its hits until then count, and its other chats are `skipped` with the code `home_slow`.
+   */
+  timeoutMs?: number | undefined;
 }
 
 export interface SearchHit {
@@ -276,6 +284,12 @@ export interface SearchResult extends FromHomes {
   complete: boolean;
   /** Chats that were not searched completely, each with the code of the reason. */
   skipped: { chat: string; code: string }[];
+  /**
+   * Homes that list chats, but did not get the words. Offer to pass them as `includeHomes`.
+   *
+   * A home gets them once this device has created, joined or accepted a chat there, or sent a message.
+   */
+  unusedHomes: string[];
 }
 
 /** A chat. Changes of members return once enough custodians' signatures are verified. */

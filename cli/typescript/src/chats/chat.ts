@@ -133,13 +133,21 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       const stored = await readStored(cx, id, number, undefined, signal);
       return stored && messageOf(cx, id, stored);
     },
-    send: async (message, options = {}) =>
-      send(await focused(options.signal), id, message, options),
+    async send(message, options = {}) {
+      const cx = await focused(options.signal);
+      const sent = await send(cx, id, message, options);
+      await homes.noteUsed(cx);
+      return sent;
+    },
     async markRead(last) {
       const cx = await focused();
       await mark(cx, s.givenCount(last ?? (await rowOf(cx)).last, "a message's id"));
     },
-    accept: async () => mark(await home(), 0),
+    async accept() {
+      const cx = await home();
+      await mark(cx, 0);
+      await homes.noteUsed(cx);
+    },
     draft: async () => (await settings.drafts()).get(id) ?? "",
     saveDraft: (text) => settings.saveDraft(id, text),
     async rename(name) {

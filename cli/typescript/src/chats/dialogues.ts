@@ -8,8 +8,13 @@ import { latestFirst } from "./rows.ts";
 /** More dialogues with one partner at one home are not checked. */
 const CANDIDATES_MAX = 4;
 
-/** Returns the id of the dialogue with `partner`. If no home has one, the account's home gets it. */
-export async function findDialogue(homes: Homes, partner: string, evenIfMissing = false) {
+/** Returns the id of the dialogue with `partner`. If no home has one, `home` gets it. */
+export async function findDialogue(
+  homes: Homes,
+  partner: string,
+  home: string,
+  evenIfMissing = false,
+) {
   /** Resolves to the home's latest real dialogue, if it has one. */
   const lookAt = async (cx: Context) => {
     const rows = latestFirst([...(await cx.inbox.current()).values()]);
@@ -33,13 +38,14 @@ export async function findDialogue(homes: Homes, partner: string, evenIfMissing 
   const known = latest(await homes.ask(homes.all, (cx) => looks.get(cx)!)) ?? latest(await all);
   if (known) return known;
   const { missingHomes } = await all;
-  const own = missingHomes.find(({ home }) => home === homes.own.name);
-  if (own) throw own.error;
+  const cx = homes.named(home);
+  const outage = missingHomes.find((missing) => missing.home === home);
+  if (outage) throw outage.error;
   if (missingHomes.length > 0 && !evenIfMissing) {
     const nextStep = "try again later, or pass `evenIfMissing` and risk a second dialogue";
     throw lacking(missingHomes, "the dialogue may be at", nextStep);
   }
-  const chat = await createChat(homes.own, { dialogue: { with: partner } }, {});
-  homes.note(chat, homes.own);
+  const chat = await createChat(cx, { dialogue: { with: partner } }, {});
+  await homes.noteUsed(homes.note(chat, cx));
   return chat;
 }

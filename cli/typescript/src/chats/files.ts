@@ -37,6 +37,7 @@ const objectShape = s.object({
   length: s.count,
   account: s.id,
   epoch: s.count,
+  name: s.optional(s.text()),
   seen_ttl_s: s.optional(s.count),
 });
 
@@ -106,33 +107,47 @@ export function describeObject(cx: Context, { chat, id, epoch }: FileRef, signal
   return cx.home.call(call, objectShape);
 }
 
-export async function* download(
+/** Describes a file that is about to be read. */
+export async function openObject(cx: Context, file: FileRef, signal?: AbortSignal) {
+  const described = await describeObject(cx, file, signal);
+  if (described.seen_ttl_s === undefined) return described;
+  throw new QuorateError("forbidden", "view_once", "this file is deleted once it is seen", {
+    nextStep: "open it with `quorate object get`, which starts its timer",
+  });
+}
+
+/** Reads the bytes from `from` to the end of their range. The file has `length` bytes. */
+export async function readRange(
+  cx: Context,
+  file: FileRef,
+  from: number,
+  length: number,
+  signal?: AbortSignal,
+) {
+  const to = Math.min(length, from - (from % RANGE_BYTES) + RANGE_BYTES);
+  const [headers, wanted] = [{ range: `bytes=${from}-${to - 1}` }, to - from];
+  const path = pathOf(file.chat, `/objects/${file.id}/content`);
+  const call = { path, headers, access: read(file.chat, only(file.epoch)), signal };
+  const bytes = await cx.home.send(call, (response) => readBytes(response, wanted));
+  if (bytes.length !== wanted) throw s.malformed("a part of the file is missing");
+  return bytes;
+}
+
+async function* download(
   cx: Context,
   file: FileRef,
   offset: number,
   maxBytes: number,
   signal?: AbortSignal,
 ) {
-  const { length, epoch, seen_ttl_s } = await describeObject(cx, file, signal);
-  if (seen_ttl_s !== undefined) {
-    throw new QuorateError("forbidden", "view_once", "this file is deleted once it is seen", {
-      nextStep: "open it with `quorate object get`, which starts its timer",
-    });
-  }
+  const { length, epoch } = await openObject(cx, file, signal);
   if (length > maxBytes) {
     throw new QuorateError("limit", "file_too_large", `the file has ${length} bytes`, {
       nextStep: "stream it, or raise maxBytes",
     });
   }
-  const path = pathOf(file.chat, `/objects/${file.id}/content`);
-  for (let from = offset, to = 0; from < length; from = to) {
-    to = Math.min(length, from - (from % RANGE_BYTES) + RANGE_BYTES);
-    const [headers, wanted] = [{ range: `bytes=${from}-${to - 1}` }, to - from];
-    const call = { path, headers, access: read(file.chat, only(epoch)), signal };
-    const bytes = await cx.home.send(call, (response) => readBytes(response, wanted));
-    if (bytes.length !== wanted) throw s.malformed("a part of the file is missing");
-    yield bytes;
-  }
+  for (let from = offset, bytes; from < length; from += bytes.length)
+    yield (bytes = await readRange(cx, { ...file, epoch }, from, length, signal));
 }
 
 function attachment(

@@ -9,11 +9,13 @@ import { NO_CHAT } from "../net/home.ts";
 import { askAll, ownFirst } from "../net/homes.ts";
 import { type Context, pathOf } from "./context.ts";
 import { genesisText, readGenesis } from "./genesis.ts";
-import { type Row, latestFirst } from "./rows.ts";
+import { latestFirst } from "./rows.ts";
 
 const LOCATED_MAX = 16_384;
 
 const genesisShape = s.object({ genesis: genesisText, acks: s.optional(acksShape) });
+
+const usedName = (cx: Context) => `${cx.account}/used/${cx.name}`;
 
 /** The error of a call that cannot do without these homes. */
 export function lacking(missing: readonly MissingHome[], what: string, nextStep: string) {
@@ -57,20 +59,41 @@ export class Homes {
   }
 
   /** Asks these homes, and does not wait for one whose inbox is known not to arrive. */
-  ask<T>(homes: readonly Context[], ask: (cx: Context) => Promise<T>, signal?: AbortSignal) {
-    return askAll(homes, ask, { signal, outage: (cx, until) => cx.inbox.nextOutage(until) });
+  ask<T>(
+    homes: readonly Context[],
+    ask: (cx: Context) => Promise<T>,
+    signal?: AbortSignal,
+    patienceMs?: number,
+  ) {
+    const outage = (cx: Context, until: AbortSignal) => cx.inbox.nextOutage(until);
+    return askAll(homes, ask, { signal, patienceMs, outage });
   }
 
   /** Returns the chats of the homes that answer, the latest first. */
   async rows(options: { signal?: AbortSignal | undefined; home?: string | undefined } = {}) {
     const { signal, home } = options;
     const asked = home === undefined ? this.all : [this.named(home)];
-    return merged(await this.ask(asked, (cx) => cx.inbox.current(signal), signal));
+    const { answers, missingHomes } = await this.ask(
+      asked,
+      (cx) => cx.inbox.current(signal),
+      signal,
+    );
+    return { rows: latestFirst(answers.flatMap(({ value }) => [...value.values()])), missingHomes };
   }
 
-  /** Like {@link rows}, but it gives a home that was down the time to answer. */
-  async allRows(signal?: AbortSignal) {
-    return merged(await askAll(this.all, (cx) => cx.inbox.current(signal), { signal }));
+  /**
+   * Whether the user has chosen to deal with this home, on this device.
+   *
+   * Nothing that a home says can show that: it can make a real group, and forge the read mark.
+   */
+  async isUsed(cx: Context): Promise<boolean> {
+    return cx.isOwn || !!(await cx.store.get(usedName(cx)));
+  }
+
+  /** Notes a deliberate act of the user at this home. A failure only narrows later searches. */
+  async noteUsed(cx: Context): Promise<void> {
+    const note = async () => (await this.isUsed(cx)) || cx.store.set(usedName(cx), true);
+    await note().catch(() => {});
   }
 
   /** Notes the home of a chat that this device has created or verified. */
@@ -91,14 +114,14 @@ export class Homes {
     }
     const cx = listing();
     const genesis = cx?.inbox.rows.get(chat)?.genesis;
-    if (cx && genesis) return this.#accept(cx, chat, genesis, signal);
+    if (cx && genesis) return this.accept(cx, chat, genesis, signal);
     return this.#find(chat, signal);
   }
 
   /** Checks that `cx` is a chat's home. `invite` is the public key of an invitation. */
   async confirm(cx: Context, chat: string, invite?: string, signal?: AbortSignal) {
     const call = { path: pathOf(chat, "/head"), query: { invite }, access: NO_CHAT, signal };
-    return this.#accept(cx, chat, (await cx.home.call(call, genesisShape)).genesis, signal);
+    return this.accept(cx, chat, (await cx.home.call(call, genesisShape)).genesis, signal);
   }
 
   /** Finds a chat that no inbox has, such as a public one. */
@@ -117,7 +140,8 @@ export class Homes {
     throw new QuorateError("not_found", "not_found", "no home has this chat for this account");
   }
 
-  async #accept(cx: Context, chat: string, genesis: string, signal: AbortSignal | undefined) {
+  /** Checks a genesis that `cx` has sent, and notes that home for the chat. */
+  async accept(cx: Context, chat: string, genesis: string, signal: AbortSignal | undefined) {
     const name = `${cx.account}/dialogue/${chat}`;
     // Otherwise any home could invent a dialogue with anybody, and get what the user writes there.
     const needsProof = readGenesis(cx, chat, genesis).kind === "dialogue" && !cx.isOwn;
@@ -132,12 +156,4 @@ export class Homes {
     }
     return this.note(chat, cx);
   }
-}
-
-function merged(asked: {
-  answers: { value: ReadonlyMap<string, Row> }[];
-  missingHomes: MissingHome[];
-}) {
-  const rows = latestFirst(asked.answers.flatMap(({ value }) => [...value.values()]));
-  return { rows, missingHomes: asked.missingHomes };
 }

@@ -200,6 +200,7 @@ export async function join(homes: Homes, link: string): Promise<string> {
       // A member who opens the link again wants the chat, also if the invite is used up.
       if (!isRefusal(error) || !(await cx.inbox.current()).has(chat)) throw error;
     });
+  await homes.noteUsed(cx);
   return chat;
 }
 

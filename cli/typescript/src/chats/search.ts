@@ -1,8 +1,9 @@
 import type { SearchOptions, SearchResult } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import * as s from "../core/shape.ts";
-import { hasKind, mapLimited, onAbort } from "../core/tasks.ts";
+import { TIMER_MS_MAX, hasCode, hasKind, mapLimited, onAbort } from "../core/tasks.ts";
 import { excerpt } from "../core/text.ts";
+import { PATIENCE_MS, silent, slow } from "../net/homes.ts";
 import { type Context, pathOf, presentEpoch } from "./context.ts";
 import type { Homes } from "./homes.ts";
 import { messageOf, readStored } from "./messages.ts";
@@ -14,6 +15,8 @@ const FIRST_SPAN_MS = 90 * 24 * 3_600_000;
 const KEYS_MAX = 1024;
 const STEPS_MAX = 256;
 const CHATS_AT_ONCE = 4;
+/** The least time in which a home can deliver the messages of its hits. */
+const READ_MS_MIN = 10_000;
 
 const coded = s.object({ code: s.text(128) });
 const stepShape = s.object({
@@ -35,7 +38,9 @@ interface Cursor {
   reachedMs: number;
 }
 
-type Hit = s.Of<typeof stepShape>["hits"][0] & { chat: string; home: string };
+type Hit = s.Of<typeof stepShape>["hits"][0] & { chat: string };
+
+const newestFirst = (a: Hit, b: Hit) => b.stored_ms - a.stored_ms || b.id - a.id;
 
 /** What the searches at all homes share. */
 interface Query {
@@ -48,10 +53,30 @@ interface Query {
 }
 
 /** Notes why a chat is not searched. An error that concerns the whole home is thrown. */
-function leaveOut({ skipped }: Query, chat: string, error: unknown): undefined {
-  if (!(error instanceof QuorateError) || hasKind(error, "invalid", "offline", "signed_out"))
-    throw error;
+function leaveOut({ skipped, signal }: Query, chat: string, error: unknown): undefined {
+  const isLate = error === signal.reason && hasCode(error, "home_slow");
+  const isWider = hasKind(error, "invalid", "offline", "signed_out") && !isLate;
+  if (!(error instanceof QuorateError) || isWider) throw error;
   skipped.set(chat, error.code);
+}
+
+/** Runs `work` with a signal that also aborts after `ms`. */
+async function within<T>(
+  ms: number,
+  cx: Context,
+  query: Query,
+  work: (query: Query) => Promise<T>,
+) {
+  const stop = new AbortController();
+  const unlink = onAbort(query.signal, () => stop.abort(query.signal.reason));
+  const timer = setTimeout(() => stop.abort(slow(cx.name)), ms);
+  try {
+    return await work({ ...query, signal: stop.signal });
+  } finally {
+    clearTimeout(timer);
+    unlink();
+    stop.abort();
+  }
 }
 
 export async function search(
@@ -59,9 +84,12 @@ export async function search(
   words: string,
   options: SearchOptions,
 ): Promise<SearchResult> {
-  const { chats } = options;
+  const { chats, home, timeoutMs = homes.all.length > 1 ? PATIENCE_MS : TIMER_MS_MAX } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 1000);
-  const listed = await homes.rows({ signal: options.signal, home: options.home });
+  s.givenCount(timeoutMs, "timeoutMs", 1, TIMER_MS_MAX);
+  const included = options.includeHomes?.map((name) => homes.named(name)) ?? [];
+  for (const cx of included) await homes.noteUsed(cx);
+  const listed = await homes.rows({ signal: options.signal, home });
   const absent = chats?.filter((id) => !listed.rows.some((row) => row.chat === id));
   // A home that has none of the named chats is not missed.
   const missingHomes = absent?.length === 0 ? [] : listed.missingHomes;
@@ -71,30 +99,39 @@ export async function search(
   const rows = listed.rows.filter(
     (row) => row.last > 0 && (chats ? chats.includes(row.chat) : row.mark !== undefined),
   );
-  const at = <T extends { home: string }>(cx: Context, all: T[]) =>
-    all.filter(({ home }) => home === cx.name);
-  const having = (all: { home: string }[]) => homes.all.filter((cx) => at(cx, all).length > 0);
+  const at = (cx: Context, all = rows) => all.filter((row) => row.home === cx.name);
+  const [asked, unusedHomes]: [Context[], string[]] = [[], []];
+  for (const cx of homes.all.filter((cx) => at(cx).length > 0)) {
+    if (chats || home || included.includes(cx) || (await homes.isUsed(cx))) asked.push(cx);
+    else if (at(cx).some((row) => row.takedown === undefined)) unusedHomes.push(cx.name);
+  }
 
   // A home that is left out must not go on opening chats.
   const stop = new AbortController();
   const unlink = onAbort(options.signal, () => stop.abort(options.signal?.reason));
   const { signal } = stop;
-  const query = { words, limit, keysMax: KEYS_MAX / having(rows).length, signal, skipped };
+  const query = { words, limit, keysMax: KEYS_MAX / asked.length, signal, skipped };
+  // Each home has its own time and its own `limit`, so that none can displace another's hits.
+  const searchAt = async (cx: Context) => {
+    const found = await within(timeoutMs, cx, query, (query) => find(cx, at(cx), query));
+    const newest = found.hits.toSorted(newestFirst).slice(0, limit);
+    const readMs = Math.max(timeoutMs / 2, READ_MS_MIN);
+    const hits = await within(readMs, cx, query, (query) => show(cx, newest, query));
+    return { hits, isExhausted: found.isExhausted && found.hits.length <= limit };
+  };
   try {
-    const searched = await homes.ask(having(rows), (cx) => find(cx, at(cx, rows), query), signal);
-    const all = searched.answers.flatMap(({ value }) => value.hits);
-    const newest = all.toSorted((a, b) => b.stored_ms - a.stored_ms || b.id - a.id).slice(0, limit);
-    const read = await homes.ask(having(newest), (cx) => show(cx, at(cx, newest), query), signal);
-    const shown = new Map(read.answers.flatMap(({ value }) => value));
-    missingHomes.push(...searched.missingHomes, ...read.missingHomes);
+    const { answers, missingHomes: lost } = await homes.ask(asked, searchAt, signal, Infinity);
+    missingHomes.push(...lost);
+    const hits = answers.flatMap(({ value }) => value.hits).sort(newestFirst);
     const isExhausted =
-      searched.answers.every(({ value }) => value.isExhausted) &&
-      (!!chats || !having(listed.rows).some((cx) => cx.inbox.hasMore));
+      answers.every(({ value }) => value.isExhausted) &&
+      (!!chats || !homes.all.some((cx) => cx.inbox.hasMore && at(cx, listed.rows).length > 0));
     return {
-      hits: newest.flatMap((hit) => shown.get(hit) ?? []),
-      complete: isExhausted && all.length <= limit && skipped.size + missingHomes.length === 0,
+      hits: hits.flatMap(({ shown }) => shown ?? []),
+      complete: isExhausted && skipped.size + missingHomes.length + unusedHomes.length === 0,
       skipped: [...skipped].map(([chat, code]) => ({ chat, code })),
       missingHomes,
+      unusedHomes,
     };
   } finally {
     unlink();
@@ -111,6 +148,7 @@ async function find(cx: Context, rows: Row[], query: Query) {
   const advance = async (cursor: Cursor, horizon_ms: number | undefined) => {
     const { chat } = cursor;
     while (cursor.reachedMs > (horizon_ms ?? 0) && cursor.hits < limit && keys < keysMax) {
+      signal.throwIfAborted();
       const { after } = cursor;
       // A search skips the epochs that its grant lacks.
       const to = after ? parseInt(after) : await presentEpoch(cx, chat, signal);
@@ -120,7 +158,7 @@ async function find(cx: Context, rows: Row[], query: Query) {
         { path: pathOf(chat, "/search"), json, access, signal },
         stepShape,
       );
-      hits.push(...step.hits.map((hit) => ({ ...hit, chat, home: cx.name })));
+      hits.push(...step.hits.map((hit) => ({ ...hit, chat })));
       keys += step.keys_fetched;
       cursor.hits += step.hits.length;
       cursor.after = step.next;
@@ -151,6 +189,8 @@ async function find(cx: Context, rows: Row[], query: Query) {
     );
     if (hits.filter((hit) => hit.stored_ms >= horizon).length >= limit) break;
   }
+  const isMute = signal.aborted && cursors.every((cursor) => cursor.steps === 0);
+  if (isMute && !(await cx.nodes.answers())) throw silent(cx.name);
   return { hits, isExhausted: cursors.every((cursor) => cursor.reachedMs === 0) };
 }
 
@@ -161,9 +201,9 @@ function show(cx: Context, hits: Hit[], query: Query) {
     const stored = await readStored(cx, chat, id, epoch, query.signal).catch((error) =>
       leaveOut(query, chat, error),
     );
-    if (!stored) return [hit, undefined] as const;
+    if (!stored) return { ...hit, shown: undefined };
     const message = messageOf(cx, chat, stored);
     const text = [message.text, ...message.files.map((file) => file.name)].join(" ").trim();
-    return [hit, { message, excerpt: excerpt(text, query.words) }] as const;
+    return { ...hit, shown: { message, excerpt: excerpt(text, query.words) } };
   });
 }

@@ -8,6 +8,7 @@ export const ACCOUNT = "quorate/account/1";
 export const MEMBERSHIP = "quorate/membership/1";
 export const DELETION = "quorate/deletion/2";
 export const CANCELLATION = "quorate/cancellation/1";
+export const EXPORT = "quorate/export/1";
 export const SIGN_IN = "quorate/sign-in/1";
 
 /** The start of a PKCS #8 file with an Ed25519 seed (RFC 8410). */
@@ -54,7 +55,7 @@ export async function verify(publicKey: string, bytes: Bytes, signature: string)
   return crypto.subtle.verify("Ed25519", key, unhex(signature), bytes);
 }
 
-const signedBytes = (label: string, deployment: string, payload: string) =>
+export const signedBytes = (label: string, deployment: string, payload: string) =>
   concat(utf8(`${label}\0`), unhex(deployment), utf8(payload));
 
 /** Signs the JSON of `fields` with each key. */

@@ -1,5 +1,8 @@
 import { QuorateError } from "../api/errors.ts";
 
+/** `setTimeout` fires at once for a longer time. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
 export const hasCode = (error: unknown, ...codes: string[]) =>
   error instanceof QuorateError && codes.includes(error.code);
 export const hasKind = (error: unknown, ...kinds: QuorateError["kind"][]) =>

@@ -1,253 +1,350 @@
-// Writes the chats of all homes into one ZIP archive, which lists what it lacks.
+// Writes the account's data at all homes into one archive, which lists what it lacks.
 
-import type { Device, ExportOptions, ExportResult } from "../api/accounts.ts";
+import type { Names } from "../accounts/names.ts";
+import type { Device, ExportOptions, ExportResult, HomeLimits } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
-import { utf8 } from "../core/bytes.ts";
-import { hasCode, hasKind, sleep } from "../core/tasks.ts";
-import { ZipWriter } from "./zip.ts";
 import type { Context } from "../chats/context.ts";
-import { type FileRef, attachmentsOf, download, objectsOf } from "../chats/files.ts";
 import type { Homes } from "../chats/homes.ts";
-import { readPage } from "../chats/messages.ts";
 import { type Row, stateOf } from "../chats/rows.ts";
 import type { Settings } from "../chats/settings.ts";
-import type { Titles } from "../chats/titles.ts";
+import * as s from "../core/shape.ts";
+import { abortable, hasCode, hasKind, onAbort } from "../core/tasks.ts";
+import { NO_CHAT } from "../net/home.ts";
+import { askAll } from "../net/homes.ts";
+import {
+  type ArchiveFile,
+  ArchiveWriter,
+  type FindFile,
+  jsonFile,
+  openArchive,
+} from "./archive.ts";
+import { CHATS_AHEAD, ChatItems, type Item, linesFile } from "./chat.ts";
+import { type ListedChat, Source, linesOf, messagesOf } from "./source.ts";
 
-/** Chats whose title and first page are read while an earlier one is written. */
-const CHATS_AHEAD = 8;
-const PAGE_MESSAGES = 256;
-/** Waits for the release budget in one call, after which the item is skipped. */
-const WAITS_MAX = 12;
-const WAIT_MS_MAX = 5 * 60_000;
+/** An export is rare and should be complete, so it gives a slow home more time than other calls. */
+const PROBE_MS = 8_000;
+const LIMITS: HomeLimits = { ms: 3_600_000, bytes: 10e9 };
+const NO_LIMITS: HomeLimits = { ms: Infinity, bytes: Infinity };
+const INBOX_CHATS_MAX = 10_000;
+
+const viewsShape = s.object({ custodians: s.record, unreachable: s.list(s.name, 64) });
 
 export interface ExportParts {
   homes: Homes;
   settings: Settings;
-  titles: Titles;
+  names: Names;
   /** Returns the devices, and the homes that custodians serve. */
   readAccount(signal: AbortSignal | undefined): Promise<{ devices: Device[]; homes: string[] }>;
 }
 
-const json = (value: unknown) => [utf8(`${JSON.stringify(value, null, 2)}\n`)];
-/** Senders choose the names, and the archive is unpacked on any system. */
-const safeName = (name: string) =>
-  name
-    .replace(/[^\p{L}\p{N}._ -]/gu, "_")
-    .slice(-48)
-    .replace(/^[\udc00-\udfff]|[. ]+$/g, "");
+/** The export of one home. */
+interface Part {
+  source: Source;
+  rows: Map<string, Row>;
+  /** Absent until the home has listed them, or has failed to. */
+  chats?: ListedChat[];
+}
+
+/** A promise that is awaited later, or never. */
+function early<T>(work: Promise<T>): Promise<T> {
+  work.catch(() => {});
+  return work;
+}
 
 export async function exportAccount(
   parts: ExportParts,
   sink: WritableStream<Uint8Array>,
   options: ExportOptions,
 ): Promise<ExportResult> {
-  const writer = sink.getWriter();
-  const stop = new AbortController();
-  const signal = AbortSignal.any([stop.signal, ...(options.signal ? [options.signal] : [])]);
+  const [writer, stop, cx] = [sink.getWriter(), new AbortController(), parts.homes.all[0]];
+  const unlinks = [options.signal, cx.closed].map((signal) =>
+    onAbort(signal, () => stop.abort(signal?.reason)),
+  );
   try {
-    const zip = new ZipWriter((bytes) => writer.write(bytes));
-    const result = await new Export(parts, zip, signal, options.onProgress).run();
+    const find = options.previous && (await openArchive(options.previous, cx, stop.signal));
+    const archive = new ArchiveWriter((bytes) => writer.write(bytes));
+    const result = await new Export(parts, archive, find, stop.signal, options).run();
     await writer.close();
     return result;
   } catch (error) {
     await writer.abort(error).catch(() => {});
     throw error;
   } finally {
+    for (const unlink of unlinks) unlink();
     stop.abort();
   }
 }
 
 class Export {
   readonly #parts: ExportParts;
-  readonly #zip: ZipWriter;
+  readonly #archive: ArchiveWriter;
+  readonly #find: FindFile | undefined;
   readonly #signal: AbortSignal;
+  readonly #limits: HomeLimits;
   readonly #onProgress: ExportOptions["onProgress"];
-  readonly #missing = new Map<string, QuorateError>();
-  readonly #skipped: ExportResult["skipped"] = [];
+  readonly #result: ExportResult = {
+    complete: false,
+    chats: 0,
+    subscriptions: 0,
+    missingHomes: [],
+    skipped: [],
+  };
   readonly #progress = { chatsDone: 0, chats: 0 };
+  /** The homes that are not finished. The first one is being written. */
+  #queue: Part[] = [];
 
   constructor(
     parts: ExportParts,
-    zip: ZipWriter,
+    archive: ArchiveWriter,
+    find: FindFile | undefined,
     signal: AbortSignal,
-    onProgress: ExportOptions["onProgress"],
+    { onProgress, homeLimits }: ExportOptions,
   ) {
     this.#parts = parts;
-    this.#zip = zip;
+    this.#archive = archive;
+    this.#find = find;
     this.#signal = signal;
     this.#onProgress = onProgress;
+    this.#limits = { ...(parts.homes.all.length > 1 ? LIMITS : NO_LIMITS), ...homeLimits };
   }
 
   async run(): Promise<ExportResult> {
-    const { homes } = this.#parts;
-    const listed = await homes.allRows(this.#signal);
-    for (const { home, error } of listed.missingHomes) this.#missing.set(home, error);
-    for (const { name } of homes.all.filter((cx) => cx.inbox.hasMore)) {
-      const item = "the chats that do not fit into the inbox";
-      this.#skipped.push({ home: name, item, code: "inbox_full" });
-    }
-    await this.#writeAccount();
+    const [{ homes }, signal, result] = [this.#parts, this.#signal, this.#result];
+    const readRows = async (cx: Context) => new Map(await cx.inbox.current(signal));
+    // An inbox that does not arrive fails by itself.
+    const inboxes = await askAll(homes.all, readRows, {
+      signal,
+      patienceMs: Infinity,
+      probeMs: PROBE_MS,
+    });
+    result.missingHomes.push(...inboxes.missingHomes);
+    const queue = (this.#queue = inboxes.answers.map(({ home, value }): Part => ({
+      source: new Source(home, signal, (untilMs) => this.#report(untilMs)),
+      rows: value,
+    })));
+    const listings = new Map(queue.map((part) => [part, early(this.#list(part))]));
+    await this.#attempt(undefined, "devices", () => this.#writeDevices());
 
-    // A subscriber is no member, and the messages of a public channel are not the account's data.
-    const rows = listed.rows.filter((row) => row.role !== "subscriber");
-    this.#progress.chats = rows.length;
-    const ahead = rows.slice(0, CHATS_AHEAD).map((row) => this.#begin(row));
-    let chats = 0;
-    for (const [at, row] of rows.entries()) {
+    // No home can hold up the account's own, or one that announces less data.
+    const rank = ({ source, chats }: Part) =>
+      source.cx.isOwn ? -1 : chats ? chats.length + messagesOf(chats) : Number.MAX_VALUE;
+    while (queue.length > 0) {
+      const part = queue.sort((a, b) => rank(a) - rank(b))[0]!;
       this.#report();
-      const [begun, next] = [ahead.shift()!, rows[at + CHATS_AHEAD]];
-      if (next) ahead.push(this.#begin(next));
-      await this.#attempt(row.home, `chat ${row.chat}`, async () => {
-        await this.#writeChat(row, await begun);
-        chats++;
-      });
-      this.#progress.chatsDone++;
-    }
-    this.#report();
-
-    const missingHomes = [...this.#missing].map(([home, error]) => ({ home, error }));
-    const skipped = this.#skipped;
-    const complete = missingHomes.length === 0 && skipped.length === 0;
-    const summary = {
-      account: homes.all[0].account,
-      madeMs: Date.now(),
-      complete,
-      chats,
-      missingHomes: missingHomes.map(({ home, error }) => ({ home, reason: error.message })),
-      skipped,
-    };
-    await this.#zip.add("export.json", json(summary));
-    await this.#zip.finish();
-    return { complete, chats, missingHomes, skipped };
-  }
-
-  async #writeAccount(): Promise<void> {
-    const { homes, settings, readAccount } = this.#parts;
-    await this.#attempt(undefined, "devices", async () => {
-      const account = await readAccount(this.#signal);
-      await this.#zip.add("devices.json", json(account.devices));
-      // An old trust file must not make an export look complete.
-      for (const home of account.homes) {
-        try {
-          homes.named(home);
-        } catch (error) {
-          this.#missing.set(home, error as QuorateError);
-        }
+      if (!part.chats) {
+        await Promise.race(
+          (part.source.cx.isOwn ? [part] : queue).map((each) => listings.get(each)),
+        );
+        continue;
       }
-    });
-    await this.#attempt(homes.ownName, "contacts and drafts", async () => {
-      const contacts = await this.#patiently(() => settings.contacts());
-      await this.#zip.add("contacts.json", json(contacts));
-      await this.#zip.add("drafts.json", json(Object.fromEntries(await settings.drafts())));
-    });
-  }
-
-  #begin(row: Row) {
-    const read = async () => {
-      const missing = this.#missing.get(row.home);
-      if (missing) throw missing;
-      const cx = await this.#parts.homes.of(row.chat, this.#signal);
-      const page = row.last > 0 ? await this.#page(cx, row.chat, row.first || 1) : undefined;
-      const { title, error } = await this.#parts.titles.entry(cx, row, false, this.#signal);
-      return { cx, page, title, titleError: error };
-    };
-    const begun = read();
-    begun.catch(() => {});
-    return begun;
-  }
-
-  async #writeChat(row: Row, { cx, page, title, titleError }: Begun): Promise<void> {
-    const { chat, home } = row;
-    const folder = `chats/${chat}`;
-    if (titleError)
-      this.#skipped.push({ home, item: `title of chat ${chat}`, code: titleError.code });
-    await this.#zip.add(`${folder}/chat.json`, json({ ...stateOf(row), title }));
-    const files = new Map<string, FileRef & { name: string }>();
-    const nextPage = (from: number) => this.#page(cx, chat, from);
-    async function* lines() {
-      for (
-        ;
-        page;
-        page = page.next && page.next <= row.last ? await nextPage(page.next) : undefined
-      ) {
-        for (const { epoch, content } of page.messages) {
-          const named = attachmentsOf(cx, chat, epoch, content);
-          for (const [field, id] of objectsOf(content)) {
-            const name = named.find((file) => file.id === id)?.name ?? field;
-            files.set(id, { chat, id, epoch, name });
-          }
-        }
-        yield utf8(page.messages.map((message) => `${JSON.stringify(message)}\n`).join(""));
-      }
+      await part.source.within(this.#limits, () => this.#writeHome(part, part.chats!));
+      queue.shift();
+      const { cx, error } = part.source;
+      if (error) result.missingHomes.push({ home: cx.name, error });
     }
-    await this.#zip.add(`${folder}/messages.jsonl`, lines());
-    for (const file of files.values()) {
-      await this.#attempt(home, `file ${file.id} of chat ${chat}`, () => this.#writeFile(cx, file));
-    }
+
+    result.complete = result.missingHomes.length === 0 && result.skipped.length === 0;
+    const reasons = result.missingHomes.map(({ home, error }) => ({ home, reason: error.message }));
+    const { account } = homes.all[0];
+    await this.#archive.add(
+      jsonFile("export.json", { account, madeMs: Date.now(), ...result, missingHomes: reasons }),
+    );
+    const missing_homes = Object.fromEntries(reasons.map(({ home, reason }) => [home, reason]));
+    if (!result.complete) await this.#archive.add(jsonFile("INCOMPLETE.json", { missing_homes }));
+    await this.#archive.finish(homes.all[0]);
+    return result;
   }
 
-  async #writeFile(cx: Context, file: FileRef & { name: string }): Promise<void> {
-    const open = async () => {
-      const rest = download(cx, file, 0, Infinity, this.#signal);
-      return { rest, first: (await rest.next()).value };
-    };
-    const opened = await this.#patiently(open).catch((error: unknown) => {
-      // A message can name a file that was deleted.
-      if (!hasCode(error, "not_found")) throw error;
+  async #list(part: Part): Promise<void> {
+    const listed = part.source.within(this.#limits, () => part.source.chats());
+    part.chats = await listed.catch((error: unknown) => {
+      part.source.giveUp(this.#survivable(error));
+      return [];
     });
-    if (!opened) return;
-    const { first, rest } = opened;
-    async function* all() {
-      if (first) yield first;
-      yield* rest;
-    }
-    await this.#zip.add(`chats/${file.chat}/files/${file.id}-${safeName(file.name)}`, all());
-    this.#report();
+    this.#progress.chats += part.chats.filter(({ kind }) => kind !== "settings").length;
   }
 
-  #page(cx: Context, chat: string, from: number) {
-    return this.#patiently(() => readPage(cx, chat, { from, limit: PAGE_MESSAGES }, this.#signal));
-  }
-
-  /** Waits while the account's release budget is exhausted. */
-  async #patiently<T>(work: () => Promise<T>): Promise<T> {
-    for (let waits = 0; ; waits++) {
+  async #writeDevices(): Promise<void> {
+    const { homes, readAccount } = this.#parts;
+    const account = await readAccount(this.#signal);
+    await this.#archive.add(jsonFile("devices.json", account.devices));
+    // An old trust file must not make an export look complete.
+    for (const home of new Set([homes.ownName, ...account.homes])) {
       try {
-        return await work();
+        homes.named(home);
       } catch (error) {
-        if (!hasKind(error, "limit") || waits >= WAITS_MAX) throw error;
-        const askedMs = (error as QuorateError).retryMs ?? 0;
-        const waitMs = Math.min(Math.max(askedMs, 250 * 2 ** waits), WAIT_MS_MAX);
-        this.#report(Date.now() + waitMs);
-        await sleep(waitMs, this.#signal);
+        this.#result.missingHomes.push({ home, error: error as QuorateError });
       }
     }
+  }
+
+  async #writeHome({ source, rows }: Part, chats: ListedChat[]): Promise<void> {
+    const { settings } = this.#parts;
+    const { name, isOwn } = source.cx;
+    const write = (what: string, open: Item["open"]) => this.#write(source, { what, open });
+    const states = [...rows.values()].map(stateOf);
+    await this.#archive.add(jsonFile(`homes/${name}/inbox.json`, states));
+    this.#result.subscriptions += states.filter(({ role }) => role === "subscriber").length;
+    if (states.filter(({ request }) => !request).length >= INBOX_CHATS_MAX)
+      this.#skip(source, "read marks and subscriptions beyond the inbox", "inbox_full");
+    if (isOwn) {
+      await write("contacts", async () =>
+        jsonFile("contacts.json", await source.patiently(() => settings.contacts())),
+      );
+      await write("drafts", async () =>
+        jsonFile(
+          "drafts.json",
+          Object.fromEntries(await source.patiently(() => settings.drafts())),
+        ),
+      );
+    }
+    await write("blocks", async () => {
+      const blocks = await source.get({ path: "/v1/blocks", access: NO_CHAT }, s.record);
+      return { path: `homes/${name}/blocks.json`, parts: [linesOf([blocks])] };
+    });
+
+    const listed = new Set(chats.map(({ id }) => id));
+    for (const { chat, role } of rows.values()) {
+      if (role !== "subscriber" && !listed.has(chat))
+        this.#skip(source, `chat ${chat}`, source.error?.code ?? "not_listed");
+    }
+    const begin = (chat: ListedChat) => early(this.#beginChat(source, chat, rows.get(chat.id)));
+    const ahead = chats.slice(0, CHATS_AHEAD).map(begin);
+    for (const [at, chat] of chats.entries()) {
+      const [begun, next] = [ahead.shift()!, chats[at + CHATS_AHEAD]];
+      if (next) ahead.push(begin(next));
+      await this.#attempt(source, `chat ${chat.id}`, async () => (await begun)());
+      if (chat.kind !== "settings") this.#progress.chatsDone++;
+      this.#report();
+    }
+    await this.#attempt(source, "the custodians' records", () => this.#writeCustodians(source));
+  }
+
+  /** Reads the first page of each of a chat's items. Returns the function that writes them. */
+  async #beginChat(source: Source, chat: ListedChat, row: Row | undefined) {
+    const { homes, names } = this.#parts;
+    await source.patiently(() => homes.accept(source.cx, chat.id, chat.genesis, source.signal));
+    const items = new ChatItems(source, chat, row);
+    const open = async (item: Item) => {
+      const file = this.#open(source, item);
+      await file.catch(() => {});
+      return { item, file };
+    };
+    const about = await open(items.about((account) => names.person(account)));
+    const [messages, deletions] = [await open(items.messages()), await open(items.deletions())];
+    const files = items.files();
+    await files.catch(() => {});
+    return async () => {
+      const isIntact = () => items.damaged.length === 0;
+      await this.#write(source, about.item, about.file);
+      const isWritten = await this.#write(source, messages.item, messages.file, isIntact);
+      if (isWritten && chat.kind !== "settings") this.#result.chats++;
+      for (const id of items.damaged)
+        this.#skip(source, `message ${id} of chat ${chat.id}`, "corrupt");
+      await this.#write(source, deletions.item, deletions.file);
+      await this.#attempt(source, `files of chat ${chat.id}`, async () => {
+        for await (const file of await files)
+          if (!(await this.#write(source, file))) source.charge();
+      });
+    };
+  }
+
+  /** Writes what each custodian stores about the account, and the keys it released to this home. */
+  async #writeCustodians(source: Source): Promise<void> {
+    const { name: home, account } = source.cx;
+    const call = { path: `/v1/accounts/${account}/statements`, access: NO_CHAT };
+    const { custodians, unreachable } = await source.get(call, viewsShape);
+    const names = s.list(s.name, 64)(Object.keys(custodians), "custodians");
+    await this.#archive.add({ path: `homes/${home}/account.json`, parts: [linesOf([custodians])] });
+    for (const name of unreachable) this.#skip(source, `custodian ${name}`, "unavailable");
+    for (const custodian of names) {
+      const call = {
+        path: `/v1/accounts/${account}/releases`,
+        query: { custodian },
+        access: NO_CHAT,
+      };
+      const path = `homes/${home}/key-releases-${custodian}.jsonl`;
+      // A home reports a custodian's failure as its own, but it has answered.
+      await this.#attempt(
+        source,
+        `key releases of custodian ${custodian}`,
+        async () => {
+          const file = await linesFile(path, source.pages(call, "releases", s.record, "from"));
+          await this.#add(source, file);
+        },
+        "unavailable",
+      );
+    }
+  }
+
+  async #open(source: Source, { version, open }: Item): Promise<ArchiveFile | undefined> {
+    source.signal.throwIfAborted();
+    return (
+      (version && (await this.#find?.(version, source.signal))) || abortable(open(), source.signal)
+    );
+  }
+
+  /** Returns whether the item was written without an error. */
+  #write(source: Source, item: Item, opened = this.#open(source, item), isIntact = () => true) {
+    return this.#attempt(source, item.what, async () => {
+      const file = await opened;
+      if (!file) return;
+      await this.#add(source, file);
+      if (item.version && isIntact()) this.#archive.noteVersion(item.version, file.path);
+    });
+  }
+
+  #add(source: Source, file: ArchiveFile): Promise<void> {
+    return this.#archive.add(file, (bytes) => {
+      source.credit(bytes);
+      this.#report();
+    });
   }
 
   /** Lists an item as skipped if it fails. A home that has stopped answering is not asked again. */
-  async #attempt(home: string | undefined, item: string, work: () => Promise<void>) {
+  async #attempt(
+    source: Source | undefined,
+    item: string,
+    work: () => Promise<void>,
+    ...itemCodes: string[]
+  ): Promise<boolean> {
     try {
-      const missing = home && this.#missing.get(home);
-      if (missing) throw missing;
       await work();
-    } catch (error) {
-      this.#signal.throwIfAborted();
-      if (!(error instanceof QuorateError) || hasKind(error, "signed_out")) throw error;
-      if (hasCode(error, "closed")) throw error;
-      if (home && hasKind(error, "offline")) this.#missing.set(home, error);
-      this.#skipped.push({ home, item, code: error.code });
+      return true;
+    } catch (cause) {
+      const error = this.#survivable(cause);
+      if (hasKind(error, "offline") && !hasCode(error, "corrupt", ...itemCodes))
+        source?.giveUp(error);
+      this.#skip(source, item, error.code);
+      return false;
     }
   }
 
-  #report(waitsUntilMs?: number): void {
-    this.#onProgress?.({ ...this.#progress, bytes: this.#zip.length, waitsUntilMs });
+  /** Throws what ends the whole export. Another home than the account's cannot cause that. */
+  #survivable(error: unknown): QuorateError {
+    this.#signal.throwIfAborted();
+    if (!(error instanceof QuorateError) || hasKind(error, "signed_out")) throw error;
+    return error;
   }
-}
 
-/** What is read of a chat before its turn. */
-interface Begun {
-  cx: Context;
-  page: Awaited<ReturnType<typeof readPage>> | undefined;
-  title: string;
-  titleError: QuorateError | undefined;
+  #skip(source: Source | undefined, item: string, code: string): void {
+    this.#result.skipped.push({ home: source?.cx.name, item, code });
+  }
+
+  #report(waitsUntilMs?: number): void {
+    const [part] = this.#queue;
+    if (!part) return;
+    const stop = ({ source }: Part) =>
+      source.giveUp(
+        s.invalid(`the export of home ${source.cx.name} was stopped`, "export_stopped"),
+      );
+    this.#onProgress?.({
+      ...this.#progress,
+      bytes: this.#archive.length,
+      home: part.source.cx.name,
+      waitsUntilMs,
+      skipHome: () => stop(part),
+      finish: () => this.#queue.forEach(stop),
+    });
+  }
 }

@@ -1,4 +1,4 @@
-// Writes a ZIP archive without compression, as a stream (PKWARE's APPNOTE 6.3).
+// Writes a ZIP archive without compression as a stream, and reads it again (PKWARE's APPNOTE 6.3).
 //
 // Sizes follow the data, so a file can end wherever its source fails.
 
@@ -89,4 +89,33 @@ export class ZipWriter {
     this.length += bytes.length;
     return this.#sink(bytes);
   }
+}
+
+/** Returns the files of an archive that {@link ZipWriter} has finished. It checks no content. */
+export async function readZip(zip: Blob): Promise<Map<string, Blob>> {
+  const view = async (from: number, to: number) =>
+    new DataView(await zip.slice(from, to).arrayBuffer());
+  const long = (bytes: DataView, at: number) => Number(bytes.getBigUint64(at, true));
+  // The end has 22 bytes. With ZIP64, a record of 56 and a locator of 20 precede it.
+  const end = await view(zip.size - 98, zip.size);
+  if (end.getUint32(76, true) !== 0x06054b50) throw new Error("the archive has no end");
+  const [length, start] =
+    end.getUint32(56, true) === 0x07064b50 && end.getUint32(0, true) === 0x06064b50
+      ? [long(end, 40), long(end, 48)]
+      : [end.getUint32(88, true), end.getUint32(92, true)];
+  const [directory, files] = [await view(start, start + length), new Map<string, Blob>()];
+  for (let at = 0; at < length;) {
+    const [nameLength, extraLength] = [28, 30].map((field) =>
+      directory.getUint16(at + field, true),
+    ) as [number, number];
+    const name = new TextDecoder().decode(new Uint8Array(directory.buffer, at + 46, nameLength));
+    const extra = at + 46 + nameLength;
+    const [size, offset] = extraLength
+      ? [long(directory, extra + 4), long(directory, extra + 20)]
+      : [directory.getUint32(at + 24, true), directory.getUint32(at + 42, true)];
+    const from = offset + 30 + nameLength;
+    files.set(name, zip.slice(from, from + size));
+    at = extra + extraLength;
+  }
+  return files;
 }

@@ -2,10 +2,17 @@
 
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { setTimeout } from "node:timers/promises";
-import { loadIdentity } from "../../src/accounts/deployment.ts";
+import { setTimeout as sleep } from "node:timers/promises";
+import { IDENTITY, loadIdentity } from "../../src/accounts/deployment.ts";
 import { accountId, chatId, statementHash } from "../../src/core/statement.ts";
-import { type Change, type FromHomes, Quorate, memoryStore } from "../../src/index.ts";
+import {
+  type Change,
+  type ExportProgress,
+  type FromHomes,
+  type Session,
+  Quorate,
+  memoryStore,
+} from "../../src/index.ts";
 import {
   ACCOUNT,
   type Asked,
@@ -32,17 +39,31 @@ const hangs = () => new Promise(() => {});
 const refuses = () => Promise.reject(new TypeError("connection refused"));
 const missing = ({ missingHomes }: FromHomes) => missingHomes.map(({ home }) => home);
 
+const BUDGET = { keys: 2048, keys_per_hour: 1024, extra: [] };
+
+/** Returns the entries of `GET /v1/chats` for these rows. */
+const listed = (...rows: ReturnType<typeof row>[]) =>
+  rows
+    .filter(({ role }) => role !== "subscriber")
+    .map(({ chat: id, genesis, last: messages }) => {
+      return { id, genesis, messages, deleted: 0, epochs: 1, created_ms: 1, public: false };
+    })
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+
 /** A home with these rows, and one message in each chat. */
 const honest =
   (...rows: ReturnType<typeof row>[]): Answer =>
   ({ path, body }) => {
     if (path === "/v1/sync") return inbox(...rows);
-    if (path === "/v1/chats") return { id: chatId(body.genesis.payload) };
+    if (path === "/v1/chats")
+      return body ? { id: chatId(body.genesis.payload) } : { chats: listed(...rows) };
+    if (path.endsWith("/releases")) return { releases: [], budget: BUDGET };
     if (path === "/v1/status" || path.startsWith("/v1/blocks")) return {};
     const { genesis } = rows.find(({ chat }) => path.includes(chat)) ?? {};
     if (body?.messages) return { messages: [{ id: 2, revision: 0, at_ms: 1 }] };
     if (!genesis) return problem(404, "not_found");
     if (path.endsWith("/head")) return { genesis };
+    if (/\/(members|deletions|objects)$/.test(path)) return { [path.split("/").at(-1)!]: [] };
     if (path.endsWith("/messages")) return { messages: [stored()] };
     if (path.includes("/messages/")) return stored({ id: Number(path.split("/").at(-1)) });
     if (!path.endsWith("/search")) return { epochs: 1 };
@@ -79,7 +100,7 @@ async function withChain(homes = ["ae", "us"]) {
     (rest: Answer): Answer =>
     async (request) => {
       const { path, body, query } = request;
-      if (!path.startsWith("/v1/accounts/")) return rest(request);
+      if (!/^\/v1\/accounts\/.*statements$/.test(path)) return rest(request);
       if (body) {
         const next = { number: 1, hash: statementHash(body.statement.payload) };
         return { acks: await acks({ account }, next) };
@@ -89,7 +110,8 @@ async function withChain(homes = ["ae", "us"]) {
         ...tip,
         statements,
         acks: await acks({ account }, tip),
-        custodians: { ch: { homes } },
+        custodians: { ch: { homes }, is: { homes }, sg: { homes: [...homes, "invented"] } },
+        unreachable: [],
       };
     };
   return { account, store, serving };
@@ -163,14 +185,14 @@ test("an invite link cannot send a chat to another home", async (t) => {
 
 test("a dialogue at another home counts only if custodians know it", async (t) => {
   const dialogue = chatAt("us", { dialogue: { with: ACCOUNT } }, OTHER);
-  const listed = honest(row({ ...dialogue, kind: "dialogue", partner: OTHER }));
+  const having = honest(row({ ...dialogue, kind: "dialogue", partner: OTHER }));
   const signedBy = (chat: string, names: string[]) =>
     session(t, {
       ae: honest(),
       us: async (request) =>
         request.path.endsWith("/head")
           ? { genesis: dialogue.genesis, acks: await acks({ chat }, TIP, names) }
-          : listed(request),
+          : having(request),
     });
   const real = await signedBy(dialogue.chat, ["ch", "sg"]);
   assert.equal((await real.me.dialogue(OTHER)).id, dialogue.chat);
@@ -249,10 +271,10 @@ test("a home gets the blocks that it lacks, and cannot spread its own", async (t
   // The first list of `us` is malformed, so a later call has to try again.
   await me.inbox();
   const wasAsked = () => at("us").some(({ path }) => path === "/v1/blocks");
-  for (let round = 0; round < 500 && !wasAsked(); round++) await setTimeout(10);
+  for (let round = 0; round < 500 && !wasAsked(); round++) await sleep(10);
   homes.us = blocking(common, invented);
   for (let round = 0; round < 500 && changed("us").length === 0; round++) {
-    await Promise.all([me.inbox(), setTimeout(10)]);
+    await Promise.all([me.inbox(), sleep(10)]);
   }
   assert.deepEqual([changed("ae"), changed("us")], [[], [OTHER]]);
 });
@@ -293,30 +315,279 @@ test("changes name a home that is down, go on at the other, and resume", async (
   assert.deepEqual(missing(await me.chats()), []);
 });
 
-test("an export names a home that the trust file lacks, and what it could not read", async (t) => {
-  const file = "f1".repeat(16);
-  const content = { file_name: "..\\..:a.txt", "quorate:files": { file } };
-  const exportOf = async (served: string[], range: () => Response) => {
-    const { account, store, serving } = await withChain(served);
-    const us: Answer = (request) => {
-      if (request.path.endsWith("/messages")) return { messages: [stored({ content })] };
-      if (request.path.endsWith(file)) return { length: 5, epoch: 0, account };
-      return request.path.endsWith("/content") ? range() : honest(row(US))(request);
-    };
-    const homes = { ae: serving(honest(row())), us };
-    return exported((await session(t, homes, account, store)).me);
+test("a home gets the words of a search only after this device has used it", async (t) => {
+  const homes = { ae: honest(row()), us: honest(row(US)) };
+  const { me, at, store } = await session(t, homes);
+  await me.inbox({ previews: true });
+  await me.chat(US.chat).history();
+  await me.chat(US.chat).markRead();
+  await me.setBlocked(OTHER, true);
+  assert.equal((await me.search("x", { chats: [US.chat] })).hits.length, 1);
+  assert.equal((await me.search("x", { home: "us" })).hits.length, 1);
+  const { hits, complete, unusedHomes } = await me.search("secret");
+  assert.deepEqual([hits.length, complete, unusedHomes], [1, false, ["us"]]);
+  assert.ok(at("us").every(({ body }) => body.words !== "secret"));
+
+  await me.search("x", { includeHomes: ["us"] });
+  const devices = [await session(t, homes, ACCOUNT, store)];
+  for (const use of [
+    (me) => me.chat(US.chat).accept(),
+    (me) => me.chat(US.chat).send({ text: "x" }),
+    (me) => me.createGroup("x", { home: "us" }),
+  ] satisfies ((me: Session) => unknown)[]) {
+    devices.push(await session(t, homes));
+    await use(devices.at(-1)!.me);
+  }
+  for (const { me } of devices) {
+    const { hits, complete } = await me.search("x");
+    assert.deepEqual([hits.length, complete], [2, true]);
+  }
+});
+
+test("a home can neither prolong a search nor displace the hits of another", async (t) => {
+  const hits = [9, 8].map((id) => ({ id, epoch: 0, stored_ms: 2 ** 50 }));
+  let step = 1000;
+  const us: Answer = async (request) => {
+    if (!request.path.endsWith("/search")) return honest(row(US))(request);
+    await sleep(100);
+    const found = request.body.words === "many" ? hits : [];
+    return { hits: found, skipped: [], keys_fetched: 0, next: `0:${step--}` };
   };
-  const answers = [problem(429, "release_budget"), new Response("hello")];
-  const whole = await exportOf(["ae", "us"], () => answers.shift()!);
-  assert.deepEqual([whole.complete, whole.chats], [true, 2]);
-  assert.equal(whole.files[`chats/${US.chat}/files/${file}-.._a.txt`], "hello");
-  const stale = await exportOf(["ae", "us", "eu"], () => new Response("hello"));
-  assert.deepEqual([stale.complete, missing(stale)], [false, ["eu"]]);
-  const cut = await exportOf(["ae", "us"], () => new Response("he"));
+  const { me } = await session(t, { ae: honest(row()), us });
+  const endless = await me.search("x", { includeHomes: ["us"], timeoutMs: 500 });
+  assert.ok(step > 990);
   assert.deepEqual(
-    [cut.complete, JSON.parse(cut.files["export.json"]!).skipped],
-    [false, [{ home: "us", item: `file ${file} of chat ${US.chat}`, code: "malformed_answer" }]],
+    [endless.hits.length, endless.complete, endless.skipped, missing(endless)],
+    [1, false, [{ chat: US.chat, code: "home_slow" }], []],
   );
+  const crowded = await me.search("many", { limit: 2 });
+  assert.ok(crowded.hits.some(({ message }) => message.chat === CHAT));
+});
+
+test("a home whose every answer takes two seconds is not missing", async (t) => {
+  const us: Answer = (request) => sleep(2_000).then(() => honest(row(US))(request));
+  const { me } = await session(t, { ae: honest(row()), us });
+  const found = await me.search("x", { includeHomes: ["us"] });
+  assert.deepEqual([found.hits.length, found.complete], [2, true]);
+});
+
+test("no home can keep a revocation from the others, by a refusal or a false time", async (t) => {
+  const date = new Date(Date.now() + 3_600_000).toUTCString();
+  for (const refused of [() => true, ({ body }: Asked) => !!body]) {
+    const { account, store, serving } = await withChain();
+    const ae: Answer = async (request) =>
+      refused(request)
+        ? problem(403, "forbidden")
+        : Response.json(await serving(honest())(request), { headers: { date } });
+    const { me, at } = await session(t, { ae, us: serving(honest()) }, account, store);
+    assert.deepEqual(missing(await me.revokeDevice(OTHER)), ["ae"]);
+    assert.ok(JSON.parse(at("us").at(-1)!.body.statement.payload).statement.at_ms <= Date.now());
+  }
+});
+
+test("an account whose home was removed chooses where a dialogue is stored", async (t) => {
+  const store = memoryStore();
+  const removed = {
+    ...store,
+    get: async (name: string) =>
+      name === IDENTITY
+        ? { ...((await store.get(name)) as object), home: "gone" }
+        : store.get(name),
+  };
+  const { me, at } = await session(t, { ae: honest(), us: honest() }, ACCOUNT, removed);
+  await assert.rejects(me.dialogue(OTHER), { code: "unknown_home" });
+  await me.dialogue(OTHER, { home: "us" });
+  assert.equal(JSON.parse(at("us").at(-1)!.body.genesis.payload).genesis.home, "us");
+});
+
+const FILE = "f1".repeat(16);
+const FAR_MESSAGES = `chats/${US.chat}/messages.jsonl`;
+
+/** Opens a session whose homes are honest, except where `changed` gives an answer. */
+async function exporting(t: TestContext, changed: Answer, served?: string[]) {
+  const { account, store, serving } = await withChain(served);
+  const home =
+    (own: ReturnType<typeof row>): Answer =>
+    async (request) =>
+      (await changed(request)) ?? serving(honest(own))(request);
+  return session(t, { ae: home(row()), us: home(row(US)) }, account, store);
+}
+const atUs = ({ host, path }: Asked, end: string) => host === "us.test" && path.endsWith(end);
+/** Gives the chat at `us` a file that no message names. */
+const withFile =
+  (range: () => Response): Answer =>
+  (request) => {
+    if (atUs(request, "/objects")) return { objects: [{ id: FILE, epoch: 0 }] };
+    if (atUs(request, FILE)) return { length: 5, epoch: 0, account: OTHER, name: "..\\a:b.txt" };
+    return atUs(request, "/content") ? range() : undefined;
+  };
+
+test("an export names a home that the trust file lacks, and what it could not read", async (t) => {
+  const exportOf = async (changed: Answer, served?: string[]) =>
+    exported((await exporting(t, changed, served)).me);
+  const answers = [problem(429, "release_budget"), new Response("hello")];
+  const whole = await exportOf(withFile(() => answers.shift()!));
+  assert.deepEqual(
+    [whole.complete, whole.chats, whole.files["INCOMPLETE.json"]],
+    [true, 2, undefined],
+  );
+  assert.equal(whole.files[`chats/${US.chat}/files/${FILE}-.._a_b.txt`], "hello");
+  const stale = await exportOf(() => undefined, ["ae", "us", "eu"]);
+  assert.deepEqual([stale.complete, missing(stale)], [false, ["eu"]]);
+  assert.ok(JSON.parse(stale.files["INCOMPLETE.json"]!).missing_homes.eu);
+
+  const lacks = async (item: string, code: string, changed: Answer) => {
+    const result = await exportOf(changed);
+    const { complete, skipped } = JSON.parse(result.files["export.json"]!);
+    assert.deepEqual(
+      [complete, skipped, missing(result)],
+      [false, [{ home: "us", item, code }], []],
+    );
+    return result;
+  };
+  const answering =
+    (end: string, answer: () => unknown): Answer =>
+    (request) =>
+      atUs(request, end) ? answer() : undefined;
+  await lacks(
+    `file ${FILE} of chat ${US.chat}`,
+    "malformed_answer",
+    withFile(() => new Response("he")),
+  );
+  await lacks(
+    `chat ${US.chat}`,
+    "not_listed",
+    answering("/chats", () => ({ chats: [] })),
+  );
+  await lacks(
+    `chat ${US.chat}`,
+    "closed",
+    answering("/messages", () => problem(400, "closed")),
+  );
+  const nested = `{"messages":[{"id":1,"content":${"[".repeat(1e5)}${"]".repeat(1e5)}}]}`;
+  await lacks(
+    `chat ${US.chat}`,
+    "malformed_answer",
+    answering("/messages", () => new Response(nested)),
+  );
+  await lacks("key releases of custodian is", "unavailable", (request) =>
+    atUs(request, "/releases") && request.query.get("custodian") === "is"
+      ? problem(503, "unavailable")
+      : undefined,
+  );
+  const damaged = await lacks(`message 1 of chat ${US.chat}`, "corrupt", (request) => {
+    if (atUs(request, "/chats")) return { chats: listed(row({ ...US, last: 2 })) };
+    if (!atUs(request, "/messages")) return undefined;
+    return request.query.get("from") === "1"
+      ? problem(500, "corrupt")
+      : { messages: [stored({ id: 2 })] };
+  });
+  assert.equal(JSON.parse(damaged.files[FAR_MESSAGES]!).id, 2);
+});
+
+test("an export has chats outside the inbox, subscriptions and exact numbers", async (t) => {
+  const channel = row({ ...chatAt("us", "channel", OTHER), kind: "channel", role: "subscriber" });
+  const line = '{"id":1,"n":9007199254740993,"text":"\\" 12345678901234567 \\\\","f":-1.5}';
+  const { me } = await exporting(t, (request) => {
+    if (atUs(request, "/sync")) return inbox(channel);
+    return atUs(request, "/messages") ? new Response(`{"messages":[${line}]}`) : undefined;
+  });
+  const { complete, chats, subscriptions, files } = await exported(me);
+  assert.deepEqual([complete, chats, subscriptions], [true, 2, 1]);
+  assert.equal(files[FAR_MESSAGES], `${line}\n`);
+  assert.equal(JSON.parse(files["homes/us/inbox.json"]!)[0].id, channel.chat);
+});
+
+test("a home cannot stall an export with endless pages, data or waits", async (t) => {
+  const endless =
+    (host: string, text: string | undefined): Answer =>
+    ({ host: at, path, query }) => {
+      if (at !== host) return undefined;
+      if (path === "/v1/chats")
+        return { chats: listed(row({ ...(at === "us.test" && US), last: 2 ** 40 })) };
+      if (!path.endsWith("/messages")) return undefined;
+      const id = Number(query.get("from"));
+      return { messages: text ? [stored({ id, content: { text } })] : [], next: id + 1 };
+    };
+  const waiting: Answer = (request) =>
+    atUs(request, "/messages") ? problem(429, "account_budget", { retry_ms: 1e6 }) : undefined;
+  const onProgress = ({ waitsUntilMs, skipHome }: ExportProgress) => waitsUntilMs && skipHome();
+  for (const [home, reason, changed, options] of [
+    ["us", /pages have no data/, endless("us.test", undefined), {}],
+    [
+      "ae",
+      /used up its data/,
+      endless("one.test", "x".repeat(1e4)),
+      { homeLimits: { bytes: 1e5 } },
+    ],
+    ["us", /used up its time/, waiting, { homeLimits: { ms: 2_000 } }],
+    ["us", /was stopped/, waiting, { onProgress }],
+  ] as const) {
+    const result = await exported((await exporting(t, changed)).me, options);
+    assert.deepEqual([result.complete, missing(result)], [false, [home]]);
+    assert.match(result.missingHomes[0]!.error.message, reason);
+    assert.match(
+      result.files[`chats/${home === "us" ? CHAT : US.chat}/messages.jsonl`]!,
+      /"text":"x"/,
+    );
+  }
+});
+
+test("an export continues an earlier one, and reads only what is missing, changed or damaged", async (t) => {
+  let changed: Answer = withFile(() => new Response("hello"));
+  const { me, at } = await exporting(t, (request) => changed(request));
+  /** Returns the homes that were asked for content. */
+  const continued = async (zip: Buffer) => {
+    const before = { ae: at("ae").length, us: at("us").length };
+    const result = await exported(me, { previous: new Blob([zip as Uint8Array<ArrayBuffer>]) });
+    const asked = (["ae", "us"] as const).filter((home) =>
+      at(home)
+        .slice(before[home])
+        .some(({ path }) => /\/(messages|content)/.test(path)),
+    );
+    assert.deepEqual([result.complete, result.chats], [true, 2]);
+    assert.ok(Object.values(result.files).includes("hello"));
+    return { ...result, asked };
+  };
+  const half = await exported(me, { onProgress: ({ home, finish }) => home === "us" && finish() });
+  assert.deepEqual([half.chats, missing(half)], [1, ["us"]]);
+  const whole = await continued(half.zip);
+  assert.deepEqual(whole.asked, ["us"]);
+  const again = await continued(whole.zip);
+  assert.deepEqual([again.asked, again.files[FAR_MESSAGES]], [[], whole.files[FAR_MESSAGES]]);
+
+  const altered = (text: string) => {
+    const zip = Buffer.from(whole.zip);
+    zip[zip.lastIndexOf(text)]! ^= 1;
+    return zip;
+  };
+  assert.deepEqual((await continued(altered("hello"))).asked, ["us"]);
+  await assert.rejects(continued(altered("made_ms")), { code: "export_changed" });
+  await assert.rejects(continued(whole.zip.subarray(0, -1)), { code: "export_changed" });
+  const same = changed;
+  changed = (request) =>
+    atUs(request, "/sync") ? inbox(row({ ...US, position: "1.1.0.00000000" })) : same(request);
+  assert.deepEqual((await continued(whole.zip)).asked, ["us"]);
+});
+
+test("an estimate counts the wait for a quorum's budgets, and needs no key", async (t) => {
+  const estimate = async (extra: (device: string) => object[]) => {
+    const { me, at } = await exporting(t, (request) => {
+      if (atUs(request, "/chats")) return { chats: [{ ...listed(row(US))[0], epochs: 5120 }] };
+      if (!atUs(request, "/releases")) return undefined;
+      const keys = request.query.get("custodian") === "sg" ? 0 : 2048;
+      return { releases: [], budget: { ...BUDGET, keys, extra: extra(me.device) } };
+    });
+    const result = await me.estimateExport();
+    assert.ok(at("us").every(({ grant }) => !grant?.chats.length));
+    return result;
+  };
+  const allowed = (export_device: string) => [{ export_device, keys: 9000, keys_per_hour: 0 }];
+  const slow = await estimate(() => allowed(OTHER));
+  assert.deepEqual([slow.chats, slow.keys, Math.round(slow.durationMs / 60_000)], [2, 5121, 180]);
+  assert.match(slow.askOfficers[0]!, /propose ch .* allow-export .* --keys 6656$/);
+  const quick = await estimate(allowed);
+  assert.deepEqual([quick.durationMs, quick.askOfficers], [quick.transferMs, []]);
 });
 
 test("an address is never guessed to be that of one of several homes", async () => {

@@ -64,16 +64,29 @@ test("a file store keeps keys private, and takes over the lock of a dead process
   assert.deepEqual(readdirSync(dir), ["notes.txt"]);
 });
 
-test("the SDK bundles for a browser into 45 kB", async (t) => {
-  const entryPoints = [join(import.meta.dirname, "../../src/index.ts")];
-  const { outputFiles } = await build({
-    entryPoints,
+test("a browser loads 45 kB of the SDK, and the export only when it is used", async (t) => {
+  const { outputFiles, metafile } = await build({
+    absWorkingDir: join(import.meta.dirname, "../.."),
+    entryPoints: ["src/index.ts"],
+    outdir: "out",
     bundle: true,
+    splitting: true,
     minify: true,
     format: "esm",
+    metafile: true,
     write: false,
   });
-  const { length } = gzipSync(outputFiles[0]!.contents);
+  const loaded = new Set(["out/index.js"]);
+  for (const name of loaded) {
+    for (const { path, kind } of metafile.outputs[name]!.imports)
+      if (kind === "import-statement") loaded.add(path);
+  }
+  let length = 0;
+  for (const [name, { inputs }] of Object.entries(metafile.outputs)) {
+    const { contents } = outputFiles.find(({ path }) => path.endsWith(name))!;
+    if (loaded.has(name)) length += gzipSync(contents).length;
+    else assert.ok(Object.keys(inputs).every((input) => input.startsWith("src/export/")));
+  }
   t.diagnostic(`${length} bytes with gzip`);
   assert.ok(length <= 45_000);
 });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { crc32 } from "node:zlib";
-import type { Session } from "../../src/index.ts";
+import type { ExportOptions, Session } from "../../src/index.ts";
 
 /** Reads a small archive without compression by its central directory, and checks each file. */
 export function unzip(zip: Buffer): Map<string, Buffer> {
@@ -18,10 +18,14 @@ export function unzip(zip: Buffer): Map<string, Buffer> {
   return files;
 }
 
-/** Returns the result of an export, and the text of each file. */
-export async function exported(me: Session) {
+/** Returns the result of an export, its bytes, and the text of each file. */
+export async function exported(me: Session, options?: ExportOptions) {
   const parts: Uint8Array[] = [];
-  const result = await me.export(new WritableStream({ write: (part) => void parts.push(part) }));
-  const files = [...unzip(Buffer.concat(parts))].map(([name, bytes]) => [name, String(bytes)]);
-  return { ...result, files: Object.fromEntries(files) as Record<string, string> };
+  const result = await me.export(
+    new WritableStream({ write: (part) => void parts.push(part) }),
+    options,
+  );
+  const zip = Buffer.concat(parts);
+  const files = [...unzip(zip)].map(([name, bytes]) => [name, String(bytes)]);
+  return { ...result, zip, files: Object.fromEntries(files) as Record<string, string> };
 }

@@ -19,6 +19,8 @@ function sentence(text: string): string {
 
 /** Says what failed and what to do next. */
 export function explain(error: unknown): string {
+  if (isKind(error, "offline") && error.code === "home_slow")
+    return `The server of the region ${regionOf(error.home ?? "")} is slow. Try again.`;
   if (isKind(error, "offline", "unknown_outcome") && error.home && homes.length > 1)
     return `The server of the region ${regionOf(error.home)} does not answer. Try again later.`;
   if (isKind(error, "offline")) return "The server does not answer. Check your connection.";

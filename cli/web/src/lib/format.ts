@@ -34,6 +34,14 @@ export function size(bytes: number): string {
   return `${value.toFixed(step && value < 10 ? 1 : 0)} ${["bytes", "kB", "MB", "GB", "TB"][step]}`;
 }
 
+/** Returns a rough length of time. */
+export function duration(ms: number): string {
+  const minutes = Math.ceil(ms / 60_000);
+  if (minutes <= 1) return "a minute or less";
+  const hours = Math.round(minutes / 60);
+  return `about ${minutes < 120 ? count(minutes, "minute") : hours < 48 ? count(hours, "hour") : count(Math.round(hours / 24), "day")}`;
+}
+
 export const count = (n: number, noun: string): string =>
   `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
 

@@ -1,6 +1,7 @@
 import { shortId, NameChangedError, type Chat } from "@quorate/sdk";
+import { useState } from "preact/hooks";
 import { isKind } from "../../lib/errors.ts";
-import { regionOf } from "../../lib/regions.ts";
+import { homeNamed, homes, regionOf } from "../../lib/regions.ts";
 import { loadChats } from "../../state/inbox.ts";
 import { reloadPerson } from "../../state/people.ts";
 import { openChat } from "../../state/route.ts";
@@ -48,23 +49,44 @@ async function enter(opening: Promise<Chat>, close: () => void): Promise<void> {
   openChat(id);
 }
 
-async function enterDialogue(account: string, close: () => void): Promise<void> {
-  await enter(me().dialogue(account), close).catch((error: unknown) => {
+async function enterDialogue(account: string, home: string, close: () => void): Promise<void> {
+  await enter(me().dialogue(account, { home }), close).catch((error: unknown) => {
     if (!isKind(error, "offline") || error.code !== "home_missing") throw error;
     const text = `The region ${regionOf(error.home ?? "")} does not answer. If you have a chat with this person there, you will have two.`;
     confirmAction("Start a new chat?", text, "Start it anyway", () =>
-      enter(me().dialogue(account, { evenIfMissing: true }), close),
+      enter(me().dialogue(account, { home, evenIfMissing: true }), close),
     );
   });
 }
 
-export function openNewChat(): void {
-  openDialog((close) => (
+export const openNewChat = (): void => void openDialog((close) => <NewChat close={close} />);
+
+function NewChat({ close }: { close: () => void }) {
+  const [home, setHome] = useState(me().home);
+  return (
     <Dialog title="New chat" onClose={close}>
+      {!homeNamed(me().home) && (
+        <fieldset class="choices">
+          <legend>Your region is no longer offered. Choose where a new chat is stored.</legend>
+          {homes.map(({ name }) => (
+            <label key={name}>
+              <input
+                type="radio"
+                name="home"
+                checked={home === name}
+                onChange={() => setHome(name)}
+              />
+              {regionOf(name)}
+            </label>
+          ))}
+        </fieldset>
+      )}
       <Form
         inline
         submit="Start chat"
-        action={(field) => withAccount(field("who"), (account) => enterDialogue(account, close))}
+        action={(field) =>
+          withAccount(field("who"), (account) => enterDialogue(account, home, close))
+        }
       >
         <Field label="Username" name="who" placeholder="@name" verbatim required autofocus />
       </Form>
@@ -72,7 +94,7 @@ export function openNewChat(): void {
       <Form
         inline
         submit="Create group"
-        action={(field) => enter(me().createGroup(field("title")), close)}
+        action={(field) => enter(me().createGroup(field("title"), { home }), close)}
       >
         <Field label="Group name" name="title" maxLength={128} required />
       </Form>
@@ -81,7 +103,7 @@ export function openNewChat(): void {
         <Field label="Invite link" name="link" verbatim required />
       </Form>
     </Dialog>
-  ));
+  );
 }
 
 export function JoinDialog({ link, close }: { link: string; close: () => void }) {

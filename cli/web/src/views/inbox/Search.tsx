@@ -1,7 +1,7 @@
 import type { ChatState, SearchHit } from "@quorate/sdk";
 import { useEffect, useState } from "preact/hooks";
 import { count, recent } from "../../lib/format.ts";
-import { regionsOf } from "../../lib/regions.ts";
+import { regionOf, regionsOf } from "../../lib/regions.ts";
 import { onChange } from "../../state/changes.ts";
 import { chats, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
@@ -16,10 +16,13 @@ export interface Query {
   /** Limits the search to one chat. */
   chat?: string | undefined;
   limit?: number;
+  includeHomes?: string[];
+  timeoutMs?: number;
 }
 
 const FIRST_HITS = 50;
 const MAX_HITS = 800;
+const LONG_SEARCH_MS = 10 * 60_000;
 
 export function SearchResults({
   query,
@@ -28,11 +31,17 @@ export function SearchResults({
   query: Query;
   setQuery: (query: Query) => void;
 }) {
-  const { words, chat, limit = FIRST_HITS } = query;
+  const { words, chat, limit = FIRST_HITS, includeHomes, timeoutMs } = query;
   const search = useLoad(
     async (signal) => ({
       query,
-      ...(await me().search(words, { chats: chat ? [chat] : undefined, limit, signal })),
+      ...(await me().search(words, {
+        chats: chat ? [chat] : undefined,
+        limit,
+        includeHomes,
+        timeoutMs,
+        signal,
+      })),
     }),
     [query],
   );
@@ -70,12 +79,31 @@ export function SearchResults({
             ` ${count(result.skipped.length, "chat")} could not be searched.`}
           {!!result?.missingHomes.length &&
             ` Chats in ${regionsOf(result.missingHomes)} could not be searched.`}
+          {!!result?.unusedHomes.length &&
+            ` Left out the chats of ${regionsOf(result.unusedHomes.map((home) => ({ home })))}, which you have not used on this device. A search shows your words to its server.`}
         </p>
-        {result?.hits.length === limit && limit < MAX_HITS && (
+        {result && result.hits.length >= limit && limit < MAX_HITS && (
           <button class="button quiet" onClick={() => setQuery({ ...query, limit: limit * 4 })}>
             Find more
           </button>
         )}
+        {!timeoutMs && result?.skipped.some(({ code }) => code === "home_slow") && (
+          <button
+            class="button quiet"
+            onClick={() => setQuery({ ...query, timeoutMs: LONG_SEARCH_MS })}
+          >
+            Search longer
+          </button>
+        )}
+        {result?.unusedHomes.map((home) => (
+          <button
+            key={home}
+            class="button quiet"
+            onClick={() => setQuery({ ...query, includeHomes: [home] })}
+          >
+            Always search {regionOf(home)}
+          </button>
+        ))}
         {(chat ?? open) && (
           <button
             class="button quiet"
