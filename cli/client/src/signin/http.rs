@@ -58,7 +58,8 @@ impl Url {
     ) -> Result<Response<Bytes>, Failure> {
         let sent = tokio::time::timeout(REPLY_WAIT, Box::pin(self.exchange(body))).await;
         sent.unwrap_or_else(|_| Err("no answer in time".into())).map_err(|e| {
-            let what = format!("cannot reach the sign-in service at {}: {e}", self.host);
+            let address = self.uri.authority().map_or("", |authority| authority.as_str());
+            let what = format!("cannot reach the sign-in service at {address}: {e}");
             let next = "check that `quorate identity serve` runs there, and run the command again";
             Failure::new(Exit::Unavailable, "sign_in_unreachable", what, next)
         })

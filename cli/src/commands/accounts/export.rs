@@ -30,6 +30,7 @@ use quorate_protocol::api::sync::MARKED_CHATS_MAX;
 use quorate_protocol::api::{ChainQuery, Chat, ChatKindName, GetAccountChain, Member};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
+use quorate_review::counted;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -209,7 +210,7 @@ pub async fn write(path: &Path, limits: HomeLimits, context: &Context) -> Comman
         "missing_homes": names_of(&missing),
     });
     context.show(&value, || {
-        format!("Exported {chats} chats to {} ({files} files)", path.display())
+        format!("Exported {} to {} ({files} files)", counted(chats, "chat"), path.display())
             + &list("Skipped", skipped.iter())
     })?;
     let next = "once client.toml lists these homes and they answer, run the same command again; it keeps the finished chats. For a home with much data, raise --seconds-per-home or --megabytes-per-home";

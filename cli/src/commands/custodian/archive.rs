@@ -5,10 +5,12 @@ use crate::commands::operator::{ask_each, operate};
 use crate::output::plain;
 use crate::progress::Progress;
 use quorate_client::exit::{CommandResult, Exit};
+use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_protocol::api::archive::{
     ArchiveState, ArchiveTarget, ArchiveView, GetArchive, SetArchiveTarget, VerifiedBundles,
     VerifyArchive,
 };
+use quorate_review::counted;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ArchiveCommand {
@@ -75,15 +77,13 @@ fn describe(view: &ArchiveView) -> String {
     let ArchiveView { entries, cosigned, archived, .. } = view;
     let (url, hours) = (plain(view.url.as_deref().unwrap_or_default()), view.keep_hours);
     let state = match view.state {
-        ArchiveState::Off => {
-            format!("The archive is off. No entry of the {entries} is in a bucket")
-        }
+        ArchiveState::Off => "The archive is off. No entry is in a bucket".into(),
         ArchiveState::Stopping => {
             format!("The archive is stopping. {archived} entries have yet to come back from {url}")
         }
         ArchiveState::On => format!(
             "{archived} of {entries} entries are archived in {url}\n\
-             An entry stays on the nodes for {} hours, and until every witness has cosigned it. They have cosigned {cosigned}",
+             Entries leave the nodes in full bundles of {BUNDLE_ENTRIES}, after {} hours, and once every witness has cosigned them. The witnesses have cosigned {cosigned}",
             hours.unwrap_or_default()
         ),
     };
@@ -114,8 +114,8 @@ async fn verify(custodian: &str, context: &Context) -> CommandResult {
         }
     }
     progress.end();
-    let (bundles, bad) = (all.end, all.problems.len());
-    let text = format!("Read the files of {bundles} bundles. Missing or damaged: {bad}");
+    let (bundles, bad) = (counted(all.end, "bundle"), all.problems.len());
+    let text = format!("Read the files of {bundles}. Missing or damaged: {bad}");
     context.show(&all, || with_problems(text, &all.problems))?;
     Ok(if bad == 0 { Exit::Ok } else { Exit::Partial })
 }

@@ -127,7 +127,7 @@ kinds! {
     CERTIFICATE_EXPIRED = 403, CertificateExpired, "The certificate has expired",
         "ask the holder of the root key to run `quorate person renew NAME`";
     NOT_SUBMITTED = 404, NotFound, "Not found",
-        "check the id; GET /v1/officers lists proposals, and GET /v1/orders lists orders";
+        "check the id; `quorate officer list CUSTODIAN` lists proposals, and GET /v1/orders lists orders";
     WRONG_ROLE = 409, NotHere, "Not for this kind of node", "send it to the right cluster";
     REFUSED = 409, Refused, "Refused in this state",
         "check GET /v1/cluster and GET /v1/status; docs/operations/nodes.md has the order of steps";
