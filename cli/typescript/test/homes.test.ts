@@ -96,10 +96,6 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
     });
     const about = JSON.parse(files[`chats/${near.id}/chat.json`]!);
     assert.deepEqual([about.title, about.membership.role], ["near", "creator"]);
-    const releases = Object.keys(files).filter((path) =>
-      path.includes(`${SECOND_HOME}/key-releases`),
-    );
-    assert.ok(releases.some((path) => files[path]!.includes(far.id)));
     assert.equal((await verifyExport(files)).device, ana.me.device);
     await assert.rejects(
       verifyExport({ ...files, "drafts.json": "{}" }),
@@ -122,10 +118,10 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
     const second = await fromAll(() => exported(ana.me, { previous: new Blob([first.zip]) }));
     assert.match(second.files[`chats/${near.id}/messages.jsonl`]!, /edited again/);
     const paths = ana.wire.sent.slice(sentBefore).map(({ path }) => path);
-    assert.ok(
-      !paths.some((path) => path.includes(`${far.id}/messages`) || path.endsWith("/content")),
-    );
-    assert.ok(second.complete && (await verifyExport(second.files)));
+    const isContent = (path: string) =>
+      path.includes(`${far.id}/messages`) || path.endsWith("/content");
+    assert.deepEqual([paths.filter(isContent), second.skipped], [[], []]);
+    await verifyExport(second.files);
 
     for (const [home, [origin]] of Object.entries(world.deployment.homes)) {
       const sent = ana.wire.sent.filter((request) => request.origin === origin);
@@ -195,6 +191,11 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
     await isRefused(phone, far);
     await world.deployment.startNode(HOME);
     await feed.next("online", ({ home }) => home === HOME);
+    // The restarted home has no key, so custodians release one for this read.
+    await eventually(() => near.history());
+    const { files } = await fromAll(() => exported(ana.me));
+    const releases = Object.keys(files).filter((path) => path.includes(`${HOME}/key-releases`));
+    assert.match(releases.map((path) => files[path]).join(""), new RegExp(near.id));
     await talk(near, "ae is back");
     await isRefused(phone, near);
     await feed.stop();
