@@ -92,11 +92,11 @@ pub async fn ask(
     Ok(out)
 }
 
-type Shares = BTreeMap<(CustodianId, KeyId), (ShareAnswer, Option<HexBytes<32>>)>;
+type Shares = BTreeMap<(CustodianId, KeyId), DecoyShare>;
 
 /// Ranks results by how conclusive they are, so that the best of several reads is kept.
-fn weight((answer, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
-    match (answer, proof) {
+fn weight(share: &DecoyShare) -> u8 {
+    match (share.answer, share.proof) {
         (_, Some(_)) => 4,
         (ShareAnswer::False | ShareAnswer::Lost, _) => 3,
         (ShareAnswer::Good, None) => 2,
@@ -105,7 +105,7 @@ fn weight((answer, proof): &(ShareAnswer, Option<HexBytes<32>>)) -> u8 {
     }
 }
 
-fn record_shares(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> {
+fn record_shares(shares: &mut Shares, home: &HomeId, drilled: &Drilled) -> Result<(), Failure> {
     let malformed = |e: String| Failure::bad_answer(e);
     for key in &drilled.keys {
         for share in &key.shares {
@@ -114,8 +114,15 @@ fn record_shares(shares: &mut Shares, drilled: &Drilled) -> Result<(), Failure> 
                 let read = hex::decode_to_slice(text, &mut out);
                 read.map(|()| HexBytes(out)).map_err(|e| malformed(e.to_string()))
             });
-            let new = (share.answer, proof.transpose()?);
-            let old = shares.entry((share.custodian.clone(), key.key)).or_insert(new);
+            let new = DecoyShare {
+                home: home.clone(),
+                custodian: share.custodian.clone(),
+                key: key.key,
+                generation: key.generation,
+                answer: share.answer,
+                proof: proof.transpose()?,
+            };
+            let old = shares.entry((share.custodian.clone(), key.key)).or_insert(new.clone());
             if weight(&new) > weight(old) {
                 *old = new;
             }
@@ -148,7 +155,8 @@ impl PossessionCheck {
                     nonce: Some(hex::encode(self.nonce.0)),
                 };
                 for chat in decoys {
-                    record_shares(&mut shares, &client.drill(&chat.to_string(), &asked).await?)?;
+                    let drilled = client.drill(&chat.to_string(), &asked).await?;
+                    record_shares(&mut shares, home, &drilled)?;
                 }
                 let is_conclusive = |c: &CustodianId| {
                     let own = || shares.iter().filter(|((of, _), _)| of == c);
@@ -160,14 +168,7 @@ impl PossessionCheck {
                 }
             }
         }
-        let one = |((custodian, key), (answer, proof))| DecoyShare {
-            home: home.clone(),
-            custodian,
-            key,
-            answer,
-            proof,
-        };
-        Ok(shares.into_iter().map(one).collect())
+        Ok(shares.into_values().collect())
     }
 
     /// Stores the answers in `dir`, and sets those of the previous check aside.

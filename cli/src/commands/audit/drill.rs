@@ -220,7 +220,15 @@ mod tests {
             };
             let shares = ["ch", "is"].into_iter().zip(answers).map(share).collect();
             let (key, policy) = (KeyId([1; 16]), PolicyId([2; 32]));
-            let key = DrilledKey { key, epoch: 0, policy, opened: false, why: None, shares };
+            let key = DrilledKey {
+                key,
+                epoch: 0,
+                policy,
+                generation: 0,
+                opened: false,
+                why: None,
+                shares,
+            };
             Vec::from_iter(obstacles(&[key]).into_iter().map(|gap| gap.what))
         };
         assert_eq!(

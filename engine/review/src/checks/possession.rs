@@ -31,6 +31,8 @@ pub struct DecoyShare {
     pub home: HomeId,
     pub custodian: CustodianId,
     pub key: KeyId,
+    /// The generation of the key's shares that the home asked for.
+    pub generation: u64,
     #[serde(rename = "told")]
     pub answer: ShareAnswer,
     /// The expected proof, computed by the home from the share.
@@ -179,6 +181,11 @@ pub(crate) fn read(
                         "ask the home's operator when the move ends, and repeat the test then";
                     notes.inconclusive(Check::Possession, whom.as_str(), what, next);
                 }
+                Some(d) if is_outdated(d, logs) => {
+                    let what = "it asked for decoy shares that a move has replaced, so it cannot verify the custodians' answers";
+                    let next = "ask the home's operator whether the home went back to old disks, and repeat the test with new decoys";
+                    notes.inconclusive(Check::Possession, d.home.as_str(), what, next);
+                }
                 Some(d) => {
                     liars.entry((whom, &d.home)).or_insert((0u64, share.key, answer.entry)).0 += 1
                 }
@@ -257,6 +264,12 @@ fn was_moving(answer: &PossessionAnswer, key: &KeyId, logs: &ReplayedLogs<'_>) -
     let moved_ms = logs.get(&answer.custodian).and_then(|(log, _)| log.shares.get(key)?.moved_ms);
     moved_ms
         .is_some_and(|at| at.abs_diff(answer.time_ms) < quorate_protocol::reshare::DEALING_LIFE_MS)
+}
+
+/// Whether the home asked for a share that the custodian's log shows as replaced by a later one.
+fn is_outdated(decoy: &DecoyShare, logs: &ReplayedLogs<'_>) -> bool {
+    let logged = logs.get(&decoy.custodian).and_then(|(log, _)| log.shares.get(&decoy.key));
+    logged.is_some_and(|share| decoy.generation < share.generations.0)
 }
 
 impl Answers {

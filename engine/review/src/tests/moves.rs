@@ -2,7 +2,7 @@
 
 use super::world::*;
 use quorate_authz::officers::{Action, CharterRevision, testkit};
-use quorate_core::types::{CustodianId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, PolicyId};
 use quorate_log::{Event, HexBytes, KeyOutcome, MoveBatch};
 use std::collections::BTreeMap;
 
@@ -12,15 +12,19 @@ fn refresh() -> MoveBatch {
     MoveBatch { hash: HexBytes([7; 32]), generation: 1, from: policy().id(), to: policy().id() }
 }
 
-fn step(log: &mut Made, event: Event, outcome: KeyOutcome) -> u64 {
-    log.put(event, LATE, |l| {
+/// A key with its chat, and the time at which it moves.
+type Moved = (ChatId, u8, u64);
+const KEY_3: Moved = (CHAT, 3, LATE);
+
+fn step(log: &mut Made, (chat, key, at_ms): Moved, event: Event, outcome: KeyOutcome) -> u64 {
+    log.put(event, at_ms, |l| {
         l.entry.home = Some(home());
-        l.keys(CHAT, &[3], outcome);
+        l.keys(chat, &[key], outcome);
     })
 }
 
-fn deal(log: &mut Made, batch: MoveBatch) {
-    step(log, Event::MoveDeal { batch, absent: None }, KeyOutcome::Dealt);
+fn deal(log: &mut Made, key: Moved, batch: MoveBatch) {
+    step(log, key, Event::MoveDeal { batch, absent: None }, KeyOutcome::Dealt);
 }
 
 fn confirmations(log: &mut Made) -> &mut BTreeMap<CustodianId, u64> {
@@ -28,18 +32,24 @@ fn confirmations(log: &mut Made) -> &mut BTreeMap<CustodianId, u64> {
     confirmed
 }
 
-/// All custodians deal, store and retire. Then `change` edits the log of the first.
-fn assert_found(codes: &[&str], change: fn(&mut Made)) {
-    let (mut w, mut confirmed) = (World::honest(), BTreeMap::new());
+/// Has all custodians deal, store and retire.
+pub(super) fn refresh_key(w: &mut World, key: Moved) {
+    let mut confirmed = BTreeMap::new();
     for log in &mut w.logs {
-        deal(log, refresh());
+        deal(log, key, refresh());
         let store = Event::MoveStore { batch: refresh(), version: 1 };
-        confirmed.insert(custodian(log.name), step(log, store, KeyOutcome::Received));
+        confirmed.insert(custodian(log.name), step(log, key, store, KeyOutcome::Received));
     }
     for log in &mut w.logs {
         let retire = Event::MoveRetire { batch: refresh(), confirmed: confirmed.clone() };
-        step(log, retire, KeyOutcome::Retired);
+        step(log, key, retire, KeyOutcome::Retired);
     }
+}
+
+/// Audits a refresh, after `change` has edited the log of the first custodian.
+fn assert_found(codes: &[&str], change: fn(&mut Made)) {
+    let mut w = World::honest();
+    refresh_key(&mut w, KEY_3);
     change(&mut w.logs[0]);
     assert_eq!(w.codes(), codes);
 }
@@ -53,7 +63,7 @@ fn an_audit_finds_unapproved_moves_and_old_shares_that_go_too_early_or_stay() {
         *confirmations(log).values_mut().next_back().unwrap() -= 1
     });
     assert_found(&["release_unjustified"], |log| {
-        deal(log, MoveBatch { to: PolicyId([1; 32]), ..refresh() });
+        deal(log, KEY_3, MoveBatch { to: PolicyId([1; 32]), ..refresh() });
     });
 }
 
@@ -65,7 +75,7 @@ fn a_revision_of_the_charter_approves_only_its_own_moves() {
         let revision = CharterRevision { moves_from, ..testkit::revision(1, &policy()) };
         let log = &mut w.logs[0];
         log.decide(LATE, Action::AcceptCharter(revision.into()), by).policy = Some(policy().id());
-        deal(log, MoveBatch { from: PolicyId([from; 32]), ..refresh() });
+        deal(log, KEY_3, MoveBatch { from: PolicyId([from; 32]), ..refresh() });
         w.codes()
     };
     assert!(codes(1, &[1, 2]).is_empty());

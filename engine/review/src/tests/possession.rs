@@ -65,6 +65,7 @@ fn decoys() -> Vec<DecoyShare> {
         home: home(),
         custodian: custodian(name),
         key: key(50),
+        generation: 0,
         answer: ShareAnswer::Good,
         proof: honest(name, &key(50)).proof,
     };
@@ -176,6 +177,23 @@ fn a_custodian_that_answers_from_stored_commitments_is_found_by_decoys_alone() {
     (decoys[0].answer, decoys[0].proof) = (ShareAnswer::Refused, None);
     let audit = audited(checked(&honest, decoys));
     assert!(codes(&audit).is_empty() && !audit.clean());
+}
+
+#[test]
+fn a_home_that_asks_for_replaced_shares_does_not_accuse_a_custodian() {
+    let asking_for = |generation| {
+        let mut decoys = decoys();
+        (decoys[0].answer, decoys[0].proof, decoys[0].generation) =
+            (ShareAnswer::Lost, None, generation);
+        let (mut w, report) = checked(&honest, decoys);
+        super::moves::refresh_key(&mut w, (OTHER, 50, LATE + DAY));
+        audited((w, report))
+    };
+    let outdated = asking_for(0);
+    assert_eq!(codes(&outdated), [""; 0]);
+    let gap = outdated.inconclusive.iter().find(|gap| gap.what.contains("a move has replaced"));
+    assert_eq!(gap.unwrap().whom, home().as_str());
+    assert!(codes(&asking_for(1)).contains(&"possession_false"));
 }
 
 #[test]

@@ -137,6 +137,7 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
         key: id,
         epoch: split.content_epoch()?,
         policy: split.policy.id(),
+        generation: split.generation,
         opened: result.is_ok(),
         why: result.as_ref().err().map(ToString::to_string),
         shares,

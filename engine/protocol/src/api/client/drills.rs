@@ -50,6 +50,8 @@ pub struct DrilledKey {
     /// Id of the key's policy, 64 hex characters.
     #[schema(value_type = schema::Hex32)]
     pub policy: PolicyId,
+    /// The generation of the shares that the home asked for. It rises with each move of the key.
+    pub generation: u64,
     /// Whether the received shares reconstructed the key.
     pub opened: bool,
     /// The reason, if they did not.
