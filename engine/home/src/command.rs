@@ -208,7 +208,8 @@ impl Command {
                 | BackupStep::Completed { .. }
                 | BackupStep::Disable
                 | BackupStep::EndWaits
-                | BackupStep::Incarnation(_),
+                | BackupStep::Incarnation(_)
+                | BackupStep::Orphans(..),
             ) => Footprint { adds_data: false, sealed_under: None },
         }
     }
@@ -727,6 +728,8 @@ pub enum BackupStep {
     Restore(WallMs, RestoreStep),
     /// Sets the token unless there is one, and raises the numbers.
     Incarnation(crate::rows::Incarnation),
+    /// Makes orphans of those of a chat's keys that this cluster has not split.
+    Orphans(ChatId, Vec<(EpochNo, KeyId)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -127,6 +127,10 @@ pub enum TakeoverRequest {
     Submit(Box<SignedTakeover>),
     /// Asks the custodians for a page of a shard's keys. Returns [`CheckedKeys`].
     CheckKeys { shard: u32, cursor: Binary },
+    /// Records the keys that another cluster split for a page of chats, so that deletions destroy them.
+    ///
+    /// Returns the next page's `after`, or null.
+    FindOrphans { after: Option<ChatId> },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use super::deletions::lost_epochs::{add_lost_epochs, has_key, retire_lost_epochs
 use crate::apply::context::Context;
 use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
 use crate::apply::{accounts, epochs, members, moves, objects, register, services};
-use crate::backup::compare::is_repeated;
+use crate::backup::compare::{is_repeated, unknown_keys};
 use crate::backup::restore_row;
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
@@ -63,6 +63,13 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
             (state.begun_ms, state.newest) = (None, None);
         }
         BackupStep::EndWaits => erasure::end_backup_waits(cx)?,
+        BackupStep::Orphans(chat, keys) => {
+            // The home serves users meanwhile, so only `apply` knows which keys are its own.
+            let keys = unknown_keys(cx.kv, keys)?;
+            if cx.chat(&chat)?.is_some() {
+                erasure::note_orphans(cx, chat, &keys)?;
+            }
+        }
     }
     if let Some(event) = event {
         register::append(cx, event)?;

@@ -168,6 +168,29 @@ pub(crate) fn is_repeated(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvR
     Ok(rekey(kv, chat, epoch)?.pending.is_some() || names_epoch(kv, chat, epoch)?)
 }
 
+/// Returns the recent keys that a blocking set of any of the `policies` lists.
+pub fn recent_keys<'a>(
+    policies: impl Iterator<Item = &'a Policy>,
+    answers: &Answers<Inventory>,
+) -> BTreeSet<(EpochNo, KeyId)> {
+    let under = |policy| agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..]);
+    policies.flat_map(under).collect()
+}
+
+/// Returns the keys that this cluster has not split. It stores a split before it sends any share.
+pub fn unknown_keys(
+    kv: &dyn KvRead,
+    keys: impl IntoIterator<Item = (EpochNo, KeyId)>,
+) -> KvResult<Vec<(EpochNo, KeyId)>> {
+    let mut unknown = Vec::new();
+    for (epoch, key_id) in keys {
+        if read::key_split(kv, &key_id)?.is_none() {
+            unknown.push((epoch, key_id));
+        }
+    }
+    Ok(unknown)
+}
+
 /// The comparison of one chat.
 pub struct Comparison {
     pub request: InventoryRequest,

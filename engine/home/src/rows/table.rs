@@ -615,7 +615,7 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
     };
-    /// Keys that were split after the restored backup, with the policies that their shares may have.
+    /// Keys that a lost or replaced cluster split, with the policies that their shares may have.
     pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Vec<PolicyId>> = Table::new(0xb3, "orphan"), {
         owner: Owner::shard("custodians must still destroy the key"),
         backup: Backup::included(),

@@ -120,6 +120,16 @@ impl TakeoverSigner {
         }
         Ok(lost)
     }
+
+    async fn find_orphans(&self) -> Result<()> {
+        let mut after = None;
+        loop {
+            after = self.ask(TakeoverRequest::FindOrphans { after }).await?;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
 }
 
 /// Runs `quorate home take-over`.
@@ -130,6 +140,7 @@ pub async fn run(args: TakeoverArgs, context: &Context) -> CommandResult {
         remark(format!("{} Checking its keys.", takeover.text()));
     }
     let lost = signer.chats_with_lost_keys().await?;
+    signer.find_orphans().await?;
     context.show(&json!({"takeover": takeover, "chats_with_lost_keys": lost}), || {
         format!(
             "Chats with a key of which the answering custodians hold too few shares: {}{}\n\

@@ -526,6 +526,24 @@ fn a_restore_loads_only_the_tables_that_backups_have() {
 }
 
 #[test]
+fn a_takeover_makes_orphans_only_of_keys_that_another_cluster_split() {
+    let mut s = backed_up();
+    let (chat, foreign) = (s.chat, KeyId([98; 16]));
+    let own = table::EPOCH.get(&s.shard.kv, (chat, 0)).unwrap().unwrap().key_id;
+    s.apply(Command::Backup(BackupStep::Orphans(chat, vec![(0, own)])));
+    s.apply(Command::Backup(BackupStep::Orphans(ChatId([77; 32]), vec![(0, foreign)])));
+    assert!(!has_orphans(&s));
+    s.apply(Command::Backup(BackupStep::Orphans(chat, vec![(0, own), (0, foreign)])));
+    assert_eq!(table::ORPHAN.all().keys(&s.shard.kv, 9).unwrap(), [(chat, 0, foreign)]);
+
+    s.delete(1, Own, &[1]);
+    s.now += crate::limits::COLLECTION_MS_MAX;
+    s.finish();
+    let ids = retired_ids(&s.shard.kv, None, None, 9).unwrap();
+    assert!(ids.iter().any(|id| id.key_id == foreign) && !has_orphans(&s));
+}
+
+#[test]
 fn an_orphan_is_erased_under_the_policies_before_and_after_a_move() {
     use crate::command::{MoveStep, SetPolicy, StartMove};
     use crate::tests::fixtures::{MARGINS, flat, policy, policy_of};

@@ -65,6 +65,30 @@ fn require_enough<T>(policy: &Policy, answers: Answers<T>) -> Result<Answers<T>>
     }
 }
 
+/// Asks all reachable custodians. Fails unless their answers allow a decision.
+pub(super) async fn ask_enough<R: Request<CustodianRequest>>(
+    home: &Home,
+    policy: &Policy,
+    request: R,
+) -> Result<Answers<R::Reply>> {
+    let (cx, request) = (&home.parts.cx, &request);
+    let answers = gather(home, |id| async move {
+        cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await.ok()
+    });
+    require_enough(policy, answers.await)
+}
+
+/// Runs `ask` for each reachable custodian.
+async fn gather<T, F: Future<Output = Option<T>>>(
+    home: &Home,
+    ask: impl Fn(CustodianId) -> F,
+) -> Answers<T> {
+    let cx = &home.parts.cx;
+    let reachable = cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
+    let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
+    replies.await.into_iter().flatten().collect()
+}
+
 pub struct Restore<'a> {
     pub home: &'a Home,
     pub backup_ms: WallMs,
@@ -193,37 +217,12 @@ impl Restore<'_> {
         replicas::store(objects, shard, chunk_ref(name), sealed, permit).await.map(|()| true)
     }
 
-    /// Asks all reachable custodians. Fails unless their answers allow a decision.
-    async fn ask<R: Request<CustodianRequest>>(
-        &self,
-        policy: &Policy,
-        request: R,
-    ) -> Result<Answers<R::Reply>> {
-        let (cx, request) = (&self.home.parts.cx, &request);
-        let answers = self.gather(|id| async move {
-            cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await.ok()
-        });
-        require_enough(policy, answers.await)
-    }
-
     async fn holdings(&self, keys: Vec<KeyRef>) -> Answers<Vec<Option<Holding>>> {
         let (cx, request) = (&self.home.parts.cx, &reshare_step::Holdings(keys));
-        self.gather(|id| async move {
+        gather(self.home, |id| async move {
             Some(cx.ask_reshare(&id, request.clone(), ANSWER_MS_MAX).await.ok()?.ok()?.keys)
         })
         .await
-    }
-
-    /// Runs `ask` for each reachable custodian.
-    async fn gather<T, F: Future<Output = Option<T>>>(
-        &self,
-        ask: impl Fn(CustodianId) -> F,
-    ) -> Answers<T> {
-        let cx = &self.home.parts.cx;
-        let reachable =
-            cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
-        let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
-        replies.await.into_iter().flatten().collect()
     }
 
     /// Returns the charter's policy, or a former one if the lost home had not moved away from that.
@@ -325,7 +324,7 @@ impl Restore<'_> {
         let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
         let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
 
-        let answers = self.ask(policy, to_custodian::HeldChats { after }).await?;
+        let answers = ask_enough(self.home, policy, to_custodian::HeldChats { after }).await?;
         let HeldChats { chats, until } = compare::next_chats(policy, &own, &answers);
         if Some(until) <= after {
             return Err(not_done("the custodians' lists of chats do not advance"));
@@ -356,7 +355,8 @@ impl Restore<'_> {
         let mut knows_orphans = false;
 
         loop {
-            let answers = self.ask(policy, to_custodian::KeptDeletions { chat, after }).await?;
+            let answers =
+                ask_enough(self.home, policy, to_custodian::KeptDeletions { chat, after }).await?;
             let (statements, next) = compare::next_deletions(policy, (chat, after), &answers);
             if !statements.is_empty() {
                 if !std::mem::replace(&mut knows_orphans, true) {
@@ -388,7 +388,7 @@ impl Restore<'_> {
         policy: &Policy,
         comparison: &Comparison,
     ) -> Result<Answers<Inventory>> {
-        self.ask(policy, to_custodian::Inventory(comparison.request.clone())).await
+        ask_enough(self.home, policy, to_custodian::Inventory(comparison.request.clone())).await
     }
 
     /// Repeats while the chat's chain grows, because one answer may not hold all statements.

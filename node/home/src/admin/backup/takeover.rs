@@ -1,18 +1,21 @@
 //! Makes this cluster the only one of its home that custodians serve.
 
+use super::restore::ask_enough;
 use super::shards::{catch_up, commit, commit_everywhere};
 use crate::error::{Result, invalid, no_quorum, quorum_error, quorum_problem};
 use crate::forward::Home;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use quorate_core::policy::Policy;
-use quorate_core::types::CustodianId;
+use quorate_core::types::{ChatId, CustodianId};
+use quorate_home::backup::compare::{recent_keys, unknown_keys};
 use quorate_home::backup::restore_row;
 use quorate_home::command::BackupStep;
 use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Incarnation;
+use quorate_home::{METADATA_MS_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::backup::{BackupRequest, RestoreRequest};
+use quorate_protocol::backup::{BackupRequest, CHATS_PER_PAGE, InventoryRequest, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
 use quorate_protocol::takeover::{
@@ -69,6 +72,7 @@ pub async fn answer(home: &Home, request: TakeoverRequest) -> Result<Value> {
         TakeoverRequest::CheckKeys { shard, cursor } => {
             json!(check_keys(home, shard, cursor.0).await?)
         }
+        TakeoverRequest::FindOrphans { after } => json!(find_orphans(home, after).await?),
     })
 }
 
@@ -232,4 +236,32 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
         false => Some((number, Binary(cursor))),
     };
     Ok(CheckedKeys { lost, next })
+}
+
+/// Records the keys that were split while another cluster was served. Returns the next page's cursor.
+///
+/// With that cluster's disks, they open messages that users may delete here later.
+async fn find_orphans(home: &Home, after: Option<ChatId>) -> Result<Option<ChatId>> {
+    let (cx, policies, mut chats) = (&home.parts.cx, &policies_in_use(home)?, BTreeSet::new());
+    for shard in &cx.shards {
+        let page = shard.view(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
+        chats.extend(page.into_iter().map(|(id, _)| id));
+    }
+    let chats = Vec::from_iter(chats.into_iter().take(CHATS_PER_PAGE));
+    let next = chats.get(CHATS_PER_PAGE - 1).copied();
+    // This cluster may have forgotten older keys of its own.
+    let since_ms = cx.clock.wall().saturating_sub(METADATA_MS_MAX);
+    let find = |chat: ChatId| async move {
+        let asked = InventoryRequest { chat, keys: Vec::new(), since_ms, from_statement: u64::MAX };
+        let answers = ask_enough(home, &policies[0], to_custodian::Inventory(asked)).await?;
+        let (listed, shard) =
+            (recent_keys(policies.iter().map(Arc::as_ref), &answers), cx.shard(&chat));
+        let unknown = shard.view(|kv| unknown_keys(kv, listed.iter().copied()))?;
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        commit(home, shard.number, &BackupStep::Orphans(chat, unknown)).await
+    };
+    try_join_all(chats.into_iter().map(find)).await?;
+    Ok(next)
 }
