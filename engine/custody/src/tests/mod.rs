@@ -271,7 +271,8 @@ impl Bench {
             assert_eq!(leaf_hash(&json), entry.leaf);
             assert!(entry.time_ms >= before.time_ms());
         }
-        if quorate_log::archived_until(&self.kv).unwrap() > 0 {
+        let has_gap = crate::first_lost_bundle(&self.kv).unwrap().is_some();
+        if has_gap || quorate_log::archived_until(&self.kv).unwrap() > 0 {
             return;
         }
         // Only the hashes of pruned entries remain.
