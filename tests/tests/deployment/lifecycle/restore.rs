@@ -289,12 +289,14 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     std::fs::copy(named(&older), named(&format!("{newest}.copy"))).unwrap();
     assert_fails(&world.quorate(&["home", "restore", target]), "damaged, or not from this home");
     let is_chunk = |path: &PathBuf| {
-        let is_signed =
-            codec::decode::<SignedFile>("", BACKUP_VERSION, &std::fs::read(path).unwrap()).is_ok();
+        let file = codec::decode::<SignedFile>("", BACKUP_VERSION, &std::fs::read(path).unwrap());
+        // The hashes in an index page can pass for three lengths, but its count is no date.
+        let is_signed = file.is_ok_and(|file| file.made_ms > u32::MAX.into());
         is_signed && !path.parent().unwrap().ends_with("manifests")
     };
-    let mut victims =
-        vec![flipped, named(&older), files_in(&dir).into_iter().find(is_chunk).unwrap()];
+    let mut victims = Vec::from_iter(files_in(&dir).into_iter().filter(is_chunk));
+    assert_eq!(victims.len(), 1, "the object has one chunk: {victims:?}");
+    victims.extend([flipped, named(&older)]);
     victims.extend(
         parts_of(&dir, table::META.id.number)
             .into_iter()
