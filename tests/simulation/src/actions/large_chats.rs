@@ -93,7 +93,13 @@ pub fn add_many(w: &mut World) -> Option<()> {
     let lines = users.iter().chain([&creator]).map(|user| w.model.users[*user].account.as_str());
     std::fs::write(&file, Vec::from_iter(lines).join("\n")).unwrap();
     let reply = w.as_user(creator, format!("chat add-many {} {file}", w.chat_id(chat)));
-    users.iter().for_each(|user| record_entry(w, chat, *user, reply.is_done));
+    // The command leaves out the accounts that have blocked the creator.
+    let blockers = reply.json()["blockers"].to_string();
+    for user in users {
+        if !blockers.contains(&w.model.users[user].account) {
+            record_entry(w, chat, user, reply.is_done);
+        }
+    }
     let names = users.map(|user| w.name(user)).join(" and ");
     w.tell_result(format!("{} adds {names} to chat {chat}", w.name(creator)), &reply)
 }
