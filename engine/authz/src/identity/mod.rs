@@ -456,6 +456,8 @@ impl AccountStep<'_> {
         let now_ms = self.ctx.now_ms;
         let retry_ms = ready_ms.saturating_sub(now_ms);
         require(now_ms >= ready_ms, IdentityRefusal::TooEarly { retry_ms })?;
-        require(now_ms <= ready_ms.saturating_add(RECOVERY_OPEN_MS), IdentityRefusal::TooLate)
+        // The peers checked this when they accepted it. A custodian that was away must catch up.
+        let is_open = now_ms <= ready_ms.saturating_add(RECOVERY_OPEN_MS);
+        require(is_open || self.ctx.source == Source::Vouched, IdentityRefusal::TooLate)
     }
 }

@@ -296,6 +296,12 @@ fn recovery_takes_two_independent_authorities_and_the_wait() {
     w.state = waiting.clone();
     w.now += RECOVERY_OPEN_MS + 1;
     assert_eq!(w.finish(2, &[101, 2]), "too_late");
+    // A custodian that missed it takes it late from a blocking set, but not from one peer.
+    for (source, outcome) in [(Source::Peer, "too_late"), (Source::Vouched, "ok")] {
+        w.source = source;
+        assert_eq!(w.finish(2, &[101, 2]), outcome);
+    }
+    w.source = Source::Client;
 
     // A second `RecoverBegin` restarts the waiting period.
     w.state = waiting;
