@@ -66,6 +66,13 @@ record "one home" fill one ae
 stop one
 rm -r "$dir/one"
 
+# Control: as many processes as below, but only one home at a time competes for the processors.
+fill_in_turn() { for home in "${@:2}"; do fill "$1" "$home"; done | jq -s 'add / length'; }
+up turns 13000 ae us in
+record "three homes in turn" fill_in_turn turns ae us in
+stop turns
+rm -r "$dir/turns"
+
 up three 12000 ae us in
 record "three homes" fill three ae us in
 for _ in $(seq "${ROUNDS:-3}"); do
@@ -78,6 +85,7 @@ done
 
 table
 compare "µs of processor time for a message, three homes" "three homes" "one home" ≤ 1.2
+compare "control: the same, but one home after the other" "three homes in turn" "one home"
 for home in ae us; do
     for kind in writes reads; do
         compare "$kind a second at \`$home\` while \`in\` is killed" "$kind at $home, after" "$kind at $home, before" ≥ 0.8
