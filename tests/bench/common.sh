@@ -51,11 +51,14 @@ resident_mib() {
     for file in "$dir/pids/$1"*; do awk '/VmRSS/ {print $2 / 1024}' "/proc/$(<"$file")/status"; done | sort -n | tail -1
 }
 
+# topology PORT: prints the topology of a benchmark. Each cluster has $NODES nodes (default 3).
+topology() { sed "s/^nodes = 3/nodes = ${NODES:-3}/" "$here/small.toml" && printf '[options]\nbase_port = %d\n' "$1"; }
+
 # quorate_up NAME PORT [CLUSTER...]: starts the deployment $dir/NAME, which is created if it is new.
 quorate_up() {
     local name=$1 clusters=${*:3} cluster config configs=()
     if [ ! -e "$dir/$name" ]; then
-        printf '[options]\nbase_port = %d\n' "$2" | cat "$here/small.toml" - >"$dir/topology.toml"
+        topology "$2" >"$dir/topology.toml"
         "$bin/quorate" deploy init "$dir/$name" --topology "$dir/topology.toml" >>"$dir/logs/bench" 2>&1
     fi
     for cluster in ${clusters:-ch is sg ae}; do

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Compares three homes with one, and prints the table "Several homes" of docs/benchmarks.md.
 #   homes.sh DIR [MESSAGES]     MESSAGES for each home; default 1000000
-# Every cluster has one node. $BATCH messages go into one request (default 16). $ROUNDS rounds (default 3) of
-# $TIME seconds (default 3) measure the loss of a home. Before: cargo build --release -p quorate -p quorate-node
+# Every cluster has one node. Two deployments take turns to get a tenth of their messages, $BATCH in a request
+# (default 16). Then $ROUNDS rounds (default 3) of $TIME seconds (default 3) measure the loss of a home.
+# Before: cargo build --release -p quorate -p quorate-node
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: homes.sh DIR [MESSAGES]}"
-messages=${2:-1000000} ticks_per_s=$(getconf CLK_TCK)
+turns=10 messages=$((${2:-1000000} / 10)) ticks_per_s=$(getconf CLK_TCK)
 
 # at HOME ARGUMENTS...: runs `quorate` as that home's user.
 at() { "$bin/quorate" --json --home "$1" --identity "user-$1" "${@:2}" 2>>"$dir/logs/bench"; }
@@ -15,7 +16,7 @@ up() {
     local home homes=${*:3}
     export QUORATE_DEPLOYMENT=$dir/$1
     rm -rf "$QUORATE_DEPLOYMENT"
-    { sed 's/^nodes = 3/nodes = 1/' "$here/small.toml" && printf '[options]\nbase_port = %d\n' "$2"; } >"$dir/topology.toml"
+    NODES=1 topology "$2" >"$dir/topology.toml"
     "$bin/quorate" deploy init "$dir/$1" --topology "$dir/topology.toml" --homes "${homes// /,}" >>"$dir/logs/bench"
     quorate_up "$1" "$2" ch is sg "${@:3}"
     for home in $homes; do
@@ -32,9 +33,9 @@ processor_ticks() {
     for file in "$dir/pids/$1-"*; do cat "/proc/$(<"$file")/stat"; done | awk '{ sum += $14 + $15 } END { print sum }'
 }
 
-# fill NAME HOME...: fills all these homes at once, and prints the microseconds of processor time for each message.
+# fill NAME HOME...: writes to all these homes at once, and prints the microseconds of processor time for each message.
 fill() {
-    local before home pids=() pid written
+    local before home pids=() pid written QUORATE_DEPLOYMENT=$dir/$1
     before=$(processor_ticks "$1")
     for home in "${@:2}"; do
         at "$home" bench writes --total "$messages" --batch "${BATCH:-16}" --time 86400 >"$dir/fill-$1-$home.json" &
@@ -62,19 +63,14 @@ measure() {
 }
 
 up one 11000 ae
-record "one home" fill one ae
-stop one
-rm -r "$dir/one"
-
-# Control: as many processes as below, but only one home at a time competes for the processors.
-fill_in_turn() { for home in "${@:2}"; do fill "$1" "$home"; done | jq -s 'add / length'; }
-up turns 13000 ae us in
-record "three homes in turn" fill_in_turn turns ae us in
-stop turns
-rm -r "$dir/turns"
-
 up three 12000 ae us in
-record "three homes" fill three ae us in
+# The speed of a machine drifts by more than the target allows, so only neighbouring turns are compared.
+for _ in $(seq $turns); do
+    record "one home" fill one ae
+    record "three homes" fill three ae us in
+done
+stop one
+
 for _ in $(seq "${ROUNDS:-3}"); do
     measure before
     stop three-in KILL
@@ -85,7 +81,6 @@ done
 
 table
 compare "µs of processor time for a message, three homes" "three homes" "one home" ≤ 1.2
-compare "control: the same, but one home after the other" "three homes in turn" "one home"
 for home in ae us; do
     for kind in writes reads; do
         compare "$kind a second at \`$home\` while \`in\` is killed" "$kind at $home, after" "$kind at $home, before" ≥ 0.8

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Measures a rotation of the wrapping key at one custodian, and its releases meanwhile.
 #   rotation.sh DIR [SHARES [SECONDS]]    DIR is kept and can be used again; default 10000000 shares, rounds of 10 seconds
+# NODES is the size of each cluster (default 3). With ROUNDS, releases run only in so many rounds at the start.
 # Before: cargo build --release -p quorate -p quorate-node
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: rotation.sh DIR [SHARES [SECONDS]]}"
@@ -28,21 +29,21 @@ while true; do
     quorate_rate share-stores --custodian ch --clients 4 --batch 256 --time "$seconds" >/dev/null
 done
 
-for _ in 1 2 3; do record idle releases; done
+for _ in 1 2 3 4 5; do record idle releases; done
 shares=$(metric quorate_custodian_shares)
 # Within 20 seconds of the last rotation, the request would count as its repetition.
 ((SECONDS > 60)) || sleep 20
 began=$EPOCHREALTIME
 "$bin/quorate" custodian keys rotate ch --kind wrapping --reason benchmark >>"$dir/logs/bench"
 await is_rotating
-# Releases run until the end. The last round does not count, because it was partly idle.
-while true; do
+# The round in which the rotation ends does not count, because it was partly idle.
+for ((round = 0; round < ${ROUNDS:-1000000}; round++)); do
     rate=$(releases)
     is_rotating || break
     record rotating echo "$rate"
 done
+while is_rotating; do sleep 2; done
 minutes=$(jq -n "(now - $began) / 60")
-for _ in 1 2 3; do record idle releases; done
 
 median() { awk -F'\t' -v name="$1" '$1 == name {print $2}' "$dir/rows" | jq -s 'sort | .[length / 2 | floor]'; }
 grep -q ^rotating "$dir/rows" || fail "The rotation ended within one round. Use more shares, or shorter rounds."
