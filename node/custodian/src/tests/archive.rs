@@ -257,6 +257,33 @@ async fn a_stop_gives_up_only_unreadable_bundles_that_officers_declared_lost() {
 }
 
 #[tokio::test]
+async fn an_empty_folder_counts_as_down_until_all_is_declared_lost_and_an_operator_claims_it() {
+    let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
+    let (c, dir, aside) = (bench.node(1), dir.path().join("log"), dir.path().join("aside"));
+    let home = Home::meet(&c).await;
+    fs::create_dir(&dir).unwrap();
+    fill(&bench, &c, &home, 520).await;
+    start(&c, &dir).await.unwrap();
+    bench.until(|| archived(&c) == 512).await;
+    fs::rename(&dir, aside).unwrap();
+    fs::create_dir(&dir).unwrap();
+
+    decide(&c, Action::DeclareBundlesLost { first: 1, last: 1 }).await.unwrap();
+    let refused = start(&c, &dir).await.unwrap_err().to_string();
+    assert!(refused.contains("does not exist"), "{refused}");
+    stop(&c).await;
+    bench.until(|| c.archive.problems().iter().any(|p| p.contains("does not exist"))).await;
+    // Long enough for a stop to skip the declared bundle.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(archived(&c), 512);
+
+    decide(&c, Action::DeclareBundlesLost { first: 0, last: 1 }).await.unwrap();
+    start(&c, &dir).await.unwrap();
+    fill(&bench, &c, &home, 800).await;
+    bench.until(|| archived(&c) == 768).await;
+}
+
+#[tokio::test]
 async fn a_home_that_floods_the_archive_delays_only_its_own_archived_reads() {
     let (bench, dir) = (Bench::new(1).await, tempfile::tempdir().unwrap());
     let c = bench.node(1);

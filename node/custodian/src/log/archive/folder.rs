@@ -114,6 +114,17 @@ impl Folder {
         }
     }
 
+    /// Fails unless this is the folder that the custodian has claimed.
+    pub(super) async fn check_marker(&self) -> ArchiveResult<()> {
+        if self.has_marker().await? {
+            return Ok(());
+        }
+        Err(unavailable(format!(
+            "{}/{MARKER} does not exist; check that every node's credentials lead to the same server, and that nobody emptied the bucket",
+            self.bucket
+        )))
+    }
+
     /// Checks that the folder has a file that another node has just written and read back.
     pub(super) async fn find(&self, name: &str, bytes: u64) -> ArchiveResult<()> {
         let size = self.request(("size", 0), self.bucket.size(name)).await?.map_err(unavailable)?;

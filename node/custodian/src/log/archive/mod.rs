@@ -14,7 +14,7 @@ pub(crate) use operator::HOUR_MS;
 
 use crate::consensus::submit::{Proposer, Replica};
 use crate::options::{CustodianOptions, TaskResult};
-use folder::{Folder, MARKER, unavailable};
+use folder::{Folder, unavailable};
 use parking_lot::Mutex;
 use quorate_bucket::{Access, Bucket};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -105,11 +105,7 @@ impl Archive {
             None => Ok(None),
         });
         let (newest, folder) = (newest.map_err(unavailable)?, self.open(url).await?);
-        if !folder.has_marker().await? {
-            return Err(unavailable(format!(
-                "{url}/{MARKER} does not exist; check that every node's credentials lead to the same server, and that nobody emptied the bucket"
-            )));
-        }
+        folder.check_marker().await?;
         if let Some(files) = newest {
             folder.leaves_or_rebuild(&files).await?;
         }

@@ -7,7 +7,7 @@ use crate::consensus::internal::to_node;
 use crate::problem::OperatorProblem;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::NodeId;
-use quorate_core::types::kv::KvError;
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_custody::{archive_refusal, bundle_files, cosigned_by_all, first_lost_bundle};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
@@ -22,6 +22,13 @@ fn busy(reason: String) -> OperatorProblem {
     OperatorProblem::Busy { reason, retry_ms: 1_000 }
 }
 
+/// Returns whether nothing is archived, or officers have declared all of it lost.
+fn may_be_empty(kv: &dyn KvRead) -> Result<bool, KvError> {
+    let Some(last) = archived_until(kv)?.checked_sub(1) else { return Ok(true) };
+    let declared = quorate_custody::archive(kv)?.and_then(|row| row.declared_lost);
+    Ok(declared.is_some_and(|(lost, _)| *lost.start() == 0 && *lost.end() >= last / BUNDLE_ENTRIES))
+}
+
 impl Archive {
     /// Claims the folder at `url`, and checks that every node reaches it.
     pub(crate) async fn prepare(&self, url: &str) -> Result<(), OperatorProblem> {
@@ -31,14 +38,14 @@ impl Archive {
             return Err(OperatorProblem::Invalid(why.into()));
         }
         self.replica.consensus.read_index().await?;
-        let read = self.replica.view(|kv| Ok((archive_refusal(kv, url)?, archived_until(kv)?)));
-        let (refusal, archived) = read.map_err(|e| busy(e.0))?;
+        let read = self.replica.view(|kv| Ok((archive_refusal(kv, url)?, may_be_empty(kv)?)));
+        let (refusal, may_be_empty) = read.map_err(|e| busy(e.0))?;
         if let Some(why) = refusal {
             return Err(OperatorProblem::Refused(why.into()));
         }
         let folder = self.open(url).await.map_err(refused)?;
         // A new marker must not hide that the folder has lost its files.
-        if archived == 0 && !folder.has_marker().await.map_err(refused)? {
+        if may_be_empty && !folder.has_marker().await.map_err(refused)? {
             folder.put(MARKER, folder.marker.clone().into()).await.map_err(refused)?;
         }
         self.open_checked(url).await.map_err(refused)?;

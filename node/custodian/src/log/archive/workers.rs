@@ -195,6 +195,8 @@ impl Archive {
         };
         let is_declared = self.replica.view(|kv| bundle_declared_lost(kv, bundle))?.is_some();
         if is_declared && rows.as_ref().is_err_and(ArchiveError::is_bad_file) {
+            // An unmounted directory or a wrong bucket lacks the intact bundles, too.
+            folder.check_marker().await?;
             return self.propose(ArchiveStep::SkipLost { bundle }).await;
         }
         let mut rows = rows?;
