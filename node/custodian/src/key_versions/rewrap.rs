@@ -69,10 +69,11 @@ impl Rotation {
     pub(crate) fn rewrap_warnings(&self, overview: &Overview) -> Vec<String> {
         let mut out = Vec::new();
         let left = overview.under_former_versions();
-        let damaged = self.rewrapping(overview).damaged_last;
+        // A damaged share can have been destroyed since the last pass.
+        let damaged = left.min(self.rewrapping(overview).damaged_last as u64);
         if left > 0 {
             let minutes = self.time_left(overview).as_secs() / 60 + 1;
-            let end = match left > damaged as u64 {
+            let end = match left > damaged {
                 true => format!(
                     "; the rotation ends in about {minutes} min, at up to {} shares a second (keys.rotation.rewraps_s_max)",
                     self.options.rewraps_per_tick
