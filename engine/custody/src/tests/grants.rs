@@ -409,6 +409,16 @@ fn officers_set_the_overall_budget_and_a_withdrawal_never_raises_it() {
     assert_eq!(overall_budget(&b.kv), Ok(None));
 }
 
+#[test]
+fn a_lower_overall_budget_does_not_refill_what_a_home_has_drained() {
+    let set = |keys_per_hour| by_quorum(Action::SetReleaseBudget { keys_per_hour });
+    let mut b = stored();
+    assert_eq!(b.effect(set(10_240)), Effect::Done);
+    assert!(matches!(drain(&mut b, Reason::Read), (1_280, Refusal::HomeNodeBudget { .. })));
+    assert_eq!(b.effect(set(8_192)), Effect::Done);
+    assert!(matches!(drain(&mut b, Reason::Read), (0, Refusal::HomeNodeBudget { .. })));
+}
+
 /// Counts each seek, and each row that a scan returns.
 struct CountedReads<'a>(&'a MemKv, std::cell::Cell<usize>);
 

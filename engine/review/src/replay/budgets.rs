@@ -27,9 +27,15 @@ impl Replay {
     pub(super) fn change_budgets(&mut self, decided: &Entry, time_ms: WallMs) {
         let budgets = &mut self.budgets;
         match self.governance.proposal_of(decided) {
+            // The former budget may have been smaller, and then this decision filled the buckets.
+            Some((_, Some(Action::SetReleaseBudget { keys_per_hour })))
+                if budgets.is_overall_unknown =>
+            {
+                set_overall_budget(&mut budgets.rows, *keys_per_hour).expect(SANE);
+                budgets.is_overall_unknown = false;
+            }
             Some((_, Some(action))) => {
                 change_budget(&mut budgets.rows, action, decided.index, time_ms).expect(SANE);
-                budgets.is_overall_unknown &= !matches!(action, Action::SetReleaseBudget { .. });
             }
             Some((LoggedName::RaiseAccountBudget | LoggedName::AllowExport, None)) => {
                 budgets.unreadable.insert(decided.index, time_ms);

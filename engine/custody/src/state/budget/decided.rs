@@ -6,7 +6,7 @@ use super::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
 use crate::state::retention::{Age, Expires};
 use crate::state::rows::{ExtraBudget, ExtraBudgets, Spender};
 use crate::state::tables;
-use quorate_authz::officers::Action;
+use quorate_authz::officers::{Action, RELEASE_BUDGET_MIN};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, WallMs};
 use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
@@ -118,8 +118,7 @@ pub fn set_overall_budget(kv: &mut dyn Kv, keys_per_hour: u32) -> Result<(), KvE
             tables::BUDGET.delete(kv, &key)?;
         }
     }
-    let keys_per_hour = keys_per_hour.max(quorate_authz::officers::RELEASE_BUDGET_MIN);
-    tables::RELEASE_BUDGET.put(kv, (), &keys_per_hour)
+    tables::RELEASE_BUDGET.put(kv, (), &keys_per_hour.max(RELEASE_BUDGET_MIN))
 }
 
 /// Carries out an action about release budgets that was decided in `entry`. Ignores other actions.
@@ -135,6 +134,12 @@ pub fn change_budget(
     };
     let is_raised = |keys: u32| u64::from(keys) > OVERALL_BUDGET.per_hour;
     match *act {
+        // Officers lower it against a home that has drained its buckets, so these stay empty.
+        Action::SetReleaseBudget { keys_per_hour }
+            if u64::from(keys_per_hour) < shared_budgets(overall_budget(kv)?)[1].per_hour =>
+        {
+            tables::RELEASE_BUDGET.put(kv, (), &keys_per_hour.max(RELEASE_BUDGET_MIN))
+        }
         Action::SetReleaseBudget { keys_per_hour } => set_overall_budget(kv, keys_per_hour),
         Action::RaiseAccountBudget { account, keys_per_hour, until_ms } => {
             ExtraBudgets::store_decided(kv, &account, full(None, keys_per_hour.get(), until_ms))
