@@ -443,7 +443,8 @@ impl Deployment {
 
     /// Connects to all homes for the keystore's device. See [`Self::trust`] for `trust`.
     ///
-    /// A home that only the charter lists counts as one that does not answer.
+    /// A home that only the charter lists counts as one that does not answer. Without a charter, so
+    /// does the account's home, because nothing shows that it has left.
     pub fn homes(&self, keystore: &Keystore, trust: Option<&Path>) -> Result<Homes, Failure> {
         let (any, mut clients) = (self.signer(keystore)?, Vec::new());
         for home in &self.file.homes {
@@ -453,13 +454,15 @@ impl Deployment {
         // Commands that need the charter report its faults. Reading and writing go on without it.
         let charter = self.charter(trust).ok().flatten();
         let chartered = charter.iter().flat_map(|charter| charter.homes()).map(|home| &home.id);
-        let named = chartered.filter_map(|name| HomeId::new(name).ok()).chain(keystore.home());
+        let own = keystore.home().filter(|_| charter.is_none());
+        let named = chartered.filter_map(|name| HomeId::new(name).ok()).chain(own);
         for name in BTreeSet::from_iter(named.filter(|name| !self.file.is_home(name.as_str()))) {
             let failure = unlisted_home(&name);
             clients.push((name, Err(failure)));
         }
         let trusted = if clients.len() > 1 { self.known(trust).ok().flatten() } else { None };
-        Ok(Homes::new(clients, Some(any), trusted, keystore.home(), self.chosen_home.clone()))
+        let (own, chosen) = (keystore.home(), self.chosen_home.clone());
+        Ok(Homes::new(clients, Some(any), trusted, own, chosen, charter.is_some()))
     }
 
     /// Connects to all homes without a device, to submit statements. The chosen home is first.
@@ -468,7 +471,7 @@ impl Deployment {
         for home in &self.file.homes {
             clients.push((home.id()?, self.client_at(home, None)));
         }
-        Ok(Homes::new(clients, None, None, None, self.chosen_home.clone()))
+        Ok(Homes::new(clients, None, None, None, self.chosen_home.clone(), false))
     }
 
     /// Signs for the keystore's device at the chosen home, else the account's, else the first.

@@ -70,16 +70,17 @@ impl Homes {
     }
 
     /// Another home could invent a settings chat, to supply contacts or to receive drafts.
+    ///
+    /// Once the account's home has left, this device reads no settings chat at all.
     async fn require_own_settings(&self, home: &HomeId) -> Result<(), Failure> {
         let own = self.own_name().await?;
         let what = format!("home {home} lists a settings chat, but the account's home is {own}");
-        if *home == own { Ok(()) } else { Err(Failure::bad_answer(what)) }
+        if *home == own || self.has_left(&own) { Ok(()) } else { Err(Failure::bad_answer(what)) }
     }
 
     /// Reads the drafts and contacts from the account's home.
     pub async fn settings(&self) -> Result<Settings, Failure> {
-        let home = self.own_name().await?;
-        let client = self.at(&home)?;
+        let (home, client) = (self.own_name().await?, self.own().await?);
         self.unless_down(&home, async { client.settings(&client.inbox().await?).await }).await
     }
 

@@ -31,6 +31,8 @@ pub struct Homes {
     clients: Vec<(HomeId, Result<Client, Failure>)>,
     /// The home that the user has named.
     chosen: Option<HomeId>,
+    /// Whether `clients` has every home of the charter.
+    has_charter: bool,
     shared: Arc<Shared>,
 }
 
@@ -67,13 +69,14 @@ impl Homes {
         trusted: Option<TrustedCustodians>,
         own: Option<HomeId>,
         chosen: Option<HomeId>,
+        has_charter: bool,
     ) -> Self {
         let first = own.as_ref().or(chosen.as_ref());
         clients.sort_by_key(|(name, _)| Some(name) != first);
         let own = own.map_or_else(OnceLock::new, OnceLock::from);
         let shared =
             Shared { signer, trusted, own, listed: Mutex::default(), down: Mutex::default() };
-        Self { clients, chosen, shared: Arc::new(shared) }
+        Self { clients, chosen, has_charter, shared: Arc::new(shared) }
     }
 
     /// Returns the names of all homes, also of those that only the charter lists.
@@ -92,6 +95,11 @@ impl Homes {
         self.clients.len() > 1
     }
 
+    /// Whether neither the charter nor `client.toml` lists the home that a genesis names.
+    pub fn has_left(&self, home: &HomeId) -> bool {
+        self.has_charter && self.names().all(|name| name != home)
+    }
+
     /// The device. Sign grants and statements only with the signer of a home's [`Client`].
     pub fn signer(&self) -> Result<&Arc<Signer>, ClientError> {
         self.shared.signer.as_ref().ok_or(ClientError::NoKeystore)
@@ -105,15 +113,38 @@ impl Homes {
 
     /// Returns the client of the account's home, which has its drafts and contacts.
     pub async fn own(&self) -> Result<Client, Failure> {
-        self.at(&self.own_name().await?)
+        let own = self.own_name().await?;
+        if !self.has_left(&own) {
+            return self.at(&own);
+        }
+        let what = format!(
+            "the account's drafts and contacts are at home {own}, which is not in the charter"
+        );
+        let next =
+            "if that home still runs, ask your operator for the newest charter and client.toml";
+        Err(Failure::new(Exit::Conflict, "home_left", what, next))
     }
 
-    /// Returns the client of the home for new chats: the chosen one, else the account's.
+    /// Returns the client of [`Self::name_for_new_chats`].
     pub async fn for_new_chats(&self) -> Result<Client, Failure> {
-        match &self.chosen {
-            Some(name) => self.at(name),
-            None => self.own().await,
+        self.at(&self.name_for_new_chats().await?)
+    }
+
+    /// Returns the chosen home, else the account's. If that has left, it returns the only one.
+    pub async fn name_for_new_chats(&self) -> Result<HomeId, Failure> {
+        if let Some(chosen) = &self.chosen {
+            return Ok(chosen.clone());
         }
+        let own = self.own_name().await?;
+        if !self.has_left(&own) {
+            return Ok(own);
+        }
+        if let [(only, _)] = &self.clients[..] {
+            return Ok(only.clone());
+        }
+        let names = Vec::from_iter(self.names().map(|name| name.as_str())).join(", ");
+        let what = format!("the account's home {own} is not in the charter");
+        Err(Failure::usage(what, format!("choose one of {names} with --home NAME or QUORATE_HOME")))
     }
 
     /// The same homes, with each client changed, for example by [`Client::collector`].

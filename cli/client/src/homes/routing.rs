@@ -23,12 +23,14 @@ const CHAT_HOMES_DIR: &str = "chat-homes";
 
 impl Homes {
     /// Returns the name of the account's home. A device without the genesis fetches that once.
+    ///
+    /// That home may have left ([`Self::has_left`]).
     pub async fn own_name(&self) -> Result<HomeId, Failure> {
-        if let [(only, _)] = &self.clients[..] {
-            return Ok(only.clone());
-        }
         if let Some(own) = self.shared.own.get() {
             return Ok(own.clone());
+        }
+        if let [(only, _)] = &self.clients[..] {
+            return Ok(only.clone());
         }
         let signer = self.signer()?;
         let account = signer.account();

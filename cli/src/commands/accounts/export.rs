@@ -9,7 +9,7 @@ use super::estimate::CHATS_AT_ONCE;
 use super::session::Session;
 use crate::commands::Context;
 use crate::commands::homes::{AtHome, names_of, require_all};
-use crate::output::list;
+use crate::output::{list, remark};
 use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::export::export_alone;
 use crate::telegram::files::download::MediaWriter;
@@ -178,6 +178,11 @@ pub async fn write(path: &Path, limits: HomeLimits, context: &Context) -> Comman
     let export = Export { path, dir: begin(path, account)?, account, has_several_homes, progress };
     let Answers { answered, mut missing } = homes.reachable().await?;
     let (own, mut all) = (homes.own_name().await?, Collected::default());
+    if homes.has_left(&own) {
+        remark(format!(
+            "The account's home {own} is not in the charter. The export lacks its chats, drafts and contacts."
+        ));
+    }
     for (home, client) in own_first(&answered, &own) {
         let written = export.write_home(client, home, *home == own, &mut all);
         match homes.within(home, limits, written).await {

@@ -4,6 +4,7 @@ use super::users::{json, ok, run};
 use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, Ran, SECOND_HOME, World, eventually, node, topology};
 use anyhow::ensure;
+use quorate_client::deployment::ClientFile;
 use quorate_net::config::ClusterRole;
 use quorate_net::pki::charter::Charter;
 use serde_json::Value;
@@ -108,6 +109,7 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     assert_readable(&world, SECOND_HOME, &new);
     assert_readable(&world, HOME, &old);
     check_that_an_earlier_block_holds(&world);
+    ok(&world, "dora", "login --name dora --home us");
     us.run("homes#tell-clients-and-auditors");
     let file = std::fs::read(world.dir().join("app-trust.json")).unwrap();
     let homes = &serde_json::from_slice::<Value>(&file).unwrap()["homes"];
@@ -153,6 +155,7 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     accept(&world, &[HOME, "ch", "is", "sg"], &revision(world.dir().join("fourth.charter")));
     assert!(!world.dir().join("ch/trust/us.json").exists());
     assert_readable(&world, HOME, &old);
+    check_that_an_account_outlives_its_home(&world);
 
     ae.set("OTHER", "third.charter").set("CHARTER", "merged.charter");
     let merged = ae.run("homes#merge-competing-revisions");
@@ -170,6 +173,25 @@ fn check_that_an_earlier_block_holds(world: &World) {
     ok(world, "anna", "account unblock bo");
     assert_eq!(json(world, "anna", 0, "inbox")["requests"][0]["unread"], 1);
     ok(world, "bo", &send);
+}
+
+/// Dora's account belongs to `us`, which a revision has removed.
+fn check_that_an_account_outlives_its_home(world: &World) {
+    let mut file = ClientFile::from_layout(&world.d.layout);
+    file.homes.retain(|home| home.name == HOME);
+    file.trust = Some(world.dir().join("ae/trust"));
+    file.write(world.dir()).unwrap();
+    let dialogue = json(world, "dora", 0, "chat create --with anna");
+    assert_eq!(dialogue["home"], HOME);
+    let dialogue = dialogue["id"].as_str().unwrap();
+    ok(world, "dora", &format!("message send {dialogue} still-here"));
+    assert_eq!(json(world, "dora", 0, "search still")["hits"], 1);
+    ok(world, "dora", "account block bo");
+    assert!(run(world, "dora", 5, "contact list").err.contains("not in the charter"));
+    let dir = world.scratch().join("export-of-dora");
+    let exported = json(world, "dora", 0, &format!("account export {}", dir.display()));
+    assert!(exported["chats"] == 1 && !dir.join("INCOMPLETE.json").exists(), "{exported}");
+    std::fs::remove_file(world.dir().join("client.toml")).unwrap();
 }
 
 /// Has the officers of `ch` sign a revision.

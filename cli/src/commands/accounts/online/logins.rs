@@ -152,7 +152,7 @@ pub(crate) async fn create_bot(
         let key = SigningKey::generate(&mut rand::rng());
         let home = match &context.global.home {
             Some(chosen) => deployment.home_named(chosen.as_str())?.id()?,
-            None => context.homes()?.own_name().await?,
+            None => context.homes()?.name_for_new_chats().await?,
         };
         let authorities = [online.service.info().await?.authority].into();
         let genesis = sign_genesis(trusted.deployment(), &home, authorities, &key)?;
