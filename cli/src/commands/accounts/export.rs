@@ -24,6 +24,7 @@ use quorate_client::{Client, ClientError, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
 use quorate_net::pki::files::make_dir;
+use quorate_protocol::api::events::{ChatEventsQuery, ListChatEvents};
 use quorate_protocol::api::moderation::Blocks;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};
 use quorate_protocol::api::sync::MARKED_CHATS_MAX;
@@ -67,7 +68,7 @@ struct ExportedChat {
     contact: Option<String>,
     deletions: Value,
     skipped: Vec<String>,
-    /// The chat's numbers of messages and of deleted ones, and the hash of the files beside this one.
+    /// The chat's numbers of messages and of deleted ones, and a hash of its version and files.
     state: (u64, u64, String),
 }
 
@@ -86,10 +87,18 @@ fn load<T: DeserializeOwned>(dir: &Directory, name: &str) -> Option<T> {
 }
 
 /// Returns [`ExportedChat::state`] as it is now.
-fn state_of(dir: &Directory, id: ChatId, chat: &Chat) -> (u64, u64, String) {
+fn state_of(dir: &Directory, (id, chat): (ChatId, &Chat), version: &str) -> (u64, u64, String) {
     let lines = |name| hash_files(dir, format!("chats/{id}/{name}").into()).unwrap_or_default();
-    let hash = blake3::hash((lines("telegram") + &lines("objects")).as_bytes());
+    let hash = blake3::hash((lines("telegram") + &lines("objects") + version).as_bytes());
     (chat.messages, chat.deleted, hash.to_string())
+}
+
+/// Returns a text that changes with each message, edit, deletion, statement and restore.
+pub(super) async fn version_of(client: &Client, chat: ChatId) -> Result<String, Failure> {
+    // The home answers a position that is ahead of the chat's with the chat's own.
+    let query = ChatEventsQuery { after: format!("{}.0.0.00000000", u64::MAX) };
+    let now = client.call(&ListChatEvents { chat, query }).await?;
+    Ok(format!("{} {}", now.restored_ms, now.position))
 }
 
 /// Returns the lines of [`HASHES`] for the files that are below `root` now.
@@ -277,7 +286,13 @@ impl Export<'_> {
         (id, chat): (ChatId, &Chat),
     ) -> Result<(ExportedChat, bool), Failure> {
         let (dir, name) = (&self.dir, format!("chats/{id}/chat.json"));
-        let is_current = |done: &ExportedChat| done.state == state_of(dir, id, chat);
+        // The version is read before the content, so the next run notices a change in between.
+        let version = match version_of(clients.0, id).await {
+            Err(e) if is_temporary(&e) => return Err(e),
+            version => version.ok(),
+        };
+        let state = || version.as_deref().map(|version| state_of(dir, (id, chat), version));
+        let is_current = |done: &ExportedChat| state().is_some_and(|state| state == done.state);
         if let Some(done) = load(dir, &name).filter(is_current) {
             return Ok((done, true));
         }
@@ -289,7 +304,7 @@ impl Export<'_> {
         let result = write_chat(clients, (id, chat), &folder, &self.progress, &mut done).await;
         // Without a state, the next run tries the chat again.
         if result.is_ok() {
-            done.state = state_of(dir, id, chat);
+            done.state = state().unwrap_or_default();
         }
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
         save_json(dir, &name, &json!(done))?;
@@ -321,6 +336,14 @@ impl Export<'_> {
     }
 }
 
+/// Whether a later run could succeed.
+fn is_temporary(e: &Failure) -> bool {
+    // A custodian's refusal can be permanent, and must not keep the other chats from their owner.
+    let is_refused = e.quorum.as_ref().is_some_and(|quorum| !quorum.refused.is_empty());
+    let is_outage = e.exit == Exit::NoQuorum && !is_refused;
+    is_outage || e.exit == Exit::Unavailable || e.code == ErrorCode::File
+}
+
 /// Lists a failure as skipped, unless a later run could succeed.
 fn note_failure(
     result: Result<(), Failure>,
@@ -328,10 +351,7 @@ fn note_failure(
     skipped: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let Err(e) = result else { return Ok(()) };
-    // A custodian's refusal can be permanent, and must not keep the other chats from their owner.
-    let is_refused = e.quorum.as_ref().is_some_and(|quorum| !quorum.refused.is_empty());
-    let is_outage = e.exit == Exit::NoQuorum && !is_refused;
-    if is_outage || e.exit == Exit::Unavailable || e.code == ErrorCode::File {
+    if is_temporary(&e) {
         return Err(e);
     }
     skipped.push(format!("{item}: {}", e.what));

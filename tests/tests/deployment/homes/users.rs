@@ -192,6 +192,12 @@ fn an_export_names_a_home_that_client_toml_lacks() {
     let verify = format!("account verify-export {}", dir.display());
     assert_eq!(json(w, "anna", 6, &verify)["missing_homes"], json!(["us"]));
 
+    // An edit changes neither the number of messages nor that of deleted ones.
+    ok(w, "anna", &format!("message edit {family} 1 coffee-in-ae"));
+    assert_eq!(json(w, "anna", 3, &export)["resumed"], 0);
+    let edited = dir.join(format!("chats/{family}/telegram/result.json"));
+    assert_has(&fs::read_to_string(edited).unwrap(), &["coffee-in-ae"]);
+
     fs::remove_file(w.dir().join("client.toml")).unwrap();
     let done = json(w, "anna", 0, &export);
     assert_eq!((&done["chats"], &done["resumed"]), (&json!(2), &json!(1)));
