@@ -117,6 +117,11 @@ impl Progress {
         self.bar.set_length(items);
     }
 
+    /// Takes items that need no work out of the total, so that they do not raise the rate.
+    pub fn skip(&self, items: u64) {
+        self.bar.set_length(self.bar.length().unwrap_or(0).saturating_sub(items));
+    }
+
     pub fn advance(&self, items: u64, bytes: u64) {
         self.bytes.fetch_add(bytes, Relaxed);
         self.bar.inc(if self.unit == "bytes" { bytes } else { items });

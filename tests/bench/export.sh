@@ -28,4 +28,5 @@ record export jq -n "now - $began"
 
 table
 compare "seconds that the export would wait for the ordinary budget" waiting ""
-compare "seconds to export ${2:-5000} chats with a budget for it" export predicted
+compare "seconds to export ${2:-5000} chats with a budget for it" export ""
+compare "seconds that the estimate predicted for that" predicted export

@@ -82,6 +82,15 @@ impl Directory {
         Ok(entries)
     }
 
+    /// Makes all writes to the directory's file system durable, at the cost of one sync.
+    pub fn sync_file_system(&self) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        fs::syncfs(&self.handle)?;
+        #[cfg(not(target_os = "linux"))]
+        fs::sync();
+        Ok(())
+    }
+
     /// Opens a hidden file with mode 0600 for appending. The same `purpose` finds it again.
     pub fn partial(&self, purpose: &[u8]) -> Result<PartialFile<'_>, Failure> {
         let name = format!(".quorate-{}.partial", &blake3::hash(purpose).to_hex()[..24]);
@@ -169,6 +178,14 @@ impl PartialFile<'_> {
         }
         self.discard();
         Ok(())
+    }
+
+    /// Moves the file to `path` without a sync, and replaces any file there.
+    ///
+    /// Until [`Directory::sync_file_system`], a power failure can leave it damaged under that name.
+    pub fn finish_unsynced(&self, path: &Path) -> io::Result<()> {
+        let (parent, name) = self.dir.parent(path, true)?;
+        Ok(fs::renameat(&self.dir.handle, &self.name, &parent, name)?)
     }
 
     /// Deletes the file, if that is possible.

@@ -74,8 +74,8 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         } => {
             let time = Duration::from_secs(seconds_per_home);
             let limits = HomeLimits { time, megabytes: megabytes_per_home };
-            estimate::announce(limits, context).await;
-            return export::write(&dir, limits, context).await;
+            let messages = estimate::announce(limits, context).await;
+            return export::write(&dir, limits, messages, context).await;
         }
         AccountCommand::Export { .. } => return estimate::show(context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),

@@ -1,13 +1,17 @@
 //! Predicts how long an export takes, and what officers can allow to shorten it.
+//!
+//! It times the export's requests that need no key for some chats, and scales that to all requests.
 
+use super::export::{measure_folder, version_of};
 use super::session::Session;
 use crate::commands::Context;
 use crate::output::{list, remark};
+use futures::StreamExt;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, CustodianId, DeviceId};
+use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId};
 use quorate_protocol::api::{ChainQuery, GetAccountChain};
 use quorate_protocol::releases::{AccountAllowance, ListKeyReleases, ReleasesQuery};
 use quorate_review::{counted, span};
@@ -18,8 +22,12 @@ use std::time::{Duration, Instant};
 /// Chats that an export reads at the same time.
 pub(super) const CHATS_AT_ONCE: usize = 16;
 const PAGE: usize = 200;
-/// The requests for a chat's members, deletions, profile, first messages and objects.
-const REQUESTS_PER_CHAT: u64 = 6;
+/// The requests for a chat's version, members, deletions and counts, which need no key.
+const KEYLESS_REQUESTS_PER_CHAT: u32 = 4;
+/// The requests for its profile, first messages and objects, and one to learn the profile's epoch.
+const OTHER_REQUESTS_PER_CHAT: u32 = 4;
+const SAMPLE_CHATS_MAX: usize = 128;
+const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Keys for what the device reads beside the export, on top of a quarter for repeated requests.
 const SPARE_KEYS: u64 = 256;
 /// What one home among several may use to list its chats, or the budgets.
@@ -31,7 +39,7 @@ struct Estimate {
     messages: u64,
     /// One for each epoch. Leased keys and deleted epochs make the real number smaller.
     keys: u64,
-    /// The time for the requests, without that for files.
+    /// The time for requests, key releases and the chats' folders, without that for media files.
     transfer_s: u64,
     /// The time until enough custodians' budgets have paid for all keys.
     wait_s: u64,
@@ -39,6 +47,74 @@ struct Estimate {
     ask_officers: BTreeMap<CustodianId, String>,
     /// The homes whose chats are not counted.
     missing_homes: Vec<String>,
+}
+
+/// What an export has to read at one home.
+#[derive(Default)]
+struct Workload {
+    chats: u64,
+    messages: u64,
+    keys: u64,
+    /// The time that the list of chats took.
+    listing: Duration,
+    /// The time from one reply to the next, while as many chats are read at once as in an export.
+    request: Duration,
+}
+
+impl Workload {
+    async fn measure(client: &Client) -> Result<Self, Failure> {
+        let (mut this, mut sample, mut after) = (Self::default(), Vec::new(), None::<String>);
+        let (collector, began) = (client.collector(), Instant::now());
+        loop {
+            let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
+            for chat in &page.chats {
+                this.chats += 1;
+                this.keys += u64::from(chat.epochs);
+                this.messages =
+                    this.messages.saturating_add(chat.messages.saturating_sub(chat.deleted));
+                // Ids are hashes, so the first chats are a random sample.
+                if sample.len() < SAMPLE_CHATS_MAX {
+                    sample.push(chat.id.parse::<ChatId>().map_err(Failure::bad_answer)?);
+                }
+            }
+            if page.next <= after {
+                break;
+            }
+            after = page.next;
+        }
+        this.listing = began.elapsed();
+        let reads = Vec::from_iter(sample.into_iter().map(|id| read_without_keys(client, id)));
+        let reads = futures::stream::iter(reads).buffered(CHATS_AT_ONCE);
+        let began = Instant::now();
+        let done = reads.take_until(tokio::time::sleep(SAMPLE_TIME_MAX)).count().await;
+        this.request = began.elapsed() / (done.max(1) as u32 * KEYLESS_REQUESTS_PER_CHAT);
+        Ok(this)
+    }
+
+    /// Returns the seconds that the export takes at this home if no budget limits it.
+    ///
+    /// A key cannot be timed without its release. It counts as one request at each of the
+    /// `custodians`, and its chat waits for one `round_trip` to them.
+    fn seconds(&self, custodians: usize, round_trip: Duration, folder: Duration) -> f64 {
+        let (chats, keys) = (self.chats as f64, self.keys as f64);
+        let requests = chats * f64::from(KEYLESS_REQUESTS_PER_CHAT + OTHER_REQUESTS_PER_CHAT)
+            + (self.messages / PAGE as u64) as f64
+            + keys * custodians as f64;
+        // The export reads the list of chats twice: the second time as an inbox.
+        2.0 * self.listing.as_secs_f64()
+            + requests * self.request.as_secs_f64()
+            + keys * round_trip.as_secs_f64() / chats.clamp(1.0, CHATS_AT_ONCE as f64)
+            + chats * folder.as_secs_f64()
+    }
+}
+
+/// A refusal takes its time too, and the export reports it.
+async fn read_without_keys(client: &Client, chat: ChatId) {
+    let id = chat.to_string();
+    let _ = version_of(client, chat).await;
+    let _ = client.members(&id, None, PAGE).await;
+    let _ = client.deletions(chat).await;
+    let _ = client.chat(&id, false).await;
 }
 
 /// Returns the seconds until a custodian has released `keys` to `device`.
@@ -70,10 +146,14 @@ impl Estimate {
         let reachable = homes.reachable().await?;
         this.missing_homes.extend(reachable.missing.keys().map(ToString::to_string));
         for (home, client) in reachable.answered {
-            let (client, keys_before) = (client.collector(), this.keys);
-            let result = homes.within(&home, LIMITS, this.count(&client)).await;
+            let result = homes.within(&home, LIMITS, Workload::measure(&client)).await;
             match result {
-                Ok(()) => counted_homes.push((this.keys - keys_before, home, client)),
+                Ok(work) => {
+                    this.chats += work.chats;
+                    this.keys += work.keys;
+                    this.messages = this.messages.saturating_add(work.messages);
+                    counted_homes.push((work, home, client.collector()));
+                }
                 Err(e) => {
                     this.missing_homes.push(home.to_string());
                     failure = Some(e);
@@ -84,10 +164,10 @@ impl Estimate {
         let policy = trusted.as_ref().and_then(|trusted| trusted.policies().first());
         let reader = (keystore.account, deployment.signer(&keystore)?.device());
         // An extra budget applies at each home, so the largest need must be the last one.
-        counted_homes.sort_by_key(|(keys, ..)| *keys);
-        let mut is_answered = false;
-        for (keys, home, client) in counted_homes {
-            let asked = this.ask_custodians((&client, keys), reader, policy);
+        counted_homes.sort_by_key(|(work, ..)| work.keys);
+        let (mut is_answered, folder) = (false, measure_folder().unwrap_or_default());
+        for (work, home, client) in counted_homes {
+            let asked = this.ask_custodians((&client, &work), reader, policy, folder);
             let result = homes.within(&home, LIMITS, asked).await;
             match result {
                 Ok(()) => is_answered = true,
@@ -100,50 +180,34 @@ impl Estimate {
         failure.filter(|_| !is_answered).map_or(Ok(this), Err)
     }
 
-    async fn count(&mut self, client: &Client) -> Result<(), Failure> {
-        let mut after = None::<String>;
-        loop {
-            let page = client.list_chats(after.as_deref(), PAGE, false).await?;
-            for chat in &page.chats {
-                self.chats += 1;
-                self.keys += u64::from(chat.epochs);
-                self.messages =
-                    self.messages.saturating_add(chat.messages.saturating_sub(chat.deleted));
-            }
-            if page.next <= after {
-                return Ok(());
-            }
-            after = page.next;
-        }
-    }
-
-    /// Adds the wait for `keys` at one home. The time that this takes stands for that of a request.
+    /// Adds the times for one home. `folder` is the time to write one chat's folder.
     async fn ask_custodians(
         &mut self,
-        (client, keys): (&Client, u64),
+        (client, work): (&Client, &Workload),
         (account, device): (AccountId, DeviceId),
         policy: Option<&Policy>,
+        folder: Duration,
     ) -> Result<(), Failure> {
+        let keys = work.keys;
         let chain = client.call(&GetAccountChain { account, query: ChainQuery::default() }).await?;
-        let (mut waits, mut round_trips_ms) = (BTreeMap::new(), Vec::new());
+        let (mut waits, mut round_trips) = (BTreeMap::new(), Vec::new());
         for name in chain.custodians.keys() {
             let custodian: CustodianId = name.parse().map_err(Failure::bad_answer)?;
             // Entry 0 is no release, so the page has only the budget.
             let query = ReleasesQuery { custodian: Some(custodian.clone()), from: Some(0) };
             let asked = Instant::now();
             if let Ok(page) = client.call(&ListKeyReleases { account, query }).await {
-                round_trips_ms.push(asked.elapsed().as_millis() as u64);
+                round_trips.push(asked.elapsed());
                 waits.insert(custodian, wait_s(&page.budget, &device, keys));
             }
         }
-        round_trips_ms.sort_unstable();
-        let Some(round_trip_ms) = round_trips_ms.get(round_trips_ms.len() / 2) else {
+        round_trips.sort_unstable();
+        let Some(round_trip) = round_trips.get(round_trips.len() / 2) else {
             let (what, next) = ("no custodian reported the release budget", "try again later");
             return Err(Failure::new(Exit::Unavailable, "unavailable", what, next));
         };
-        let requests = self.chats * REQUESTS_PER_CHAT + self.messages / PAGE as u64;
-        let at_once = self.chats.clamp(1, CHATS_AT_ONCE as u64);
-        self.transfer_s = requests.saturating_mul(*round_trip_ms) / at_once / 1000 + 1;
+        let seconds = work.seconds(waits.len(), *round_trip, folder);
+        self.transfer_s = self.transfer_s.saturating_add(seconds.ceil() as u64);
         let home_wait_s = quorum_wait_s(&waits, policy);
         self.wait_s = self.wait_s.saturating_add(home_wait_s);
         let keys = keys + keys / 4 + SPARE_KEYS;
@@ -159,7 +223,7 @@ impl Estimate {
     fn text(&self) -> String {
         let time = |seconds: u64| span(seconds.max(2).saturating_mul(1000));
         let mut text = format!(
-            "The export has {} with up to {}. It takes about {}, and longer with large files.",
+            "The export has {} with up to {}. It takes about {}, and longer with long chats or large files.",
             counted(self.chats, "chat"),
             counted(self.keys, "key"),
             time(self.wait_s.max(self.transfer_s))
@@ -175,9 +239,11 @@ impl Estimate {
     }
 }
 
-/// Prints the estimate before an export. A failure is left to the export, which explains it.
-pub(super) async fn announce(limits: HomeLimits, context: &Context) {
-    let Ok(estimate) = Estimate::of(context).await else { return };
+/// Prints the estimate before an export, and returns the number of messages.
+///
+/// A failure is left to the export, which explains it.
+pub(super) async fn announce(limits: HomeLimits, context: &Context) -> u64 {
+    let Ok(estimate) = Estimate::of(context).await else { return 0 };
     remark(estimate.text());
     let seconds = limits.time.as_secs();
     if estimate.wait_s.max(estimate.transfer_s) > seconds
@@ -187,6 +253,7 @@ pub(super) async fn announce(limits: HomeLimits, context: &Context) {
             "This run gives each home {seconds} s. Raise --seconds-per-home, or run it again to continue."
         ));
     }
+    estimate.messages
 }
 
 pub(super) async fn show(context: &Context) -> CommandResult {
@@ -199,6 +266,16 @@ pub(super) async fn show(context: &Context) -> CommandResult {
 mod tests {
     use super::*;
     use quorate_protocol::releases::ExtraBudgetView;
+
+    #[test]
+    fn times_below_a_millisecond_add_up() {
+        let (request, none) = (Duration::from_micros(200), Duration::ZERO);
+        let work = Workload { chats: 5_000, keys: 5_000, request, ..Workload::default() };
+        let seconds = |round_trip, folder| work.seconds(3, round_trip, folder).round() as u64;
+        assert_eq!(seconds(none, none), 11);
+        assert_eq!(seconds(none, Duration::from_micros(400)), 13);
+        assert_eq!(seconds(Duration::from_millis(160), none), 61);
+    }
 
     #[test]
     fn only_budgets_that_this_device_can_use_shorten_the_wait() {

@@ -2,6 +2,7 @@
 //!
 //! A file gets its name only when it is complete. A chat's `chat.json` is written last, so another
 //! run keeps a chat that has it, unless the chat or its files have changed since.
+//! That comparison also finds what a power failure has damaged, so chats need no sync of their own.
 //! An export that lacks a home is signed too, but says so, and another run continues it.
 
 use super::blocks;
@@ -17,7 +18,7 @@ use futures::StreamExt;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_client::accounts::now_ms;
-use quorate_client::directory::{Directory, safe_name};
+use quorate_client::directory::{Directory, PartialFile, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::{Answers, HomeLimits, unlisted_home};
 use quorate_client::{Client, ClientError, MissingHomes, objects};
@@ -38,6 +39,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// Names the account, so that no other one continues the export.
 const OWNER: &str = "account.json";
@@ -72,10 +74,37 @@ struct ExportedChat {
     state: (u64, u64, String),
 }
 
-fn save(dir: &Directory, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+fn fill<'a>(dir: &'a Directory, name: &str, bytes: &[u8]) -> Result<PartialFile<'a>, Failure> {
     let partial = dir.partial(name.as_bytes())?;
     let written = partial.file.set_len(0).and_then(|()| (&partial.file).write_all(bytes));
-    written.and_then(|()| partial.finish(name.as_ref(), true)).map_err(|e| partial.unwritable(&e))
+    written.map_err(|e| partial.unwritable(&e))?;
+    Ok(partial)
+}
+
+fn save(dir: &Directory, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    let partial = fill(dir, name, bytes)?;
+    partial.finish(name.as_ref(), true).map_err(|e| partial.unwritable(&e))
+}
+
+fn save_unsynced(dir: &Directory, name: &str, value: &Value) -> Result<(), Failure> {
+    let partial = fill(dir, name, format!("{value:#}\n").as_bytes())?;
+    partial.finish_unsynced(name.as_ref()).map_err(|e| partial.unwritable(&e))
+}
+
+/// Measures the time to write and hash the folder of an empty chat, in a temporary directory.
+pub(super) fn measure_folder() -> Option<Duration> {
+    const FOLDERS: u32 = 32;
+    let scratch = tempfile::tempdir().ok()?;
+    let dir = Directory::containing(&scratch.path().join(OWNER)).ok()?.0;
+    let began = Instant::now();
+    for n in 0..FOLDERS {
+        for name in ["telegram/result.json", "chat.json"] {
+            save_unsynced(&dir, &format!("chats/{n}/{name}"), &Value::Null).ok()?;
+        }
+        hash_files(&dir, format!("chats/{n}/telegram").into()).ok()?;
+    }
+    hash_files(&dir, PathBuf::new()).ok()?;
+    Some(began.elapsed() / FOLDERS)
 }
 
 fn save_json(dir: &Directory, name: &str, value: &Value) -> Result<(), Failure> {
@@ -178,11 +207,18 @@ struct Collected {
     resumed: usize,
 }
 
-pub async fn write(path: &Path, limits: HomeLimits, context: &Context) -> CommandResult {
+/// Writes the export. Its progress counts up to the estimated number of `messages`.
+pub async fn write(
+    path: &Path,
+    limits: HomeLimits,
+    messages: u64,
+    context: &Context,
+) -> CommandResult {
     let session = Session::open(context)?;
     let homes = context.homes()?.map(|client| client.with_budget_wait(announce_budget_wait));
     let account = session.keystore.account;
     let progress = Progress::new("export", context.output, false);
+    progress.begin(messages, 0);
     let has_several_homes = homes.has_several();
     let export = Export { path, dir: begin(path, account)?, account, has_several_homes, progress };
     let Answers { answered, mut missing } = homes.reachable().await?;
@@ -212,6 +248,7 @@ pub async fn write(path: &Path, limits: HomeLimits, context: &Context) -> Comman
 
     let dir = &export.dir;
     let lines = hash_files(dir, PathBuf::new()).map_err(|e| Failure::file("read", path, &e))?;
+    dir.sync_file_system().map_err(|e| Failure::file("write", path, &e))?;
     save(dir, HASHES, lines.as_bytes())?;
     let (deployment, key) = (session.keystore.deployment, session.keystore.key()?);
     let hashes = blake3::hash(lines.as_bytes()).to_string();
@@ -294,6 +331,7 @@ impl Export<'_> {
         let state = || version.as_deref().map(|version| state_of(dir, (id, chat), version));
         let is_current = |done: &ExportedChat| state().is_some_and(|state| state == done.state);
         if let Some(done) = load(dir, &name).filter(is_current) {
+            self.progress.skip(chat.messages.saturating_sub(chat.deleted));
             return Ok((done, true));
         }
         let (mut done, folder) = (ExportedChat::default(), self.path.join(format!("chats/{id}")));
@@ -307,7 +345,7 @@ impl Export<'_> {
             done.state = state().unwrap_or_default();
         }
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
-        save_json(dir, &name, &json!(done))?;
+        save_unsynced(dir, &name, &json!(done))?;
         Ok((done, false))
     }
 
@@ -389,7 +427,7 @@ async fn write_chat(
     let (files, report) = (MediaWriter::new(&dir, name), |count| progress.advance(count, 0));
     let summary = export_alone(client, &chat.id, &mut &partial.file, files, &report).await;
     let summary = summary.inspect_err(|_| partial.discard())?;
-    partial.finish(name, true).map_err(|e| partial.unwritable(&e))?;
+    partial.finish_unsynced(name).map_err(|e| partial.unwritable(&e))?;
     done.skipped.extend(summary.skipped.iter().map(ToString::to_string));
     let dir = Directory::containing(&messages)?.0;
     write_objects(client, id, &summary.objects, &dir, &mut done.skipped).await
