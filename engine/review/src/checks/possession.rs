@@ -9,7 +9,7 @@ use super::fault_tolerance::{ToleranceCount, best};
 use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Finding, Notes};
 use crate::input::{self, AuditInfo, AuditRequest, PoliciesByHome};
-use crate::replay::{ReplayedLogs, Share};
+use crate::replay::{ReplayedLogs, Share, moves};
 use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
 use quorate_custody::{Found, PossessionAnswer};
 use quorate_log::HexBytes;
@@ -266,10 +266,13 @@ fn was_moving(answer: &PossessionAnswer, key: &KeyId, logs: &ReplayedLogs<'_>) -
         .is_some_and(|at| at.abs_diff(answer.time_ms) < quorate_protocol::reshare::DEALING_LIFE_MS)
 }
 
-/// Whether the home asked for a share that the custodian's log shows as replaced by a later one.
+/// Whether the home asked for a share that the custodian has replaced in a move that others saw.
 fn is_outdated(decoy: &DecoyShare, logs: &ReplayedLogs<'_>) -> bool {
     let logged = logs.get(&decoy.custodian).and_then(|(log, _)| log.shares.get(&decoy.key));
-    logged.is_some_and(|share| decoy.generation < share.generations.0)
+    let moved = moves::retired(logs, &decoy.home, &decoy.key);
+    logged
+        .zip(moved)
+        .is_some_and(|(share, (moved, _))| decoy.generation < share.generations.0.min(moved))
 }
 
 impl Answers {

@@ -61,13 +61,23 @@ impl Replay {
 }
 
 /// Returns the generation before which any custodian destroyed a key's shares, and when.
+///
+/// Another log must show that generation. Otherwise one custodian could invent a move, and make
+/// the shares of all others look outdated.
 pub(crate) fn retired(
     logs: &ReplayedLogs<'_>,
     home: &HomeId,
     key: &KeyId,
 ) -> Option<(u64, WallMs)> {
     let at = |log: &Replay| log.retired.get(&(log.index_of(home)?, *key)).copied();
-    let all = logs.values().filter_map(|(log, _)| at(log));
+    let has = |log: &Replay, generation| {
+        log.shares.get(key).is_some_and(|share| share.generations.1 >= generation)
+            || at(log).is_some_and(|(retired, _)| retired >= generation)
+    };
+    let all = logs.iter().filter_map(|(name, (log, _))| {
+        let mut others = logs.iter().filter(|(other, _)| *other != name);
+        at(log).filter(|(generation, _)| others.any(|(_, (other, _))| has(other, *generation)))
+    });
     all.max_by_key(|(generation, at_ms)| (*generation, std::cmp::Reverse(*at_ms)))
 }
 

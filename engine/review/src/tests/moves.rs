@@ -68,6 +68,16 @@ fn an_audit_finds_unapproved_moves_and_old_shares_that_go_too_early_or_stay() {
 }
 
 #[test]
+fn a_move_that_one_custodian_invents_does_not_accuse_the_others() {
+    let mut w = World::honest();
+    let confirmed = w.logs.iter().map(|log| (custodian(log.name), u64::MAX)).collect();
+    let retire = Event::MoveRetire { batch: refresh(), confirmed };
+    step(&mut w.logs[0], KEY_3, retire, KeyOutcome::Retired);
+    let codes = w.codes();
+    assert!(!codes.contains(&"deletion_overdue") && !codes.contains(&"key_lost"), "{codes:?}");
+}
+
+#[test]
 fn a_revision_of_the_charter_approves_only_its_own_moves() {
     let codes = |from: u8, by: &[u8]| {
         let mut w = World::honest();
