@@ -87,6 +87,9 @@ impl Consensus for OneLog {
             if leader != Some(self.0) {
                 return Err(SubmitError::NotLeader { leader });
             }
+            if command.len() > quorate_raft::group::COMMAND_BYTES_MAX {
+                return Err(SubmitError::Invalid("the proposal is too large".into()));
+            }
             tokio::time::sleep(self.1.slow).await;
             self.1.proposals.fetch_add(1, Ordering::SeqCst);
             let (kv, index) = &mut *self.1.state.lock().unwrap();

@@ -18,6 +18,7 @@ use quorate_authz::chain::Source;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
 use quorate_authz::grant::GRANT_BYTES_MAX;
 use quorate_authz::identity::ENTITY_BYTES_MAX;
+use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, NodeId, PolicyId, WallMs};
@@ -450,7 +451,9 @@ fn moved(c: &Move) -> Result<(), String> {
 
 fn enveloped(e: &Envelope) -> Result<(), String> {
     at_most("bytes of statement", e.payload.len(), PAYLOAD_BYTES_MAX)?;
-    at_most("signatures", e.signatures.len(), SIGNATURES_MAX)
+    at_most("signatures", e.signatures.len(), SIGNATURES_MAX)?;
+    let longest = e.signatures.iter().map(|s| s.key.len() + s.signature.len()).max();
+    fewer("bytes in a signature", longest.unwrap_or(0), 2 * (PUBLIC_LEN + SIGNATURE_LEN) + 1)
 }
 
 fn named(operator: &Operator) -> Result<(), String> {

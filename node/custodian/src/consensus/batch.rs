@@ -4,10 +4,9 @@
 
 use crate::consensus::{Consensus, SubmitError, busy};
 use crate::metrics::Metrics;
-use quorate_core::types::WallMs;
+use quorate_core::types::{WallMs, codec};
 use quorate_custody::{
-    Applied, ArchiveStep, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal,
-    committed,
+    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal, committed,
 };
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -17,13 +16,16 @@ use tokio_util::sync::CancellationToken;
 const QUEUE_MAX: usize = 1 << 20;
 /// One proposal is being written while the next one is collected.
 const IN_FLIGHT_MAX: usize = 2;
-/// Limits a proposal to about 1.5 MB.
-const KEYS_PER_PROPOSAL_MAX: usize = 8_192;
+/// A proposal of this size takes no further command.
+const FULL_BYTES: usize = 3 << 19;
+/// Keeps a proposal far below raft's limit, which would fail all its commands, whoever sent them.
+const COMMAND_BYTES_MAX: usize = 2 << 20;
 
 type Answer = Result<Committed<Applied>, SubmitError>;
 
 struct Job {
     command: Command,
+    bytes: usize,
     caller: Option<HomeCluster>,
     clock_ms: WallMs,
     answer: oneshot::Sender<Answer>,
@@ -51,28 +53,17 @@ impl Batcher {
         clock_ms: WallMs,
     ) -> Answer {
         command.within_limits().map_err(SubmitError::Invalid)?;
+        let bytes = codec::encode(0, &command).len();
+        if bytes > COMMAND_BYTES_MAX {
+            let why = format!("a command of {bytes} bytes, {COMMAND_BYTES_MAX} are allowed");
+            return Err(SubmitError::Invalid(why));
+        }
         let (answer, reply) = oneshot::channel();
-        let job = Job { command, caller, clock_ms, answer };
+        let job = Job { command, bytes, caller, clock_ms, answer };
         self.queue.try_send(job).map_err(|_| busy("the proposal queue is full or closed"))?;
         reply
             .await
             .unwrap_or_else(|_| Err(SubmitError::Unknown("the node is shutting down".into())))
-    }
-}
-
-fn keys(command: &Command) -> usize {
-    match command {
-        Command::StoreShares(c) => c.items.len(),
-        Command::Release(c) => c.keys.len(),
-        Command::Move(c) => c.batch.keys.len(),
-        Command::Erase(c) => c.keys.len(),
-        Command::Abandon(c) => c.keys.len(),
-        Command::KeepDeletions(c) => c.statements.iter().map(|s| s.keys.len().max(1)).sum(),
-        // About as many bytes as a key takes.
-        Command::ArchiveStep(ArchiveStep::RestoreRows { entries, .. }) => {
-            entries.iter().map(|entry| entry.size_bytes() / 180).sum()
-        }
-        _ => 1,
     }
 }
 
@@ -88,16 +79,16 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
         // Lets requests that have already arrived join this proposal.
         tokio::task::yield_now().await;
         let clock_ms = first.clock_ms;
-        let mut count = keys(&first.command);
+        let mut bytes = first.bytes;
         let mut batch = vec![first];
-        while batch.len() < COMMANDS_PER_PROPOSAL_MAX && count < KEYS_PER_PROPOSAL_MAX {
+        while batch.len() < COMMANDS_PER_PROPOSAL_MAX && bytes < FULL_BYTES {
             let Ok(job) = jobs.try_recv() else { break };
             // A command without a timestamp must not inherit one from its batch.
             if (job.clock_ms == 0) != (clock_ms == 0) {
                 held = Some(job);
                 break;
             }
-            count += keys(&job.command);
+            bytes += job.bytes;
             batch.push(job);
         }
         let (consensus, metrics) = (consensus.clone(), metrics.clone());

@@ -328,3 +328,26 @@ async fn shares_are_swept_at_their_time() {
     bench.until(|| held(&c) == [(1, 1)]).await;
     assert_eq!(released(&c, &home, 1, &[1, 2]).await, [Err(Refusal::Tombstoned), Ok(true)]);
 }
+
+#[tokio::test]
+async fn large_commands_do_not_fail_the_others_in_their_proposal() {
+    use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, Signature};
+    use quorate_custody::{Command, KeepDeletions};
+    use quorate_protocol::backup::{DELETIONS_PER_PAGE, HandedStatement};
+
+    let bench = Bench::new(1).await;
+    let c = bench.node(1);
+    let submit = |count, signature_bytes| {
+        let signature = Signature { key: String::new(), signature: "0".repeat(signature_bytes) };
+        let statement =
+            Envelope { payload: " ".repeat(PAYLOAD_BYTES_MAX), signatures: vec![signature] };
+        let statements = vec![HandedStatement { statement, keys: Vec::new() }; count];
+        let home = HomeId::new("ae").unwrap();
+        c.proposer.submit(Command::KeepDeletions(KeepDeletions { home, statements }))
+    };
+    // Together, the first ten exceed raft's limit. The last one does so alone.
+    let all = (0..10).map(|_| submit(DELETIONS_PER_PAGE, 128)).chain([submit(1, 9 << 20)]);
+    let results = futures::future::join_all(all).await;
+    let failed = results.iter().enumerate().filter_map(|(n, result)| result.is_err().then_some(n));
+    assert_eq!(Vec::from_iter(failed), [10]);
+}
