@@ -29,7 +29,7 @@ pub use {
 };
 
 use crate::command::reply::{Applied, ApplyReply, Effect};
-use crate::command::{Command, Proposal, Stamped};
+use crate::command::{Command, Proposal, REASON_BYTES_MAX, Stamped};
 use crate::state::budget::Budget;
 use crate::state::budget::storage::{MeteredKv, charge_storage};
 use crate::state::erasure::charges::HomeErasures;
@@ -167,6 +167,16 @@ struct Draft<'a> {
     disclosed_fields: Vec<DisclosedField>,
 }
 
+/// Cuts the reason of a refusal for the log.
+///
+/// A reason can quote hostile input, and an entry that is too large would stop every node.
+fn shortened(reason: &str) -> String {
+    match reason.floor_char_boundary(REASON_BYTES_MAX) {
+        end if end < reason.len() => format!("{}…", &reason[..end]),
+        _ => reason.to_owned(),
+    }
+}
+
 impl Draft<'_> {
     /// Returns the index of `chat` in the entry's commitments, adding it if necessary.
     fn chat(&mut self, chat: &ChatId) -> u16 {
@@ -230,7 +240,7 @@ impl Draft<'_> {
 
     fn refuse(&mut self, reason: impl Into<String>) -> Effect {
         let reason = reason.into();
-        self.entry.refused = Some(reason.clone());
+        self.entry.refused = Some(shortened(&reason));
         Effect::Refused { reason, code: None }
     }
 

@@ -219,6 +219,7 @@ impl Run<'_> {
         for (event, refused) in std::mem::take(&mut self.ended_waits) {
             let (index, time_ms) = (self.log.size(), self.log.time_for(self.clock_ms));
             let randomness = randomness.for_entry(index);
+            let refused = refused.as_deref().map(super::shortened);
             let entry = Entry { refused, ..self.draft(&randomness, index, time_ms, event).entry };
             self.log.append(self.kv, &entry, &[])?;
         }

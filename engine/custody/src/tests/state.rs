@@ -250,6 +250,21 @@ fn the_largest_entries_fit() {
 }
 
 #[test]
+fn a_refusal_that_quotes_a_hostile_statement_fits_into_an_entry() {
+    let mut b = Bench::ready();
+    for character in ["\u{7f}", "\u{301}", "\\u0001"] {
+        let payload = format!("\"{}\"", character.repeat(16_000 / character.len()));
+        let key = SigningKey::from_seed(&Secret::take(&mut [1; 32]));
+        let signed =
+            quorate_authz::envelope::Envelope::sign("", &DeploymentId([1; 16]), &0, &[&key]);
+        let statement = quorate_authz::envelope::Envelope { payload, ..signed };
+        let effect = b.effect(Command::Officers(Officers { operator: operator(), statement }));
+        assert!(matches!(effect, Effect::Refused { .. }));
+        assert!(b.last_entry().refused.unwrap().len() <= REASON_BYTES_MAX + '…'.len_utf8());
+    }
+}
+
+#[test]
 fn erased_fields_leave_the_log_as_it_was() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![item(1, 1, 1), item(2, 2, 2)]));
