@@ -560,6 +560,19 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 2h, exp_samples: []}
 
+  - name: QuorateHomeStorageFillsUp fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_home_storage_used_ratio{company="ch",instance="n1",home="ae"}', values: 0.85x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateHomeStorageFillsUp"}', value: 1}]}
+  - name: QuorateHomeStorageFillsUp is silent at three quarters
+    interval: 5m
+    input_series:
+      - {series: 'quorate_custodian_home_storage_used_ratio{company="ch",instance="n1",home="ae"}', values: 0.75x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
   - name: QuorateClockWrong fires
     interval: 5m
     input_series:

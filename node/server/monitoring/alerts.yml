@@ -361,6 +361,14 @@ groups:
           summary: "At this rate, the disk of node {{ $labels.instance }} is full within a day."
           runbook: docs/operations/alerts.md#quoratediskfillsup
 
+      - alert: QuorateHomeStorageFillsUp
+        expr: max by (company, home) (quorate_custodian_home_storage_used_ratio) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Home {{ $labels.home }} has used {{ $value | humanizePercentage }} of its storage at {{ $labels.company }}."
+          runbook: docs/operations/alerts.md#quoratehomestoragefillsup
+
       - alert: QuorateClockWrong
         expr: quorate_home_clock_off_seconds > 5 or quorate_custodian_clock_off_seconds > 5
         for: 5m

@@ -31,7 +31,7 @@ pub use {
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, Proposal, REASON_BYTES_MAX, Stamped};
 use crate::state::budget::Budget;
-use crate::state::budget::storage::{MeteredKv, charge_storage};
+use crate::state::budget::storage::{MeteredKv, Written, charge_storage};
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
@@ -113,7 +113,7 @@ impl Machine for Custody {
                 return Ok(ApplyReply::Undecodable { reason }.encode());
             }
         };
-        let (log, written) = (Log::load(kv)?, Cell::new(0));
+        let (log, written) = (Log::load(kv)?, Cell::new(Written::default()));
         let mut metered = MeteredKv { kv, written: &written };
         let mut run = Run {
             custody: self,
@@ -122,13 +122,15 @@ impl Machine for Custody {
             clock_ms: proposal.clock_ms,
             live: BTreeMap::new(),
             keys_of_homes: BTreeMap::new(),
+            freed: BTreeMap::new(),
             ended_waits: Vec::new(),
         };
         let mut applied = Vec::with_capacity(proposal.commands.len());
         for stamped in &proposal.commands {
-            written.set(0);
+            written.set(Written::before(stamped));
             let one = run.one(stamped)?;
-            charge_storage(run.kv, stamped, written.get(), one.entry.time_ms)?;
+            let changes = (written.take(), std::mem::take(&mut run.freed));
+            charge_storage(run.kv, stamped, changes, (run.log.size(), one.entry.time_ms))?;
             applied.push(one);
             run.log_ended_waits(&stamped.randomness)?;
             run.flush_live()?;
@@ -153,6 +155,8 @@ struct Run<'a> {
     live: BTreeMap<u32, i64>,
     /// Changes in the number of keys by home, and by the policy of their oldest share.
     keys_of_homes: BTreeMap<HomeId, BTreeMap<PolicyId, i64>>,
+    /// The bytes of the shares that the current command has removed, by home.
+    freed: BTreeMap<HomeId, u64>,
     /// The entries that follow the current command's own: the event, and why it was refused.
     ended_waits: Vec<(Event, Option<String>)>,
 }
@@ -346,7 +350,7 @@ impl Run<'_> {
         cause: TombstoneCause,
     ) -> Result<(), KvError> {
         if let Some(row) = held {
-            tables::SHARE.delete(self.kv, key_id)?;
+            self.remove_share(&row.home, key_id)?;
             self.unschedule(key_id, row)?;
             tables::ACCEPTED_ERASURE.delete(self.kv, key_id)?;
             self.count_key(&row.home, row.policy, -1);
@@ -368,6 +372,14 @@ impl Run<'_> {
         };
         let stone = Tombstone { cause, entry: draft.entry.index, time_ms: draft.time_ms(), held };
         tables::TOMBSTONE.put(self.kv, key_id, &stone)
+    }
+
+    /// Deletes a share's row, and gives its bytes back to the home that stored it.
+    fn remove_share(&mut self, home: &HomeId, key_id: &KeyId) -> Result<(), KvError> {
+        let key = tables::SHARE.key(key_id);
+        let bytes = self.kv.get(&key)?.map_or(0, |value| key.len() + value.len());
+        *self.freed.entry(home.clone()).or_default() += bytes as u64;
+        self.kv.delete(&key)
     }
 
     fn count_key(&mut self, home: &HomeId, policy: PolicyId, change: i64) {

@@ -350,6 +350,8 @@ impl Run<'_> {
             old.iter().for_each(|share| *self.live.entry(share.version).or_default() -= 1);
             self.count_key(&row.home, row.policy, -1);
             self.count_key(&row.home, oldest.policy, 1);
+            // The home pays for the smaller row instead.
+            self.remove_share(&row.home, &key.key_id)?;
             let row = ShareRow { newer: row.newer[old.len()..].to_vec(), dealt_into, ..oldest };
             tables::SHARE.put(self.kv, key.key_id, &row)?;
         } else {

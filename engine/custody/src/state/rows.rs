@@ -362,10 +362,13 @@ pub(crate) struct BucketRow {
     pub(super) time_ms: WallMs,
 }
 
-/// The bytes of all rows that one home's commands have written. Removing rows gives none back.
+/// What one home has paid for rows.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct StorageRow {
+    /// The bytes that it has added, without its removed shares.
     pub(crate) bytes: u64,
+    /// The part of `bytes` that is for log entries, whether or not they are still here.
+    pub(crate) log_bytes: u64,
     /// The hour since 1970 of the latest command.
     pub(crate) hour: u64,
     pub(crate) bytes_in_hour: u64,

@@ -128,9 +128,12 @@ quorate_core::tables! {
     /// The number of each home's keys, by the policy of their oldest share.
     pub(crate) HOME_KEYS: Table<(HomeId, PolicyId), u64> = Table::new(0x2b, "home-keys"),
         { about: About::Home, kept: until("the last of these keys is destroyed or has moved") };
-    /// The bytes that each home has written.
+    /// The bytes that each home has paid for.
     pub(crate) HOME_STORAGE: Table<HomeId, StorageRow> = Table::new(0x2c, "home-storage"),
         { about: About::Home, kept: for_ever("tombstones and chains stay, too") };
+    /// The bytes that each home has paid for log entries, up to the end of each bundle.
+    pub(crate) HOME_LOG: Table<(HomeId, u64), u64> = Table::new(0x5b, "home-log-bytes"),
+        { about: About::Home, kept: for_ever("an archived bundle can come back") };
     /// The epochs that were exempted from a chat's timer.
     pub(crate) EXEMPTIONS: Table<(ChatId, HomeId), Exemptions> =
         Table::new(0xc9, "timer-exemptions"),

@@ -1,6 +1,7 @@
 //! The log's archive: what may leave the state, what comes back, and what expires meanwhile.
 
 use super::audits::{grown, root, signed};
+use super::homes::{counted, numbered_key, size, store_as, through};
 use super::officers::{DAY, refused};
 use super::waiting::{cosign, watched};
 use super::witness::beside;
@@ -101,6 +102,32 @@ fn expire_due_fields(b: &mut Bench) {
     while fields_are_due(&b.kv, b.clock).unwrap() {
         b.effect(Command::Audits(Audits::ExpireFields));
     }
+}
+
+#[test]
+fn a_homes_log_entries_count_only_while_they_are_in_the_state() {
+    let mut b = Bench::ready();
+    let (empty, fresh) = (size(&b), |n| store_as("zz", numbered_key("zz", n)));
+    for n in 0..600 {
+        through(&mut b, "zz", fresh(n));
+    }
+    through(&mut b, "ae", store_as("ae", key_ref(1, 1)));
+    let (before, of_other) = (counted(&b, "zz"), counted(&b, "ae"));
+    let limit = StorageLimit { bytes_max: Some(before), disk_bytes: None };
+    let is_admitted =
+        |b: &Bench| limit.admit(&b.kv, (&home("zz"), &fresh(600)), b.clock).unwrap().is_ok();
+    assert!(!is_admitted(&b));
+
+    b.clock += HOUR;
+    let files = archive_all(&mut b);
+    assert_eq!(archived_until(&b.kv).unwrap(), 512);
+    let after = counted(&b, "zz");
+    assert!((size(&b) - empty..before - 100_000).contains(&after), "{after} of {before}");
+    assert!(is_admitted(&b));
+    assert_eq!(counted(&b, "ae"), of_other, "its entry is not archived");
+
+    restore_all(&mut b, &files);
+    assert_eq!(counted(&b, "zz"), before);
 }
 
 #[test]

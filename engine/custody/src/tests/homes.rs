@@ -15,7 +15,7 @@ use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::reshare::{Batch, MovedKey};
 
 /// Applies a command that a request of the home `name` caused.
-fn through(b: &mut Bench, name: &str, command: Command) -> Effect {
+pub(super) fn through(b: &mut Bench, name: &str, command: Command) -> Effect {
     let mut proposal = Proposal::new(b.clock, vec![granted(command, b.clock, 0)], &mut b.rng);
     proposal.commands[0].caller = Some(HomeCluster { home: home(name), id: None });
     b.index += 1;
@@ -28,7 +28,7 @@ fn is_other_home(effect: &Effect) -> bool {
     matches!(effect, Effect::Refused { reason, .. } if reason.starts_with("other_home:"))
 }
 
-fn store_as(name: &str, KeyRef { chat, key_id }: KeyRef) -> Command {
+pub(super) fn store_as(name: &str, KeyRef { chat, key_id }: KeyRef) -> Command {
     let items = vec![StoreItem { chat, key_id, ..item(0, 0, 1) }];
     Command::StoreShares(StoreShares { home: home(name), ca: CA, version: 1, items })
 }
@@ -226,6 +226,15 @@ fn is_admitted(b: &Bench, limit: StorageLimit, name: &str, command: &Command) ->
     limit.admit(&b.kv, (&home(name), command), b.clock).unwrap().is_ok()
 }
 
+/// Returns the bytes of all rows.
+pub(super) fn size(b: &Bench) -> u64 {
+    b.kv.0.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum()
+}
+
+pub(super) fn counted(b: &Bench, name: &str) -> u64 {
+    StorageLimit::default().of(&b.kv, &home(name)).unwrap().bytes
+}
+
 /// Applies the commands until the leader refuses one, and returns by how much the store grew.
 fn flood(
     b: &mut Bench,
@@ -233,7 +242,6 @@ fn flood(
     name: &str,
     commands: impl Iterator<Item = Command>,
 ) -> u64 {
-    let size = |b: &Bench| b.kv.0.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>();
     let before = size(b);
     for command in commands {
         if !is_admitted(b, limit, name, &command) {
@@ -245,7 +253,7 @@ fn flood(
 }
 
 /// Returns a key of its own chat for each number.
-fn numbered_key(name: &str, n: u32) -> KeyRef {
+pub(super) fn numbered_key(name: &str, n: u32) -> KeyRef {
     let hash = *blake3::hash(&n.to_be_bytes()).as_bytes();
     let key_id = KeyId(*hash.first_chunk().unwrap()).tagged(home(name).tag());
     KeyRef { chat: ChatId(hash), key_id }
@@ -272,6 +280,34 @@ fn a_home_fills_only_its_own_part_of_the_disk() {
         assert!(is_admitted(&b, raised, "zz", &fresh(10_000)));
         b.effect(by_quorum(Action::WithdrawHome { home: home("ae") }));
         assert!(is_admitted(&b, limit, "zz", &fresh(10_000)), "an only home has no default");
+    }
+}
+
+#[test]
+fn a_home_gets_its_destroyed_shares_back_and_pays_for_their_tombstones() {
+    let (keys, at_ms) = (Vec::from_iter((0..100).map(|n| numbered_key("zz", n))), T0 + 1_000);
+    for is_expiry in [true, false] {
+        let mut b = Bench::ready();
+        through(&mut b, "ae", store_as("ae", key_ref(1, 1)));
+        let (empty, of_other) = (size(&b), counted(&b, "ae"));
+        for &KeyRef { chat, key_id } in &keys {
+            let items = vec![StoreItem { chat, key_id, expires_ms: Some(at_ms), ..item(0, 0, 1) }];
+            let store = StoreShares { home: home("zz"), ca: CA, version: 1, items };
+            through(&mut b, "zz", Command::StoreShares(store));
+        }
+        assert_eq!(row_count(&b.kv, tables::SHARE), 101);
+        if is_expiry {
+            b.clock = at_ms;
+            b.effect(expire(at_ms));
+        } else {
+            let abandon = Abandon { home: home("zz"), ca: CA, keys: keys.clone() };
+            through(&mut b, "zz", Command::Abandon(abandon));
+        }
+        assert_eq!(row_count(&b.kv, tables::SHARE), 1);
+        // The shares took over 20,000 bytes. Their rows in two indexes stay counted.
+        let (grown, count) = (size(&b) - empty, counted(&b, "zz"));
+        assert!((grown..grown + 12_000).contains(&count), "{is_expiry}: {count} of {grown}");
+        assert_eq!(counted(&b, "ae"), of_other);
     }
 }
 

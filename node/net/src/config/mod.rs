@@ -484,7 +484,7 @@ pub struct Limits {
     pub store_cache_bytes_max: usize,
     /// Concurrent requests of each home; custodian only.
     pub home_requests_max: usize,
-    /// Bytes that each home may write in total, apart from releases; custodian only.
+    /// Bytes that each home may store in total, apart from releases; custodian only.
     /// Default: a quarter of the disk if there are several homes, and no limit for an only home.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home_storage_bytes_max: Option<u64>,

@@ -2,16 +2,24 @@
 //!
 //! `apply` counts, and the leader refuses before it proposes. So a refusal writes nothing, and the
 //! limit can be a setting of each node. Requests that are already under way can exceed it.
+//!
+//! A home gets bytes back only for rows whose payer is known: its shares, and its log entries once
+//! they are archived or pruned. Any other removed row may be somebody else's, and stays counted.
 
 use super::HOUR_MS;
 use crate::command::{Command, Stamped};
+use crate::state::audits::kept_from;
 use crate::state::homes::{first_foreign_key, taken_over_ms};
+use crate::state::rows::StorageRow;
 use crate::state::view::{self, Held};
 use crate::state::{epochs, tables};
 use quorate_authz::membership::ChatPayload;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{HomeId, WallMs};
+use quorate_log::archive::BUNDLE_ENTRIES;
+use quorate_log::{DISCLOSED_FIELDS, ENTRIES, archived_until};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 /// By default, a home's rows may take this fraction of the disk. Files are twice as large as rows.
 const DISK_DIVISOR: u64 = 4;
@@ -20,8 +28,10 @@ const RATION_DIVISOR: u64 = 8_192;
 const RATION_BYTES_MIN: u64 = 1 << 20;
 /// A thief of a node's key can use up the ration, and must not prevent a takeover with that.
 const TAKEOVER_EVERY_MS: u64 = 10_000;
+/// This much of each log entry stays counted, for the hashes and rows that outlive it.
+const ENTRY_REMAINDER_BYTES: u64 = 128;
 
-/// The most that each home may write.
+/// The most that each home may store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StorageLimit {
     /// The operators' setting.
@@ -30,7 +40,7 @@ pub struct StorageLimit {
     pub disk_bytes: Option<u64>,
 }
 
-/// What one home has written, and may write.
+/// What one home stores, and may store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HomeStorage {
     pub bytes: u64,
@@ -45,7 +55,7 @@ impl HomeStorage {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "home {home} has written {bytes} bytes at this custodian, which allows {bytes_max}; its operators must raise limits.home_storage_bytes_max"
+    "home {home} stores {bytes} bytes at this custodian, which allows {bytes_max}; its operators must raise limits.home_storage_bytes_max"
 )]
 pub struct StorageFull {
     pub home: HomeId,
@@ -65,7 +75,8 @@ enum AtLimit {
 impl StorageLimit {
     /// Returns the home's use and limit. The default applies only if there is another home.
     pub fn of(&self, kv: &dyn KvRead, home: &HomeId) -> Result<HomeStorage, KvError> {
-        let bytes = tables::HOME_STORAGE.get(kv, home)?.map_or(0, |row| row.bytes);
+        let paid = tables::HOME_STORAGE.get(kv, home)?.map_or(0, |row| row.bytes);
+        let bytes = paid.saturating_sub(removed_log_bytes(kv, home)?);
         let bytes_max = match (self.bytes_max, self.disk_bytes) {
             (None, Some(disk)) if view::home_entities(kv)?.keys().any(|other| other != home) => {
                 Some(disk / DISK_DIVISOR)
@@ -87,7 +98,8 @@ impl StorageLimit {
         if lowest.is_none_or(|max| row.bytes < max) {
             return Ok(Ok(()));
         }
-        let Some(bytes_max) = self.of(kv, home)?.bytes_max else { return Ok(Ok(())) };
+        let HomeStorage { bytes, bytes_max } = self.of(kv, home)?;
+        let Some(bytes_max) = bytes_max.filter(|max| bytes >= *max) else { return Ok(Ok(())) };
         let is_admitted = match at_limit(kv, home, command, now_ms)? {
             AtLimit::Served => true,
             AtLimit::Rationed => {
@@ -96,9 +108,19 @@ impl StorageLimit {
             }
             AtLimit::Refused => false,
         };
-        let full = || StorageFull { home: home.clone(), bytes: row.bytes, bytes_max };
+        let full = || StorageFull { home: home.clone(), bytes, bytes_max };
         Ok(if is_admitted { Ok(()) } else { Err(full()) })
     }
+}
+
+/// Returns what a home paid for the log entries that are archived or pruned.
+///
+/// It follows from where the log's rows begin, so entries that come back count again.
+fn removed_log_bytes(kv: &dyn KvRead, home: &HomeId) -> Result<u64, KvError> {
+    let first_bundle = archived_until(kv)?.max(kept_from(kv)?) / BUNDLE_ENTRIES;
+    let removed = tables::HOME_LOG.under::<HomeId>(home);
+    let last = removed.before::<(HomeId, u64)>((home, first_bundle)).reverse().first(kv)?;
+    Ok(last.map_or(0, |(_, bytes)| bytes))
 }
 
 fn at_limit(
@@ -158,34 +180,80 @@ impl Command {
     }
 }
 
-/// Adds the bytes that a command has written to those of the home that sent it.
+/// Returns the home that pays for a command.
 ///
 /// Statements from other custodians are free, because nothing proves that their home sent them.
+fn payer(Stamped { command, caller, .. }: &Stamped) -> Option<&HomeId> {
+    match command {
+        Command::Takeover(signed) => Some(&signed.body.home),
+        _ => caller.as_ref().filter(|_| command.uses_storage()).map(|caller| &caller.home),
+    }
+}
+
+/// The bytes that one command has added to the store.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Written {
+    bytes: u64,
+    /// The part of them that archiving or pruning removes.
+    log_bytes: u64,
+    /// Whether a replaced row counts only with its growth. That costs a read for each write.
+    is_net: bool,
+}
+
+impl Written {
+    pub(crate) fn before(stamped: &Stamped) -> Self {
+        Self { is_net: payer(stamped).is_some(), ..Self::default() }
+    }
+}
+
+/// Charges what a command has written, and credits the shares that it removed to their homes.
+///
+/// If no home sent it, these homes pay in proportion. Otherwise an expiry's tombstones were free.
 pub(crate) fn charge_storage(
     kv: &mut dyn Kv,
-    Stamped { command, caller, .. }: &Stamped,
-    bytes: u64,
-    now_ms: WallMs,
+    stamped: &Stamped,
+    (written, freed): (Written, BTreeMap<HomeId, u64>),
+    (log_size, now_ms): (u64, WallMs),
 ) -> Result<(), KvError> {
-    let home = match (command, caller) {
-        _ if bytes == 0 || !command.uses_storage() => return Ok(()),
-        (Command::Takeover(signed), _) => &signed.body.home,
-        (_, Some(caller)) => &caller.home,
-        (_, None) => return Ok(()),
-    };
-    let mut row = tables::HOME_STORAGE.get(kv, home)?.unwrap_or_default();
-    if row.hour < now_ms / HOUR_MS {
-        (row.hour, row.bytes_in_hour) = (now_ms / HOUR_MS, 0);
+    let (sender, all_freed) = (payer(stamped), freed.values().sum::<u64>().max(1));
+    let log_bytes = written.log_bytes.saturating_sub(ENTRY_REMAINDER_BYTES);
+    let bundle = log_size.saturating_sub(1) / BUNDLE_ENTRIES;
+    if let Some(home) = sender.filter(|_| written.bytes > 0) {
+        let mut row = tables::HOME_STORAGE.get(kv, home)?.unwrap_or_default();
+        if row.hour < now_ms / HOUR_MS {
+            (row.hour, row.bytes_in_hour) = (now_ms / HOUR_MS, 0);
+        }
+        row.bytes_in_hour += written.bytes;
+        pay(kv, (home, row), written.bytes, (bundle, log_bytes))?;
     }
+    for (home, bytes) in &freed {
+        let Some(mut row) = tables::HOME_STORAGE.get(kv, home)? else { continue };
+        row.bytes = row.bytes.saturating_sub(*bytes);
+        let part =
+            |total: u64| if sender.is_some() { 0 } else { (total * bytes).div_ceil(all_freed) };
+        pay(kv, (home, row), part(written.bytes), (bundle, part(log_bytes)))?;
+    }
+    Ok(())
+}
+
+fn pay(
+    kv: &mut dyn Kv,
+    (home, mut row): (&HomeId, StorageRow),
+    bytes: u64,
+    (bundle, log_bytes): (u64, u64),
+) -> Result<(), KvError> {
     row.bytes += bytes;
-    row.bytes_in_hour += bytes;
+    if log_bytes > 0 {
+        row.log_bytes += log_bytes;
+        tables::HOME_LOG.put(kv, (home, bundle), &row.log_bytes)?;
+    }
     tables::HOME_STORAGE.put(kv, home, &row)
 }
 
 /// Counts the bytes of all rows that are written, so that no table can be forgotten.
 pub(crate) struct MeteredKv<'a> {
     pub(crate) kv: &'a mut dyn Kv,
-    pub(crate) written: &'a Cell<u64>,
+    pub(crate) written: &'a Cell<Written>,
 }
 
 impl KvRead for MeteredKv<'_> {
@@ -206,11 +274,39 @@ impl KvRead for MeteredKv<'_> {
 
 impl Kv for MeteredKv<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        self.written.set(self.written.get() + (key.len() + value.len()) as u64);
+        let mut written = self.written.get();
+        let is_log = ENTRIES.holds(key) || DISCLOSED_FIELDS.holds(key);
+        let old = if written.is_net && !is_log { self.kv.get(key)? } else { None };
+        let added =
+            old.map_or(key.len() + value.len(), |old| value.len().saturating_sub(old.len()));
+        written.bytes += added as u64;
+        if is_log {
+            written.log_bytes += added as u64;
+        }
+        self.written.set(written);
         self.kv.put(key, value)
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), KvError> {
         self.kv.delete(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::kv::MemKv;
+
+    #[test]
+    fn a_replaced_row_costs_its_growth_and_a_removed_one_earns_nothing() {
+        let (mut store, key) = (MemKv::default(), [tables::TOMBSTONE.id.number, 1]);
+        let written = Cell::new(Written { is_net: true, ..Written::default() });
+        let mut kv = MeteredKv { kv: &mut store, written: &written };
+        for (length, total) in [(10, 12), (10, 12), (15, 17), (1, 17)] {
+            kv.put(&key, &vec![0; length]).unwrap();
+            assert_eq!(written.get().bytes, total);
+        }
+        kv.delete(&key).unwrap();
+        assert_eq!((written.get().bytes, written.get().log_bytes), (17, 0));
     }
 }
