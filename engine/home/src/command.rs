@@ -729,6 +729,8 @@ pub enum BackupStep {
     /// Sets the token unless there is one, and raises the numbers.
     Incarnation(crate::rows::Incarnation),
     /// Makes orphans of those of a chat's keys that this cluster has not split.
+    ///
+    /// Those of a deleted chat, or of an epoch that a `clear` has ended, are retired at once.
     Orphans(ChatId, Vec<(EpochNo, KeyId)>),
 }
 

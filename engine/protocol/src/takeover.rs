@@ -129,7 +129,7 @@ pub enum TakeoverRequest {
     CheckKeys { shard: u32, cursor: Binary },
     /// Records the keys that another cluster split for a page of chats, so that deletions destroy them.
     ///
-    /// Returns the next page's `after`, or null.
+    /// Returns [`FoundOrphans`].
     FindOrphans { after: Option<ChatId> },
 }
 
@@ -146,6 +146,14 @@ pub struct CheckedKeys {
     pub lost: BTreeSet<ChatId>,
     /// The shard and cursor of the next page.
     pub next: Option<(u32, Binary)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FoundOrphans {
+    /// The custodians that did not answer, if their answers could have added a key.
+    pub unanswered: BTreeSet<CustodianId>,
+    /// The `after` of the next page.
+    pub next: Option<ChatId>,
 }
 
 #[cfg(test)]

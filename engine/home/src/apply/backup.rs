@@ -1,6 +1,8 @@
 //! Records backups, and builds a shard from one. [`crate::backup`] describes the steps.
 
-use super::deletions::lost_epochs::{add_lost_epochs, has_key, retire_lost_epochs};
+use super::deletions::lost_epochs::{
+    add_lost_epochs, has_key, retire_late_orphans, retire_lost_epochs,
+};
 use crate::apply::context::Context;
 use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
 use crate::apply::{accounts, epochs, members, moves, objects, register, services};
@@ -66,8 +68,9 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
         BackupStep::Orphans(chat, keys) => {
             // The home serves users meanwhile, so only `apply` knows which keys are its own.
             let keys = unknown_keys(cx.kv, keys)?;
-            if cx.chat(&chat)?.is_some() {
+            if cx.chat(&chat)?.is_some() || read::cleared(cx.kv, &chat)?.is_some() {
                 erasure::note_orphans(cx, chat, &keys)?;
+                retire_late_orphans(cx, &chat)?;
             }
         }
     }

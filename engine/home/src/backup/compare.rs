@@ -43,6 +43,21 @@ pub fn suffice(policy: &Policy, answered: &BTreeSet<CustodianId>) -> bool {
     policy.satisfied_by(answered) && blocks(policy, answered)
 }
 
+/// Returns the custodians that list each item among their first `limit`.
+fn listers<T, I: Ord + Copy>(
+    answers: &Answers<T>,
+    limit: usize,
+    list: impl Fn(&T) -> &[I],
+) -> BTreeMap<I, BTreeSet<CustodianId>> {
+    let mut listed = BTreeMap::<I, BTreeSet<CustodianId>>::new();
+    for (custodian, answer) in answers {
+        for item in list(answer).iter().take(limit) {
+            listed.entry(*item).or_default().insert(custodian.clone());
+        }
+    }
+    listed
+}
+
 /// Returns the items that a blocking set lists among its first `limit`.
 fn agreed<T, I: Ord + Copy>(
     policy: &Policy,
@@ -50,12 +65,7 @@ fn agreed<T, I: Ord + Copy>(
     limit: usize,
     list: impl Fn(&T) -> &[I],
 ) -> Vec<I> {
-    let mut listed = BTreeMap::<I, BTreeSet<CustodianId>>::new();
-    for (custodian, answer) in answers {
-        for item in list(answer).iter().take(limit) {
-            listed.entry(*item).or_default().insert(custodian.clone());
-        }
-    }
+    let listed = listers(answers, limit, list);
     listed.into_iter().filter(|(_, by)| blocks(policy, by)).map(|(item, _)| item).collect()
 }
 
@@ -168,13 +178,58 @@ pub(crate) fn is_repeated(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvR
     Ok(rekey(kv, chat, epoch)?.pending.is_some() || names_epoch(kv, chat, epoch)?)
 }
 
-/// Returns the recent keys that a blocking set of any of the `policies` lists.
-pub fn recent_keys<'a>(
-    policies: impl Iterator<Item = &'a Policy>,
-    answers: &Answers<Inventory>,
-) -> BTreeSet<(EpochNo, KeyId)> {
-    let under = |policy| agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..]);
-    policies.flat_map(under).collect()
+/// Returns at least a page of a shard's chats after `after`, with those that were deleted.
+pub fn known_chats(kv: &dyn KvRead, after: Option<&ChatId>) -> KvResult<Vec<ChatId>> {
+    let mut chats = table::CHAT.all().resume(after).keys(kv, CHATS_PER_PAGE)?;
+    chats.extend(table::CLEARED.all().resume(after).keys(kv, CHATS_PER_PAGE)?);
+    Ok(chats)
+}
+
+/// Merges the [`known_chats`] of all shards. Returns one page, and the cursor of the next.
+pub fn page_of_chats(chats: BTreeSet<ChatId>) -> (Vec<ChatId>, Option<ChatId>) {
+    let page = Vec::from_iter(chats.into_iter().take(CHATS_PER_PAGE));
+    let next = page.get(CHATS_PER_PAGE - 1).copied();
+    (page, next)
+}
+
+/// What the custodians' inventories say about the keys that another cluster split for one chat.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ForeignKeys {
+    /// A blocking set of some policy lists each of these.
+    pub keys: Vec<(EpochNo, KeyId)>,
+    /// The custodians that did not answer, if their answers could have added a key.
+    pub unanswered: BTreeSet<CustodianId>,
+}
+
+impl ForeignKeys {
+    pub fn find(
+        kv: &dyn KvRead,
+        policies: &[&Policy],
+        answers: &Answers<Inventory>,
+    ) -> KvResult<Self> {
+        let (mut found, answered) = (Self::default(), those(answers, |_| true));
+        let missing = |by: &BTreeSet<CustodianId>| {
+            let mut missing = BTreeSet::new();
+            for policy in policies {
+                let silent = &policy.custodians() - &answered;
+                if blocks(policy, &(by | &silent)) {
+                    missing.extend(silent);
+                }
+            }
+            missing
+        };
+        // There may be keys that no answer lists.
+        found.unanswered.extend(missing(&BTreeSet::new()));
+        let listed = listers(answers, RECENT_KEYS_MAX, |answer| &answer.recent[..]);
+        for key in unknown_keys(kv, listed.keys().copied())? {
+            let by = &listed[&key];
+            match policies.iter().any(|policy| blocks(policy, by)) {
+                true => found.keys.push(key),
+                false => found.unanswered.extend(missing(by)),
+            }
+        }
+        Ok(found)
+    }
 }
 
 /// Returns the keys that this cluster has not split. It stores a split before it sends any share.

@@ -11,7 +11,9 @@ use quorate_log::HexBytes;
 use quorate_net::pki::files::read_secret32;
 use quorate_protocol::backup::{BackupRequest, RunBackupStep};
 use quorate_protocol::binary::Binary;
-use quorate_protocol::takeover::{CheckedKeys, PreparedTakeover, Takeover, TakeoverRequest};
+use quorate_protocol::takeover::{
+    CheckedKeys, FoundOrphans, PreparedTakeover, Takeover, TakeoverRequest,
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -19,6 +21,9 @@ use std::path::PathBuf;
 
 const TOO_FEW_CUSTODIANS: &str = "check that these custodians run, and repeat the command. If they refuse this node's certificate \
     or have moved, your directory may be an old copy: see `quorate home catch-up` in docs/operations/restore.md";
+
+const SEARCH_INCOMPLETE: &str = "The search for the other cluster's keys is incomplete, so deletions may leave some of them. \
+    Repeat this command when these custodians answer";
 
 #[derive(Debug, clap::Args)]
 pub struct TakeoverArgs {
@@ -121,12 +126,15 @@ impl TakeoverSigner {
         Ok(lost)
     }
 
-    async fn find_orphans(&self) -> Result<()> {
-        let mut after = None;
+    /// Returns the custodians without whose answers the search is incomplete.
+    async fn find_orphans(&self) -> Result<BTreeSet<CustodianId>> {
+        let (mut unanswered, mut after) = (BTreeSet::new(), None);
         loop {
-            after = self.ask(TakeoverRequest::FindOrphans { after }).await?;
+            let page: FoundOrphans = self.ask(TakeoverRequest::FindOrphans { after }).await?;
+            unanswered.extend(page.unanswered);
+            after = page.next;
             if after.is_none() {
-                return Ok(());
+                return Ok(unanswered);
             }
         }
     }
@@ -140,14 +148,20 @@ pub async fn run(args: TakeoverArgs, context: &Context) -> CommandResult {
         remark(format!("{} Checking its keys.", takeover.text()));
     }
     let lost = signer.chats_with_lost_keys().await?;
-    signer.find_orphans().await?;
-    context.show(&json!({"takeover": takeover, "chats_with_lost_keys": lost}), || {
+    let unanswered = signer.find_orphans().await?;
+    let result = json!({
+        "takeover": takeover,
+        "chats_with_lost_keys": lost,
+        "unanswered_custodians": unanswered,
+    });
+    context.show(&result, || {
         format!(
-            "Chats with a key of which the answering custodians hold too few shares: {}{}\n\
+            "Chats with a key of which the answering custodians hold too few shares: {}{}{}\n\
              What users did in the other cluster is not here. Make a backup now.",
             lost.len(),
             list("Affected chats", lost.iter()),
+            list(SEARCH_INCOMPLETE, unanswered.iter()),
         )
     })?;
-    Ok(if lost.is_empty() { Exit::Ok } else { Exit::Partial })
+    Ok(if lost.is_empty() && unanswered.is_empty() { Exit::Ok } else { Exit::Partial })
 }

@@ -3,9 +3,10 @@
 use super::{erasure, id_of};
 use crate::apply::context::Context;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
+use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{KvResult, table};
-use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_core::types::{ChatId, EpochNo};
 use std::collections::BTreeSet;
 
@@ -23,6 +24,35 @@ pub(crate) fn retire_lost_epochs(
         }
     }
     Ok(lost)
+}
+
+/// Retires the orphans that were found only after their chat was cleared or deleted.
+pub(crate) fn retire_late_orphans(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
+    if read::cleared(cx.kv, chat)?.is_none() {
+        return Ok(());
+    }
+    let (mut rows, mut endings) = (table::DELETION.under(chat), Vec::new());
+    loop {
+        let page = rows.next_page(cx.kv, BATCH_ITEMS_MAX)?;
+        if page.is_empty() {
+            break;
+        }
+        endings.extend(page.into_iter().map(|(_, row)| row).filter(|row| row.ends_before > 0));
+    }
+    let mandates = endings.iter().filter_map(|row| Mandate::read(&row.statement).ok());
+    let mandates = mandates.filter(|mandate| mandate.deletion().what.ends_epochs());
+    let ends_chat = |mandate: &Mandate| mandate.deletion().what == DeletionScope::Chat;
+    let last = mandates.max_by_key(|mandate| (ends_chat(mandate), mandate.deletion().at_ms));
+    if let Some(mandate) = &last {
+        let lost = retire_lost_epochs(cx, mandate)?;
+        add_lost_epochs(cx, mandate, &lost)?;
+    }
+    if cx.chat(chat)?.is_some() {
+        return Ok(());
+    }
+    // A chat that ended with its accounts has no statement.
+    let cause = last.filter(ends_chat).map(|mandate| id_of(&mandate));
+    erasure::retire_orphans(cx, chat, None, cause.as_slice())
 }
 
 /// Whether the backup has a key with which the epoch's content was written.

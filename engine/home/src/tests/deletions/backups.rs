@@ -2,13 +2,16 @@
 
 use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
-use crate::backup::compare::{Answers, Comparison, first_deletion, next_chats, next_deletions};
+use crate::backup::compare::{
+    Answers, Comparison, ForeignKeys, first_deletion, known_chats, next_chats, next_deletions,
+    page_of_chats,
+};
 use crate::backup::{compared_until, losses, parts, restore_row};
 use crate::command::{BackupStep, Command, DeletionStep, Reply, RestoreStep};
 use crate::deletion::hand_over::recent_deletions;
 use crate::deletion::read::retired_ids;
 use crate::deletion::rows::DeletionId;
-use crate::rows::{Incarnation, table};
+use crate::rows::{ClearedRow, Incarnation, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::deletion::{Deletion, MandateRefusal};
@@ -541,6 +544,82 @@ fn a_takeover_makes_orphans_only_of_keys_that_another_cluster_split() {
     s.finish();
     let ids = retired_ids(&s.shard.kv, None, None, 9).unwrap();
     assert!(ids.iter().any(|id| id.key_id == foreign) && !has_orphans(&s));
+}
+
+#[test]
+fn a_takeover_destroys_the_other_clusters_keys_of_a_chat_that_was_deleted_first() {
+    let keys = [(1, KeyId([98; 16])), (2, KeyId([99; 16]))];
+    // A `clear` does not cover the epoch that only the other cluster has begun.
+    for (what, retired) in [(Chat, [true, true]), (Clear, [true, false])] {
+        let mut s = backed_up();
+        end_waits_for_backups(&mut s);
+        let key = s.open_key();
+        s.apply(Command::CloseEpoch(key));
+        s.write(1, "in a later epoch");
+        let (chat, id) = (s.chat, s.delete(1, what, &[]));
+        s.finish();
+        assert!(known_chats(&s.shard.kv, None).unwrap().contains(&chat));
+        // The operator may repeat the command.
+        for _ in 0..2 {
+            s.apply(Command::Backup(BackupStep::Orphans(chat, keys.to_vec())));
+            s.finish();
+            let reported = s.old_keys(&id);
+            let is_erased = |n: usize| {
+                reported.iter().any(|key| key.key_id == keys[n].1 && key.stage == KeyStage::Erasing)
+            };
+            assert_eq!([0, 1].map(is_erased), retired, "{what:?}");
+            assert_eq!(has_orphans(&s), what == Clear);
+        }
+    }
+}
+
+#[test]
+fn a_takeover_names_a_silent_custodian_whose_answer_could_add_a_key() {
+    let (s, foreign) = (backed_up(), (1, KeyId([98; 16])));
+    let policy = policy_of(flat(2, &["br", "ch", "is"]));
+    let own = (0, table::EPOCH.get(&s.shard.kv, (s.chat, 0)).unwrap().unwrap().key_id);
+    let find = |answering: &[&str], listing: usize, key: (EpochNo, KeyId)| {
+        let answers = answering.iter().enumerate().map(|(n, name)| {
+            let recent = Vec::from_iter((n < listing).then_some(key));
+            (id(name), Inventory { recent, ..Inventory::default() })
+        });
+        let found = ForeignKeys::find(&s.shard.kv, &[&policy], &answers.collect()).unwrap();
+        (found.keys, Vec::from_iter(found.unanswered))
+    };
+    assert_eq!(find(&["br", "ch"], 1, foreign), (vec![], vec![id("is")]));
+    assert_eq!(find(&["br"], 0, foreign), (vec![], vec![id("ch"), id("is")]));
+
+    // Control: no further answer could change these results.
+    assert_eq!(find(&["br", "ch"], 2, foreign), (vec![foreign], vec![]));
+    assert_eq!(find(&["br", "ch"], 0, foreign), (vec![], vec![]));
+    assert_eq!(find(&["br", "ch"], 1, own), (vec![], vec![]));
+    assert_eq!(find(&["br", "ch", "is"], 1, foreign), (vec![], vec![]));
+}
+
+#[test]
+fn a_takeover_visits_each_chat_once_while_chats_are_deleted() {
+    let (row, cleared) = (Scene::dialogue().row(), ClearedRow { next: 1, last_epoch: 0 });
+    let all = Vec::from_iter((1..=200).map(|n| ChatId([n; 32])));
+    let mut shards = [MemKv::default(), MemKv::default()];
+    for (n, chat) in all.iter().enumerate() {
+        table::CHAT.put(&mut shards[n % 2], chat, &row).unwrap();
+    }
+    let (mut visited, mut after) = (Vec::new(), None);
+    for is_last in [false, false, false, true] {
+        let known = shards.iter().flat_map(|kv| known_chats(kv, after.as_ref()).unwrap());
+        let (page, next) = page_of_chats(known.collect());
+        assert_eq!(next.is_none(), is_last);
+        visited.extend(page);
+        after = next;
+        // Of the chats that are still to come, one is cleared and one is deleted.
+        for n in (visited.len()..all.len()).take(2) {
+            table::CLEARED.put(&mut shards[n % 2], all[n], &cleared).unwrap();
+            if n > visited.len() {
+                table::CHAT.delete(&mut shards[n % 2], all[n]).unwrap();
+            }
+        }
+    }
+    assert_eq!(visited, all);
 }
 
 #[test]

@@ -7,19 +7,20 @@ use crate::forward::Home;
 use futures::future::{join_all, try_join_all};
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId};
-use quorate_home::backup::compare::{recent_keys, unknown_keys};
+use quorate_home::METADATA_MS_MAX;
+use quorate_home::backup::compare::{ForeignKeys, known_chats, page_of_chats};
 use quorate_home::backup::restore_row;
 use quorate_home::command::BackupStep;
 use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Incarnation;
-use quorate_home::{METADATA_MS_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::backup::{BackupRequest, CHATS_PER_PAGE, InventoryRequest, RestoreRequest};
+use quorate_protocol::backup::{BackupRequest, InventoryRequest, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
 use quorate_protocol::takeover::{
-    CheckedKeys, ClusterToken, PreparedTakeover, SignedTakeover, TakeoverRequest, Takeovers, decide,
+    CheckedKeys, ClusterToken, FoundOrphans, PreparedTakeover, SignedTakeover, TakeoverRequest,
+    Takeovers, decide,
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,30 +239,29 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
     Ok(CheckedKeys { lost, next })
 }
 
-/// Records the keys that were split while another cluster was served. Returns the next page's cursor.
+/// Records the keys that were split for a page of chats while another cluster was served.
 ///
-/// With that cluster's disks, they open messages that users may delete here later.
-async fn find_orphans(home: &Home, after: Option<ChatId>) -> Result<Option<ChatId>> {
-    let (cx, policies, mut chats) = (&home.parts.cx, &policies_in_use(home)?, BTreeSet::new());
+/// With that cluster's disks, they open messages that users may delete here.
+async fn find_orphans(home: &Home, after: Option<ChatId>) -> Result<FoundOrphans> {
+    let (cx, in_use, mut chats) = (&home.parts.cx, policies_in_use(home)?, BTreeSet::new());
+    let policies = &Vec::<&Policy>::from_iter(in_use.iter().map(Arc::as_ref));
     for shard in &cx.shards {
-        let page = shard.view(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
-        chats.extend(page.into_iter().map(|(id, _)| id));
+        chats.extend(shard.view(|kv| known_chats(kv, after.as_ref()))?);
     }
-    let chats = Vec::from_iter(chats.into_iter().take(CHATS_PER_PAGE));
-    let next = chats.get(CHATS_PER_PAGE - 1).copied();
+    let (chats, next) = page_of_chats(chats);
     // This cluster may have forgotten older keys of its own.
     let since_ms = cx.clock.wall().saturating_sub(METADATA_MS_MAX);
     let find = |chat: ChatId| async move {
         let asked = InventoryRequest { chat, keys: Vec::new(), since_ms, from_statement: u64::MAX };
-        let answers = ask_enough(home, &policies[0], to_custodian::Inventory(asked)).await?;
-        let (listed, shard) =
-            (recent_keys(policies.iter().map(Arc::as_ref), &answers), cx.shard(&chat));
-        let unknown = shard.view(|kv| unknown_keys(kv, listed.iter().copied()))?;
-        if unknown.is_empty() {
-            return Ok(());
+        let answers = ask_enough(home, policies[0], to_custodian::Inventory(asked)).await?;
+        let shard = cx.shard(&chat);
+        let ForeignKeys { keys, unanswered } =
+            shard.view(|kv| ForeignKeys::find(kv, policies, &answers))?;
+        if !keys.is_empty() {
+            commit(home, shard.number, &BackupStep::Orphans(chat, keys)).await?;
         }
-        commit(home, shard.number, &BackupStep::Orphans(chat, unknown)).await
+        Result::<BTreeSet<CustodianId>>::Ok(unanswered)
     };
-    try_join_all(chats.into_iter().map(find)).await?;
-    Ok(next)
+    let unanswered = try_join_all(chats.into_iter().map(find)).await?;
+    Ok(FoundOrphans { unanswered: unanswered.into_iter().flatten().collect(), next })
 }
