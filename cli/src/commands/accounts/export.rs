@@ -341,7 +341,7 @@ impl Export<'_> {
         }
         let result = write_chat(clients, (id, chat), &folder, &self.progress, &mut done).await;
         // Without a state, the next run tries the chat again.
-        if result.is_ok() {
+        if result.is_ok() && done.skipped.is_empty() {
             done.state = state().unwrap_or_default();
         }
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
