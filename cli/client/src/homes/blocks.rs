@@ -1,10 +1,10 @@
 //! Copies blocks from the account's home to homes that lack them, such as one that joined later.
 //!
 //! Homes have no connections to each other, so only a device can do that. It copies from no other
-//! home and lifts no block, so that a hostile one can neither invent nor end blocks elsewhere.
+//! home and lifts only its own copies, so that a hostile one can neither invent nor end blocks.
 
-use super::Homes;
-use crate::client::Inbox;
+use super::{Homes, MissingHomes};
+use crate::client::{Client, Inbox};
 use crate::exit::Failure;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::{AccountId, HomeId};
@@ -16,6 +16,17 @@ const COPY_WAIT: Duration = Duration::from_secs(5);
 const COPIES_AT_ONCE: usize = 16;
 
 impl Homes {
+    /// Ends a block at all homes, and returns those that may still have it.
+    pub async fn unblock(&self, account: AccountId) -> Result<MissingHomes, Failure> {
+        let lift = |client: Client| async move { client.unblock(account).await };
+        let mut missing = self.ask_all(lift).await?.missing;
+        if self.has_several() {
+            // Another device may have copied the block again before the account's home lifted it.
+            missing.extend(self.ask_all(lift).await?.missing);
+        }
+        Ok(missing)
+    }
+
     /// Copies blocks to the homes in `inboxes`, and reads the inbox again where that changed any.
     ///
     /// A failure does not cost the user the inbox. The next call copies what is left.
@@ -30,11 +41,12 @@ impl Homes {
         if !inboxes.contains_key(&own) {
             return Ok(());
         }
-        let blocked = BTreeSet::from_iter(self.at(&own)?.blocks().await?.accounts);
+        let source = self.at(&own)?;
+        let blocked = BTreeSet::from_iter(source.blocks().await?.accounts);
         let mut copies = Vec::new();
         for (home, inbox) in inboxes {
             if *home != own && !blocked.is_empty() {
-                copies.push(self.copy_to(home, &blocked, inbox));
+                copies.push(self.copy_to(home, (&source, &blocked), inbox));
             }
         }
         join_all(copies).await.into_iter().collect()
@@ -43,7 +55,7 @@ impl Homes {
     async fn copy_to(
         &self,
         home: &HomeId,
-        blocked: &BTreeSet<AccountId>,
+        (source, blocked): (&Client, &BTreeSet<AccountId>),
         inbox: &mut Inbox,
     ) -> Result<(), Failure> {
         let client = self.at(home)?;
@@ -51,7 +63,17 @@ impl Homes {
         let lacking = Vec::from_iter(blocked.difference(&known).copied());
         for accounts in lacking.chunks(COPIES_AT_ONCE) {
             let copies = Vec::from_iter(accounts.iter().map(|account| client.block(*account)));
-            try_join_all(copies).await?;
+            let copied = join_all(copies).await;
+            // Another device may have ended one of these blocks since the list was read.
+            let still = BTreeSet::from_iter(source.blocks().await?.accounts);
+            let mut lifts = Vec::new();
+            for account in accounts {
+                if !still.contains(account) {
+                    lifts.push(client.unblock(*account));
+                }
+            }
+            try_join_all(lifts).await?;
+            copied.into_iter().collect::<Result<(), _>>()?;
         }
         if !lacking.is_empty() {
             // The home now hides the requests of these accounts.

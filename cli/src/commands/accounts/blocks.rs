@@ -52,8 +52,7 @@ pub async fn run(command: BlocksCommand, context: &Context) -> CommandResult {
             let blocks = merge(list_all().await?.answered.values());
             let listed = [blocks.accounts, blocks.incomplete].concat();
             let account = context.account_among(None, &listed, &account).await?;
-            let done = homes.ask_all(|client| async move { client.unblock(account).await }).await?;
-            require_all(&done.missing, what, next)?;
+            require_all(&homes.unblock(account).await?, what, next)?;
             let value = json!({"account": account, "blocked": false});
             context.done(&value, || match listed.contains(&account) {
                 true => format!("Unblocked account {account}."),

@@ -1,7 +1,7 @@
 // Blocks at all homes. Homes have no connections to each other, so a device tells each one.
 //
-// It copies only from the account's home and lifts no block, so that another home can neither
-// invent nor end blocks elsewhere.
+// It copies only from the account's home and lifts only its own copies, so that another home can
+// neither invent nor end blocks elsewhere.
 
 import * as s from "../core/shape.ts";
 import { mapLimited } from "../core/tasks.ts";
@@ -37,12 +37,17 @@ export class Blocks {
   async set(account: string, blocked: boolean) {
     if (blocked) this.#lifted.delete(account);
     else this.#lifted.add(account);
-    const stop = new AbortController();
-    // A late attempt must not undo the user's next choice.
-    const { missingHomes } = await askAll(this.#homes.all, (cx) =>
-      change(cx, account, blocked, stop.signal),
-    ).finally(() => stop.abort());
-    return { missingHomes };
+    const tell = (homes: readonly Context[]) => {
+      const stop = new AbortController();
+      const told = askAll(homes, (cx) => change(cx, account, blocked, stop.signal).then(() => cx));
+      // A late attempt must not undo the user's next choice.
+      return told.finally(() => stop.abort());
+    };
+    const { answers, missingHomes } = await tell(this.#homes.all);
+    if (blocked || answers.length === 1) return { missingHomes };
+    // Another device may have copied the block again before the account's home lifted it.
+    const again = await tell(answers.map(({ value }) => value));
+    return { missingHomes: [...missingHomes, ...again.missingHomes] };
   }
 
   /** Copies blocks to the homes that lack them, in the background. The next call repeats failures. */
@@ -53,16 +58,26 @@ export class Blocks {
     const blocked = list(own);
     for (const cx of due) {
       this.#copied.add(cx);
-      blocked.then((accounts) => this.#copyTo(cx, accounts)).catch(() => this.#copied.delete(cx));
+      blocked
+        .then((accounts) => this.#copyTo(cx, own, accounts))
+        .catch(() => this.#copied.delete(cx));
     }
   }
 
-  async #copyTo(cx: Context, blocked: string[]): Promise<void> {
+  async #copyTo(cx: Context, own: Context, blocked: string[]): Promise<void> {
     if (blocked.length === 0) return;
     const known = new Set(await list(cx));
-    await mapLimited(blocked, COPIES_AT_ONCE, async (account) => {
-      if (known.has(account) || this.#lifted.has(account)) return;
-      await change(cx, account, true, cx.closed);
-    });
+    const lacking = blocked.filter((account) => !known.has(account));
+    if (lacking.length === 0) return;
+    try {
+      await mapLimited(lacking, COPIES_AT_ONCE, async (account) => {
+        if (!this.#lifted.has(account)) await change(cx, account, true, cx.closed);
+      });
+    } finally {
+      // Another device may have ended one of these blocks since the list was read.
+      const still = new Set(await list(own));
+      const ended = lacking.filter((account) => !still.has(account));
+      await mapLimited(ended, COPIES_AT_ONCE, (account) => change(cx, account, false, cx.closed));
+    }
   }
 }

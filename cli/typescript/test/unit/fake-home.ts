@@ -93,6 +93,7 @@ export const stored = (fields = {}) => ({
 });
 
 export interface Asked {
+  method: string;
   host: string;
   path: string;
   query: URLSearchParams;
@@ -120,6 +121,7 @@ export async function sessionAt(
     const claims = new Headers(init?.headers).get("authorization")?.split(".")[1];
     const grant = claims && JSON.parse(Buffer.from(claims, "base64url").toString());
     const request = {
+      method: init?.method ?? "GET",
       host,
       path,
       query,

@@ -279,6 +279,24 @@ test("a home gets the blocks that it lacks, and cannot spread its own", async (t
   assert.deepEqual([changed("ae"), changed("us")], [[], [OTHER]]);
 });
 
+test("a block that ends while it is copied does not stay at the other home", async (t) => {
+  const lists = [[OTHER]];
+  const listing =
+    (next: () => string[]): Answer =>
+    (request) =>
+      request.path === "/v1/blocks" ? { accounts: next() } : honest()(request);
+  const homes = { ae: listing(() => lists.pop() ?? []), us: listing(() => []) };
+  const { me, at } = await session(t, homes);
+  const changes = () =>
+    at("us").flatMap(({ path, method }) => (path === `/v1/blocks/${OTHER}` ? [method] : []));
+  await me.inbox();
+  for (let round = 0; round < 500 && changes().length < 2; round++) await sleep(10);
+  assert.deepEqual(changes(), ["PUT", "DELETE"]);
+  // The second request follows the answer of the account's home.
+  await me.setBlocked(OTHER, false);
+  assert.deepEqual(changes().slice(2), ["DELETE", "DELETE"]);
+});
+
 test("a new chat does not go to another region while the account's home is down", async (t) => {
   const { me, at } = await session(t, { ae: refuses, us: honest() });
   await assert.rejects(me.createGroup("x"), { home: "ae" });
