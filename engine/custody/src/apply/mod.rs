@@ -155,7 +155,7 @@ struct Run<'a> {
     live: BTreeMap<u32, i64>,
     /// Changes in the number of keys by home, and by the policy of their oldest share.
     keys_of_homes: BTreeMap<HomeId, BTreeMap<PolicyId, i64>>,
-    /// The bytes of the shares that the current command has removed, by home.
+    /// The bytes of paid rows that the current command has removed, by home.
     freed: BTreeMap<HomeId, u64>,
     /// The entries that follow the current command's own: the event, and why it was refused.
     ended_waits: Vec<(Event, Option<String>)>,
@@ -350,7 +350,7 @@ impl Run<'_> {
         cause: TombstoneCause,
     ) -> Result<(), KvError> {
         if let Some(row) = held {
-            self.remove_share(&row.home, key_id)?;
+            self.remove_paid(&row.home, &tables::SHARE.key(key_id))?;
             self.unschedule(key_id, row)?;
             tables::ACCEPTED_ERASURE.delete(self.kv, key_id)?;
             self.count_key(&row.home, row.policy, -1);
@@ -374,12 +374,11 @@ impl Run<'_> {
         tables::TOMBSTONE.put(self.kv, key_id, &stone)
     }
 
-    /// Deletes a share's row, and gives its bytes back to the home that stored it.
-    fn remove_share(&mut self, home: &HomeId, key_id: &KeyId) -> Result<(), KvError> {
-        let key = tables::SHARE.key(key_id);
-        let bytes = self.kv.get(&key)?.map_or(0, |value| key.len() + value.len());
+    /// Deletes a row that `home` has paid for, and gives its bytes back.
+    fn remove_paid(&mut self, home: &HomeId, key: &[u8]) -> Result<(), KvError> {
+        let bytes = self.kv.get(key)?.map_or(0, |value| key.len() + value.len());
         *self.freed.entry(home.clone()).or_default() += bytes as u64;
-        self.kv.delete(&key)
+        self.kv.delete(key)
     }
 
     fn count_key(&mut self, home: &HomeId, policy: PolicyId, change: i64) {

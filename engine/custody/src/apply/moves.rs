@@ -351,7 +351,7 @@ impl Run<'_> {
             self.count_key(&row.home, row.policy, -1);
             self.count_key(&row.home, oldest.policy, 1);
             // The home pays for the smaller row instead.
-            self.remove_share(&row.home, &key.key_id)?;
+            self.remove_paid(&row.home, &tables::SHARE.key(key.key_id))?;
             let row = ShareRow { newer: row.newer[old.len()..].to_vec(), dealt_into, ..oldest };
             tables::SHARE.put(self.kv, key.key_id, &row)?;
         } else {

@@ -365,13 +365,14 @@ pub(crate) struct BucketRow {
 /// What one home has paid for rows.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct StorageRow {
-    /// The bytes that it has added, without its removed shares.
+    /// The bytes that it has added, without its removed shares and kept deletions.
     pub(crate) bytes: u64,
     /// The part of `bytes` that is for log entries, whether or not they are still here.
     pub(crate) log_bytes: u64,
     /// The hour since 1970 of the latest command.
     pub(crate) hour: u64,
-    pub(crate) bytes_in_hour: u64,
+    /// What it has added in that hour: with other commands, and with new shares.
+    pub(crate) bytes_in_hour: [u64; 2],
 }
 
 /// An account's refusal goes unlogged only within minutes after an entry that names the account.
@@ -422,7 +423,7 @@ impl Expires for HoldRow {
 
 /// Sorts the kept statements by home and chat, and then like a [`DeletionCursor`].
 pub(crate) struct KeptDeletionKey {
-    pub(super) home: HomeId,
+    pub(crate) home: HomeId,
     pub(super) chat: ChatId,
     pub(super) at_ms: WallMs,
     hash: StatementHash,

@@ -346,7 +346,17 @@ fn releases_erasures_and_revocations_go_on_at_the_limit_of_storage() {
         erase(ChatId([9; 32]), ids.collect())
     });
     assert!(flood(&mut w.b, limit, "ae", invented) < (1 << 20) + 100_000);
-    assert_eq!(admitted(&w.b), [0, 0, 4]);
+    assert_eq!(admitted(&w.b), [0, 1, 4], "keys have a ration of their own");
+    let admission = |b: &Bench, command: &Command| {
+        limit.admit(&b.kv, (&home("ae"), command), b.clock).unwrap().ok()
+    };
+    assert_eq!(admission(&w.b, &rationed[0]), Some(StorageAdmission::OneAtATime));
+    assert_eq!(admission(&w.b, &served[2]), Some(StorageAdmission::AtOnce));
+    // Once another statement has its number, the removal could only fill the log.
+    let before_add = w.b.kv.clone();
+    assert!(matches!(w.b.effect(rationed[1].clone()), Effect::Chained { .. }));
+    assert_eq!(admission(&w.b, &served[2]), None);
+    w.b.kv = before_add;
     let before = limit.of(&w.b.kv, &home("ae")).unwrap();
     assert_eq!(results(&through(&mut w.b, "ae", served[0].clone())), [Ok(1)]);
     assert_eq!(limit.of(&w.b.kv, &home("ae")).unwrap(), before, "releases are not counted");

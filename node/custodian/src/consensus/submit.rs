@@ -4,14 +4,16 @@ use super::clock_state::ClockState;
 use crate::consensus::batch::Batcher;
 use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
 use crate::metrics::Metrics;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, NodeId, WallMs};
-use quorate_custody::{Applied, Command, Committed, Effect, HomeCluster, Place, StorageLimit};
+use quorate_custody::{
+    Applied, Command, Committed, Effect, HomeCluster, Place, StorageAdmission, StorageLimit,
+};
 use quorate_net::clock::NodeClock;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 
 /// This node's copy of the replicated state, its clock, and its cluster's nodes.
@@ -25,6 +27,8 @@ pub(crate) struct Replica {
     /// Wakes long-polling feed requests when a freeze or thaw may have been committed.
     pub restrictions: watch::Sender<u64>,
     batcher: Batcher,
+    /// For each home at its limit of storage, the lock of the rationed command that is under way.
+    turns: Mutex<BTreeMap<HomeId, Arc<AsyncMutex<()>>>>,
     /// The latest clock comparison and its term.
     pub(super) clock_state: RwLock<(u64, ClockState)>,
 }
@@ -41,7 +45,7 @@ impl Replica {
     ) -> Self {
         let metrics = Metrics::new(&place.custodian, consensus.node());
         let batcher = Batcher::start(consensus.clone(), metrics.clone(), stop);
-        let (restrictions, clock_state) = Default::default();
+        let (restrictions, turns, clock_state) = Default::default();
         Self {
             place,
             consensus,
@@ -51,6 +55,7 @@ impl Replica {
             storage,
             restrictions,
             batcher,
+            turns,
             clock_state,
         }
     }
@@ -77,14 +82,30 @@ impl Replica {
         &self,
         home: &HomeId,
         command: &Command,
-    ) -> Result<(), SubmitError> {
+    ) -> Result<StorageAdmission, SubmitError> {
         if !command.uses_storage() {
-            return Ok(());
+            return Ok(StorageAdmission::AtOnce);
         }
         self.view(|kv| self.storage.admit(kv, (home, command), self.now()))?.map_err(|full| {
             quorate_net::warn_throttled!("{full}");
             busy(full)
         })
+    }
+
+    /// Like [`Self::check_storage`], but a rationed command first waits for the home's previous one.
+    ///
+    /// Returns a lock to hold until the command is applied.
+    async fn await_turn(
+        &self,
+        home: &HomeId,
+        command: &Command,
+    ) -> Result<Option<OwnedMutexGuard<()>>, SubmitError> {
+        if self.check_storage(home, command)? == StorageAdmission::AtOnce {
+            return Ok(None);
+        }
+        let lock = self.turns.lock().entry(home.clone()).or_default().clone();
+        let turn = lock.lock_owned().await;
+        self.check_storage(home, command).map(|_| Some(turn))
     }
 
     pub(crate) fn other_nodes(&self) -> BTreeSet<NodeId> {
@@ -121,9 +142,10 @@ impl Proposer {
         if matches!(command, Command::StoreShares(_)) {
             self.replica.consensus.check_space()?;
         }
-        if let Some(caller) = &self.cluster {
-            self.replica.check_storage(&caller.home, &command)?;
-        }
+        let turn = match &self.cluster {
+            Some(caller) => self.replica.await_turn(&caller.home, &command).await?,
+            None => None,
+        };
         if matches!(
             command,
             Command::Freeze(_) | Command::PeerFreezes(_) | Command::InheritFreeze(_)
@@ -146,8 +168,20 @@ impl Proposer {
             let off = clock.off_ms;
             return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
         }
-        let committed =
-            self.replica.batcher.submit(command, self.cluster.clone(), self.replica.now()).await?;
+        let (replica, cluster) = (self.replica.clone(), self.cluster.clone());
+        let propose =
+            Box::pin(async move { replica.batcher.submit(command, cluster, replica.now()).await });
+        let committed = match turn {
+            None => propose.await?,
+            // A task of its own keeps the turn even if the home cancels its request.
+            Some(turn) => {
+                let task = tokio::spawn(async move {
+                    let _turn = turn;
+                    propose.await
+                });
+                task.await.map_err(|e| SubmitError::Unknown(e.to_string()))??
+            }
+        };
         match committed.value().effect {
             // The caller asks again, and is then told of the takeover.
             Effect::Replaced => Err(busy("another cluster has just taken this home over")),

@@ -33,6 +33,7 @@ const ENTRY_BYTES: usize = 1536;
 const LINE_BYTES: usize = 80;
 /// Calls of `prune` in one command.
 const PRUNE_STEPS_MAX: usize = 1024;
+const EXPIRED_PER_STEP: usize = 2;
 
 /// Returns what a statement's entry costs, in tokens of 512 bytes.
 fn tokens(HandedStatement { statement, keys }: &HandedStatement) -> u64 {
@@ -173,7 +174,12 @@ impl Run<'_> {
             if !kept_deletions_are_due(self.kv, now_ms)? {
                 break;
             }
-            prune(self.kv, tables::KEPT_DELETION, tables::KEPT_DELETION_AGE, now_ms)?;
+            let expired = tables::KEPT_DELETION_AGE.all().before::<WallMs>(now_ms);
+            for listed in expired.keys(self.kv, EXPIRED_PER_STEP)? {
+                let key = &listed.1;
+                self.remove_paid(&key.home, &tables::KEPT_DELETION.key(key))?;
+                self.remove_paid(&key.home, &tables::KEPT_DELETION_AGE.key(&listed))?;
+            }
             prune(self.kv, tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE, now_ms)?;
         }
         Ok(Effect::Done)

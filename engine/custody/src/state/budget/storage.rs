@@ -3,8 +3,8 @@
 //! `apply` counts, and the leader refuses before it proposes. So a refusal writes nothing, and the
 //! limit can be a setting of each node. Requests that are already under way can exceed it.
 //!
-//! A home gets bytes back only for rows whose payer is known: its shares, and its log entries once
-//! they are archived or pruned. Any other removed row may be somebody else's, and stays counted.
+//! A home gets bytes back only for rows whose payer is known: its shares, its kept deletions, and
+//! its log entries once they are archived or pruned. Any other removed row stays counted.
 
 use super::HOUR_MS;
 use crate::command::{Command, Stamped};
@@ -12,7 +12,7 @@ use crate::state::audits::kept_from;
 use crate::state::homes::{first_foreign_key, taken_over_ms};
 use crate::state::rows::StorageRow;
 use crate::state::view::{self, Held};
-use crate::state::{epochs, tables};
+use crate::state::{chains, epochs, tables};
 use quorate_authz::membership::ChatPayload;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{HomeId, WallMs};
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 /// By default, a home's rows may take this fraction of the disk. Files are twice as large as rows.
 const DISK_DIVISOR: u64 = 4;
-/// Beyond its limit, a home may write this fraction of it in an hour: about as much again in a year.
+/// Beyond its limit, a home may write this fraction of it in an hour, from each of two rations.
 const RATION_DIVISOR: u64 = 8_192;
 const RATION_BYTES_MIN: u64 = 1 << 20;
 /// A thief of a node's key can use up the ration, and must not prevent a takeover with that.
@@ -63,6 +63,19 @@ pub struct StorageFull {
     pub bytes_max: u64,
 }
 
+/// How the leader may propose a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StorageAdmission {
+    AtOnce,
+    /// Only while no other such command of the home is under way, because `apply` counts the ration.
+    OneAtATime,
+}
+
+/// Returns which ration pays. Keys have their own, so that no flood of statements stops a deletion.
+fn ration_of(command: &Command) -> usize {
+    usize::from(matches!(command, Command::StoreShares(_)))
+}
+
 /// What becomes of a command once its home has reached the limit.
 enum AtLimit {
     /// It takes something away that was counted when it was added, or has a budget of its own.
@@ -92,24 +105,26 @@ impl StorageLimit {
         kv: &dyn KvRead,
         (home, command): (&HomeId, &Command),
         now_ms: WallMs,
-    ) -> Result<Result<(), StorageFull>, KvError> {
+    ) -> Result<Result<StorageAdmission, StorageFull>, KvError> {
         let row = tables::HOME_STORAGE.get(kv, home)?.unwrap_or_default();
         let lowest = self.bytes_max.or(self.disk_bytes.map(|disk| disk / DISK_DIVISOR));
         if lowest.is_none_or(|max| row.bytes < max) {
-            return Ok(Ok(()));
+            return Ok(Ok(StorageAdmission::AtOnce));
         }
         let HomeStorage { bytes, bytes_max } = self.of(kv, home)?;
-        let Some(bytes_max) = bytes_max.filter(|max| bytes >= *max) else { return Ok(Ok(())) };
-        let is_admitted = match at_limit(kv, home, command, now_ms)? {
-            AtLimit::Served => true,
-            AtLimit::Rationed => {
-                row.hour < now_ms / HOUR_MS
-                    || row.bytes_in_hour < (bytes_max / RATION_DIVISOR).max(RATION_BYTES_MIN)
-            }
-            AtLimit::Refused => false,
+        let Some(bytes_max) = bytes_max.filter(|max| bytes >= *max) else {
+            return Ok(Ok(StorageAdmission::AtOnce));
         };
-        let full = || StorageFull { home: home.clone(), bytes, bytes_max };
-        Ok(if is_admitted { Ok(()) } else { Err(full()) })
+        let ration = (bytes_max / RATION_DIVISOR).max(RATION_BYTES_MIN);
+        let has_ration =
+            row.hour < now_ms / HOUR_MS || row.bytes_in_hour[ration_of(command)] < ration;
+        Ok(match at_limit(kv, home, command, now_ms)? {
+            AtLimit::Served => Ok(StorageAdmission::AtOnce),
+            AtLimit::Rationed if has_ration => Ok(StorageAdmission::OneAtATime),
+            AtLimit::Rationed | AtLimit::Refused => {
+                Err(StorageFull { home: home.clone(), bytes, bytes_max })
+            }
+        })
     }
 }
 
@@ -130,7 +145,8 @@ fn at_limit(
     now_ms: WallMs,
 ) -> Result<AtLimit, KvError> {
     Ok(match command {
-        // To delete single messages, a home replaces the key of their epoch.
+        // To delete single messages, a home replaces the key of their epoch. It sends that in one
+        // batch with new keys, which must not hold it back.
         Command::StoreShares(c) => {
             for item in &c.items {
                 let of_epoch = item.epoch..=item.epoch;
@@ -154,9 +170,17 @@ fn at_limit(
             AtLimit::Served
         }
         Command::ChatStatement(c) => match c.envelope.read("chat statement") {
-            Ok(ChatPayload::Statement(s)) if !s.is_charged(&c.envelope) => AtLimit::Served,
-            // A statement that is missing here blocks its chat's chain, and so the next removal.
-            Ok(ChatPayload::Statement(_)) => AtLimit::Rationed,
+            Ok(ChatPayload::Statement(s)) => {
+                // A replay is logged, too, and a home has any number of old statements.
+                let is_next = chains::chat(kv, &s.chat)?.is_some_and(|chat| {
+                    (chat.tip.number + 1, chat.tip.hash) == (s.number, s.previous)
+                });
+                match is_next && !s.is_charged(&c.envelope) {
+                    true => AtLimit::Served,
+                    // A missing statement blocks its chat's chain, and so the next removal.
+                    false => AtLimit::Rationed,
+                }
+            }
             Ok(ChatPayload::Genesis(_)) | Err(_) => AtLimit::Refused,
         },
         Command::Takeover(_) if now_ms < taken_over_ms(kv, home)? + TAKEOVER_EVERY_MS => {
@@ -206,7 +230,7 @@ impl Written {
     }
 }
 
-/// Charges what a command has written, and credits the shares that it removed to their homes.
+/// Charges what a command has written, and credits the rows that it removed to their homes.
 ///
 /// If no home sent it, these homes pay in proportion. Otherwise an expiry's tombstones were free.
 pub(crate) fn charge_storage(
@@ -221,9 +245,9 @@ pub(crate) fn charge_storage(
     if let Some(home) = sender.filter(|_| written.bytes > 0) {
         let mut row = tables::HOME_STORAGE.get(kv, home)?.unwrap_or_default();
         if row.hour < now_ms / HOUR_MS {
-            (row.hour, row.bytes_in_hour) = (now_ms / HOUR_MS, 0);
+            (row.hour, row.bytes_in_hour) = (now_ms / HOUR_MS, [0; 2]);
         }
-        row.bytes_in_hour += written.bytes;
+        row.bytes_in_hour[ration_of(&stamped.command)] += written.bytes;
         pay(kv, (home, row), written.bytes, (bundle, log_bytes))?;
     }
     for (home, bytes) in &freed {

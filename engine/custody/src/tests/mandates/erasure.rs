@@ -348,6 +348,22 @@ fn a_home_that_has_filled_its_part_of_the_log_must_repeat_a_deletion_later() {
 }
 
 #[test]
+fn a_home_pays_for_a_kept_statement_only_until_it_expires() {
+    use crate::tests::homes::{counted, size, through};
+    use quorate_protocol::backup::HandedStatement;
+    let (mut b, statement) = (stored(), sign(&good()));
+    let payload_bytes = statement.payload.len() as u64;
+    let statements = vec![HandedStatement { statement, keys: Vec::new() }];
+    let command = Command::KeepDeletions(KeepDeletions { home: home("ae"), statements });
+    assert_eq!(through(&mut b, "ae", command), Effect::DeletionsKept(vec![true]));
+    let before = (counted(&b, "ae"), size(&b));
+    b.clock += 61 * 24 * HOUR;
+    beside(&mut b, Command::ForgetDeletions);
+    let (credited, removed) = (before.0 - counted(&b, "ae"), before.1 - size(&b));
+    assert!((payload_bytes..=removed).contains(&credited), "{credited} of {removed}");
+}
+
+#[test]
 fn only_valid_statements_are_kept_for_a_restore_and_only_for_sixty_days() {
     let (mut b, valid) = (stored(), sign(&good()));
     let mut altered = valid.clone();
