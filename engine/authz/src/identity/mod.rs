@@ -158,7 +158,7 @@ pub enum IdentityRefusal {
         "the account has forked; `quorate device list` shows the disputed statements and how to settle them"
     )]
     Forked,
-    #[error("the account has {ACCOUNT_STATEMENTS_MAX} statements; create a new account")]
+    #[error("the account's statements are too many or too large; create a new account")]
     Full,
     #[error("the account changed {CHANGES_PER_MONTH_MAX} times in 30 days; try again later")]
     TooOften,

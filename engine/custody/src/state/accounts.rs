@@ -9,7 +9,8 @@ use crate::state::{tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
-    self, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal, account_id,
+    self, AccountChange, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal,
+    account_id,
 };
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
@@ -20,6 +21,10 @@ use std::collections::BTreeMap;
 /// The feed can name the changes of this many of the newest log entries.
 pub(crate) const ANNOUNCED_ENTRIES: u64 = 1 << 20;
 const CHANGES_PER_FEED_MAX: usize = 4_096;
+// Limits for the row of an account's history. `apply` could not read a row above the codec's 16 MiB.
+const HISTORY_BYTES_MAX: usize = 6 << 20;
+const HISTORY_WITH_CODE_BYTES_MAX: usize = 8 << 20;
+const HISTORY_WITH_REVOCATIONS_BYTES_MAX: usize = 12 << 20;
 
 pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountHistory>, KvError> {
     tables::HISTORY.get(kv, id)
@@ -51,12 +56,29 @@ pub fn check_account_statement(
                 },
             },
             Ok(AccountPayload::Statement(s)) => match account_history(kv, &s.account)? {
-                Some(history) => identity::advance(&history, statement, ctx),
+                Some(history) => identity::advance(&history, statement, ctx)
+                    .and_then(|next| check_size(next, &s.change, source)),
                 // Anybody can ask, so the answer must not reveal whether an account exists.
                 None => Err(IdentityRefusal::Stranger),
             },
         })
     })
+}
+
+/// Refuses a history that is too large. Other changes leave room for recovery codes and revocations.
+fn check_size(
+    next: AccountHistory,
+    change: &AccountChange,
+    source: Source,
+) -> Result<AccountHistory, IdentityRefusal> {
+    let bytes_max = match change {
+        _ if source == Source::Vouched => HISTORY_WITH_REVOCATIONS_BYTES_MAX,
+        AccountChange::RecoverWithCode { .. } => HISTORY_WITH_CODE_BYTES_MAX,
+        _ if change.removes_rights() => HISTORY_WITH_REVOCATIONS_BYTES_MAX,
+        _ => HISTORY_BYTES_MAX,
+    };
+    let fits = tables::HISTORY.encode_row(&next).len() <= bytes_max;
+    fits.then_some(next).ok_or(IdentityRefusal::Full)
 }
 
 /// Checks a client's statement whose signatures the home has verified and removed.

@@ -538,6 +538,78 @@ fn refused_statements_are_logged_within_a_budget_for_each_account() {
 }
 
 #[test]
+fn a_long_reason_does_not_hide_the_count_of_unlogged_refusals() {
+    let mut b = Bench::ready();
+    let payload = format!("\"{}\"", "x".repeat(2 * REASON_BYTES_MAX));
+    let malformed = of_account(Envelope { payload, ..founded(1) }, Source::Client);
+    for _ in 0..REFUSAL_BUDGET.capacity + 2 {
+        let bytes = Proposal::new(b.clock, vec![malformed.clone()], &mut b.rng).encode();
+        b.machine.apply(&mut b.kv, Position { term: 1, index: b.index }, &bytes).unwrap();
+    }
+    b.clock += HOUR;
+    b.effect(malformed);
+    assert!(b.last_entry().refused.unwrap().ends_with("… (2 earlier refusals were not logged)"));
+}
+
+/// Edits the first account's stored history, in place of thousands of statements.
+fn edit_history(w: &mut World, edit: impl FnOnce(&mut serde_json::Value)) {
+    let history = tables::HISTORY.get(&w.b.kv, w.accounts[0]).unwrap().unwrap();
+    let mut json = serde_json::to_value(history).unwrap();
+    edit(&mut json);
+    let history: AccountHistory = serde_json::from_value(json).unwrap();
+    tables::HISTORY.put(&mut w.b.kv, w.accounts[0], &history).unwrap();
+}
+
+#[test]
+fn an_account_stops_growing_before_its_row_becomes_unreadable() {
+    for (mebibytes, expected) in [(5_usize, [false, false]), (6, [true, false]), (12, [true, true])]
+    {
+        let mut w = World::new();
+        let providers = [(AuthorityId::new("bank").unwrap(), "x".to_owned())].into();
+        let begin = AccountChange::RecoverBegin { public: public(3), providers };
+        w.b.effect(of_account(w.account_next(begin, &[100, 102, 3]), Source::Client));
+        // The row has the provider twice: in the statement, and in the state.
+        let provider = "x".repeat((mebibytes << 20) / 2);
+        edit_history(&mut w, |json| {
+            json["links"][1]["change"]["recover_begin"]["providers"]["bank"] = provider.into();
+        });
+        let changes = [
+            AccountChange::SetRestricted { restricted: true },
+            AccountChange::Revoke { device: device_id(&public(1)) },
+        ];
+        let are_full = changes.map(|change| {
+            let effect = w.b.effect(of_account(w.account_next(change, &[1, 100]), Source::Client));
+            let is_full = refused(&effect, "full");
+            assert!(is_full || matches!(effect, Effect::Chained { .. }), "{effect:?}");
+            is_full
+        });
+        assert_eq!(are_full, expected, "{mebibytes} MiB");
+    }
+}
+
+#[test]
+fn a_settlement_restores_no_more_devices_than_its_entry_can_name() {
+    for (devices, is_refused) in [(256_u16, false), (1_000, true)] {
+        let mut w = World::new();
+        w.b.effect(by_quorum(kit::approve_custodians(&policy())));
+        let ours = w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]);
+        let theirs = w.account_next(AccountChange::SetInactivity { months: 6 }, &[1, 100]);
+        let discard = [StatementHash(theirs.hash())].into();
+        w.b.effects(vec![of_account(ours, Source::Client), of_account(theirs, Source::Peer)]);
+        let record = DeviceRecord { public: public(9), expires_ms: T0, added_ms: T0 };
+        let revoked = serde_json::to_value(RevokedDevice { record, revoked_ms: T0 }).unwrap();
+        edit_history(&mut w, |json| {
+            for n in 0..devices {
+                json["state"]["revoked"][format!("{n:064x}")] = revoked.clone();
+            }
+        });
+        let effect = w.b.effect(by_quorum(Action::SettleFork { account: w.accounts[0], discard }));
+        assert_eq!(matches!(effect, Effect::Refused { .. }), is_refused, "{effect:?}");
+        assert_eq!(w.b.last_entry().devices.len(), if is_refused { 0 } else { 256 });
+    }
+}
+
+#[test]
 fn one_command_expires_the_entries_of_a_limited_number_of_accounts() {
     let mut w = World::new();
     let chat = w.chat();

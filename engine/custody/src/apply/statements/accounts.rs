@@ -17,6 +17,9 @@ use quorate_core::types::{AccountId, StatementHash};
 use quorate_log::{ChainLink, DisclosedKind, Event, LoggedName};
 use std::collections::BTreeSet;
 
+/// The log entry of a settlement names each restored device, and must stay within its size limit.
+const RESTORED_DEVICES_MAX: usize = 256;
+
 impl Run<'_> {
     pub(in crate::apply) fn account_statement(
         &mut self,
@@ -107,10 +110,18 @@ impl Run<'_> {
         let before = account_history(self.kv, account)?;
         let before = before.ok_or_else(|| impossible("the account is not known here"))?;
         let after = before.settle(discard).map_err(impossible)?;
+        let restored =
+            Vec::from_iter(before.revoked.keys().filter(|d| !after.revoked.contains_key(d)));
+        if restored.len() > RESTORED_DEVICES_MAX {
+            return Err(impossible(format!(
+                "it would restore {} revoked devices, and at most {RESTORED_DEVICES_MAX} are allowed; keep the statements that revoke them",
+                restored.len()
+            )));
+        }
         // One entry can check the action several times.
         if draft.officers().change.replace(LoggedName::SettleFork).is_none() {
             draft.open(DisclosedKind::Account, account.0);
-            for device in before.revoked.keys().filter(|d| !after.revoked.contains_key(d)) {
+            for device in restored {
                 draft.open(DisclosedKind::Device, device.0);
             }
         }

@@ -100,7 +100,8 @@ impl Run<'_> {
         if unlogged > 0 {
             let reason =
                 draft.entry.refused.take().unwrap_or_else(|| "every key is refused".into());
-            draft.refuse(format!("{reason} ({unlogged}{UNLOGGED_SUFFIX}"));
+            // `Draft::refuse` would cut off the count, which audits read.
+            draft.entry.refused = Some(format!("{reason} ({unlogged}{UNLOGGED_SUFFIX}"));
         }
         Ok(true)
     }
