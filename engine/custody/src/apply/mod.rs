@@ -171,7 +171,7 @@ struct Draft<'a> {
     disclosed_fields: Vec<DisclosedField>,
 }
 
-/// Cuts the reason of a refusal for the log.
+/// Cuts the reason of a refusal, for the log and the reply.
 ///
 /// A reason can quote hostile input, and an entry that is too large would stop every node.
 fn shortened(reason: &str) -> String {
@@ -243,15 +243,15 @@ impl Draft<'_> {
     }
 
     fn refuse(&mut self, reason: impl Into<String>) -> Effect {
-        let reason = reason.into();
-        self.entry.refused = Some(shortened(&reason));
+        let reason = shortened(&reason.into());
+        self.entry.refused = Some(reason.clone());
         Effect::Refused { reason, code: None }
     }
 
     /// Refuses a statement of an account or a chat. The logged reason begins with the code.
     fn refuse_statement(&mut self, code: StatementCode, why: impl std::fmt::Display) -> Effect {
-        let reason = format!("{code}: {why}");
-        self.refuse(reason.clone());
+        let reason = shortened(&format!("{code}: {why}"));
+        self.entry.refused = Some(reason.clone());
         Effect::Refused { reason, code: Some(code) }
     }
 
