@@ -8,7 +8,9 @@ use crate::problem::OperatorProblem;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_custody::{archive_refusal, bundle_files, cosigned_by_all, first_lost_bundle};
+use quorate_custody::{
+    archive_refusal, bundle_declared_lost, bundle_files, cosigned_by_all, first_lost_bundle,
+};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
 use quorate_protocol::api::archive::{ArchiveState, ArchiveView, VerifiedBundles};
@@ -25,8 +27,9 @@ fn busy(reason: String) -> OperatorProblem {
 /// Returns whether nothing is archived, or officers have declared all of it lost.
 fn may_be_empty(kv: &dyn KvRead) -> Result<bool, KvError> {
     let Some(last) = archived_until(kv)?.checked_sub(1) else { return Ok(true) };
-    let declared = quorate_custody::archive(kv)?.and_then(|row| row.declared_lost);
-    Ok(declared.is_some_and(|(lost, _)| *lost.start() == 0 && *lost.end() >= last / BUNDLE_ENTRIES))
+    // A decision names a range, so one that covers both ends covers all.
+    let decision = bundle_declared_lost(kv, 0)?;
+    Ok(decision.is_some() && decision == bundle_declared_lost(kv, last / BUNDLE_ENTRIES)?)
 }
 
 impl Archive {
