@@ -7,8 +7,8 @@ use crate::world::{
     run_within, topology,
 };
 use anyhow::ensure;
-use futures::TryStreamExt;
-use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::accounts::Signer;
 use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
@@ -21,6 +21,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ struct Scene {
     s3: S3Server,
     sh: Shell,
     key: PathBuf,
-    /// The custodians, the one with the longest log first.
+    /// The custodians. The first two have the long logs.
     names: [&'static str; 3],
     /// The first reader.
     reader: (Client, AccountId),
@@ -56,54 +57,75 @@ async fn patiently<T, E: Debug, F: Future<Output = Result<T, E>>>(request: impl 
     request().await.unwrap()
 }
 
-/// Has a new account read its chats in turn, so that almost every read needs a release.
-async fn read_in_turn(world: &World, name: String, reads: u64) -> (Client, AccountId) {
-    let signer = patiently(|| world.d.log_in(&name)).await.signer(HOME.parse().unwrap()).unwrap();
-    let endpoints = world.d.layout.client_endpoints();
-    let endpoints = Vec::from_iter(endpoints.iter().map(|address| format!("https://{address}")));
-    let (ca, account) = (std::fs::read(&world.d.layout.home().ca).unwrap(), signer.account());
-    let client = Client::new(&endpoints, &ca, Some(signer), ClientOptions::default()).unwrap();
-    let mut chats = Vec::new();
-    for n in 0..CHATS {
-        let (new, text) = (NewChat::new(format!("{name}-{n}"), content("read")), message("text"));
-        let chat = patiently(|| client.create_chat(&new)).await.id;
-        patiently(|| client.append(&chat, vec![text.clone()])).await;
-        chats.push(chat);
+/// An account with chats.
+struct Reader {
+    signer: Arc<Signer>,
+    chats: Vec<String>,
+}
+
+impl Reader {
+    async fn new(world: &World, name: String) -> Self {
+        let keystore = patiently(|| world.d.log_in(&name)).await;
+        let signer = keystore.signer(HOME.parse().unwrap()).unwrap();
+        let mut reader = Self { signer, chats: Vec::new() };
+        let (client, text) = (reader.connect(world), message("text"));
+        for n in 0..CHATS {
+            let new = NewChat::new(format!("{name}-{n}"), content("read"));
+            let chat = patiently(|| client.create_chat(&new)).await.id;
+            patiently(|| client.append(&chat, vec![text.clone()])).await;
+            reader.chats.push(chat);
+        }
+        reader
     }
-    for chat in chats.iter().cycle().take(reads as usize) {
-        patiently(|| client.page(chat, 1, 1)).await;
+
+    fn connect(&self, world: &World) -> Client {
+        let endpoints = world.d.layout.client_endpoints();
+        let endpoints = Vec::from_iter(endpoints.iter().map(|at| format!("https://{at}")));
+        let ca = std::fs::read(&world.d.layout.home().ca).unwrap();
+        Client::new(&endpoints, &ca, Some(self.signer.clone()), ClientOptions::default()).unwrap()
     }
-    (client, account)
+
+    /// Reads the chats in turn, so that almost every read needs a release.
+    async fn read(&self, world: &World, reads: u64) {
+        let client = self.connect(world);
+        for chat in self.chats.iter().cycle().take(reads as usize) {
+            patiently(|| client.page(chat, 1, 1)).await;
+        }
+    }
 }
 
 impl Scene {
-    /// Starts a deployment, and has users read until a log has `entries`, or for about `limit`.
-    fn start(entries: u64, limit: Duration) -> Option<Self> {
+    /// Starts a deployment, and has users read until two logs have `entries`.
+    fn start(entries: u64) -> Option<Self> {
         // More readers share more disk syncs, but their accounts would fill a small log.
-        let readers = (entries / READS_MAX).clamp(8, 32);
+        let at_once = (entries / READS_MAX).clamp(8, 32) as usize;
         let s3 = S3Server::start()?;
         let mut world = World::lay_out(&topology(1, [1; 3], ""));
         let path = world.d.node(&node(HOME, 1)).config.clone();
         let mut config = Config::load(&path).unwrap();
-        config.home.as_mut().unwrap().lease_count_max = readers as usize * CHATS / 2;
+        config.home.as_mut().unwrap().lease_count_max = at_once * CHATS / 2;
         std::fs::write(&path, config.to_toml()).unwrap();
         world.d.start_all().unwrap();
         world.wait_ready();
         // The audit's drill needs an account.
         world.person();
-        let (key, mut names, mut first) = (auditor(&world), CUSTODIANS, None);
-        let began = Instant::now();
+        let (key, names, mut first) = (auditor(&world), CUSTODIANS, None);
         for round in 0.. {
-            names.sort_by_key(|name| std::cmp::Reverse(log_size(&world, name)));
-            let left = entries.saturating_sub(log_size(&world, names[0]));
-            if left == 0 || began.elapsed() > limit {
-                break;
-            }
-            // Two of the three custodians serve each read.
-            let reads = (left * 3 / 2).div_ceil(readers).min(READS_MAX);
-            let read = |n| read_in_turn(&world, format!("reader-{round}-{n}"), reads);
-            let reader = world.wait(join_all((0..readers).map(read))).remove(0);
-            first.get_or_insert(reader);
+            let shorter = log_size(&world, names[0]).min(log_size(&world, names[1]));
+            let Some(left) = entries.checked_sub(shorter + 1) else { break };
+            // Some reads find a lease.
+            let reads = left + left / 50 + 64;
+            let count = reads.div_ceil(READS_MAX).max(at_once as u64);
+            let new = |n| Reader::new(&world, format!("reader-{round}-{n}"));
+            let readers: Vec<_> =
+                world.wait(stream::iter(0..count).map(new).buffered(at_once).collect());
+            // Without the third custodian, every release goes into the first two logs.
+            world.d.stop(&node(names[2], 1)).unwrap();
+            let read = |reader| Reader::read(reader, &world, reads.div_ceil(count));
+            world.wait(stream::iter(&readers).for_each_concurrent(at_once, read));
+            world.d.start_node(&node(names[2], 1)).unwrap();
+            world.wait_ready();
+            first.get_or_insert_with(|| (readers[0].connect(&world), readers[0].signer.account()));
         }
         let sh = Shell::of(&world);
         for (name, value) in s3.env() {
@@ -172,7 +194,7 @@ impl Scene {
 #[test]
 #[ignore = "restarts nodes a dozen times; run by tests/nightly.sh"]
 fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
-    let Some(mut scene) = Scene::start(520, DAY) else { return };
+    let Some(mut scene) = Scene::start(520) else { return };
     let ([name, second, third], releases) = (scene.names, scene.releases());
     assert!(releases.len() > 20, "{releases:?}");
 
@@ -307,15 +329,14 @@ fn measure(scene: &mut Scene, when: &str) -> u64 {
     rows
 }
 
-/// `QUORATE_ENTRIES` sets the size of the log, and `QUORATE_FILL_S` limits the time to fill it.
+/// `QUORATE_ENTRIES` sets the size of the log.
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::print_stdout)]
 fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
-    let number = |name: &str| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
-    let limit = number("QUORATE_FILL_S").map_or(DAY, Duration::from_secs);
-    let (wanted, began) = (number("QUORATE_ENTRIES").unwrap_or(1_000_000), Instant::now());
-    let Some(mut scene) = Scene::start(wanted, limit) else { return };
+    let wanted = std::env::var("QUORATE_ENTRIES").map_or(1_000_000, |n| n.parse().unwrap());
+    let began = Instant::now();
+    let Some(mut scene) = Scene::start(wanted) else { return };
     let (name, releases) = (scene.names[0], scene.releases());
     let entries = log_size(&scene.world, name);
     println!("{name} logged {entries} entries in {:.0?}", began.elapsed());
