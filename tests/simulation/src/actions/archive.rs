@@ -10,6 +10,7 @@ use crate::machine::{crash_running_process, now_ms, running_host};
 use crate::model::ArchiveState;
 use crate::violation::Invariant;
 use crate::world::World;
+use quorate_core::types::kv::KvRead;
 use quorate_core::types::{HomeId, KeyId};
 use quorate_net::failpoints::fail;
 use quorate_protocol::peer::{AbandonRequest, CustodianRequest, KeyRef};
@@ -168,14 +169,17 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     (w.model.damaged_custodian != Some(custodian)).then_some(())?;
     let (bucket, folder) = (bucket_of(custodian), w.pick(["entries", "hashes"])?);
     let bundle = w.pick(0..archived(&w.deployment, custodian)? / BUNDLE_ENTRIES)?;
-    let (start, files) = (format!("{folder}/{bundle}-"), files_in(&bucket));
-    let name_of = |path: &PathBuf| path.strip_prefix(&bucket).unwrap().display().to_string();
-    let Some(path) = files.iter().find(|path| name_of(path).starts_with(&start)) else {
+    // A bundle that came back and was archived again can have unused files with other names.
+    let in_use = |kv: &dyn KvRead| quorate_custody::bundle_files(kv, bundle).unwrap();
+    let in_use = w.deployment.custodian_state(custodian, in_use)??;
+    let name = if folder == "hashes" { in_use.hashes().name } else { in_use.entries()?.name };
+    let files = files_in(&bucket);
+    let Some(path) = files.iter().find(|path| path.ends_with(&name)) else {
         let what = format!("{custodian} has dropped bundle {bundle}, but its bucket lacks it");
         w.violate(Invariant::Archive, None, what);
         return None;
     };
-    let (name, sound) = (name_of(path), fs::read(path).unwrap());
+    let sound = fs::read(path).unwrap();
     let verb = w.pick(["changes", "swaps", "removes"])?;
     match verb {
         "changes" => {
