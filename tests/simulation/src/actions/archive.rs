@@ -187,7 +187,11 @@ pub fn damage_file(w: &mut World) -> Option<()> {
             changed[w.pick(0..sound.len())?] ^= 1;
             fs::write(path, changed)
         }
-        "swaps" => fs::copy(w.pick(files.iter().filter(|other| *other != path))?, path).map(drop),
+        "swaps" => {
+            // An unused file of the same bundle has the same bytes.
+            let others = files.iter().filter(|other| fs::read(other).unwrap() != sound);
+            fs::copy(w.pick(others)?, path).map(drop)
+        }
         _ => fs::remove_file(path),
     }
     .unwrap();
