@@ -7,12 +7,15 @@ use crate::error::{Result, not_done};
 use crate::shard::{blocking, sleep_ms};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, ReleaseBinding, ShareBinding, release_info,
 };
-use quorate_core::types::{CustodianId, KeyId, KeyPurpose, OrderId, PolicyId, RequestId};
+use quorate_core::types::{
+    CustodianId, DeploymentId, KeyId, KeyPurpose, OrderId, PolicyId, RequestId,
+};
 use quorate_home::condition::is_withheld;
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_protocol::peer::{
@@ -30,9 +33,42 @@ const ROUNDS_MAX: usize = 16;
 /// Keys whose newer generation is searched at once.
 const SEARCHES_MAX: usize = 32;
 
-/// Generates a key pair for custodians to seal shares to. Keys that are not leased get their own.
-pub fn new_lease_key() -> Arc<RecipientKey> {
-    Arc::new(RecipientKey::generate(&mut rand::rng()))
+/// A key pair that custodians seal shares to.
+pub struct LeaseKey {
+    key: RecipientKey,
+    /// The newest encapsulation of each custodian. It sends the same one with many releases.
+    sessions: Mutex<BTreeMap<CustodianId, Arc<Session>>>,
+}
+
+struct Session {
+    encapsulated: Vec<u8>,
+    receiver: Receiver,
+}
+
+impl LeaseKey {
+    /// Decapsulates, unless this custodian's previous reply had the same bytes.
+    ///
+    /// That costs more than all the rest of a cold read. Returns `None` for malformed bytes.
+    fn session(
+        &self,
+        deployment: &DeploymentId,
+        custodian: &CustodianId,
+        encapsulated: Vec<u8>,
+    ) -> Option<Arc<Session>> {
+        let known = self.sessions.lock().get(custodian).cloned();
+        known.filter(|session| session.encapsulated == encapsulated).or_else(|| {
+            let info = release_info(deployment, custodian);
+            let receiver = Receiver::new(&self.key, &encapsulated, &info).ok()?;
+            let session = Arc::new(Session { encapsulated, receiver });
+            self.sessions.lock().insert(custodian.clone(), session.clone());
+            Some(session)
+        })
+    }
+}
+
+/// Generates a lease key. Keys that are not leased get their own.
+pub fn new_lease_key() -> Arc<LeaseKey> {
+    Arc::new(LeaseKey { key: RecipientKey::generate(&mut rand::rng()), sessions: Mutex::default() })
 }
 
 /// The permission for a release.
@@ -57,7 +93,7 @@ impl Authority {
 
 struct Collection {
     cx: Arc<Context>,
-    lease_key: Arc<RecipientKey>,
+    lease_key: Arc<LeaseKey>,
     authority: Authority,
     expected: BTreeMap<KeyId, (KeyPurpose, PolicyId, Generation)>,
 }
@@ -65,7 +101,7 @@ struct Collection {
 /// Collects the shares of up to [`KEYS_MAX`](quorate_home::quorum::KEYS_MAX) keys.
 pub async fn gather(
     cx: &Arc<Context>,
-    lease_key: Arc<RecipientKey>,
+    lease_key: Arc<LeaseKey>,
     authority: Authority,
     splits: Vec<KeySplit>,
 ) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
@@ -99,7 +135,7 @@ pub async fn gather(
 
 async fn collect(
     cx: &Arc<Context>,
-    lease_key: Arc<RecipientKey>,
+    lease_key: Arc<LeaseKey>,
     authority: Authority,
     mut splits: Vec<KeySplit>,
 ) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
@@ -199,7 +235,7 @@ impl Collection {
         let request = RequestId::generate(self.cx.clock.wall(), &mut rand::rng());
         let config = &self.cx.config;
         let (home, deployment) = (config.home.clone(), config.deployment);
-        let (node, lease_key) = (config.node, self.lease_key.public());
+        let (node, lease_key) = (config.node, self.lease_key.key.public());
         let keys = ask.keys.clone();
         let (custodians, id) = (&self.cx.custodians, &ask.custodian);
         let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
@@ -285,12 +321,13 @@ impl Collection {
         if released && !journal_receipt(&self.cx, ask, request, &reply) {
             return (ask.keys.iter().map(|_| Answer::Garbled).collect(), None);
         }
-        let info = release_info(&config.deployment, &ask.custodian);
-        let receiver = Receiver::new(&self.lease_key, &reply.encapsulated, &info).ok();
+        let session =
+            self.lease_key.session(&config.deployment, &ask.custodian, reply.encapsulated);
+        let receiver = session.as_ref().map(|session| &session.receiver);
         let binding = ReleaseBinding {
             authority: self.authority.hash(),
             node: config.node,
-            lease_key: self.lease_key.public().hash(),
+            lease_key: self.lease_key.key.public().hash(),
         };
         let answers = ask.keys.iter().zip(reply.shares).map(|(key, share)| {
             let Some(&(purpose, policy, generation)) = self.expected.get(&key.key_id) else {
@@ -305,11 +342,31 @@ impl Collection {
                     purpose,
                     policy,
                 };
-                let share =
-                    receiver.as_ref().and_then(|r| r.open(&place, Some(&binding), sealed).ok());
+                let share = receiver.and_then(|r| r.open(&place, Some(&binding), sealed).ok());
                 share.map_or(Answer::Garbled, Answer::Share)
             })
         });
         (answers.collect(), released.then_some(reply.receipt.entry))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::crypto::seal::Sender;
+
+    #[test]
+    fn only_the_same_encapsulation_of_the_same_custodian_is_reused() {
+        let (lease_key, deployment) = (new_lease_key(), DeploymentId([1; 16]));
+        let encapsulate = || Sender::new(&lease_key.key.public(), b"", &mut rand::rng()).unwrap().1;
+        let session = |custodian: &str, bytes: &[u8]| {
+            lease_key.session(&deployment, &custodian.parse().unwrap(), bytes.to_vec())
+        };
+        let (old, new) = (encapsulate(), encapsulate());
+        let first = session("ch", &old).unwrap();
+        assert!(!Arc::ptr_eq(&first, &session("is", &old).unwrap()));
+        assert!(session("ch", &old[1..]).is_none());
+        assert!(Arc::ptr_eq(&first, &session("ch", &old).unwrap()));
+        assert!(!Arc::ptr_eq(&first, &session("ch", &new).unwrap()));
     }
 }

@@ -5,11 +5,12 @@
 
 use crate::context::Context;
 use crate::context::leases::LeasedKey;
-use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
+use crate::data_keys::collect::{
+    Authority, KeySplit, LeaseKey, UnleasedKey, gather, new_lease_key,
+};
 use crate::error::{OperationError, Result, not_done};
 use crate::shard::sleep_ms;
 use quorate_authz::grant::{Grant, GrantHash, GrantRefusal};
-use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyId};
 use quorate_home::lease::NewLease;
@@ -61,7 +62,7 @@ pub async fn run(
 }
 
 async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batching_ms: u64) {
-    let mut lease_key: Option<(u64, Arc<RecipientKey>)> = None;
+    let mut lease_key: Option<(u64, Arc<LeaseKey>)> = None;
     let mut waiting: HashMap<FetchId, Vec<KeyRequest>> = HashMap::new();
     let mut jobs: JoinSet<(GrantHash, Results)> = JoinSet::new();
     let mut running: HashMap<tokio::task::Id, Vec<FetchId>> = HashMap::new();
@@ -129,7 +130,7 @@ fn enqueue(
     waiters.push(request);
 }
 
-async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<RecipientKey>, batch: Batch) -> Results {
+async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<LeaseKey>, batch: Batch) -> Results {
     let asked = cx.clock.mono();
     let mut results = Results::new();
     let mut found = Vec::new();
