@@ -2,7 +2,7 @@
 //!
 //! It times the export's requests that need no key for some chats, and scales that to all requests.
 
-use super::export::{measure_folder, version_of};
+use super::export::{CHATS_AT_ONCE, measure_folder, version_of};
 use super::session::Session;
 use crate::commands::Context;
 use crate::output::{list, remark};
@@ -19,8 +19,6 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Chats that an export reads at the same time.
-pub(super) const CHATS_AT_ONCE: usize = 16;
 const PAGE: usize = 200;
 /// The requests for a chat's version, members, deletions and counts, which need no key.
 const KEYLESS_REQUESTS_PER_CHAT: u32 = 4;

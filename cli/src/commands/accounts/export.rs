@@ -6,7 +6,6 @@
 //! An export that lacks a home is signed too, but says so, and another run continues it.
 
 use super::blocks;
-use super::estimate::CHATS_AT_ONCE;
 use super::session::Session;
 use crate::commands::Context;
 use crate::commands::homes::{AtHome, names_of, require_all};
@@ -41,6 +40,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// Chats that an export reads at the same time.
+pub(super) const CHATS_AT_ONCE: usize = 16;
 /// Names the account, so that no other one continues the export.
 const OWNER: &str = "account.json";
 /// The hashes of all other files, as `b3sum --check` reads them.
