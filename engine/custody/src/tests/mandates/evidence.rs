@@ -147,10 +147,17 @@ fn no_evidence_works_as_a_credential_even_with_the_help_of_the_home() {
         Envelope { payload: text.to_owned(), signatures: vec![Signature { key, signature }] }
     });
     for (request, envelope) in (100..).zip(envelopes.chain([read])) {
-        let asked = ask(&mut b, under(&envelope, request, 1, vec![key_ref(1, 1)]));
-        assert_eq!(asked, [no(MandateRefusal::Signature)]);
+        let release = under(&envelope, request, 1, vec![key_ref(1, 1)]);
+        let is_too_long = envelope.signatures[0].signature.len() > 128;
         let erasure =
             Erase { cause: EraseCause::Statement(envelope), ..erase(&good(), 1, Some(2)) };
+        if is_too_long {
+            for command in [Command::MandateRelease(release), Command::Erase(erasure)] {
+                assert!(matches!(b.effect(command), Effect::Refused { .. }));
+            }
+            continue;
+        }
+        assert_eq!(ask(&mut b, release), [no(MandateRefusal::Signature)]);
         assert_eq!(kept(&mut b, erasure), Some(KeptReason::Statement(MandateRefusal::Signature)));
     }
     assert_eq!(results(&b.effect(release(1, vec![key_ref(1, 1)]))), [Ok(1)]);
