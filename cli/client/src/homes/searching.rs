@@ -27,7 +27,8 @@ impl Homes {
                 continue;
             }
             let is_used = client.signer().is_some_and(|signer| signer.has_used_home());
-            if is_used || *home == self.own_name().await? {
+            // An only home can differ from the account's, after that one has left.
+            if is_used || !self.has_several() || *home == self.own_name().await? {
                 scope.chats.push((client, chats));
             } else {
                 scope.unused_homes.push(home.clone());
