@@ -48,7 +48,7 @@ struct Session {
 impl LeaseKey {
     /// Decapsulates, unless this custodian's previous reply had the same bytes.
     ///
-    /// That costs more than all the rest of a cold read. Returns `None` for malformed bytes.
+    /// Decapsulating is a large part of a cold read. Returns `None` for malformed bytes.
     fn session(
         &self,
         deployment: &DeploymentId,
