@@ -33,7 +33,8 @@ pub fn take(pid: u32, to: &Path) -> anyhow::Result<u64> {
             // Skip guard pages and other unreadable ones.
             let read = memory.read_at(&mut chunk[..size], at).unwrap_or(0);
             for page in chunk[..read].chunks(PAGE) {
-                if page.iter().any(|byte| *byte != 0) {
+                // The allocator reserves a gigabyte of addresses. Comparing slices is fast even unoptimised.
+                if page != &[0; PAGE][..page.len()] {
                     out.write_all(page)?;
                     taken += page.len() as u64;
                 }

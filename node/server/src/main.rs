@@ -23,9 +23,10 @@ const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
 const EXIT_TASK_FAILED: u8 = 71;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
-    #[cfg(target_env = "gnu")]
-    limit_allocator_arenas();
     let cli = Cli::parse();
     logging::capture_panics();
     quorate_net::failpoints::set_up();
@@ -60,15 +61,6 @@ fn main() -> ExitCode {
     };
     logging::write_and_flush(&format!("quorate-node: {message}"));
     ExitCode::from(code)
-}
-
-/// Gives glibc one arena for each core instead of eight. Each keeps the memory it once needed.
-#[cfg(target_env = "gnu")]
-#[allow(unsafe_code)]
-fn limit_allocator_arenas() {
-    let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    // SAFETY: takes only integers, and no other thread runs yet.
-    unsafe { libc::mallopt(libc::M_ARENA_MAX, cores.clamp(2, 8) as libc::c_int) };
 }
 
 /// An exit code with its error message.
