@@ -57,7 +57,7 @@ impl Proposal {
 pub enum Command {
     /// Sets the policy for new epochs.
     SetPolicy(SetPolicy),
-    /// Creates a chat from a genesis that the custodians have accepted. Idempotent.
+    /// Creates a chat from a genesis that the custodians have verified and accepted. Idempotent.
     CreateChat(ChatStatement),
     /// Appends a statement to a chat's chain. Idempotent.
     ChatStatement(ChatStatement),

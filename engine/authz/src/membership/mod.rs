@@ -287,7 +287,10 @@ fn into_decision(result: Checked<MembershipDelta>) -> MembershipDecision {
     }
 }
 
-/// Creates a chat from its genesis statement.
+/// Creates a chat from its genesis statement, whose signatures the caller has verified.
+///
+/// Only the node that receives a genesis verifies it, as with a grant. Replicas need not repeat
+/// that, because a genesis changes no existing chat and gives access to no stored key.
 pub fn genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> MembershipDecision {
     into_decision(check_genesis(envelope, ctx))
 }
@@ -323,7 +326,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
     let ChatPayload::Genesis(g) = envelope.read("chat statement")? else {
         return Err(Refusal::Expected("the genesis of a chat").into());
     };
-    let signers = envelope.signers(SIGN_MEMBERSHIP, ctx.deployment)?;
+    let signers = envelope.claimed_signers();
     require(g.deployment == *ctx.deployment, Refusal::Deployment(g.deployment))?;
     check_date(g.created_ms, 0, ctx.now_ms, ctx.source, false)?;
     check_signer(g.creator, g.device, g.created_ms, &signers, ctx)?;

@@ -171,7 +171,8 @@ pub struct CloseAccount {
 /// The next signed statement of an account chain or chat chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chained {
-    /// The leader verifies [`Source::Vouched`] before proposing; `apply` checks the rest.
+    /// The leader verifies [`Source::Vouched`], and the signature of a chat's genesis, before it
+    /// proposes. `apply` checks the rest.
     pub source: Source,
     /// The peer custodians that sent it, with their identity key hashes. Empty for clients.
     pub senders: BTreeMap<CustodianId, [u8; 32]>,

@@ -1,7 +1,7 @@
 //! Submits signed statements about accounts and chats, and answers queries about them.
 //!
 //! Signatures are verified before proposing, so forged statements leave no log entry. `apply`
-//! decides everything else.
+//! decides everything else, and relies on this check for the genesis of a chat.
 
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};

@@ -385,6 +385,13 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
     assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::ActionNotGranted);
     let known = |name: &str| w.net.get(name).tip(&chat);
     assert_eq!(known("ch"), None, "nobody was told");
+    // Only the custodians' leaders verify the signature.
+    let mut forged = ANNA.founds("a");
+    forged.genesis.signatures = ANNA.founds("b").genesis.signatures;
+    let e = w.home().create_chat(caller(), forged).await.unwrap_err();
+    assert!(matches!(&e, HomeError::Statement { code, .. } if code.to_string() == "envelope"));
+    assert_eq!(known("ch"), None);
+    assert!(w.home().parts.cx.shard(&chat).chat(&chat).is_err());
     w.net.set(&["br", "ch", "is"], Mode::Down);
     let e = create(caller()).await.unwrap_err();
     assert!(matches!(e, HomeError::Quorum { .. }), "{e:?}");
