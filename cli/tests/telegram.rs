@@ -565,6 +565,20 @@ fn files_that_are_no_export_are_refused_with_the_place() {
 }
 
 #[test]
+fn messages_are_sent_before_all_chats_of_a_large_export_exist() {
+    let b = Bench::new();
+    let file = b.file("s.json", data::synthetic(1030, 1030));
+    b.home.shared.faults.refuse_after.store(20, Ordering::SeqCst);
+    assert_eq!(b.import(&file, &[]).1, 3);
+    assert_eq!(b.home.shared.store.lock().unwrap().rooms.len(), 1 + 1024);
+    b.home.shared.faults.refuse_after.store(0, Ordering::SeqCst);
+    let (summary, code) = b.import(&file, &[]);
+    assert_eq!(code, 0, "{summary}");
+    // Each chat has a profile, a message and a record in the archive, which has two more.
+    assert_eq!(b.home.stored(), 3 * 1030 + 2);
+}
+
+#[test]
 fn several_chats_travel_at_once() {
     let b = Bench::new();
     let file = b.file("s.json", data::synthetic(6, 600));

@@ -1,6 +1,6 @@
 //! Sends a surveyed export to the home.
 //!
-//! The import creates all chats first. Then it sends several chats at once, each one batch after
+//! The import creates a window of chats. Then it sends several of them at once, each one batch after
 //! another. Idempotency keys depend only on the import, the chat and the record's number, so repeating
 //! an interrupted import stores nothing twice. Records of earlier runs are edited if their files changed.
 //!
@@ -34,6 +34,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
 
+/// Chats that are created before their messages are sent.
+///
+/// The client then still has their grants, and the home their keys. A key that the home has
+/// dropped costs a release at the custodians, and a token of the account's budget.
+const WINDOW_CHATS: usize = 1_024;
 /// Chats that are created together, and small chats that are sent at once.
 const CHATS_AT_ONCE_MAX: usize = 128;
 /// The first number of chats that are created together, and the limit for sending large chats.
@@ -306,40 +311,49 @@ impl Importer {
         journal.lock().created(None, created)?;
         self.summary.lock().archive.clone_from(&archive);
 
-        let (mut transfers, mut position, mut at_once) = (Vec::new(), 0, CHATS_AT_ONCE_MIN);
+        let (mut position, mut at_once) = (0, CHATS_AT_ONCE_MIN);
+        let large = &Semaphore::new(CHATS_AT_ONCE_MIN);
         while position < survey.chats.len() {
-            let round = position..survey.chats.len().min(position + at_once);
-            let began = Instant::now();
-            self.keep_geneses(round.clone())?;
-            let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
-            let mut creating = stream::iter(round).map(create).buffered(at_once);
-            while let Some(destination) = creating.try_next().await? {
-                if let Some((mut created, pieces)) = destination {
-                    created.source = self.earlier.source(&survey.chats[position]);
-                    transfers.push((position, created.chat.clone(), pieces));
-                    journal.lock().created(Some(position), created)?;
+            let (mut transfers, end) =
+                (Vec::new(), survey.chats.len().min(position + WINDOW_CHATS));
+            while position < end {
+                let round = position..end.min(position + at_once);
+                let began = Instant::now();
+                self.keep_geneses(round.clone())?;
+                let create = |i| self.create(Some(i), chat_profile(&survey.chats[i], &archive));
+                let mut creating = stream::iter(round).map(create).buffered(at_once);
+                while let Some(destination) = creating.try_next().await? {
+                    if let Some((mut created, pieces)) = destination {
+                        created.source = self.earlier.source(&survey.chats[position]);
+                        transfers.push((position, created.chat.clone(), pieces));
+                        journal.lock().created(Some(position), created)?;
+                    }
+                    let chat = journal.lock().state.chats[position].chat.clone();
+                    let SourceChat { list, index, .. } = survey.chats[position];
+                    let record = json!({CHAT: {"list": list, "index": index, "chat": chat}});
+                    records.push(record.to_string());
+                    position += 1;
                 }
-                let chat = journal.lock().state.chats[position].chat.clone();
-                let SourceChat { list, index, .. } = survey.chats[position];
-                records
-                    .push(json!({CHAT: {"list": list, "index": index, "chat": chat}}).to_string());
-                position += 1;
+                let next = if began.elapsed() < ROUND_TARGET { at_once * 2 } else { at_once / 2 };
+                at_once = next.clamp(CHATS_AT_ONCE_MIN, CHATS_AT_ONCE_MAX);
             }
-            let next = if began.elapsed() < ROUND_TARGET { at_once * 2 } else { at_once / 2 };
-            at_once = next.clamp(CHATS_AT_ONCE_MIN, CHATS_AT_ONCE_MAX);
+            journal.lock().save(true)?;
+            if plan.part != Phase::Chats {
+                self.send_archive(&archive, &records).await?;
+                let send = |(index, chat, pieces)| async move {
+                    let _permit =
+                        if self.is_small(index) { None } else { large.acquire().await.ok() };
+                    self.send_chat(index, chat, pieces).await
+                };
+                stream::iter(transfers).map(Ok).try_for_each_concurrent(at_once, send).await?;
+            }
         }
-        journal.lock().save(true)?;
         if plan.part == Phase::Chats {
             return Ok(());
         }
 
+        // Without chats, the records of a long profile are still missing.
         self.send_archive(&archive, &records).await?;
-        let large = &Semaphore::new(CHATS_AT_ONCE_MIN);
-        let send = |(index, chat, pieces)| async move {
-            let _permit = if self.is_small(index) { None } else { large.acquire().await.ok() };
-            self.send_chat(index, chat, pieces).await
-        };
-        stream::iter(transfers).map(Ok).try_for_each_concurrent(at_once, send).await?;
         let id = archive.clone();
         self.blocking(move |this| this.update_profile(&id, &this.survey.root)).await?;
         if survey.ending != Ending::Whole {
