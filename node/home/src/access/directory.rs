@@ -7,7 +7,7 @@
 //! a new leader clears its cache.
 
 use crate::context::Context;
-use crate::context::locks::LockMap;
+use crate::context::locks::{Lock, LockMap};
 use crate::error::{OperationError, Result, no_quorum, not_done};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -148,6 +148,9 @@ impl CacheEntry {
 
 /// Another chat that is added to a lookup, with its locked cache entry.
 type ExtraChat = (ChatId, tokio::sync::OwnedMutexGuard<CacheEntry>);
+
+/// The cache entry for the creator of a chat whose genesis is on its way to the custodians.
+pub struct CreatorEntry(Subject, Lock<CacheEntry>);
 
 pub struct Directory {
     entries_max: usize,
@@ -296,6 +299,30 @@ impl Directory {
             self.remember(who.account, who.device, standing.public);
         }
         entry.cache_result(cx, result, now).map_err(OperationError::Home)
+    }
+
+    /// Takes the entry before the genesis is sent, so that an invalidation meanwhile is not undone.
+    pub fn creator_entry(&self, who: Subject) -> CreatorEntry {
+        CreatorEntry(who, self.slots.get(who))
+    }
+
+    /// Extends the cached answer about a device to its new chat, which saves a lookup.
+    ///
+    /// The custodians in `signed` have signed that the chat has only its genesis. The entry keeps
+    /// the times and log positions of the device's answer, so it is outdated no later than that.
+    pub async fn confirm_creator(&self, entry: CreatorEntry, signed: &BTreeSet<CustodianId>) {
+        let CreatorEntry(who, slot) = entry;
+        let of_device = self.slots.get(Subject { chat: None, ..who });
+        let of_device = of_device.lock().await;
+        if let Some(known) = &of_device.cached
+            && known.by.iter().all(|(id, _)| signed.contains(id))
+            && let Ok(mut entry) = slot.try_lock()
+            && entry.cached.is_none()
+        {
+            let standing = Standing { from_epoch: Some(0), ..known.standing };
+            let cached = CachedStanding { who, standing, by: known.by.clone(), ..*known };
+            *entry = CacheEntry { cached: Some(cached), failed: None };
+        }
     }
 
     /// Fills the cache for many chats of one account with few lookups.

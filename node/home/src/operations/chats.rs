@@ -1,5 +1,6 @@
 //! Creating, showing and listing chats.
 
+use crate::access::directory::Subject;
 use crate::access::{self, Author, AuthorizedCaller};
 use crate::context::Context;
 use crate::error::{Result, invalid, no_chat, no_quorum, not_found, rejected};
@@ -249,6 +250,9 @@ async fn create(
         require_not_blocked(&leader.shard, &partner, &who.account()).await?;
         relay::require_account(&leader.cx, partner).await?;
     }
+    let directory = &leader.access.directory;
+    let creator = Subject { account: who.account(), device: who.device(), chat: Some(id) };
+    let entry = directory.creator_entry(creator);
     let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
     if !leader.cx.current_policy().satisfied_by(&accepted) {
@@ -265,7 +269,11 @@ async fn create(
     });
     match leader.shard.propose(created).await?.1 {
         Reply::Chat { repeated, .. } => {
-            Ok(!repeated && replies.acks.values().all(|tip| tip.number == 0))
+            let is_new = !repeated && replies.acks.values().all(|tip| tip.number == 0);
+            if is_new {
+                directory.confirm_creator(entry, &accepted).await;
+            }
+            Ok(is_new)
         }
         other => Err(rejected("chat", other)),
     }

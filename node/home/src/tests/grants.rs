@@ -442,6 +442,22 @@ async fn many_callers_ask_custodians_once() {
     assert_asked_once(&w, &before);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_message_of_a_chats_creator_needs_no_lookup() {
+    let w = World::new().await;
+    let chat = w.chat("a").await;
+    let before = lookups(&w);
+    w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    assert_eq!(lookups(&w), before);
+    let outsider = w.home().message(BORIS.calls(&[chat]), chat, 1).await;
+    assert_eq!(why(outsider), GrantRefusal::NotMember);
+    let admin = ChatChange::Add { account: BORIS.account(), role: Role::Admin, from_epoch: 0 };
+    say(&w, ANNA, chat, next(&w, ANNA, chat, admin)).await.unwrap();
+    say(&w, BORIS, chat, next(&w, BORIS, chat, add(Person(3), 0))).await.unwrap();
+    say(&w, ANNA, chat, next(&w, ANNA, chat, ChatChange::Leave)).await.unwrap();
+    assert_eq!(why(w.home().message(caller(), chat, 1).await), GrantRefusal::NotMember);
+}
+
 /// Returns the number of lookups that each custodian received.
 fn lookups(w: &World) -> Vec<u64> {
     w.net.all().map(TestCustodian::lookups).collect()

@@ -192,6 +192,7 @@ async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
     let w = World::new().await;
     let chat = w.chat("a").await;
     w.drop_leases();
+    w.home().parts.access.directory.forget(&quorate_authz::chain::ChainId::Chat(chat));
     w.net.set(&["ch", "is", "sg"], Mode::Down);
     let home = w.home();
     let (read, written) =
