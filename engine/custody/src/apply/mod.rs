@@ -122,18 +122,24 @@ impl Machine for Custody {
             clock_ms: proposal.clock_ms,
             live: BTreeMap::new(),
             keys_of_homes: BTreeMap::new(),
+            approved: BTreeMap::new(),
             freed: BTreeMap::new(),
             ended_waits: Vec::new(),
         };
         let mut applied = Vec::with_capacity(proposal.commands.len());
-        for stamped in &proposal.commands {
-            written.set(Written::before(stamped));
-            let one = run.one(stamped)?;
-            let changes = (written.take(), std::mem::take(&mut run.freed));
-            charge_storage(run.kv, stamped, changes, (run.log.size(), one.entry.time_ms))?;
-            applied.push(one);
-            run.log_ended_waits(&stamped.randomness)?;
+        // A store reads no count of shares and changes no approval, so a series shares both.
+        let is_store = |stamped: &Stamped| matches!(stamped.command, Command::StoreShares(_));
+        for series in proposal.commands.chunk_by(|a, b| is_store(a) && is_store(b)) {
+            for stamped in series {
+                written.set(Written::before(stamped));
+                let one = run.one(stamped)?;
+                let changes = (written.take(), std::mem::take(&mut run.freed));
+                charge_storage(run.kv, stamped, changes, (run.log.size(), one.entry.time_ms))?;
+                applied.push(one);
+                run.log_ended_waits(&stamped.randomness)?;
+            }
             run.flush_live()?;
+            run.approved.clear();
         }
         let Run { log, kv, .. } = run;
         log.save(kv)?;
@@ -155,6 +161,8 @@ struct Run<'a> {
     live: BTreeMap<u32, i64>,
     /// Changes in the number of keys by home, and by the policy of their oldest share.
     keys_of_homes: BTreeMap<HomeId, BTreeMap<PolicyId, i64>>,
+    /// For each policy, the last home that the current series of stores found it approved for.
+    approved: BTreeMap<PolicyId, HomeId>,
     /// The bytes of paid rows that the current command has removed, by home.
     freed: BTreeMap<HomeId, u64>,
     /// The entries that follow the current command's own: the event, and why it was refused.

@@ -8,11 +8,11 @@ use crate::state::moves::homes_that_left;
 use crate::state::rows::{ShareRow, VersionState};
 use crate::state::{epochs, tables, view};
 use quorate_authz::orders::StoredEpoch;
+use quorate_core::types::HomeId;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{HomeId, PolicyId};
 use quorate_log::{Event, KeyOutcome};
 use quorate_protocol::peer::StoreOutcome;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 impl Run<'_> {
     /// Replaces the shares that still exist under the version that the leader read.
@@ -67,12 +67,11 @@ impl Run<'_> {
             let current = view::version_in_use(self.kv, KeyKind::Wrapping)?;
             return Ok(Effect::WrapAgain { current });
         }
-        let mut approved = BTreeSet::new();
         let mut outcomes = Vec::with_capacity(c.items.len());
         let mut new = Vec::with_capacity(c.items.len());
         let mut policies = BTreeMap::<_, Vec<_>>::new();
         for (position, item) in c.items.iter().enumerate() {
-            let outcome = self.store_one(draft, c, item, &mut approved)?;
+            let outcome = self.store_one(draft, c, item)?;
             let (line, version) = match outcome {
                 StoreOutcome::Stored => {
                     let (epoch, key, stored_ms) = (item.epoch, item.key_id, draft.time_ms());
@@ -107,7 +106,6 @@ impl Run<'_> {
         draft: &Draft<'_>,
         c: &StoreShares,
         item: &StoreItem,
-        approved: &mut BTreeSet<PolicyId>,
     ) -> Result<StoreOutcome, KvError> {
         let stone = tables::TOMBSTONE.get(self.kv, item.key_id)?;
         if stone.is_some() {
@@ -125,14 +123,14 @@ impl Run<'_> {
         if precedes_erasure(self.kv, (&c.home, &item.chat, item.epoch), &item.key_id)? {
             return Ok(StoreOutcome::Tombstoned);
         }
-        if !approved.contains(&item.policy) {
+        if self.approved.get(&item.policy) != Some(&c.home) {
             if !tables::POLICY.contains(self.kv, item.policy)?
                 || tables::LEFT.contains(self.kv, ())?
                 || homes_that_left(self.kv, &item.policy)?.contains(&c.home)
             {
                 return Ok(StoreOutcome::PolicyNotApproved);
             }
-            approved.insert(item.policy);
+            self.approved.insert(item.policy, c.home.clone());
         }
         if !self.admit_expiry(&c.home, item, draft.time_ms())? {
             return Ok(StoreOutcome::TimerMismatch);

@@ -17,7 +17,7 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{HomeId, WallMs};
 use quorate_log::archive::BUNDLE_ENTRIES;
-use quorate_log::{DISCLOSED_FIELDS, ENTRIES, archived_until};
+use quorate_log::{DISCLOSED_FIELDS, ENTRIES, NODES, archived_until};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -222,11 +222,19 @@ pub(crate) struct Written {
     log_bytes: u64,
     /// Whether a replaced row counts only with its growth. That costs a read for each write.
     is_net: bool,
+    is_store: bool,
 }
 
 impl Written {
     pub(crate) fn before(stamped: &Stamped) -> Self {
-        Self { is_net: payer(stamped).is_some(), ..Self::default() }
+        let is_store = matches!(stamped.command, Command::StoreShares(_));
+        Self { is_net: payer(stamped).is_some(), is_store, ..Self::default() }
+    }
+
+    /// Whether the row cannot exist yet. A store refuses every key id that it has seen before.
+    fn is_new(&self, key: &[u8]) -> bool {
+        let is_of_share = tables::SHARE.holds(key) || tables::CHAT_EPOCH.holds(key);
+        self.is_store && (is_of_share || NODES.holds(key))
     }
 }
 
@@ -300,7 +308,8 @@ impl Kv for MeteredKv<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         let mut written = self.written.get();
         let is_log = ENTRIES.holds(key) || DISCLOSED_FIELDS.holds(key);
-        let old = if written.is_net && !is_log { self.kv.get(key)? } else { None };
+        let may_replace = written.is_net && !is_log && !written.is_new(key);
+        let old = if may_replace { self.kv.get(key)? } else { None };
         let added =
             old.map_or(key.len() + value.len(), |old| value.len().saturating_sub(old.len()));
         written.bytes += added as u64;
