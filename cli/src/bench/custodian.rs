@@ -130,9 +130,11 @@ impl CustodianBench {
 
     /// Stores shares of `count` new keys of `chat` in one request.
     async fn store_shares(&self, chat: ChatId, count: usize) -> Result<Vec<StoredShare>, Failure> {
+        let tag = self.home.home.tag();
         let seal = |epoch| {
             let rng = &mut rand::rng();
-            let (key_id, share) = (KeyId::generate(now_ms(), rng), Share::generate(rng));
+            let key_id = KeyId::generate(now_ms(), rng).tagged(tag);
+            let share = Share::generate(rng);
             let (key, policy, expires_ms) = (KeyRef { chat, key_id }, self.policy, None);
             let binding = self.home.binding(&self.custodian, key, policy);
             let sealed = self.sender.seal(&binding, None, rand::random(), &share);
