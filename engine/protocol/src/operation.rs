@@ -35,6 +35,8 @@ pub trait Operation:
     type Body: RequestBody;
     /// The reply's JSON; [`Nothing`] for none.
     type Reply: Serialize + DeserializeOwned + ToSchema + Send + 'static;
+    /// The type in which a home has the reply. Its JSON is that of [`Self::Reply`].
+    type Sent: Serialize + DeserializeOwned + Send + 'static;
 
     const METHOD: Method;
     /// Path with its parameters in braces.
@@ -61,9 +63,9 @@ pub trait Operation:
     /// The grant that the caller needs, or `None` if the operation takes no grant.
     fn access(&self) -> Option<Access>;
     /// The value of the reply's `ETag` header.
-    fn revision(reply: &Self::Reply) -> Option<Revision>;
+    fn revision(reply: &Self::Sent) -> Option<Revision>;
     /// The value of the reply's `Location` header.
-    fn location(reply: &Self::Reply) -> Option<String>;
+    fn location(reply: &Self::Sent) -> Option<String>;
 
     /// The path followed by the query string.
     fn uri(&self) -> String {
@@ -311,6 +313,7 @@ macro_rules! value_or {
 /// - `authorization`: the description of this header, if it is not an ordinary grant
 /// - `cookie`: `true` to accept a session cookie
 /// - `reply`: status, type and description
+/// - `sent`: a type with the same JSON, if a home passes on text that it need not parse
 /// - `revision`, `location`: compute the headers `ETag` and `Location` from the reply
 macro_rules! operation {
     (
@@ -326,6 +329,7 @@ macro_rules! operation {
         $(authorization: $authorization:literal,)?
         $(cookie: $cookie:literal,)?
         reply: $status:literal $reply:ty, $reply_text:literal,
+        $(sent: $sent:ty,)?
         $(revision: $revision:expr,)?
         $(location: $location:expr,)?
     ) => {
@@ -342,6 +346,7 @@ macro_rules! operation {
             type Query = type_or!($($query)?; $crate::operation::Nothing);
             type Body = type_or!($($body)?; $crate::operation::Nothing);
             type Reply = $reply;
+            type Sent = type_or!($($sent)?; $reply);
             const METHOD: $crate::operation::Method = $crate::operation::Method::$method;
             const PATH: &'static str = $path;
             const STATUS: u16 = $status;
@@ -399,13 +404,13 @@ macro_rules! operation {
                     Some($crate::operation::Access { action, chats: chats(self) })
                 })?; None)
             }
-            fn revision(reply: &Self::Reply) -> Option<quorate_core::types::Revision> {
-                let revision: fn(&Self::Reply) -> Option<quorate_core::types::Revision> =
+            fn revision(reply: &Self::Sent) -> Option<quorate_core::types::Revision> {
+                let revision: fn(&Self::Sent) -> Option<quorate_core::types::Revision> =
                     value_or!($($revision)?; |_| None);
                 revision(reply)
             }
-            fn location(reply: &Self::Reply) -> Option<String> {
-                let location: fn(&Self::Reply) -> Option<String> = value_or!($($location)?; |_| None);
+            fn location(reply: &Self::Sent) -> Option<String> {
+                let location: fn(&Self::Sent) -> Option<String> = value_or!($($location)?; |_| None);
                 location(reply)
             }
         }

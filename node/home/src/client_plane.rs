@@ -49,10 +49,10 @@ pub fn client_plane() -> ClientPlane<Home> {
 
 impl<O> Perform<O> for Home
 where
-    O: Operation + LeaderOperation<Reply = <O as Operation>::Reply>,
+    O: Operation + LeaderOperation<Reply = <O as Operation>::Sent>,
     AnyOperation: From<O>,
 {
-    async fn perform(&self, caller: Caller, operation: O) -> HomeResult<<O as Operation>::Reply> {
+    async fn perform(&self, caller: Caller, operation: O) -> HomeResult<<O as Operation>::Sent> {
         if self.parts.cx.config.is_drill
             && operation.is_drill_read()
             && let ShardRef::Chat(chat) = operation.shard()

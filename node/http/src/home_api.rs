@@ -141,7 +141,7 @@ pub trait Perform<O: Operation>: Send + Sync + 'static {
         &self,
         caller: Caller,
         operation: O,
-    ) -> impl Future<Output = HomeResult<O::Reply>> + Send;
+    ) -> impl Future<Output = HomeResult<O::Sent>> + Send;
 }
 
 /// The requests that are not an [`Operation`]: sessions, events and object content.

@@ -1,15 +1,17 @@
 //! Appending, reading and editing messages.
 
 use crate::access::{self, Author};
+use crate::error::not_done;
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::write_records::{self, NewRecords};
 use crate::operations::{deletions, open_records, planted};
 use quorate_authz::grant::Grant;
 use quorate_home::marks;
 use quorate_protocol::api::{
-    AppendMessages, Appended, EditMessage, GetMessage, ListMessages, Message, Page, Written,
+    AppendMessages, Appended, EditMessage, GetMessage, ListMessages, RawMessage, Written,
 };
 use quorate_protocol::peer::Reason;
+use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
 impl LeaderOperation for AppendMessages {
@@ -50,7 +52,7 @@ impl LeaderOperation for EditMessage {
 }
 
 impl LeaderOperation for GetMessage {
-    type Reply = Message;
+    type Reply = RawMessage;
     const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
@@ -65,12 +67,13 @@ impl LeaderOperation for GetMessage {
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
         leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
         leader.data_keys.deleters.ask_for_wanted(chat, &who)?;
-        Ok((leader.index, open_records::message(&leader.data_keys, &who, chat, id).await?))
+        Ok((leader.index, open_records::raw_message(&leader.data_keys, &who, chat, id).await?))
     }
 }
 
 impl LeaderOperation for ListMessages {
-    type Reply = Page;
+    /// The finished JSON, so that a forwarding node does not decode each message.
+    type Reply = Box<RawValue>;
     const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
@@ -98,6 +101,6 @@ impl LeaderOperation for ListMessages {
         page.messages
             .iter_mut()
             .for_each(|message| message.views = views.get(&message.id).copied());
-        Ok((leader.index, page))
+        Ok((leader.index, to_raw_value(&page).map_err(not_done)?))
     }
 }

@@ -17,8 +17,10 @@ use quorate_home::deletion::read::{last_shown, page_for, record_for};
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::api::{Content, Message, Page};
+use quorate_protocol::api::{Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
+use serde::Serialize;
+use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,6 +28,16 @@ use std::sync::Arc;
 type Records = Vec<(MessageId, RecordRow)>;
 type LeasedKeys = BTreeMap<KeyId, LeasedKey>;
 type MissingKeys = BTreeMap<KeyId, EpochNo>;
+/// [`open`] or [`open_raw`].
+type Open<T> = fn(&Context, &mut Opener, &ChatId, MessageId, RecordRow) -> Result<T>;
+
+/// A [`Page`](quorate_protocol::api::Page) whose contents are not parsed.
+#[derive(Serialize)]
+pub struct RawPage {
+    pub messages: Vec<RawMessage>,
+    skipped: u64,
+    next: Option<MessageId>,
+}
 
 /// Returns up to `limit` messages, starting at `from`. The caller must have run ReadIndex.
 pub async fn page(
@@ -34,7 +46,7 @@ pub async fn page(
     chat: ChatId,
     from: MessageId,
     limit: usize,
-) -> Result<Page> {
+) -> Result<RawPage> {
     let (mut keys, mut is_large) = (LeasedKeys::new(), false);
     // An attempt is repeated only with more keys, or with a turn for large reads.
     loop {
@@ -50,7 +62,10 @@ pub async fn page(
                 return Ok((Attempt::Missing(missing), keys));
             }
             let messages = open_all(&work, &chat, records, &keys)?;
-            Result::<_>::Ok((Attempt::Done(Page { messages, skipped: skipped as u64, next }), keys))
+            Result::<_>::Ok((
+                Attempt::Done(RawPage { messages, skipped: skipped as u64, next }),
+                keys,
+            ))
         });
         let (attempt, known) = attempt.await??;
         keys = known;
@@ -73,7 +88,7 @@ pub async fn last_page(
     chat: ChatId,
     ids: Range<MessageId>,
     limit: usize,
-) -> Result<Page> {
+) -> Result<RawPage> {
     let (shard, account, range) = (data_keys.cx.shard(&chat).clone(), who.account(), ids.clone());
     let walk = move |_: &Turn| {
         shard.chat(&chat)?;
@@ -91,7 +106,8 @@ pub async fn last_page(
     }
     let epochs = headers.iter().map(|(_, header)| header.epoch);
     who.may_all(&chat, epochs.filter(|epoch| !who.joined_after(*epoch)))?;
-    let mut all = Page { messages: Vec::new(), skipped: 0, next: (end > ids.start).then_some(end) };
+    let mut all =
+        RawPage { messages: Vec::new(), skipped: 0, next: (end > ids.start).then_some(end) };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
         let part = page(data_keys, who, chat, from, headers.len()).await?;
@@ -118,17 +134,38 @@ async fn in_turn<T: Send + 'static>(
 
 /// How an attempt to read a page ended. It keeps no records, so a waiting reader needs no memory.
 enum Attempt {
-    Done(Page),
+    Done(RawPage),
     Large,
     Missing(MissingKeys),
 }
 
+/// Returns one message with its content parsed. The caller must have run ReadIndex.
 pub async fn message(
     data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     chat: ChatId,
     id: MessageId,
 ) -> Result<Message> {
+    read_one(data_keys, who, chat, id, open).await
+}
+
+/// Like [`message`], but leaves the content as text.
+pub async fn raw_message(
+    data_keys: &Arc<DataKeys>,
+    who: &AuthorizedCaller,
+    chat: ChatId,
+    id: MessageId,
+) -> Result<RawMessage> {
+    read_one(data_keys, who, chat, id, open_raw).await
+}
+
+async fn read_one<T: Send + 'static>(
+    data_keys: &Arc<DataKeys>,
+    who: &AuthorizedCaller,
+    chat: ChatId,
+    id: MessageId,
+    open: Open<T>,
+) -> Result<T> {
     let cx = &data_keys.cx;
     let (account, missing) = (who.account(), || not_found(format!("message {id} of chat {chat}")));
     // The loop repeats only if the message is edited while its key is fetched.
@@ -249,19 +286,20 @@ fn open_all(
     chat: &ChatId,
     records: Records,
     keys: &LeasedKeys,
-) -> Result<Vec<Message>> {
+) -> Result<Vec<RawMessage>> {
     let mut openers: BTreeMap<_, _> =
         keys.iter().map(|(id, lease)| (*id, cx.opener(lease))).collect();
     let mut out = Vec::with_capacity(records.len());
     for (id, row) in records {
         let key =
             openers.get_mut(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
-        out.push(open(cx, key, chat, id, row)?);
+        out.push(open_raw(cx, key, chat, id, row)?);
     }
     metrics::counter!("quorate_home_records_read_total").increment(out.len() as u64);
     Ok(out)
 }
 
+/// Decrypts a record and parses its content.
 pub fn open(
     cx: &Context,
     opener: &mut Opener,
@@ -269,25 +307,45 @@ pub fn open(
     id: MessageId,
     row: RecordRow,
 ) -> Result<Message> {
+    open_raw(cx, opener, chat, id, row)?.parse().map_err(|e| corrupt(chat, id, e.to_string()))
+}
+
+fn open_raw(
+    cx: &Context,
+    opener: &mut Opener,
+    chat: &ChatId,
+    id: MessageId,
+    row: RecordRow,
+) -> Result<RawMessage> {
     let place = row.binding(cx.config.deployment, *chat, id);
-    let corrupt = |detail: String| {
-        tracing::error!(%chat, message = id, "cannot decrypt a record: {detail}");
-        metrics::counter!("quorate_home_corrupt_records_total").increment(1);
-        OperationError::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
-    };
     let key = cx.record_key(opener, Ciphertext::record(id, &row))?;
-    let plain = key.open(&place, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
-    let content: Content = serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
+    let mut plain = key.open(&place, &row.sealed).map_err(|e| corrupt(chat, id, e.to_string()))?;
+    let content = json_object(std::mem::take(&mut *plain))
+        .ok_or_else(|| corrupt(chat, id, "its content is not a JSON object".to_owned()))?;
     let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
-    Ok(Message {
+    Ok(RawMessage {
         id,
         revision,
         sent_ms,
         edited_ms,
         account,
-        device: device.to_string(),
+        device,
         epoch,
         views: None,
         content,
     })
+}
+
+/// Checks the syntax without building a value.
+///
+/// A home writes only valid content. But anybody who once had the key could have made this record.
+fn json_object(plain: Vec<u8>) -> Option<Box<RawValue>> {
+    let json = RawValue::from_string(String::from_utf8(plain).ok()?).ok()?;
+    json.get().starts_with('{').then_some(json)
+}
+
+fn corrupt(chat: &ChatId, id: MessageId, detail: String) -> OperationError {
+    tracing::error!(%chat, message = id, "cannot decrypt a record: {detail}");
+    metrics::counter!("quorate_home_corrupt_records_total").increment(1);
+    OperationError::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
 }

@@ -4,12 +4,19 @@ use super::accounts::ANNA;
 use crate::Home;
 use quorate_authz::deletion::DeletionScope;
 use quorate_core::types::{AccountId, BlobId, ChatId, MessageId, PublicKey, Revision};
-use quorate_http::home_api::{Caller, HomeError, HomeResult, Perform};
+use quorate_http::home_api::{At, Caller, HomeError, HomeResult, Perform};
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
 use quorate_protocol::api::objects::*;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::*;
 use quorate_protocol::operation::{Nothing, PageLimit};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Returns a reply as a client decodes it.
+pub fn as_received<Reply: DeserializeOwned>(sent: At<impl Serialize>) -> At<Reply> {
+    serde_json::from_str(&serde_json::to_string(&sent).unwrap()).unwrap()
+}
 
 impl Home {
     pub async fn create_chat(&self, caller: Caller, body: CreateChat) -> HomeResult<Chat> {
@@ -50,7 +57,7 @@ impl Home {
         chat: ChatId,
         id: MessageId,
     ) -> HomeResult<Message> {
-        self.perform(caller, GetMessage { chat, id }).await
+        self.perform(caller, GetMessage { chat, id }).await.map(as_received)
     }
     pub async fn page(
         &self,
@@ -60,7 +67,7 @@ impl Home {
         limit: usize,
     ) -> HomeResult<Page> {
         let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
-        self.perform(caller, ListMessages { chat, query }).await
+        self.perform(caller, ListMessages { chat, query }).await.map(as_received)
     }
     pub async fn chat_statement(
         &self,

@@ -22,11 +22,13 @@ use accounts::ANNA;
 use fixtures::{content, policy, until};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::officers::{Action, ThawScope};
+use quorate_core::crypto::message::seal;
 use quorate_core::types::{KeyEpoch, Outcome};
 use quorate_custody::Held;
 use quorate_home::command::Command;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
+use quorate_home::rows::table;
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
@@ -343,7 +345,7 @@ async fn a_damaged_record_is_named_and_never_returned() {
     {
         let mut held = w.groups[shard].kv.lock().unwrap();
         let (one, two) = (1u64, 2u64);
-        let key = |n: u64| quorate_home::rows::table::RECORD.key((chat, n));
+        let key = |n: u64| table::RECORD.key((chat, n));
         // Record 2's row where record 1 stood.
         let moved = held.0.0[&key(two)].clone();
         held.0.0.insert(key(one), moved);
@@ -351,6 +353,32 @@ async fn a_damaged_record_is_named_and_never_returned() {
     let e = w.home().page(caller(), chat, 1, 9).await.unwrap_err();
     assert!(matches!(e, HomeError::Corrupt { message: 1, .. }), "{e:?}");
     assert!(w.home().message(caller(), chat, 2).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_is_not_one_json_object_never_reaches_a_reply() {
+    let w = World::new().await;
+    let chat = w.chat("a").await;
+    w.home().append(caller(), chat, append(&["x", "y"])).await.unwrap();
+    let cx = &w.home().parts.cx;
+    let keys = cx.leases.get(&cx.current_key(chat, 0).unwrap()).unwrap().subkeys();
+    let forge = |text: &[u8]| {
+        let mut held = w.groups[cx.shard(&chat).number as usize].kv.lock().unwrap();
+        let mut row = read::record(&held.0, &chat, 1).unwrap().unwrap();
+        row.sealed = seal(&keys, &row.binding(cx.config.deployment, chat, 1), [7; 24], text);
+        table::RECORD.put(&mut held.0, (chat, 1u64), &row).unwrap();
+    };
+    let texts: [&[u8]; 6] =
+        [br#"{},"id":7"#, br#"{}},{"id":7,"content":{}"#, br#"{"a":"#, b"[]", b"", b"{\"\xff\":1}"];
+    for text in texts {
+        forge(text);
+        let page = w.home().page(caller(), chat, 1, 9).await.map(drop);
+        for e in [page, w.home().message(caller(), chat, 1).await.map(drop)] {
+            assert!(matches!(e, Err(HomeError::Corrupt { message: 1, .. })), "{text:?}: {e:?}");
+        }
+    }
+    forge(br#"{"a":"\"},"}"#);
+    assert_eq!(w.all(chat).await[0].content["a"], "\"},");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,7 +14,7 @@ use quorate_home::rows::table;
 use quorate_http::home_api::{HomeApi, HomeError, Perform};
 use quorate_net::workers::ChangedRows;
 use quorate_protocol::api::sync::*;
-use quorate_protocol::api::{ListMessages, PageQuery};
+use quorate_protocol::api::{ListMessages, Page, PageQuery};
 use quorate_protocol::operation::PageLimit;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -238,7 +238,8 @@ async fn pages_go_backwards_over_large_messages_and_show_views() {
     table::VIEWS.put(&mut w.groups[shard].kv.lock().unwrap().0, (chat, 5u64), &7).unwrap();
     let page = async |from, before, limit| {
         let query = PageQuery { from, before: Some(before), limit: PageLimit(limit) };
-        let page = w.homes[1].perform(caller(), ListMessages { chat, query }).await.unwrap().value;
+        let page = w.homes[1].perform(caller(), ListMessages { chat, query }).await.unwrap();
+        let page: Page = super::calls::as_received(page).value;
         assert!(page.messages.iter().all(|m| m.views == (m.id == 5).then_some(7)));
         (Vec::from_iter(page.messages.iter().map(|m| m.id)), page.next)
     };

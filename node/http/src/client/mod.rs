@@ -119,7 +119,7 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
     Ok(credential.protect(reply))
 }
 
-fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Reply>) -> Response {
+fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Sent>) -> Response {
     let (revision, location) = (O::revision(&done.value), O::location(&done.value));
     let position = done.position_header();
     let known = revision.is_some_and(|r| input::is_cached(headers, &format!("\"{r}\"")));

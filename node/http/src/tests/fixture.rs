@@ -24,6 +24,7 @@ use quorate_protocol::operation::PageLimit;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -107,7 +108,7 @@ fn record(id: MessageId, device: &str, content: serde_json::Map<String, Value>) 
         sent_ms: 5,
         edited_ms: None,
         account: Default::default(),
-        device: device.into(),
+        device: blake3::hash(device.as_bytes()).to_string(),
         epoch: 0,
         views: None,
         content,
@@ -203,25 +204,27 @@ impl Perform<EditMessage> for FakeHome {
 }
 
 impl Perform<GetMessage> for FakeHome {
-    async fn perform(&self, caller: Caller, o: GetMessage) -> HomeResult<Message> {
+    async fn perform(&self, caller: Caller, o: GetMessage) -> HomeResult<RawMessage> {
         let GetMessage { chat, id: message } = o;
         self.run(caller, move |chats, _| {
             let messages = chats.get(&chat).ok_or_else(|| missing(format!("chat {chat}")))?;
             let found = messages.get(message as usize);
-            found.cloned().ok_or_else(|| missing(format!("message {message}")))
+            let found = found.ok_or_else(|| missing(format!("message {message}")))?;
+            Ok(serde_json::from_str(&serde_json::to_string(found).unwrap()).unwrap())
         })
         .await
     }
 }
 
 impl Perform<ListMessages> for FakeHome {
-    async fn perform(&self, caller: Caller, o: ListMessages) -> HomeResult<Page> {
+    async fn perform(&self, caller: Caller, o: ListMessages) -> HomeResult<Box<RawValue>> {
         let (chat, from, limit) = (o.chat, o.query.from.unwrap_or(1), o.query.limit.0);
         self.run(caller, move |chats, _| {
             let messages = chats.get(&chat).ok_or_else(|| missing(format!("chat {chat}")))?;
             let rest = messages.get(from as usize..).unwrap_or_default();
             let next = (rest.len() > limit).then(|| from + limit as u64);
-            Ok(Page { messages: rest.iter().take(limit).cloned().collect(), skipped: 0, next })
+            let messages = rest.iter().take(limit).cloned().collect();
+            Ok(to_raw_value(&Page { messages, skipped: 0, next }).unwrap())
         })
         .await
     }

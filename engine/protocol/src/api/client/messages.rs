@@ -9,8 +9,9 @@ use crate::api::registry;
 use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
-use quorate_core::types::{AccountId, ChatId, MessageId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, MessageId};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
@@ -100,6 +101,32 @@ pub struct Message {
     pub content: Content,
 }
 
+/// A [`Message`] whose content stays the JSON text that was stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RawMessage {
+    pub id: u64,
+    pub revision: u32,
+    pub sent_ms: u64,
+    pub edited_ms: Option<u64>,
+    pub account: AccountId,
+    pub device: DeviceId,
+    pub epoch: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub views: Option<u64>,
+    /// Its type guarantees one well-formed value, so it cannot change the JSON around it.
+    pub content: Box<RawValue>,
+}
+
+impl RawMessage {
+    /// Parses the content.
+    pub fn parse(self) -> serde_json::Result<Message> {
+        let Self { id, revision, sent_ms, edited_ms, account, device, epoch, views, content } =
+            self;
+        let (device, content) = (device.to_string(), serde_json::from_str(content.get())?);
+        Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, views, content })
+    }
+}
+
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page {
@@ -177,6 +204,7 @@ operation! {
     grant: Read, |o| vec![o.chat],
     cookie: true,
     reply: 200 Page, "A page of messages",
+    sent: Box<RawValue>,
 }
 
 operation! {
@@ -191,6 +219,7 @@ operation! {
     grant: Read, |o| vec![o.chat],
     cookie: true,
     reply: 200 Message, "The message",
+    sent: RawMessage,
     revision: |message| Some(message.revision),
 }
 
