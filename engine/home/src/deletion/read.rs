@@ -1,7 +1,7 @@
 //! Queries about deletions, members' views, and the work that a leader has left.
 
 use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
-use super::withheld::{first_shown, hides, last_hidden, shown_page};
+use super::withheld::{bounded_page, first_shown, hides, last_hidden, shown_page};
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read::{self, shown_record};
@@ -59,6 +59,17 @@ pub fn page_for<T>(
     read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
 ) -> KvResult<Vec<T>> {
     shown_page(kv, chat, Some(account), ids, limit, read)
+}
+
+/// Like [`page_for`] with [`read::records`], but returns `None` if many hidden ranges are in the way.
+pub fn short_page_for(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<Option<Vec<(MessageId, rows::RecordRow)>>> {
+    bounded_page(kv, chat, Some(account), ids, limit, WALKED_RANGES_MAX, read::records)
 }
 
 /// Hidden ranges that one walk over a chat's messages passes.

@@ -100,18 +100,35 @@ pub(crate) fn shown_page<T>(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: Option<&AccountId>,
-    mut ids: Range<MessageId>,
+    ids: Range<MessageId>,
     limit: usize,
     read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
 ) -> KvResult<Vec<T>> {
-    let mut page = Vec::new();
+    Ok(bounded_page(kv, chat, account, ids, limit, usize::MAX, read)?.unwrap_or_default())
+}
+
+/// Like [`shown_page`], but returns `None` if more than `ranges_max` hidden ranges are in the way.
+pub(super) fn bounded_page<T>(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
+    mut ids: Range<MessageId>,
+    limit: usize,
+    ranges_max: usize,
+    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
+) -> KvResult<Option<Vec<T>>> {
+    let (mut page, mut ranges) = (Vec::new(), 0);
     while page.len() < limit && !ids.is_empty() {
+        if ranges > ranges_max {
+            return Ok(None);
+        }
         let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, ids.start))?;
         let hidden = own.into_iter().chain(withheld_range(kv, chat, ids.start)?).min();
         let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
         page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
         let Some((_, last)) = hidden else { break };
         ids.start = last + 1;
+        ranges += 1;
     }
-    Ok(page)
+    Ok(Some(page))
 }

@@ -1,6 +1,6 @@
 //! Loads and decrypts records, and fetches the keys that are not leased.
 //!
-//! Decryption runs outside the async runtime. A page whose keys are all leased needs one thread hop.
+//! Small reads run on the async runtime, because a thread hop would cost more than they do.
 //! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
 use crate::access::AuthorizedCaller;
@@ -13,7 +13,7 @@ use crate::shard::blocking;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
-use quorate_home::deletion::read::{last_shown, page_for, record_for};
+use quorate_home::deletion::read::{last_shown, page_for, record_for, short_page_for};
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
@@ -118,18 +118,21 @@ pub async fn last_page(
     Ok(all)
 }
 
-/// Runs `work` on a blocking thread. The turn lasts until the caller has the result.
+/// Runs `work` in a turn, and a large read on a blocking thread.
 async fn in_turn<T: Send + 'static>(
     data_keys: &DataKeys,
     account: AccountId,
     is_large: bool,
     work: impl FnOnce(&Turn) -> T + Send + 'static,
 ) -> Result<T> {
-    let turn = match is_large {
-        true => data_keys.large_reads.turn(account).await,
-        false => data_keys.large_reads.small_turn(account).await,
-    };
-    blocking(move || (work(&turn), turn)).await.map(|(done, _turn)| done)
+    if is_large {
+        let turn = data_keys.large_reads.turn(account).await;
+        return blocking(move || (work(&turn), turn)).await.map(|(done, _turn)| done);
+    }
+    let turn = data_keys.large_reads.small_turn(account).await;
+    // Further reads now queue for a turn. In the runtime's queue, they would delay raft's tasks.
+    tokio::task::yield_now().await;
+    Ok(work(&turn))
 }
 
 /// How an attempt to read a page ended. It keeps no records, so a waiting reader needs no memory.
@@ -185,7 +188,7 @@ async fn read_one<T: Send + 'static>(
             let has_same_key = (row.epoch, row.key_id) == (header.epoch, header.key_id);
             has_same_key.then(|| open(cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
         };
-        // Decrypting a small record is cheaper than a thread hop.
+        // Decrypting a small record is cheaper than taking a turn.
         let opened = match header.bytes < 16 << 10 {
             true => work()?,
             false => in_turn(data_keys, account, is_large, move |_| work()).await??,
@@ -242,9 +245,14 @@ pub fn load(
             return Ok(None);
         };
         let end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
-        Ok(Some((page_for(kv, chat, reader, from..end, limit, read::records)?, end, row.next)))
+        let records = match turn {
+            Some(_) => Some(page_for(kv, chat, reader, from..end, limit, read::records)?),
+            None => short_page_for(kv, chat, reader, from..end, limit)?,
+        };
+        Ok(Some((records, end, row.next)))
     })?;
     let (records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
+    let Some(records) = records else { return Ok(None) };
     // Small records have no row with their size. Together they have at most 512 KiB.
     let bytes: usize = records.iter().map(|(_, row)| row.sealed.len()).sum();
     if bytes > SMALL_READ_BYTES_MAX && turn.is_none() {

@@ -10,6 +10,7 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::StatementHash;
 use quorate_home::deletion::timers::any_due;
+use quorate_home::rows::table;
 use quorate_http::home_api::{HomeError, Perform};
 use quorate_protocol::api::{PostDeletion, SubmitDeletion};
 use std::sync::Arc;
@@ -83,6 +84,33 @@ async fn small_reads_of_an_account_are_limited_and_many_small_messages_count_as_
     }
     drop((turn, places));
     assert_eq!(home.page(caller(), chat, 2, 80).await.unwrap().value.messages.len(), 80);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_behind_many_hidden_ranges_counts_as_large() {
+    let (w, chat) = ready().await;
+    let texts = Vec::from_iter((2..=200).map(|id| format!("message {id}")));
+    let texts = Vec::from_iter(texts.iter().map(String::as_str));
+    w.home().append(caller(), chat, append(&texts)).await.unwrap();
+    let (home, shard) = (w.home(), w.home().parts.cx.shard(&chat).number as usize);
+    for id in (1..200u64).step_by(2) {
+        let mut held = w.groups[shard].kv.lock().unwrap();
+        table::HIDDEN.put(&mut held.0, (&chat, &ANNA.account(), id), &id).unwrap();
+    }
+    let turn = home.parts.data_keys.large_reads.turn(ANNA.account()).await;
+    let mut long = Box::pin(home.page(caller(), chat, 1, 90));
+    let short = async {
+        for _ in 0..3 {
+            assert_eq!(home.page(caller(), chat, 1, 50).await.unwrap().value.next, Some(101));
+        }
+    };
+    tokio::select! {
+        _ = &mut long => panic!("a long walk did not wait for its turn"),
+        done = timeout(PATIENCE, short) => done.unwrap(),
+    }
+    drop(turn);
+    let page = long.await.unwrap().value;
+    assert_eq!((page.messages.len(), page.next), (90, Some(181)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
