@@ -47,6 +47,17 @@ pub fn record_for(
     if hides(kv, chat, account, (id, id))? { Ok(None) } else { shown_record(kv, chat, id) }
 }
 
+/// Like [`record_for`], but also returns `None` for a large record.
+pub fn small_record_for(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    id: MessageId,
+) -> KvResult<Option<rows::RecordRow>> {
+    let is_large = table::LARGE_RECORD.contains(kv, (chat, id))?;
+    if is_large { Ok(None) } else { record_for(kv, chat, account, id) }
+}
+
 /// Reads up to `limit` records with `read`, and leaves out those that are hidden from `account`.
 ///
 /// `read` is [`read::records`] or [`read::headers`].

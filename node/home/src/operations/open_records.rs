@@ -13,7 +13,9 @@ use crate::shard::blocking;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
-use quorate_home::deletion::read::{last_shown, page_for, record_for, short_page_for};
+use quorate_home::deletion::read::{
+    last_shown, page_for, record_for, short_page_for, small_record_for,
+};
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, read};
 use quorate_http::home_api::HomeError;
@@ -171,6 +173,15 @@ async fn read_one<T: Send + 'static>(
 ) -> Result<T> {
     let cx = &data_keys.cx;
     let (account, missing) = (who.account(), || not_found(format!("message {id} of chat {chat}")));
+    // Most reads find a small record whose key is leased. They need no header first.
+    if let Some(row) = cx.shard(&chat).view(|kv| small_record_for(kv, &chat, &account, id))?
+        && let Some(lease) = leased_key(cx, chat, &row)
+    {
+        who.may(&chat, row.epoch)?;
+        let message = open(cx, &mut cx.opener(&lease), &chat, id, row)?;
+        metrics::counter!("quorate_home_records_read_total").increment(1);
+        return Ok(message);
+    }
     // The loop repeats only if the message is edited while its key is fetched.
     loop {
         let ids = id..id.saturating_add(1);
@@ -280,13 +291,18 @@ fn add_leased(
         if keys.contains_key(&row.key_id) || missing.contains_key(&row.key_id) {
             continue;
         }
-        let key = KeyRef { chat: *chat, key_id: row.key_id };
-        match cx.leases.get(&key) {
+        match leased_key(cx, *chat, row) {
             Some(lease) => drop(keys.insert(row.key_id, lease)),
             None => drop(missing.insert(row.key_id, row.epoch)),
         }
     }
     Ok(missing)
+}
+
+/// Returns the lease of a record's key, or of the key that replaced it after a deletion.
+fn leased_key(cx: &Context, chat: ChatId, row: &RecordRow) -> Option<LeasedKey> {
+    let own = cx.leases.get(&KeyRef { chat, key_id: row.key_id });
+    own.or_else(|| cx.leases.get(&cx.current_key(chat, row.epoch).ok()?))
 }
 
 fn open_all(
