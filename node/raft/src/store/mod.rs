@@ -18,6 +18,7 @@ mod free_pages;
 mod layers;
 mod lookups;
 pub mod memory;
+mod packing;
 pub mod redb;
 pub mod sled;
 mod sparse_file;

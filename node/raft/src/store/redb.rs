@@ -15,6 +15,7 @@ use super::filters::{Fence, Fences, KeyFilter, hash};
 use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
 use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
+use super::packing;
 use super::sparse_file::{TrackedFile, WrittenPages, punch};
 use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes, backend};
 use crate::space::Space;
@@ -230,13 +231,7 @@ impl Backend {
     fn put(&self, changes: &WriteBuffer, durable: bool) -> Result<(), StoreError> {
         self.write(durable, |txn| {
             let mut rows = txn.open_table(ROWS).map_err(self.err("opening a table"))?;
-            for (k, v) in &changes.rows {
-                match v {
-                    Some(v) => rows.insert(&k[..], &v[..]).map(drop),
-                    None => rows.remove(&k[..]).map(drop),
-                }
-                .map_err(self.err("writing"))?;
-            }
+            packing::write(&mut rows, &changes.rows).map_err(self.err("writing"))?;
             match &changes.meta {
                 Some(m) => self.put_meta(txn, m),
                 None => Ok(()),
