@@ -62,7 +62,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     // An account's first record needs the most rights, because only it can be the profile.
     for (id, record) in (c.first..).zip(&c.records).filter(|(_, r)| checked.insert(r.account)) {
         let action = rights::record_action(id, None, &record.account);
-        if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &record.account, action)? {
+        if let Some(why) = rights::refusal_in(cx.kv, &chat, &record.account, action)? {
             return Ok(Reply::Forbidden(why));
         }
     }
@@ -127,7 +127,7 @@ pub(super) fn edit_after(
         return Ok(Reply::NotFound);
     };
     let action = rights::record_action(c.message, Some(old.account), &c.record.account);
-    if let Some(why) = rights::refusal(cx.kv, &c.key.chat, &c.record.account, action)? {
+    if let Some(why) = rights::refusal_in(cx.kv, &chat, &c.record.account, action)? {
         // A stain is not enough: a deletion looks for stains only before the message's epoch.
         if old.account == c.record.account {
             cx.note_refused(&c.key, Some(c.message))?;

@@ -19,12 +19,22 @@ pub fn refusal(
     account: &AccountId,
     action: ChatAction,
 ) -> KvResult<Option<ChatRefusal>> {
-    let Some(row) = read::chat(kv, chat)? else {
-        return Ok(Some(ChatRefusal::NotMember));
-    };
-    match role_refusal(kv, &row, account, action)? {
-        None if takedown(kv, chat)?.is_some() => Ok(Some(ChatRefusal::TakenDown)),
-        None => exclusion(kv, &row, account),
+    match read::chat(kv, chat)? {
+        Some(row) => refusal_in(kv, &row, account, action),
+        None => Ok(Some(ChatRefusal::NotMember)),
+    }
+}
+
+/// Like [`refusal`], for a caller that has read the chat's row from `kv` already.
+pub fn refusal_in(
+    kv: &dyn KvRead,
+    row: &ChatRow,
+    account: &AccountId,
+    action: ChatAction,
+) -> KvResult<Option<ChatRefusal>> {
+    match role_refusal(kv, row, account, action)? {
+        None if takedown(kv, &row.summary.chat)?.is_some() => Ok(Some(ChatRefusal::TakenDown)),
+        None => exclusion(kv, row, account),
         refused => Ok(refused),
     }
 }
