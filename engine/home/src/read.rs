@@ -7,7 +7,7 @@
 //! deletion hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
 
 use crate::deletion::withheld::{first_shown, is_withheld, shown_page, whole};
-use crate::limits::{PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
+use crate::limits::{IDEMPOTENCY_MS_MAX, PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
 use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
     ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
@@ -351,6 +351,12 @@ pub fn first_result(
 ) -> KvResult<Option<IdempotencyRow>> {
     let row = table::IDEMPOTENCY.get(kv, (chat, device, idempotency))?;
     Ok(row.filter(|row| !forgotten(row.at_ms)))
+}
+
+/// Whether a `Sweep` at `now_ms` would find idempotency keys to delete.
+pub fn has_expired_results(kv: &dyn KvRead, now_ms: WallMs) -> KvResult<bool> {
+    let oldest = earliest_ms(kv, table::IDEMPOTENCY_TIME)?;
+    Ok(oldest.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= IDEMPOTENCY_MS_MAX))
 }
 
 pub fn session(kv: &dyn KvRead, id: &SessionId) -> KvResult<Option<SealSession>> {

@@ -262,7 +262,11 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     assert_eq!(written(old), vec![(1, 0, 30, Repeat::Same)]);
     // Forgotten after seven days of entry time, and the row is swept.
     let later = 30 + IDEMPOTENCY_MS_MAX;
+    shard.apply(later - 1, Command::Sweep);
+    assert!(!read::has_expired_results(&shard.kv, later - 1).unwrap());
+    assert!(read::has_expired_results(&shard.kv, later).unwrap());
     shard.apply(later, Command::Sweep);
+    assert!(!read::has_expired_results(&shard.kv, later).unwrap());
     assert_eq!(read::first_result(&shard.kv, &key.chat, &DeviceId([1; 32]), "x").unwrap(), None);
     assert!(shard.kv.0.keys().all(|k| !crate::rows::table::IDEMPOTENCY_TIME.holds(k)));
 }

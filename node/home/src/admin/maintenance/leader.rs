@@ -22,8 +22,8 @@ const OPENING_MS: u64 = 1_000;
 /// Intents resumed at once.
 const INTENTS_MAX: usize = 128;
 const SWEEP_ROWS_EVERY: Duration = Duration::from_secs(60);
-/// The pause while chunk rows of deleted objects are left. Their files stay as long as they do.
-const SWEEP_CHUNKS_EVERY: Duration = Duration::from_millis(500);
+/// The pause while expired idempotency keys, or chunk rows of deleted objects, are left.
+const SWEEP_BACKLOG_EVERY: Duration = Duration::from_millis(500);
 const TAKE_OVER_BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Delay before the begin or end of a restore is noticed.
 const RESTORE_MS: u64 = 200;
@@ -150,9 +150,11 @@ async fn resume_intents((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
 
 /// Deletes expired rows.
 async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
+    let mut has_keys = false;
     if let Some(now) = crate::deletion::sweep_time(&cx) {
         shard.propose_at(now, Command::Sweep).await?;
+        has_keys = shard.view(|kv| read::has_expired_results(kv, now))?;
     }
     let has_chunks = shard.view(|kv| read::earliest_ms(kv, table::UPLOAD_TIME))? == Some(0);
-    Ok(Next::After(if has_chunks { SWEEP_CHUNKS_EVERY } else { SWEEP_ROWS_EVERY }))
+    Ok(Next::After(if has_keys || has_chunks { SWEEP_BACKLOG_EVERY } else { SWEEP_ROWS_EVERY }))
 }
