@@ -27,6 +27,7 @@ use std::fs::File;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 const ROWS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rows");
@@ -47,6 +48,10 @@ const ROW_BYTES: usize = 96;
 const SPARE_BYTES: u64 = 8 << 20;
 /// The same on a nearly full disk. Each durable commit frees some pages that the next one needs.
 const SPARE_BYTES_URGENT: u64 = 1 << 20;
+/// A quiet store keeps this many bytes, or a 256th of the file's blocks.
+const SPARE_BYTES_QUIET: u64 = 2 << 20;
+/// A store is quiet if it has written less than this since it last looked for free pages.
+const QUIET_BYTES_MAX: usize = 64 << 10;
 
 pub struct RedbStore {
     shared: Arc<Backend>,
@@ -63,6 +68,8 @@ struct Backend {
     written: WrittenPages,
     path: PathBuf,
     recent_bytes_max: usize,
+    /// The size of the buffers that moved into the tree since the last [`Store::reclaim`].
+    moved_bytes: AtomicUsize,
     /// Serialises writers of the tree, and holds the error if one failed.
     writing: Mutex<Result<(), StoreError>>,
     now: RwLock<Layers>,
@@ -202,6 +209,7 @@ impl Backend {
             written,
             path: path.to_owned(),
             recent_bytes_max: (cache_bytes / 32).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
+            moved_bytes: AtomicUsize::new(0),
             writing: Mutex::new(Ok(())),
             now: RwLock::new(Layers::only(tree)),
         })
@@ -229,6 +237,7 @@ impl Backend {
     }
 
     fn put(&self, changes: &WriteBuffer, durable: bool) -> Result<(), StoreError> {
+        self.moved_bytes.fetch_add(changes.bytes, Ordering::Relaxed);
         self.write(durable, |txn| {
             let mut rows = txn.open_table(ROWS).map_err(self.err("opening a table"))?;
             packing::write(&mut rows, &changes.rows).map_err(self.err("writing"))?;
@@ -387,7 +396,12 @@ impl Store for RedbStore {
             Allocation::read(&shared.file).ok_or_else(unknown)?
         };
         let (before, live_bytes) = (self.stored_bytes(), allocation.used_pages * PAGE_BYTES);
-        let spare = if is_urgent { SPARE_BYTES_URGENT } else { SPARE_BYTES.max(before / 16) };
+        let is_quiet = shared.moved_bytes.swap(0, Ordering::Relaxed) < QUIET_BYTES_MAX;
+        let spare = match (is_urgent, is_quiet) {
+            (true, _) => SPARE_BYTES_URGENT,
+            (false, true) => SPARE_BYTES_QUIET.max(before / 256),
+            (false, false) => SPARE_BYTES.max(before / 16),
+        };
         if before <= live_bytes + spare {
             return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });
         }

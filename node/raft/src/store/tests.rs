@@ -293,6 +293,23 @@ fn removed_rows_return_their_space_while_others_are_read_and_written() {
 }
 
 #[test]
+fn spare_pages_stay_only_while_rows_are_written() {
+    let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
+    let store = home.open();
+    let commit = |table: u8, count: u8, keep: bool| {
+        let row = |n: u8| (vec![table, n], keep.then(|| vec![1; 65_000]));
+        store.commit(Changes { rows: (0..count).map(row).collect(), meta: None }, true).unwrap();
+    };
+    // The 4 MiB to remove lie before other rows, so that redb cannot shorten the file instead.
+    commit(1, 64, true);
+    commit(2, 128, true);
+    commit(1, 64, false);
+    assert_eq!(store.reclaim(false).unwrap().returned_bytes, 0);
+    let quiet = store.reclaim(false).unwrap();
+    assert!(quiet.returned_bytes > 2 << 20, "{quiet:?}");
+}
+
+#[test]
 fn free_pages_are_listed_only_for_a_current_allocator_in_a_known_format() {
     use std::os::unix::fs::FileExt;
     let dir = tempfile::tempdir().unwrap();
