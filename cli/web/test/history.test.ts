@@ -1,12 +1,25 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as settle } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import type { HistoryOptions, Message } from "@quorate/sdk";
-import { History, MAX_MESSAGES } from "../src/state/history.ts";
+import { History, MAX_MESSAGES, PER_FRAME } from "../src/state/history.ts";
 
 const message = (id: number, revision = 0) => ({ id, revision }) as Message;
 const TOP = { above: 0, below: 9, atEnd: false, lastSeen: undefined };
 const BOTTOM = { ...TOP, above: 9, below: 0 };
+
+const waiting: FrameRequestCallback[] = [];
+globalThis.requestAnimationFrame = (callback) => waiting.push(callback);
+
+async function nextFrame() {
+  for (const callback of waiting.splice(0)) callback(0);
+  await setImmediate();
+}
+
+async function settle() {
+  do await nextFrame();
+  while (waiting.length);
+}
 
 /** Opens a chat whose messages have the ids 1 to `chat.last`. */
 async function open(chat: { last: number }) {
@@ -33,7 +46,7 @@ async function open(chat: { last: number }) {
   return { history, ids: () => history.page.value!.messages.map(({ id }) => id) };
 }
 
-test("100,000 messages pass in both directions without a gap, and few are kept", async () => {
+test("100,000 messages pass in both directions without a gap, few at a time, and few are kept", async () => {
   const { history, ids } = await open({ last: 100_000 });
   for (const [position, edge] of [
     [TOP, "older"],
@@ -41,9 +54,11 @@ test("100,000 messages pass in both directions without a gap, and few are kept",
   ] as const) {
     const seen = new Set(ids());
     while (history.page.value![edge] !== undefined) {
+      const before = ids();
       history.move(position);
-      await settle();
+      await nextFrame();
       const run = ids();
+      assert.ok(before[0]! - run[0]! <= PER_FRAME && run.at(-1)! - before.at(-1)! <= PER_FRAME);
       assert.ok(run.length <= MAX_MESSAGES);
       assert.equal(run.at(-1)! - run[0]! + 1, run.length);
       for (const id of run) seen.add(id);
@@ -60,6 +75,27 @@ test("a page that was on its way undoes no deletion and no edit", async () => {
   await settle();
   assert.deepEqual(ids().slice(0, 3), [1, 4, 5]);
   assert.equal(history.page.value!.messages[1]!.revision, 1);
+});
+
+test("changes between two frames hold for the rest of the page", async () => {
+  const { history, ids } = await open({ last: 100 });
+  history.move(TOP);
+  await nextFrame();
+  assert.equal(ids()[0], 41 - PER_FRAME);
+  history.apply({ type: "deleted", chat: "chat", ranges: [[2, 3]] });
+  history.apply({ type: "message", chat: "chat", message: message(4, 1) });
+  await settle();
+  assert.deepEqual(ids().slice(0, 3), [1, 4, 5]);
+  assert.equal(history.page.value!.messages[1]!.revision, 1);
+});
+
+test("a jump drops the rest of a page", async () => {
+  const { history, ids } = await open({ last: 1_000 });
+  history.move(TOP);
+  await nextFrame();
+  history.show({ id: 500, align: "center" });
+  await settle();
+  assert.deepEqual([ids()[0], ids().at(-1)], [470, 529]);
 });
 
 test("a late event does not bring a deleted message back", async () => {

@@ -4,6 +4,8 @@ import { retryDelayMs } from "../lib/errors.ts";
 import type { Position, Target } from "../ui/Scroller.tsx";
 
 const PAGE = 60;
+/** The most messages that scrolling adds in one frame. Drawing a whole page takes several frames' time. */
+export const PER_FRAME = 15;
 /** The most messages in memory and in the document, however long the chat is. */
 export const MAX_MESSAGES = 240;
 /** The next page is read when fewer screens than this are left. */
@@ -73,12 +75,16 @@ export class History {
     const { above, below } = position;
     const full = page.messages.length + PAGE > MAX_MESSAGES;
     if (page.older !== undefined && above < AHEAD_SCREENS && (!full || above < below / 2)) {
-      void this.read({ before: page.older }, ({ messages, older }) =>
-        this.merge(messages, { older }, "oldest"),
+      void this.read(
+        { before: page.older },
+        ({ messages, older }) => this.merge(messages, { older }, "oldest"),
+        splitUpwards,
       );
     } else if (page.newer !== undefined && below < AHEAD_SCREENS && (!full || below < above / 2)) {
-      void this.read({ after: page.newer }, ({ messages, newer }) =>
-        this.merge(messages, { newer }, "newest"),
+      void this.read(
+        { after: page.newer },
+        ({ messages, newer }) => this.merge(messages, { newer }, "newest"),
+        splitDownwards,
       );
     }
   }
@@ -141,26 +147,36 @@ export class History {
     this.page.value = page;
   }
 
-  private async read(options: HistoryOptions, use: (page: HistoryPage) => void): Promise<void> {
+  /** Reads a page, and gives `use` one of its parts in each frame. */
+  private async read(
+    options: HistoryOptions,
+    use: (page: HistoryPage) => void,
+    split = (page: HistoryPage) => [page],
+  ): Promise<void> {
     this.close();
-    const { signal } = (this.reading = new AbortController());
+    const reading = (this.reading = new AbortController());
+    const { signal } = reading;
     this.meanwhile = [];
     try {
-      const page = await this.chat.history({ ...options, limit: PAGE, signal });
-      if (signal.aborted) return;
-      this.reading = undefined;
-      batch(() => {
-        this.error.value = undefined;
-        if (options.before === undefined)
-          this.completeTo = page.messages.at(-1)?.id ?? options.after ?? 0;
-        use(page);
-        for (const change of this.meanwhile) this.apply(change);
-      });
+      const parts = split(await this.chat.history({ ...options, limit: PAGE, signal }));
+      for (const part of parts) {
+        if (part !== parts[0]) await new Promise(requestAnimationFrame);
+        if (signal.aborted) return;
+        this.reading = undefined;
+        batch(() => {
+          this.error.value = undefined;
+          if (options.before === undefined)
+            this.completeTo = part.messages.at(-1)?.id ?? options.after ?? 0;
+          use(part);
+          for (const change of this.meanwhile) this.apply(change);
+          if (part !== parts.at(-1)) this.reading = reading;
+        });
+      }
     } catch (error) {
       if (signal.aborted) return;
       this.reading = undefined;
       this.error.value = error;
-      this.retry = () => void this.read(options, use);
+      this.retry = () => void this.read(options, use, split);
       const delayMs = retryDelayMs(error);
       if (delayMs) this.retryTimer = setTimeout(this.retry, delayMs);
     }
@@ -168,4 +184,20 @@ export class History {
 
   /** Repeats the read that failed last. */
   retry = (): void => {};
+}
+
+/** Splits a page into the pages that shorter reads towards older messages would have returned. */
+function splitUpwards(page: HistoryPage): HistoryPage[] {
+  if (page.messages.length <= PER_FRAME) return [page];
+  const messages = page.messages.slice(-PER_FRAME);
+  const rest = { ...page, messages: page.messages.slice(0, -PER_FRAME) };
+  return [{ ...page, messages, older: messages[0]!.id }, ...splitUpwards(rest)];
+}
+
+/** Like `splitUpwards`, towards newer messages. */
+function splitDownwards(page: HistoryPage): HistoryPage[] {
+  if (page.messages.length <= PER_FRAME) return [page];
+  const messages = page.messages.slice(0, PER_FRAME);
+  const rest = { ...page, messages: page.messages.slice(PER_FRAME) };
+  return [{ ...page, messages, newer: messages.at(-1)!.id }, ...splitDownwards(rest)];
 }

@@ -22,6 +22,17 @@ interface Props {
 
 const END_SLACK_PX = 32;
 
+/** Finds the first row from which on `holds` is true. Measuring all rows in each frame is slow. */
+function bisect(rows: HTMLElement[], holds: (row: HTMLElement) => boolean): number {
+  let [low, high] = [0, rows.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (holds(rows[middle]!)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
+}
+
 /**
  * Scrolls rows of any height, and keeps the visible ones in place while others are added, removed or resized.
  *
@@ -60,12 +71,11 @@ export class Scroller extends Component<Props> {
     const view = this.view.current!;
     const top = (this.anchoredAtPx = view.scrollTop);
     this.following = live && view.scrollHeight - top - view.clientHeight < END_SLACK_PX;
-    this.anchors = [...view.querySelectorAll<HTMLElement>("[data-id]")]
-      .filter(
-        (row) => row.offsetTop + row.offsetHeight > top && row.offsetTop < top + view.clientHeight,
-      )
-      .map((row) => [row, row.offsetTop - top]);
-    this.anchoredAtFirst = this.anchors[0]?.[0] === view.querySelector("[data-id]");
+    const rows = [...view.querySelectorAll<HTMLElement>("[data-id]")];
+    const first = bisect(rows, (row) => row.offsetTop + row.offsetHeight > top);
+    const end = bisect(rows, (row) => row.offsetTop >= top + view.clientHeight);
+    this.anchors = rows.slice(first, end).map((row) => [row, row.offsetTop - top]);
+    this.anchoredAtFirst = first === 0;
   }
 
   private restore() {
