@@ -256,11 +256,16 @@ impl Cluster {
         self.start_node_with(at, &[])
     }
 
-    /// Starts a node with additional environment variables.
+    /// Starts a node with environment variables that set failpoints or plant faults.
+    ///
+    /// Release builds ignore them, so such a node runs `QUORATE_DEBUG_NODE` if that is set.
     pub fn start_node_with(&mut self, at: usize, env: &[(&str, &str)]) -> anyhow::Result<()> {
         let node = &mut self.nodes[at];
         ensure!(!node.running(), "{} is already running", node.name);
-        let mut command = node.command()?;
+        let mut command = match std::env::var_os("QUORATE_DEBUG_NODE") {
+            Some(program) if !env.is_empty() => command_in(&node.netns, Path::new(&program)),
+            _ => node.command()?,
+        };
         command.arg("--config").arg(&node.place.config);
         command.envs(self.options.env.iter().map(|(k, v)| (k, v)));
         command.envs(env.iter().copied());
