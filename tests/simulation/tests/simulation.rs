@@ -289,14 +289,18 @@ fn a_restored_copy_costs_the_running_home_nothing() {
 #[test]
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn random_seeds_find_every_planted_fault() {
+    let mut missed = Vec::new();
     for fault in ALL_PLANTED.into_iter().chain([OTHER_HOME]) {
         // Another invariant may find the fault first, which ends that run.
         let finds = |_| {
             let ran = simulate("--runs 2 --shrink-minutes 0", "", Some(fault.switch));
             ran.lines.iter().any(|line| line["failure"]["invariant"] == fault.invariant)
         };
-        assert!((0..15).any(finds), "30 seeds did not find {:?}", fault.switch);
+        if !(0..15).any(finds) {
+            missed.push(fault.switch);
+        }
     }
+    assert!(missed.is_empty(), "30 seeds did not find {missed:?}");
 }
 
 #[test]
