@@ -446,6 +446,14 @@ fn links_in_documents_resolve() {
 }
 
 #[test]
+fn the_npm_packages_have_the_version_of_the_crates() {
+    for path in ["cli/typescript/package.json", "cli/web/package.json"] {
+        let package: serde_json::Value = serde_json::from_str(&page(path)).unwrap();
+        assert_eq!(package["version"], env!("CARGO_PKG_VERSION"), "{path}: run .ci/set-version");
+    }
+}
+
+#[test]
 fn the_readme_has_both_commands() {
     let readme = page("README.md");
     none(["cargo run -- demo", "cargo test --workspace"].iter().filter(|c| !readme.contains(**c)));
