@@ -3,7 +3,13 @@
 #
 #   tests/nightly.sh            all parts
 #   tests/nightly.sh PART...    only these; most take less than 45 minutes on two cores, after their build
+#   tests/nightly.sh --rest     the parts that have not passed on this commit
+#   tests/nightly.sh --table    print each part's last result, as a table for docs/testing/nightly.md
 #
+# A failed part does not stop the others. Each part appends its result to results.tsv, and keeps its output,
+# in $NIGHTLY_DIR (default: target/nightly-results). A test that would be skipped fails.
+#
+#   deny          licences, sources and known vulnerabilities of the crates; needs the internet, or $ADVISORIES_OFFLINE
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
@@ -15,9 +21,9 @@
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
-#   smoke         six short runs with common faults
-#   chaos         sixteen runs of up to five minutes with mixed faults
-#   hosts         faults through ssh, against a running deployment in network namespaces
+#   smoke         six short runs of the release programs with common faults
+#   chaos         sixteen runs of the release programs, of up to five minutes, with mixed faults
+#   hosts         faults through ssh, against running release programs in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         a short comparison with rivals, and a tenth of the growth and homes tests; fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
@@ -27,15 +33,33 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source .ci/common.sh
 
+export CI=true
+results=${NIGHTLY_DIR:-target/nightly-results}
+mapfile -t all_parts < <(sed -n '2,/^set /s/^#   \([a-z-]\+\)  .*/\1/p' tests/nightly.sh)
+
 run_tests() {
     cargo build --locked --workspace --bins
     cargo test --locked -p quorate-tests --test "$@"
 }
+build_release() { cargo build --locked --release -p quorate -p quorate-node "$@"; }
+# Only builds with debug assertions have failpoints, planted faults and a simulated next version.
 harness() {
     cargo build --locked --profile nightly -p quorate -p quorate-node -p quorate-jepsen
     target/nightly/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"
 }
+# Only a custodian that has to lie runs the program of the profile `nightly`.
+release_harness() {
+    build_release
+    QUORATE_BIN=$PWD/target/release QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node harness "$@"
+}
 
+part_deny() {
+    PATH=$PATH:/opt/cargo-deny/bin
+    command -v cargo-deny >/dev/null || micromamba create -q -y -p /opt/cargo-deny -c conda-forge cargo-deny=0.19.0
+    # Without a fetch, it uses the copy of github.com/rustsec/advisory-db in ~/.cargo/advisory-dbs.
+    cargo deny --locked check ${ADVISORIES_OFFLINE:+--disable-fetch}
+    for copy in "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/*/; do git -C "$copy" log -1 --format='Advisories of %cs, commit %h.'; done
+}
 part_simulation() { cargo run --locked --profile nightly -p quorate-simulation -- --minutes 40 --out target/simulation; }
 part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored; }
 part_exhaustive() {
@@ -43,14 +67,19 @@ part_exhaustive() {
     cargo test --locked -p quorate --test telegram -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
 }
-part_attacks() { run_tests deployment -- --ignored --skip lifecycle::install --skip archiving_a_million; }
+part_attacks() {
+    # Tests with these words in their names measure time, so they run alone.
+    local timed=(at_most_two_seconds no_request_takes_three_seconds)
+    run_tests deployment -- --ignored --skip lifecycle::install --skip archiving_a_million "${timed[@]/#/--skip=}"
+    run_tests deployment -- --ignored --test-threads 1 "${timed[@]}"
+}
 part_install() {
     install_packaging_tools
     [ -x /opt/docker-compose/bin/docker-compose ] || micromamba create -q -y -p /opt/docker-compose -c conda-forge docker-compose
     cargo build --locked -p quorate --example manuals
-    run_tests deployment -- --ignored lifecycle::install
+    run_tests deployment -- --ignored --test-threads 1 lifecycle::install
 }
-part_demo() { cargo run --locked -- demo --import ../shared/data/ubuntu-irc/small.json; }
+part_demo() { cargo run --locked -- demo --import "${QUORATE_SHARED:-../shared}"/data/ubuntu-irc/small.json; }
 part_openapi() {
     cargo build --locked -p quorate
     tests/api/openapi.sh target/debug/quorate target/openapi
@@ -59,16 +88,16 @@ part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
-part_smoke() { harness suite smoke; }
-part_chaos() { harness suite nightly; }
+part_smoke() { release_harness suite smoke; }
+part_chaos() { release_harness suite nightly; }
 part_hosts() {
-    cargo build --locked --workspace --bins
-    QUORATE_BIN=target/debug tests/chaos/hosts.sh valid
+    build_release -p quorate-jepsen
+    QUORATE_BIN=target/release tests/chaos/hosts.sh valid
 }
 part_upgrade() (
     # Unlike its tag, the commit of a release is in every full clone.
-    # No version reads the formats of the preview 0.1.0.
-    previous=${PREVIOUS:-$(git log --format='%H %s' HEAD^ | awk '!n && $2 == "release:" && $3 ~ /^[0-9]/ && $3 != "0.1.0" { print $1; n++ }')}
+    # No version reads the formats of the preview 0.1.0, or of a release candidate.
+    previous=${PREVIOUS:-$(git log --format='%H %s' HEAD^ | awk '!n && $2 == "release:" && $3 ~ /^[0-9.]+$/ && $3 != "0.1.0" { print $1; n++ }')}
     if [ -z "$previous" ]; then
         echo "There is no earlier release with fixed formats, so this build is upgraded to a simulated next version."
         harness suite upgrade
@@ -89,18 +118,24 @@ part_speed() (
         apt-get update -q
         DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server nats-server postgresql-15 jq
     fi
-    cargo build --locked --release -p quorate -p quorate-node -p quorate-jepsen -p quorate-tests --bins --example etcd_load --example sync_load
+    build_release -p quorate-jepsen -p quorate-tests --bins --example etcd_load --example sync_load
     source tests/bench/common.sh
     data=$(mktemp -d -p /var/tmp)
     chmod 755 "$data"
-    { tests/bench/compare.sh "$data/compare" 3 2 && tests/bench/scale.sh "$data/scale" 100000; } | mark_regressions
-    tests/bench/search.sh "$data/search" 3 | mark_regressions
-    tests/bench/sync.sh "$data/sync" 1 | mark_regressions
-    tests/bench/homes.sh "$data/homes" 100000 | mark_regressions
-    rm -r "$data"
+    failed=
+    for run in "compare 3 2" "scale 100000" "search 3" "sync 1" "homes 100000"; do
+        read -ra words <<<"$run"
+        if "tests/bench/${words[0]}.sh" "$data/${words[0]}" "${words[@]:1}" | mark_regressions; then
+            rm -r "${data:?}/${words[0]}"
+        else
+            failed+=" ${words[0]}"
+        fi
+    done
+    [ -z "$failed" ] || fail "These failed or regressed:$failed. Their logs are in $data."
+    rmdir "$data"
 )
 part_web() {
-    cargo build --locked --release -p quorate -p quorate-node
+    build_release
     npm ci
     npm run build
     QUORATE_BIN=target/release npm run speed --workspace tests/web
@@ -111,6 +146,10 @@ part_package() {
     lintian --fail-on error,warning target/package/*.deb
 }
 part_reproducible() (
+    if [[ $(commit) == *-modified ]]; then
+        echo "The second build uses a clone. Commit or remove what 'git status' lists." >&2
+        exit 1
+    fi
     install_packaging_tools
     .ci/package
     other=$(mktemp -d -p /var/tmp)
@@ -120,6 +159,7 @@ part_reproducible() (
     mkdir "$other/cargo"
     for kept in "${CARGO_HOME:-$HOME/.cargo}"/{registry,config.toml}; do [ ! -e "$kept" ] || cp -r "$kept" "$other/cargo"; done
     cp -r "$(npm config get cache)" "$other/.npm"
+    [ ! -e ~/.npmrc ] || cp ~/.npmrc "$other"
     # In a user namespace, the other user can still read root's toolchain.
     unshare --user --map-user=65534 --map-group=65534 \
         env RUSTUP_HOME="${RUSTUP_HOME:-$HOME/.rustup}" HOME="$other" CARGO_HOME="$other/cargo" USER=nobody LOGNAME=nobody TZ=Asia/Tokyo \
@@ -127,8 +167,48 @@ part_reproducible() (
     diff target/package/MANIFEST "$other/second/target/package/MANIFEST"
 )
 
-[ $# -gt 0 ] || set -- simulation seeds exhaustive attacks install demo openapi fuzz power-cuts planted sweep smoke chaos hosts upgrade speed web package reproducible
-for part in "$@"; do
+commit() { echo "$(git rev-parse --short=8 HEAD)$([ -z "$(git status --porcelain)" ] || echo -modified)"; }
+
+# last_result PART: prints its newest line of results.tsv: part, result, commit, start and seconds.
+last_result() { awk -v part="$1" '$1 == part { line = $0 } END { print line }' "$results/results.tsv"; }
+
+print_table() {
+    local part result commit start seconds
+    printf '| %s |\n' 'part | result | commit | start (UTC) | minutes, with its build' '--- | --- | --- | --- | ---'
+    for part in "${all_parts[@]}"; do
+        read -r _ result commit start seconds < <(last_result "$part")
+        echo "| \`$part\` | ${result:-not run} | $commit | ${start/T/ } | ${seconds:+$(((seconds + 59) / 60))} |"
+    done
+}
+
+# run_part PART: records the result, and adds the part to $failed_parts if it fails.
+run_part() {
+    local commit start started=$SECONDS result=passed
+    commit=$(commit) start=$(date -u +%FT%R)
+    # In a condition, bash would ignore `set -e` within the part.
+    set +e
+    (set -e; "part_$1") 2>&1 | tee "$results/$1-$start.log"
+    [ "${PIPESTATUS[0]}" -eq 0 ] || result=failed failed_parts+=" $1"
+    set -e
+    [ "$(commit)" = "$commit" ] || commit=${commit%-modified}-modified
+    printf '%s\t%s\t%s\t%s\t%s\n' "$1" $result "$commit" "$start" $((SECONDS - started)) | tee -a "$results/results.tsv"
+}
+
+mkdir -p "$results"
+touch "$results/results.tsv"
+parts=("$@")
+case $* in
+'') parts=("${all_parts[@]}") ;;
+--table) print_table && exit ;;
+--rest)
+    parts=()
+    for part in "${all_parts[@]}"; do
+        read -r _ result at _ < <(last_result "$part")
+        [[ $result = passed && $at = "$(commit)" && $at != *-modified ]] || parts+=("$part")
+    done
+    ;;
+esac
+for part in "${parts[@]}"; do
     if ! declare -F "part_$part" >/dev/null; then
         sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
         [ "$part" != --help ] || exit 0
@@ -139,4 +219,7 @@ done
 
 trap summary EXIT
 phase "tools" install_tools podman runc catatonit
-for part in "$@"; do phase "$part" "part_$part"; done
+failed_parts=
+for part in "${parts[@]}"; do phase "$part" run_part "$part"; done
+current_phase=${failed_parts# }
+[ -z "$failed_parts" ]
