@@ -374,12 +374,9 @@ fn the_vectors_of_the_format_page_stand_in_the_tests() {
 
 /// The attack table names, in backticks, the test that shows each attack failing.
 #[test]
-fn the_threat_model_names_tests_and_files_that_exist() {
-    let page = page("docs/threat-model.md");
-    let rows = page
-        .lines()
-        .skip_while(|l| !l.starts_with("## As an attacker"))
-        .filter(|l| l.starts_with('|'));
+fn the_list_of_attacks_names_tests_and_files_that_exist() {
+    let page = page("docs/testing/attacks.md");
+    let rows = page.lines().filter(|l| l.starts_with('|'));
     let last = rows.filter_map(|l| l.trim_end_matches('|').rsplit('|').next());
     let named: Vec<&str> = last.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(named.len() > 30, "found only {} names", named.len());
