@@ -9,10 +9,14 @@ mod socket;
 pub use socket::{SimulatedListener, SimulatedStream, TcpListener, TcpStream};
 
 use futures::future::BoxFuture;
+use std::any::Any;
 use std::io;
+use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::OnceLock;
-use tokio::task::JoinHandle;
+use std::task::{Context, Poll, ready};
+use tokio::task::{JoinError, JoinHandle};
 
 /// The machines and the network of a simulation.
 pub trait Simulator: Sync {
@@ -40,12 +44,48 @@ pub fn simulator() -> Option<&'static dyn Simulator> {
 /// Runs file I/O or a long computation where it does not delay other tasks.
 ///
 /// A simulation runs it as a task, because threads would end in an unpredictable order.
-pub fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    Blocking(start_blocking(Box::new(move || Box::new(work()) as AnyResult)), PhantomData)
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+/// Not generic, because tokio compiles about 100 kB of code for each type of `work`.
+fn start_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
     match simulator() {
         #[expect(clippy::disallowed_methods)]
         None => tokio::task::spawn_blocking(work),
         Some(_) => tokio::spawn(async { work() }),
+    }
+}
+
+/// The result of [`spawn_blocking`]. The work also runs to its end if this is dropped.
+pub struct Blocking<T>(JoinHandle<AnyResult>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(Pin::new(&mut self.0).poll(cx))?;
+        Poll::Ready(Ok(*result.downcast::<T>().expect("the work returns this type")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_result_or_its_panic() {
+        assert_eq!(spawn_blocking(|| vec![7u8]).await.unwrap(), [7]);
+        let failed = spawn_blocking::<u8>(|| panic!("on purpose")).await;
+        assert!(failed.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn blocking_work_runs_without_being_awaited() {
+        let (done, is_done) = tokio::sync::oneshot::channel();
+        drop(spawn_blocking(move || done.send(())));
+        is_done.await.unwrap();
     }
 }
