@@ -19,7 +19,7 @@ pub use signals::{ChangeSignals, ChangedKeys, ChangedRow, ChangedRows, Signal, W
 pub use status::{Step, problems};
 
 use futures::FutureExt;
-use futures::future::select_all;
+use futures::future::{BoxFuture, select_all};
 use status::Registry;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -73,6 +73,17 @@ impl Next {
 pub trait Worker: Send + 'static {
     /// Does the work that is due. After an error or a panic, it is called again with a backoff.
     fn work(&mut self, step: &Step) -> impl Future<Output = WorkResult> + Send;
+}
+
+/// A [`Worker`] as a trait object, so that the loop and its task are compiled only once.
+trait AnyWorker: Send {
+    fn boxed_work<'a>(&'a mut self, step: &'a Step) -> BoxFuture<'a, WorkResult>;
+}
+
+impl<W: Worker> AnyWorker for W {
+    fn boxed_work<'a>(&'a mut self, step: &'a Step) -> BoxFuture<'a, WorkResult> {
+        Box::pin(self.work(step))
+    }
 }
 
 struct FnWorker<S, F>(S, F);
@@ -172,6 +183,10 @@ impl NewWorker<'_> {
     }
 
     pub fn spawn(self, worker: impl Worker) {
+        self.start(Box::new(worker));
+    }
+
+    fn start(self, worker: Box<dyn AnyWorker>) {
         let Self { workers, schedule } = self;
         let step = workers.registry.register(format!("{}{}", schedule.name, workers.suffix));
         let running = Vec::from_iter(workers.running.iter().map(watch::Sender::subscribe));
@@ -204,7 +219,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    async fn run(mut self, mut worker: impl Worker, step: Step) {
+    async fn run(mut self, mut worker: Box<dyn AnyWorker>, step: Step) {
         if !self.delay.is_zero() {
             sleep(self.delay).await;
         }
@@ -214,7 +229,7 @@ impl Schedule {
             step.begin();
             let work = async {
                 fail_on_purpose(self.name)?;
-                worker.work(&step).await
+                worker.boxed_work(&step).await
             };
             let result = AssertUnwindSafe(work).catch_unwind().await;
             if result.is_err() {
