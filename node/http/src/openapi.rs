@@ -3,10 +3,12 @@
 use crate::problem::responses::{Statuses, problems};
 use axum::http::Method;
 use quorate_protocol::api::planes::Register;
-use quorate_protocol::operation::{Operation, RequestBody};
+use quorate_protocol::operation::{Description, Operation, RequestBody};
 use std::borrow::Cow;
 use utoipa::openapi::header::HeaderBuilder;
-use utoipa::openapi::path::{HttpMethod, OperationBuilder, ParameterBuilder, ParameterIn};
+use utoipa::openapi::path::{
+    HttpMethod, OperationBuilder, Parameter, ParameterBuilder, ParameterIn,
+};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{ResponseBuilder, Responses};
 use utoipa::openapi::schema::{Schema, SchemaType, Type};
@@ -29,13 +31,52 @@ impl<O: Operation> Register<O> for Document {
     }
 }
 
+type NamedSchema = (Cow<'static, str>, RefOr<Schema>);
+
+/// The constants and types of an [`Operation`] as values, so that [`add`] is compiled only once.
+struct Entry {
+    about: Description,
+    method: Method,
+    path: &'static str,
+    status: u16,
+    has_revision: bool,
+    replaces: bool,
+    needs_grant: bool,
+    takes_cookie: bool,
+    query: Vec<Parameter>,
+    body: Option<NamedSchema>,
+    reply: Option<NamedSchema>,
+    /// The schemas that the body and the reply refer to.
+    referenced: Vec<(String, RefOr<Schema>)>,
+}
+
 /// Adds an operation to a document.
 pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, errors: &[Statuses]) {
-    let about = O::DESCRIPTION;
-    let has_body = O::Body::BYTES_MAX > 0;
-    let reads = O::METHOD == Method::GET;
+    let mut referenced = Vec::new();
+    O::Body::schemas(&mut referenced);
+    O::Reply::schemas(&mut referenced);
+    let entry = Entry {
+        about: O::DESCRIPTION,
+        method: O::METHOD,
+        path: O::PATH,
+        status: O::STATUS,
+        has_revision: O::HAS_REVISION,
+        replaces: O::REPLACES,
+        needs_grant: O::NEEDS_GRANT,
+        takes_cookie: O::TAKES_COOKIE,
+        query: O::Query::into_params(|| Some(ParameterIn::Query)),
+        body: (O::Body::BYTES_MAX > 0).then_some((O::Body::name(), O::Body::schema())),
+        reply: (O::STATUS != 204).then_some((O::Reply::name(), O::Reply::schema())),
+        referenced,
+    };
+    add(document, entry, errors);
+}
+
+fn add(document: &mut utoipa::openapi::OpenApi, entry: Entry, errors: &[Statuses]) {
+    let about = entry.about;
+    let reads = entry.method == Method::GET;
     let mut schemas = Vec::new();
-    let mut json = |name: Cow<'static, str>, schema: RefOr<Schema>| {
+    let mut json = |(name, schema): NamedSchema| {
         // These names do not identify a type.
         if name == "Vec" || name == "Value" {
             return ContentBuilder::new().schema(Some(schema)).build();
@@ -45,16 +86,16 @@ pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, er
     };
     let mut responses = problems(errors);
     let mut success = ResponseBuilder::new().description(about.reply);
-    if O::STATUS != 204 {
-        success = success.content("application/json", json(O::Reply::name(), O::Reply::schema()));
+    if let Some(reply) = entry.reply {
+        success = success.content("application/json", json(reply));
     }
-    if O::HAS_REVISION {
+    if entry.has_revision {
         let text = if reads { "The revision, quoted" } else { "The new revision, quoted" };
         let tag =
             HeaderBuilder::new().schema(Some(String::schema())).description(Some(text)).build();
         success = success.header("etag", tag);
     }
-    responses.insert(O::STATUS.to_string(), RefOr::T(success.build()));
+    responses.insert(entry.status.to_string(), RefOr::T(success.build()));
     let header = |name: &str, required: Required, text: &str| {
         let schema = match required {
             Required::True => String::schema(),
@@ -86,39 +127,38 @@ pub(crate) fn describe<O: Operation>(document: &mut utoipa::openapi::OpenApi, er
                 .schema(Some(schema)),
         );
     }
-    for parameter in O::Query::into_params(|| Some(ParameterIn::Query)) {
+    for parameter in entry.query {
         operation = operation.parameter(parameter);
     }
-    if O::HAS_REVISION && reads {
+    if entry.has_revision && reads {
         let text = "ETags of revisions that the client already has";
         operation = operation.parameter(header("if-none-match", Required::False, text));
         let text = "If-None-Match lists the current revision";
         let unchanged = ResponseBuilder::new().description(text).build();
         responses.insert("304".to_owned(), RefOr::T(unchanged));
     }
-    if O::REPLACES {
+    if entry.replaces {
         let text = "The ETag of the revision to replace";
         operation = operation.parameter(header("if-match", Required::True, text));
     }
-    if O::NEEDS_GRANT {
-        let required = if O::TAKES_COOKIE { Required::False } else { Required::True };
+    if entry.needs_grant {
+        let required = if entry.takes_cookie { Required::False } else { Required::True };
         operation = operation.parameter(header("authorization", required, about.authorization));
     }
-    if has_body {
-        let content = json(O::Body::name(), O::Body::schema());
+    if let Some(body) = entry.body {
+        let content = json(body);
         let body = RequestBodyBuilder::new().content("application/json", content);
         operation = operation.request_body(Some(body.required(Some(Required::True)).build()));
     }
-    O::Body::schemas(&mut schemas);
-    O::Reply::schemas(&mut schemas);
+    schemas.extend(entry.referenced);
     let operation = operation.responses(Responses::from_iter(responses)).build();
-    let method = match O::METHOD {
+    let method = match entry.method {
         Method::GET => HttpMethod::Get,
         Method::PUT => HttpMethod::Put,
         Method::DELETE => HttpMethod::Delete,
         _ => HttpMethod::Post,
     };
-    document.paths.add_path_operation(O::PATH, vec![method], operation);
+    document.paths.add_path_operation(entry.path, vec![method], operation);
     let components = document.components.get_or_insert_default();
     // `Nothing` is the placeholder for an absent body.
     schemas.retain(|(name, _)| name != "Nothing");
