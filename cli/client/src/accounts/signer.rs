@@ -25,6 +25,7 @@ use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, Secret,
 };
 use quorate_net::pki::files;
+use quorate_protocol::api::sync::MARKED_CHATS_MAX;
 use quorate_protocol::api::{DeletionTarget, EpochRange, PendingDeletion};
 use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
@@ -42,8 +43,9 @@ pub(super) const BACKDATE_S: u64 = 60;
 pub const GRANT_LIFE_S: u64 = GRANT_LIFE_S_MAX - BACKDATE_S;
 /// Seconds before its end at which a grant is replaced; a quarter of its life, where that is shorter.
 const RENEW_S: u64 = 120;
-/// Capacity of the caches of grants and of geneses.
-const CACHED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
+/// Sets of chats whose grants are kept: enough to read and write each chat of a full inbox.
+const ACCESSES_MAX: NonZeroUsize = NonZeroUsize::new(2 * MARKED_CHATS_MAX).expect("not zero");
+const GENESES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 /// Grants for different epochs of the same chats that are kept at once.
 const RANGES_MAX: usize = 16;
 /// Keeps a file of geneses well below the limit for small files.
@@ -111,8 +113,8 @@ impl Signer {
             deployment,
             home,
             life_s: AtomicU64::new(GRANT_LIFE_S),
-            grants: Mutex::new(LruCache::new(CACHED_MAX)),
-            geneses: Mutex::new(LruCache::new(CACHED_MAX)),
+            grants: Mutex::new(LruCache::sparse(ACCESSES_MAX)),
+            geneses: Mutex::new(LruCache::sparse(GENESES_MAX)),
             geneses_dir: OnceLock::new(),
             cleanup: Once::new(),
             is_home_used: AtomicBool::new(false),
@@ -507,6 +509,17 @@ mod tests {
         assert_eq!(p.token(&Access::write(vec![ChatId([3; 32])])).unwrap(), write);
         let many = (0..65).map(|n| ChatId([n; 32])).collect();
         assert!(p.token(&Access::read(many)).is_err());
+    }
+
+    #[test]
+    fn a_grant_stays_while_all_chats_of_a_full_inbox_are_used() {
+        let (p, read) = (signer(), Access::read(vec![ChatId([0xff; 32])]));
+        let first = p.token(&read).unwrap();
+        for n in 1..2 * MARKED_CHATS_MAX {
+            let chat = ChatId(*blake3::hash(&n.to_le_bytes()).as_bytes());
+            p.grants.lock().put(Access::write(vec![chat]), Vec::new());
+        }
+        assert_eq!(p.token(&read).unwrap(), first);
     }
 
     #[test]
