@@ -398,6 +398,26 @@ fn a_bench_measures_every_case() {
 }
 
 #[test]
+fn a_bench_reuses_listed_chats_and_notices_other_messages_in_them() {
+    let s = Shell::new();
+    let files = ["contents", "chats"].map(|name| s.dir.path().join(name));
+    let [contents, chats] = files.each_ref().map(|file| file.to_str().unwrap());
+    let bench = |case: &str, lines: &str| {
+        std::fs::write(contents, lines).unwrap();
+        let line = format!("bench {case} --clients 1 --chats 2 --history 3 --page 2 --time 1");
+        let mut args = Vec::from_iter(line.split(' '));
+        args.extend(["--contents", contents, "--chats-file", chats]);
+        s.run(&args)
+    };
+    let (code, _, err) = bench("writes --total 1", "{\"text\":\"a\"}\n{\"text\":\"b\"}\n");
+    assert_eq!(code, 0, "{err}");
+    for case in ["reads", "pages"] {
+        let (code, _, err) = bench(case, "{\"text\":\"a\"}\n");
+        assert!(code == 1 && err.contains("expected messages"), "{case}: {err}");
+    }
+}
+
+#[test]
 fn completions_name_the_commands() {
     let (code, out, _) = quorate(Path::new("/"), &["completions", "bash"]);
     assert_eq!(code, 0);

@@ -7,7 +7,7 @@ begin "${1:?usage: export.sh DIR [CHATS]}"
 
 quorate_up q 11000
 await "$bin/quorate" login --name bench
-quorate_rate writes --chats "${2:-5000}" --time 5 >/dev/null
+quorate_rate writes --chats "${2:-5000}" --total 256 >/dev/null
 # The home must not have the keys leased.
 stop q-ae
 quorate_up q 11000 ae

@@ -5,7 +5,7 @@
 
 use super::Load;
 use super::custodian::failed;
-use super::messages::MessageBench;
+use super::messages::{Dataset, MessageBench};
 use crate::local::attacks::home_node::HomeNode;
 use crate::progress::Progress;
 use futures::future::try_join_all;
@@ -31,14 +31,13 @@ pub async fn fill(dir: &Path, client: Client, load: Load, keys: usize) -> Result
     for node in &layout.home().nodes {
         nodes.push(Node::start(Config::load(&node.config).map_err(failed)?).await.map_err(failed)?);
     }
-    let made = MessageBench::prepare(client, load, 0).await?;
-    let chats: Result<Vec<ChatId>, _> = (0..load.chats).map(|n| made.chat(n).parse()).collect();
+    let made = MessageBench::prepare(client, load, Dataset::of_size(load.size)).await?;
     let groups = nodes.iter().flat_map(|node| node.cluster().groups());
     let mut shards = groups.map(|group| Shard::new(0, Arc::new(group), Clock::default()));
     let shard =
         shards.find(|shard| shard.group.leading().here).ok_or_else(|| failed("no node leads"))?;
     let home = HomeNode::of(&layout).map_err(failed)?;
-    let (chats, sessions) = (chats.map_err(failed)?, sessions(&home, &shard).await?);
+    let (chats, sessions) = (made.chats(), sessions(&home, &shard).await?);
     let progress = Progress::of("fill", "keys", keys as u64, false);
     let rounds = chats.chunks(KEYS_PER_REQUEST_MAX).map(async |chats| {
         for _ in 1..keys.div_ceil(load.chats) {

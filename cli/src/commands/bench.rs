@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::names::ChatArg;
-use crate::bench::messages::{FILLED, MessageBench};
+use crate::bench::messages::{Dataset, MessageBench};
 use crate::bench::objects::ObjectBench;
 use crate::bench::search::SearchBench;
 use crate::bench::{self, BenchResult, Load};
@@ -11,7 +11,7 @@ use clap::builder::RangedU64ValueParser;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, MESSAGES_PER_CALL_MAX};
-use std::sync::atomic::Ordering;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Largest object. The benchmark holds it in memory.
@@ -32,6 +32,9 @@ pub struct BenchArgs {
     /// Bytes of text in a message
     #[arg(long, default_value_t = 100, value_parser = up_to(CONTENT_BYTES_MAX - 4096))]
     size: usize,
+    /// Take messages from this file instead, which has one JSON object in each line
+    #[arg(long, value_name = "FILE", conflicts_with = "size")]
+    contents: Option<PathBuf>,
     /// Bytes of a large object
     #[arg(long, default_value_t = 64 << 20, value_parser = up_to(OBJECT_BYTES_MAX))]
     object_size: usize,
@@ -44,12 +47,21 @@ pub struct BenchArgs {
     /// Seconds for each measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     time: u64,
+    /// Use each chat once and run for this long, before `writes`, `reads` or `pages` are measured
+    #[arg(long = "warm-up", value_name = "SECONDS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3_600))]
+    warm_up_s: u64,
     /// End `writes` after this many messages, unless `--time` ends it first
     #[arg(long, value_name = "N")]
     total: Option<usize>,
     /// Number of chats
     #[arg(long, default_value_t = 16, value_parser = up_to(10_000))]
     chats: usize,
+    /// Messages that each chat gets for `reads` and `pages`; at least one page
+    #[arg(long, value_name = "N", default_value_t = 512, value_parser = up_to(1 << 20))]
+    history: usize,
+    /// Use the chats in this file for `writes`, `reads` and `pages`; the first run creates them and the file
+    #[arg(long, value_name = "FILE")]
+    chats_file: Option<PathBuf>,
     /// The chat for `searches`
     #[arg(long)]
     chat: Option<ChatArg>,
@@ -73,7 +85,7 @@ pub struct BenchArgs {
     keys: usize,
     /// Second running deployment, which `scale` fills to a thousandth and measures in turns
     #[arg(long, value_name = "DIR")]
-    baseline: Option<std::path::PathBuf>,
+    baseline: Option<PathBuf>,
     /// Seconds to wait before cold reads, so that leases expire
     #[arg(long = "settle", value_name = "SETTLE", default_value_t = 0)]
     lease_wait_s: u64,
@@ -127,6 +139,22 @@ pub async fn run(args: BenchArgs, context: &Context) -> CommandResult {
     Ok(Exit::Ok)
 }
 
+/// Describes the chats that a case needs. Kept chats are always filled, because reads may follow.
+fn dataset(kind: BenchCase, args: &BenchArgs) -> Result<Dataset<'_>, Failure> {
+    let mut dataset = match &args.contents {
+        Some(file) => Dataset::of_lines(file)?,
+        None => Dataset::of_size(args.size),
+    };
+    let chats_file = args.chats_file.as_deref();
+    if matches!(
+        (kind, chats_file),
+        (BenchCase::Reads | BenchCase::Pages, _) | (BenchCase::Writes, Some(_))
+    ) {
+        (dataset.filled, dataset.chats_file) = (args.history.max(args.page), chats_file);
+    }
+    Ok(dataset)
+}
+
 async fn measure(
     kind: BenchCase,
     args: &BenchArgs,
@@ -134,24 +162,19 @@ async fn measure(
 ) -> Result<Vec<BenchResult>, Failure> {
     let BenchArgs { clients, size, batch, time: seconds, chats, .. } = *args;
     let load = Load { clients, size, batch, seconds, chats };
-    let prepare = async |load, filled| MessageBench::prepare(context.client()?, load, filled).await;
+    let prepare =
+        async |load| MessageBench::prepare(context.client()?, load, dataset(kind, args)?).await;
     let result = match kind {
         BenchCase::Writes => {
-            let state = prepare(load, 0).await?;
-            state.writes_left.store(args.total.unwrap_or(usize::MAX), Ordering::Relaxed);
-            bench::run("message writes", load, state, MessageBench::write).await
+            prepare(load).await?.writes(args.warm_up_s, args.total.unwrap_or(usize::MAX)).await?
         }
-        BenchCase::Reads => {
-            let state = prepare(load, FILLED).await?;
-            bench::run("warm single reads", load, state, MessageBench::read).await
-        }
+        BenchCase::Reads => prepare(load).await?.reads(args.warm_up_s).await?,
         BenchCase::Pages => {
-            let state = prepare(Load { batch: args.page, ..load }, FILLED).await?;
-            bench::run("warm page reads", load, state, MessageBench::page).await
+            prepare(Load { batch: args.page, ..load }).await?.pages(args.warm_up_s).await?
         }
         BenchCase::Cold => {
             let many = Load { chats: args.cold_chats, batch: args.together, ..load };
-            let state = prepare(many, 0).await?;
+            let state = prepare(many).await?;
             tokio::time::sleep(Duration::from_secs(args.lease_wait_s)).await;
             let before = state.client.status().await?.leases.live;
             let result = bench::run("cold reads", load, state.clone(), MessageBench::cold).await;
@@ -179,8 +202,9 @@ async fn measure(
             return bench::deletions::edits_and_hiding(context.client()?, load).await;
         }
         BenchCase::Objects => {
-            let one = prepare(Load { chats: 1, ..load }, 0).await?;
-            let state = ObjectBench::new(one.client.clone(), one.chat(0).into(), args.object_size);
+            let one = prepare(Load { chats: 1, ..load }).await?;
+            let state =
+                ObjectBench::new(one.client.clone(), one.chats()[0].to_string(), args.object_size);
             let writes = bench::run("object writes", load, state.clone(), ObjectBench::write).await;
             let reads = bench::run("object reads", load, state, ObjectBench::read).await;
             for m in [&writes, &reads] {

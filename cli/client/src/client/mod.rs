@@ -131,6 +131,15 @@ impl Request {
         }
     }
 
+    fn of<O: Operation>(operation: &O, access: Option<Access>) -> Result<Self, ClientError> {
+        let if_match = operation.replaced();
+        let request = Self { if_match, ..Self::new(O::METHOD, operation.uri(), access) };
+        match operation.body() {
+            Some(body) => request.with_json(body),
+            None => Ok(request),
+        }
+    }
+
     /// Says that it needs the same epochs of all its chats.
     fn with_epochs(self, epochs: EpochRange) -> Self {
         Self { epochs: Some(self.for_each_chat(epochs)), ..self }
@@ -317,14 +326,15 @@ impl Client {
         access: Option<Access>,
         epochs: Option<Vec<EpochRange>>,
     ) -> Result<O::Reply, ClientError> {
-        let mut request = Request { epochs, ..Request::new(O::METHOD, operation.uri(), access) };
-        if let Some(body) = operation.body() {
-            request = request.with_json(body)?;
-        }
-        request.if_match = operation.replaced();
+        let request = Request { epochs, ..Request::of(operation, access)? };
         let reply = self.send(&request).await?;
         let json: &[u8] = if O::STATUS == 204 { b"null" } else { &reply };
         decode(&request.uri, json)
+    }
+
+    /// Like [`Self::call`], but returns the JSON of a successful reply without parsing it.
+    pub async fn call_raw<O: Operation>(&self, operation: &O) -> Result<Bytes, ClientError> {
+        self.send(&Request::of(operation, operation.access())?).await
     }
 
     /// Gets JSON from a plane that takes no grants.
