@@ -8,6 +8,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 bin=${QUORATE_BIN:-${BIN:-$here/../../target/release}}
 pgbin=/usr/lib/postgresql/15/bin
 export LC_ALL=C QUORATE_LOG=${QUORATE_LOG:-warn} PGHOST=127.0.0.1 PGPORT=15430 PGUSER=postgres
+# Standbys reach the primary at an address of their own, so that their packets can be delayed.
+replication_host=127.0.0.2
 
 fail() { echo "$1" >&2; exit 1; }
 
@@ -102,7 +104,7 @@ etcd_up() {
 # etcd_rate PREFIX CLIENTS SECONDS PUTS_MAX [CA_FILE]
 etcd_rate() { "$bin/examples/etcd_load" "127.0.0.1:${1}1,127.0.0.1:${1}2,127.0.0.1:${1}3" "${@:2}"; }
 
-# postgres_up: a primary with pgcrypto and two standbys, all with TLS. A commit waits for one standby, as raft does.
+# postgres_up [SETTING...]: a primary with pgcrypto and two standbys, all with TLS. A commit waits for one standby, as raft does.
 postgres_up() {
     local as=(env -C / setpriv --reuid postgres --regid postgres --init-groups) i
     [ -x "$pgbin/postgres" ] || fail "PostgreSQL is missing: apt-get install postgresql-15"
@@ -110,16 +112,17 @@ postgres_up() {
     install -d -m 700 -o postgres "$dir"/pg{0,1,2}
     "${as[@]}" "$pgbin/initdb" -D "$dir/pg0" -A trust --no-locale -E UTF8 >>"$dir/logs/bench"
     cat >>"$dir/pg0/postgresql.conf" <<CONF
-listen_addresses = '$PGHOST'
+listen_addresses = '$PGHOST, $replication_host'
 unix_socket_directories = ''
 ssl = on
 ssl_cert_file = '$dir/tls.crt'
 ssl_key_file = '$dir/tls.key'
 synchronous_standby_names = 'ANY 1 (pg1, pg2)'
+$(printf '%s\n' "$@")
 CONF
     export PGSSLMODE=require PGSSLCERT=/nonexistent
     for i in 0 1 2; do
-        ((i == 0)) || "${as[@]}" "$pgbin/pg_basebackup" -D "$dir/pg$i" --checkpoint fast --write-recovery-conf
+        ((i == 0)) || "${as[@]}" "$pgbin/pg_basebackup" -h $replication_host -D "$dir/pg$i" --checkpoint fast --write-recovery-conf
         spawn "pg$i" "${as[@]}" "$pgbin/postgres" -D "$dir/pg$i" -p $((PGPORT + i)) -c "cluster_name=pg$i"
         await "$pgbin/pg_isready" -p $((PGPORT + i))
     done
