@@ -20,6 +20,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
 
 /// Largest reply that is read.
@@ -28,6 +29,8 @@ pub const REPLY_BYTES_MAX: usize = 32 << 20;
 const HEARTBEAT_MS: u64 = 400;
 /// Most idle connections to one node.
 const IDLE_MAX: usize = 128;
+/// Holds an ordinary page of messages. rustls alone makes a system call for each 4 KiB.
+const READ_BUFFER_BYTES: usize = 32 << 10;
 
 /// Part of the text of [`SendError::NotSent`] if a node does not accept the client's certificate.
 pub(super) const CERTIFICATE_REFUSED: &str = "refused your certificate";
@@ -394,6 +397,7 @@ impl Transport {
         let (node, limit_ms) = (&self.nodes[node], self.connect_ms_max);
         let connecting = async {
             let tcp = TcpStream::connect(&node.authority).await?;
+            let tcp = BufReader::with_capacity(READ_BUFFER_BYTES, tcp);
             let tls = self.tls.connect(node.server_name.clone(), tcp).await;
             let tls = TokioIo::new(tls.map_err(|e| format!("TLS: {e}"))?);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(http1::handshake(tls).await?)
