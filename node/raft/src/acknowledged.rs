@@ -194,13 +194,15 @@ impl Acknowledged {
     }
 
     /// Records that `node` confirmed all entries up to `upto` to this node as `leader`.
+    ///
+    /// Returns the other nodes that have confirmed them before.
     pub(super) fn matched(
         &self,
         node: NodeId,
         group: GroupId,
         leader: LeaderId,
         upto: Option<LogId>,
-    ) {
+    ) -> Vec<NodeId> {
         let mut known = self.known.lock();
         let at = known.matched.entry((node, group)).or_insert((leader, upto));
         // Like openraft, start from scratch in each new leadership.
@@ -208,6 +210,10 @@ impl Acknowledged {
             *at = (leader, upto);
         }
         at.1 = at.1.max(upto);
+        let faster = known.matched.iter().filter(|((other, of), (by, end))| {
+            *other != node && *of == group && *by == leader && *end >= upto
+        });
+        faster.map(|((other, _), _)| *other).collect()
     }
 
     /// Returns the last committed entry that `node` is known to have acknowledged.
@@ -359,6 +365,17 @@ mod tests {
         a.learn(3, 0, &end(5, 50));
         a.check_last_entry(3, 0, at(5, 10), a.committed(3, 0));
         assert_eq!(a.rolled_back().len(), 2);
+    }
+
+    #[test]
+    fn only_the_later_of_two_answers_finds_a_faster_node() {
+        let a = Acknowledged::new("ch", 1, Standing::Member);
+        let leader = |term| LeaderId { term, node_id: 1 };
+        assert!(a.matched(2, 0, leader(5), at(5, 10)).is_empty());
+        assert_eq!(a.matched(3, 0, leader(5), at(5, 10)), [2]);
+        assert!(a.matched(3, 0, leader(5), at(5, 11)).is_empty());
+        assert!(a.matched(2, 1, leader(5), at(5, 11)).is_empty());
+        assert!(a.matched(2, 0, leader(6), at(5, 11)).is_empty());
     }
 
     #[test]

@@ -8,6 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
+use quorate_core::types::NodeId;
 use std::time::{Duration, Instant};
 
 pub(crate) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
@@ -80,6 +81,26 @@ impl Contact {
             return Some(Duration::ZERO);
         }
         m.last_quorum_acked.as_ref().map(|at| at.into_inner().elapsed())
+    }
+
+    /// Whether this node and `others` are a majority of the voters.
+    pub fn is_majority_with(&self, others: &[NodeId]) -> bool {
+        let m = self.metrics.borrow_watched();
+        m.membership_config.membership().get_joint_config().iter().all(|voters| {
+            let present = voters.iter().filter(|id| **id == m.id || others.contains(*id));
+            present.count() > voters.len() / 2
+        })
+    }
+
+    /// Waits until raft reports an entry after `index`, or has stopped.
+    pub async fn wait_for_entry_after(&self, index: Option<u64>) {
+        let mut metrics = self.metrics.clone();
+        loop {
+            let last = metrics.borrow_watched().last_log_index;
+            if last > index || metrics.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Records the commit index that a leader's append has named.

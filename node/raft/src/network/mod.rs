@@ -2,6 +2,7 @@
 
 pub mod known_nodes;
 pub mod partition;
+pub mod pipeline;
 pub mod presence;
 pub mod protocol;
 pub mod rejoin;

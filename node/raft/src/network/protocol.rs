@@ -29,9 +29,14 @@ quorate_protocol::requests! {
 
     /// Asks which groups are initialised at the receiver.
     Hello => Hello(Vec<GroupId>),
-    /// The last field is the milliseconds since a majority confirmed the leader.
-    Append(group: GroupId, rpc: AppendEntriesRequest<TypeConfig>, confirmed_ms: Option<u64>)
-        => Append(AppendEntriesResponse<TypeConfig>),
+    /// `confirmed_ms` is the time since a majority confirmed the leader. With `overlaps`, the
+    /// entries before these are in an append that is still unanswered.
+    Append(
+        group: GroupId,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        confirmed_ms: Option<u64>,
+        overlaps: bool
+    ) => Append(AppendEntriesResponse<TypeConfig>),
     Vote(group: GroupId, rpc: VoteRequest<TypeConfig>)
     | PreVote(group: GroupId, rpc: VoteRequest<TypeConfig>) => Vote(VoteResponse<TypeConfig>),
     Transfer(group: GroupId, rpc: TransferLeaderRequest<TypeConfig>)

@@ -1,37 +1,33 @@
 //! openraft's network interface: the calls of one group to one other node.
 
+use super::pipeline::{self, Append, Delivery, Progress, Route, RpcResult};
 use super::protocol::{RequestError, exclusion_reason, to_member};
 use super::router::{ASK_WAIT_MAX, Router, streaming_error};
 use crate::acknowledged::Standing;
+use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::{Snapshot, SnapshotSource};
-use crate::{GroupId, TypeConfig, Vote};
+use crate::{GroupId, LogId, TypeConfig, Vote};
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream, Stream, StreamExt};
+use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::BasicNode;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
-use openraft::network::{
-    Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
-};
+use openraft::errors::{ReplicationClosed, StreamingError};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use quorate_core::types::NodeId;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A group counts as busy while its appends with entries are at most this far apart.
-const BUSY_GAP_MAX: Duration = Duration::from_millis(10);
-/// How long a busy group's commit position waits for entries that it can be sent with.
-const COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
-
-type Append = AppendEntriesRequest<TypeConfig>;
-type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
+/// Minimum timeout of an append, so that a busy disk does not cause retransmissions.
+const APPEND_WAIT_MIN: Duration = Duration::from_millis(2_000);
 
 pub struct Factory {
     pub router: Router,
     pub group: GroupId,
+    pub log: LogStore,
+    pub heartbeat: Duration,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Factory {
@@ -39,7 +35,9 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
     async fn new_client(&mut self, node: NodeId, member: &BasicNode) -> Replica {
         self.router.set_default_address(node, &member.addr);
-        Replica { router: self.router.clone(), group: self.group, node }
+        let (router, log) = (self.router.clone(), self.log.clone());
+        let append_wait = self.heartbeat.max(APPEND_WAIT_MIN);
+        Replica { router, group: self.group, node, log, append_wait }
     }
 }
 
@@ -47,33 +45,32 @@ pub struct Replica {
     router: Router,
     group: GroupId,
     node: NodeId,
+    /// The log of this node.
+    log: LogStore,
+    append_wait: Duration,
 }
 
-/// Drops an append that only announces a commit, if the next append follows at once.
-///
-/// The next one starts at the same entry and has a commit position that is at least as new. No
-/// client waits for the announcement, and heartbeats use a stream of their own.
-fn merge_commits(
-    appends: BoxStream<'static, Append>,
-    busy_gap: Duration,
-) -> BoxStream<'static, Append> {
-    let start = (appends.fuse(), None::<Instant>, false);
-    let merged =
-        stream::unfold(start, move |(mut appends, mut last_entries, mut busy)| async move {
-            let mut append = appends.next().await?;
-            while busy
-                && append.entries.is_empty()
-                && let Ok(Some(next)) = timeout(COMMIT_DELAY_MAX, appends.next()).await
-            {
-                append = next;
+impl Route for Replica {
+    fn deliver(&self, append: Append, overlaps: bool) -> BoxFuture<'_, RpcResult<Delivery>> {
+        Box::pin(self.router.append_entries(
+            self.node,
+            self.group,
+            append,
+            overlaps,
+            self.append_wait,
+        ))
+    }
+
+    fn wait_for_entries(&self, last: Option<LogId>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.log.wait_for_end(move |end| end > last).await;
+            // openraft offers the entry a moment later. Its metrics change for many other reasons.
+            let contact = self.router.contacts.lock().get(&self.group).cloned();
+            if let Some(contact) = contact {
+                contact.wait_for_entry_after(last.map(|last| last.index)).await;
             }
-            if !append.entries.is_empty() {
-                let now = Instant::now();
-                busy = last_entries.replace(now).is_some_and(|last| now - last <= busy_gap);
-            }
-            Some((append, (appends, last_entries, busy)))
-        });
-    merged.boxed()
+        })
+    }
 }
 
 impl RaftNetworkV2<TypeConfig> for Replica {
@@ -82,21 +79,20 @@ impl RaftNetworkV2<TypeConfig> for Replica {
     async fn append_entries(
         &mut self,
         rpc: Append,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
-        self.router.append_entries(self.node, self.group, rpc, option).await
+        Ok(self.deliver(rpc, false).await?.response)
     }
 
-    /// Sends one append at a time, because a peer may handle concurrent requests in any order.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+        _option: RPCOption,
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, Progress>>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
-        stream_append_sequential(self, merge_commits(input.boxed(), BUSY_GAP_MAX), option)
+        Box::pin(std::future::ready(Ok(pipeline::replicate(&*self, input.boxed()))))
     }
 
     async fn vote(
@@ -146,32 +142,5 @@ impl RaftNetworkV2<TypeConfig> for Replica {
 
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY_PAUSE)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Entry, LeaderId, LogId};
-
-    /// `commit` identifies the append in the test.
-    fn append((commit, entries): (u64, usize)) -> Append {
-        let leader_id = LeaderId { term: 1, node_id: 1 };
-        let log_id = LogId::new(leader_id, commit);
-        Append {
-            vote: Vote { leader_id, committed: true },
-            prev_log_id: None,
-            entries: vec![Entry { log_id, payload: openraft::EntryPayload::Blank }; entries],
-            leader_commit: Some(log_id),
-        }
-    }
-
-    #[tokio::test]
-    async fn a_busy_group_sends_all_entries_and_only_the_last_commit_alone() {
-        let input = (0..).zip([1, 0, 1, 0, 0, 1, 0, 0]).map(append);
-        let input = stream::iter(input).chain(stream::pending());
-        let sent = merge_commits(input.boxed(), Duration::MAX).take(5);
-        let sent: Vec<_> = sent.map(|a| a.leader_commit.unwrap().index).collect().await;
-        assert_eq!(sent, [0, 1, 2, 5, 7]);
     }
 }

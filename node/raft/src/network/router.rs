@@ -1,6 +1,7 @@
 //! Sends raft messages to the other nodes of the cluster.
 
 use super::known_nodes::KnownNodes;
+use super::pipeline::{Delivery, entry_bytes};
 use super::protocol::{
     Admission, Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, to_member,
 };
@@ -30,8 +31,6 @@ use std::time::Duration;
 const APPEND_BYTES_MAX: usize = 4 << 20;
 /// The same for a node whose disk is nearly full. It may refuse every retry for days.
 const APPEND_LOW_DISK_BYTES_MAX: usize = 64 << 10;
-/// Minimum timeout of an append, so that a busy disk does not cause retransmissions.
-const APPEND_WAIT_MIN: Duration = Duration::from_millis(2_000);
 const VOTE_WAIT_MIN: Duration = Duration::from_millis(500);
 pub const ASK_WAIT_MAX: Duration = Duration::from_millis(2_000);
 const CHUNK_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -286,10 +285,7 @@ pub fn streaming_error(e: RequestError) -> StreamingError<TypeConfig> {
 fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>, bytes_max: usize) -> Option<LogId> {
     let mut bytes = 0;
     let fits = rpc.entries.iter().take_while(|e| {
-        bytes += match &e.payload {
-            openraft::EntryPayload::Normal(command) => command.0.len() + 64,
-            _ => 4_096,
-        };
+        bytes += entry_bytes(e);
         bytes <= bytes_max
     });
     let keep = fits.count().max(1); // One command alone is within a frame: `COMMAND_BYTES_MAX`.
@@ -306,17 +302,18 @@ impl Router {
         target: NodeId,
         group: GroupId,
         mut rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        overlaps: bool,
+        wait: Duration,
+    ) -> Result<Delivery, RPCError<TypeConfig>> {
         let low = self.processes.disk_low(target) == Some(true);
         let cut_at = cut(&mut rpc, if low { APPEND_LOW_DISK_BYTES_MAX } else { APPEND_BYTES_MAX });
         let (leader, before) = (rpc.vote.leader_id, rpc.prev_log_id);
         let upto = rpc.entries.last().map(|e| e.log_id).or(before);
-        let wait = option.soft_ttl().max(APPEND_WAIT_MIN);
         let known = &self.acknowledged;
         let earlier = known.confirmed(target, group, leader);
-        let confirmed_ms = self.contacts.lock().get(&group).and_then(|contact| contact.age_ms());
-        let message = to_member::Append(group, rpc, confirmed_ms);
+        let contact = self.contacts.lock().get(&group).cloned();
+        let confirmed_ms = contact.as_ref().and_then(|contact| contact.age_ms());
+        let message = to_member::Append(group, rpc, confirmed_ms, overlaps);
         let answer = match self.ask_raft(target, message, wait).await? {
             AppendEntriesResponse::Success if cut_at.is_some() => {
                 AppendEntriesResponse::PartialSuccess(cut_at)
@@ -333,9 +330,11 @@ impl Router {
             }
             other => other,
         };
+        let mut is_spare = false;
         match answer {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
-                known.matched(target, group, leader, upto);
+                let faster = known.matched(target, group, leader, upto);
+                is_spare = contact.is_some_and(|contact| contact.is_majority_with(&faster));
             }
             // A conflict below the matched index would also be fatal to openraft.
             AppendEntriesResponse::Conflict => {
@@ -345,6 +344,6 @@ impl Router {
             }
             AppendEntriesResponse::HigherVote(_) => {}
         }
-        Ok(answer)
+        Ok(Delivery { response: answer, is_spare })
     }
 }

@@ -30,6 +30,8 @@ use std::time::Duration;
 pub const RAFT_IN_FLIGHT_MAX: usize = 512;
 /// The wait for other peers before a starting process gets its answer. Well below its timeout.
 const CONSULT_WAIT_MAX: Duration = Duration::from_millis(700);
+/// How long an append waits for the one that was sent before it. Well below its timeout.
+const ORDER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A group that runs on this node, with its log and the snapshot it is receiving.
 pub struct Member {
@@ -230,9 +232,15 @@ impl RaftService {
                     .collect();
                 reply.send(initialized)
             }
-            RaftCall::Append(g, r, confirmed_ms, reply) => {
+            RaftCall::Append(g, r, confirmed_ms, overlaps, reply) => {
                 check_sender(&r.vote)?;
-                let group = self.group(g)?;
+                let (member, previous) = (self.member(g)?, r.prev_log_id);
+                let group = &member.group;
+                // Each request has a task of its own, so this one may have overtaken another.
+                if overlaps {
+                    let in_order = member.log.wait_for_end(move |end| end >= previous);
+                    let _ = tokio::time::timeout(ORDER_WAIT_MAX, in_order).await;
+                }
                 // Other nodes may have finished a deletion that would free this disk, too.
                 if !r.entries.is_empty()
                     && group.check_space() == Err(NoSpace::Here)

@@ -15,6 +15,8 @@ use quorate_core::types::codec;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+use tokio::sync::Notify;
 
 /// Version byte of votes and entry payloads in the log.
 const PAYLOAD_VERSION: u8 = 1;
@@ -27,6 +29,7 @@ pub const COMMAND_BYTES_MAX: usize = codec::DECODE_BYTES_MAX - 1024;
 #[derive(Clone, Debug)]
 pub struct LogStore {
     wal: GroupWal,
+    appended: Arc<Notify>,
 }
 
 pub fn to_log_id(p: LogPos) -> LogId {
@@ -74,7 +77,7 @@ async fn durably(
 
 impl LogStore {
     pub fn new(wal: GroupWal) -> Self {
-        Self { wal }
+        Self { wal, appended: Arc::default() }
     }
 
     pub fn wal(&self) -> &GroupWal {
@@ -91,6 +94,17 @@ impl LogStore {
     pub fn voted_for(&self) -> Option<LeaderId> {
         // An unreadable vote has already stopped the group.
         Some(self.vote().ok()??.leader_id)
+    }
+
+    /// Waits until the last entry satisfies `is_enough`. It need not be durable yet.
+    pub(crate) async fn wait_for_end(&self, is_enough: impl Fn(Option<LogId>) -> bool) {
+        loop {
+            let appended = self.appended.notified();
+            if is_enough(self.wal.bounds().1.map(to_log_id)) {
+                return;
+            }
+            appended.await;
+        }
     }
 
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -169,7 +183,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let done = Box::new(move |r: Result<(), WalError>| {
             callback.io_completed(r.map_err(io::Error::from));
         });
-        Ok(self.wal.append(entries, planted::report_early(done))?)
+        self.wal.append(entries, planted::report_early(done))?;
+        self.appended.notify_waiters();
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {

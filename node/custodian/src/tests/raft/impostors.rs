@@ -77,7 +77,8 @@ impl Impostor {
         let mut envelope: Envelope<Message> = codec::decode("message", WIRE_VERSION, real).unwrap();
         let leader = json!({"term": FORGED_TERM, "node_id": self.id});
         let append = json!({"vote": {"leader_id": leader, "committed": true}, "entries": []});
-        envelope.body = serde_json::from_value(json!({"Append": [GROUP, append, null]})).unwrap();
+        envelope.body =
+            serde_json::from_value(json!({"Append": [GROUP, append, null, false]})).unwrap();
         envelope.process.start ^= 1;
         let body = codec::encode(WIRE_VERSION, &envelope);
         self.client.call(&target(to), services::RAFT, body, WAIT).await
