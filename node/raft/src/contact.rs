@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::types::NodeId;
 use std::time::{Duration, Instant};
 
-pub(crate) type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
+type Metrics = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 /// How long a follower that had caught up may take to apply a committed entry.
 const APPLY_DELAY_MAX: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ pub use crate::processes::NoSpace;
 use self::reads::{PendingRead, ReadRounds, unconfirmed};
 use super::acknowledged::{LogEnd, Rollback};
 use super::{Command, GroupId, LogId, TypeConfig};
-use crate::contact::{Contact, Metrics};
+use crate::contact::Contact;
 use crate::processes::Processes;
 use crate::storage::state_machine::{StateMachine, StateReader};
 use futures::StreamExt;
@@ -183,7 +183,7 @@ impl Group {
         processes: Arc<Processes>,
     ) -> Self {
         let (raft, reader) = (rounds.raft.clone(), rounds.reader.clone());
-        let leadership = watch_leadership(node, raft.metrics(), reader.signals().clone());
+        let leadership = watch_leadership(node, &raft, reader.signals().clone());
         let (reads, queue) = mpsc::channel(READS_MAX);
         tokio::spawn(rounds.run(queue));
         let proposals = Semaphore::new(PROPOSALS_MAX);
@@ -493,23 +493,33 @@ impl Worker for VoterChanges {
 
 fn watch_leadership(
     node: NodeId,
-    mut metrics: Metrics,
+    raft: &RaftHandle,
     signals: Arc<ChangeSignals>,
 ) -> watch::Receiver<Leadership> {
+    // Unlike the full metrics, those of the server do not change with each entry.
+    let (mut metrics, mut server) = (raft.metrics(), raft.server_metrics());
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {
         let _task = quorate_net::tasks::essential("raft-leadership");
         loop {
-            let now = {
+            let announced = {
+                let s = server.borrow_watched();
+                (s.vote, s.current_leader)
+            };
+            let (now, is_current) = {
                 let m = metrics.borrow_watched();
                 let stopped = m.running_state.is_err();
                 let leader = m.current_leader.filter(|_| !stopped);
-                Leadership { leader, term: m.current_term, is_leader: leader == Some(node) }
+                let is_leader = leader == Some(node);
+                let now = Leadership { leader, term: m.current_term, is_leader };
+                (now, (m.vote, m.current_leader) == announced)
             };
             if tx.send_if_modified(|old| std::mem::replace(old, now) != now) {
                 signals.leadership.raise();
             }
-            if metrics.changed().await.is_err() {
+            // openraft updates the full metrics a moment after those of the server.
+            let changed = if is_current { server.changed().await } else { metrics.changed().await };
+            if changed.is_err() {
                 // The raft task is gone: this node leads nothing any more.
                 tx.send_replace(Leadership { term: now.term, ..Leadership::default() });
                 return signals.leadership.raise();
