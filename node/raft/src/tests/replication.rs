@@ -1,12 +1,13 @@
 //! Reads at a replaced leader, pipelined appends, and followers that are behind the log.
 
 use super::cluster::{World, count, leader, propose, until};
+use crate::network::pipeline::Append;
 use crate::protocol::to_member;
 use crate::{Entry, LogId};
 use futures::future::join_all;
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesResponse;
 use quorate_net::config::StoreKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +68,7 @@ async fn a_follower_accepts_appends_that_arrive_in_the_wrong_order() {
     let id = move |ahead: u64| LogId::new(last.leader_id, last.index + ahead);
     let send = |ahead: u64, pause_ms: u64| async move {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let append = AppendEntriesRequest {
+        let append = Append {
             vote,
             prev_log_id: Some(id(ahead - 1)),
             entries: vec![Entry { log_id: id(ahead), payload: EntryPayload::Blank }],
