@@ -104,8 +104,7 @@ pub(crate) async fn newest<O: Operation>(
     position: impl Fn(&O::Reply) -> u64,
     context: &Context,
 ) -> Result<O::Reply, Failure> {
-    let (mut answers, _) = ask_each(custodian, operation, context).await?;
-    answers.sort_by_key(|(_, answer)| position(answer));
-    let newest = answers.pop().map(|(_, answer)| answer);
+    let (answers, _) = ask_each(custodian, operation, context).await?;
+    let newest = answers.into_iter().map(|(_, answer)| answer).max_by_key(position);
     newest.ok_or_else(|| Failure::usage("no node answered", "check that the custodian runs"))
 }

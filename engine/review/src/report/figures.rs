@@ -81,21 +81,21 @@ impl Figures<'_> {
         });
     }
 
-    fn each(&self, of: impl Fn(&Tally) -> u64) -> BTreeMap<CustodianId, u64> {
+    fn each(&self, of: &dyn Fn(&Tally) -> u64) -> BTreeMap<CustodianId, u64> {
         let read = self.audit.logs.iter().filter(|(_, log)| log.read);
         read.map(|(custodian, log)| (custodian.clone(), of(&log.tally))).collect()
     }
 
     /// Adds the sum over all custodians.
     fn sum(&mut self, name: &str, what: &str, claim: Claim, of: impl Fn(&Tally) -> u64) {
-        let each = self.each(of);
+        let each = self.each(&of);
         let count = each.values().sum();
         self.by_log((name, what, claim), each, count);
     }
 
     /// Adds the highest count of any custodian, for events that all of them log.
     fn most(&mut self, name: &str, what: &str, claim: Claim, of: impl Fn(&Tally) -> u64) {
-        let each = self.each(of);
+        let each = self.each(&of);
         let count = each.values().copied().max().unwrap_or(0);
         self.by_log((name, what, claim), each, count);
     }
@@ -108,7 +108,7 @@ impl Figures<'_> {
             t.orders.iter().filter(|(_, o)| in_period(o)).map(|(id, _)| *id).collect()
         };
         let distinct: BTreeSet<_> = audit.logs.values().flat_map(|l| ids(&l.tally)).collect();
-        let each = self.each(|t| ids(t).len() as u64);
+        let each = self.each(&|t| ids(t).len() as u64);
         self.by_log((name, what, Attested), each, distinct.len() as u64);
     }
 
@@ -175,7 +175,7 @@ impl Figures<'_> {
         let statements: BTreeSet<_> =
             audit.logs.values().flat_map(|l| &l.tally.deletions).collect();
         let what = "deletions that destroyed keys (those carried out together count once)";
-        let each = self.each(|t| t.deletions.len() as u64);
+        let each = self.each(&|t| t.deletions.len() as u64);
         self.by_log(("deletions", what, Attested), each, statements.len() as u64);
         let what = "legal holds begun or renewed (each custodian's decision counts)";
         self.sum("holds", what, Proven, |t| t.holds);

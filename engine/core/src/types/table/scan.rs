@@ -85,17 +85,17 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
 
     /// Reads up to `limit` rows with their keys.
     pub fn rows(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<(K, R::Owned)>, KvError> {
-        self.raw(kv, limit)?.into_iter().map(|row| self.table.decode(row)).collect()
+        decode_all(self.raw(kv, limit)?, |row| self.table.decode(row))
     }
 
     /// Reads up to `limit` keys.
     pub fn keys(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<K>, KvError> {
-        self.raw(kv, limit)?.iter().map(|(key, _)| self.table.decode_key(key)).collect()
+        decode_all(self.raw(kv, limit)?, |(key, _)| self.table.decode_key(&key))
     }
 
     /// Reads up to `limit` rows without their keys.
     pub fn values(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<R::Owned>, KvError> {
-        self.raw(kv, limit)?.into_iter().map(|(_, value)| self.table.decode_row(value)).collect()
+        decode_all(self.raw(kv, limit)?, |(_, value)| self.table.decode_row(value))
     }
 
     /// Reads the first row, or the last one after [`Self::reverse`].
@@ -120,7 +120,7 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
             Some((last, _)) => self.start = [last, &[0][..]].concat(),
             None => {}
         }
-        page.into_iter().map(|row| self.table.decode(row)).collect()
+        decode_all(page, |row| self.table.decode(row))
     }
 
     /// Reads until `select` has accepted `limit` rows, or the range ends.
@@ -142,4 +142,16 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
         }
         Ok(found)
     }
+}
+
+/// A plain loop, because `collect` would compile far more code for each table.
+fn decode_all<T>(
+    rows: Vec<Row>,
+    decode: impl Fn(Row) -> Result<T, KvError>,
+) -> Result<Vec<T>, KvError> {
+    let mut decoded = Vec::with_capacity(rows.len());
+    for row in rows {
+        decoded.push(decode(row)?);
+    }
+    Ok(decoded)
 }
