@@ -5,8 +5,8 @@
 
 use crate::client::{Client, ClientOptions};
 use crate::small_file::read_limited;
-use futures::future::join_all;
 use quorate_core::types::NodeId;
+use quorate_net::join::join_few;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::files::{self, Access};
 use quorate_net::pki::trust::TRUST_ENTRIES_MAX;
@@ -52,7 +52,7 @@ impl Revocations {
     pub async fn learn(&mut self, nodes: &[Client], wait_ms: u64) {
         let once = ClientOptions { attempt_ms_max: wait_ms, attempts_max: 1, ..Default::default() };
         let nodes = Vec::from_iter(nodes.iter().map(|node| node.with_options(once)));
-        let views = join_all(nodes.iter().map(|node| node.call(&GetTrust {}))).await;
+        let views = join_few(nodes.iter().map(|node| node.call(&GetTrust {}))).await;
         let before = self.nodes.len();
         for view in views.into_iter().flatten() {
             let all = view.descriptors.iter().take(TRUST_ENTRIES_MAX);

@@ -18,6 +18,7 @@ use quorate_core::types::AccountId;
 use quorate_core::types::kv::MemKv;
 use quorate_http::middleware::{Limits, Requester, wrap};
 use quorate_http::serve::{self, Listener, ServeLimits};
+use quorate_net::join::join_few;
 use quorate_net::limits::{ConnectionLimits, SYNC_STREAMS_MAX, raise_open_files};
 use quorate_net::pki::{CertSource, tls};
 use quorate_signin::api::{CALLS_PATH, SERVICE_PATH};
@@ -153,7 +154,7 @@ impl Server {
     /// Stops accepting, and waits up to ten seconds for running requests.
     pub async fn stop(mut self) {
         self.service.stop.cancel();
-        futures::future::join_all(self.listeners.into_iter().map(Listener::stop)).await;
+        join_few(self.listeners.into_iter().map(Listener::stop)).await;
         self.tasks.shutdown().await;
     }
 }

@@ -15,6 +15,7 @@ use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
+use quorate_net::join::join_few;
 use quorate_protocol::api::audit::{CHECKPOINT, POSSESSION};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::entry_tiles;
@@ -204,7 +205,7 @@ impl LogClient {
             let size = Checkpoint::parse(note.text()).map_err(|e| self.failure(e))?.size;
             Ok(((size, note.signatures().len()), note))
         });
-        let replies = futures::future::join_all(replies).await.into_iter();
+        let replies = join_few(replies).await.into_iter();
         let best = replies.max_by_key(|reply| reply.as_ref().ok().map(|(rank, _)| *rank));
         Ok(best.ok_or_else(|| self.failure("the custodian has no nodes"))??.1)
     }

@@ -10,7 +10,6 @@ use super::files::Dir;
 use super::key::AuditorKey;
 use super::logs::Logs;
 use crate::progress::Progress;
-use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
@@ -18,6 +17,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId};
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::HexBytes;
+use quorate_net::join::join_few;
 use quorate_protocol::api::drills::ShareAnswer;
 use quorate_protocol::api::drills::{Drilled, PostDrill};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
@@ -85,7 +85,7 @@ pub async fn ask(
         (answers, failed)
     });
     let mut out = PossessionCheck { nonce, answers: Vec::new(), missing: Vec::new() };
-    for (answers, failed) in join_all(asked).await {
+    for (answers, failed) in join_few(asked).await {
         out.answers.extend(answers);
         out.missing.extend(failed);
     }

@@ -1,9 +1,9 @@
 //! Requests to the operator planes of a cluster's nodes, and their outcomes.
 
 use super::Context;
-use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_net::join::join_few;
 use quorate_protocol::api::operator::OperatorReply;
 use quorate_protocol::operation::Operation;
 use serde::Serialize;
@@ -82,7 +82,7 @@ pub(crate) async fn ask_each<O: Operation>(
     context: &Context,
 ) -> Result<(Vec<(Client, O::Reply)>, Vec<Failure>), Failure> {
     let clients = context.deployment()?.checked_operator_of_each(cluster).await?;
-    let answers = join_all(clients.iter().map(|client| client.call(operation))).await;
+    let answers = join_few(clients.iter().map(|client| client.call(operation))).await;
     let (mut answered, mut missing) = (Vec::new(), Vec::new());
     for (client, answer) in clients.into_iter().zip(answers) {
         match answer {

@@ -5,9 +5,10 @@ use crate::operations::moderation::{
     ChangeShardBlock, ChangeTakedown, ListShardBlocks, ListShardTakedowns,
 };
 use crate::shard::shard_of;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult, Perform};
+use quorate_net::join::join_few;
 use quorate_protocol::api::moderation::{
     BlockAccount, Blocks, ListBlocks, Takedowns, UnblockAccount,
 };
@@ -24,7 +25,7 @@ impl Home {
         let change =
             |shard| self.run(caller.clone(), ChangeShardBlock { shard, account, is_blocked });
         // An unreachable shard must not keep the others from blocking.
-        let results = join_all((0..self.parts.cx.shard_count()).map(change)).await;
+        let results = join_few((0..self.parts.cx.shard_count()).map(change)).await;
         let is_partly_done = results.iter().any(Result::is_ok);
         match results.into_iter().find_map(Result::err) {
             None => Ok(At { shard: 0, index: 0, value: Nothing }),

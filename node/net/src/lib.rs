@@ -7,6 +7,7 @@ pub mod clock;
 pub mod config;
 pub mod failpoints;
 pub mod grants;
+pub mod join;
 pub mod layout;
 pub mod limits;
 pub mod locked;

@@ -8,9 +8,10 @@ use super::group::{Change, Group, GroupStatus};
 use super::network::protocol::{RequestError, to_member};
 use super::network::router::ASK_WAIT_MAX;
 use super::network::service::other_members;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use quorate_core::types::NodeId;
 use quorate_core::version::{Build, FeatureLevel, Version};
+use quorate_net::join::join_few;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -172,7 +173,7 @@ impl Cluster {
         let others = other_members(&self.0.groups).into_keys().filter(|id| *id != node);
         let probes =
             others.map(|id| async move { self.0.router.identify(id).await.err().map(|_| id) });
-        let down: Vec<NodeId> = join_all(probes).await.into_iter().flatten().collect();
+        let down: Vec<NodeId> = join_few(probes).await.into_iter().flatten().collect();
         for voters in groups.iter().map(|s| &s.voters).filter(|v| v.contains_key(&node)) {
             let down: Vec<_> = down.iter().filter(|id| voters.contains_key(id)).collect();
             if let Some(&&silent) = down.first().filter(|_| 2 * down.len() + 1 >= voters.len()) {

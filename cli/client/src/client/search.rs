@@ -9,6 +9,7 @@ use futures::future::join_all;
 use futures::stream::FuturesOrdered;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_core::types::ChatId;
+use quorate_net::join::join_few;
 use quorate_protocol::api::{
     SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchHit, SearchMessages,
     SearchPage, SearchRequest, SearchStop, SkippedEpoch,
@@ -150,7 +151,7 @@ impl Search {
             let is_there = |n: &usize| self.state.chats[*n].home == home;
             asked.push(self.ask(home, due.iter().copied().filter(is_there).collect(), horizon_ms));
         }
-        let replies = join_all(asked).await;
+        let replies = join_few(asked).await;
         for (home, (replies, waited)) in replies.into_iter().enumerate() {
             self.state.homes[home].waited += waited;
             for (n, reply) in replies {

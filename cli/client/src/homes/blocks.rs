@@ -8,6 +8,7 @@ use crate::client::{Client, Inbox};
 use crate::exit::Failure;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::{AccountId, HomeId};
+use quorate_net::join::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ impl Homes {
                 copies.push(self.copy_to(home, (&source, &blocked), inbox));
             }
         }
-        join_all(copies).await.into_iter().collect()
+        join_few(copies).await.into_iter().collect()
     }
 
     async fn copy_to(

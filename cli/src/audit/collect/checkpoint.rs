@@ -2,10 +2,10 @@
 
 use crate::audit::client::LogClient;
 use crate::audit::logs::{LogSource, Logs};
-use futures::future::join_all;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy};
+use quorate_net::join::join_few;
 use quorate_protocol::api::audit::WITNESSED;
 use quorate_review::WitnessAnswer;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub async fn fetch(
     loop {
         let asked = Instant::now();
         // The witnesses come first, so that an honest log contains everything they name.
-        let replies = join_all(witnesses.iter().map(|witness| ask(logs, witness, log))).await;
+        let replies = join_few(witnesses.iter().map(|witness| ask(logs, witness, log))).await;
         let mut note = client.checkpoint().await?;
         let (mut answers, mut needed, mut doubt) = (BTreeMap::new(), least, None);
         for (witness, reply) in witnesses.iter().zip(replies) {

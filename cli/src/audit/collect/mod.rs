@@ -12,7 +12,6 @@ use super::journal::{self, Journal, VerifiedJournal};
 use super::key::AuditorKey;
 use super::logs::Logs;
 use super::results;
-use futures::future::join_all;
 use log::KeptLog;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
@@ -20,6 +19,7 @@ use quorate_client::now_ms;
 use quorate_core::types::{ChatId, CustodianId, HomeId, WallMs};
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
 use quorate_net::config::ClusterRole;
+use quorate_net::join::join_few;
 use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, Inconclusive, RELEASES,
     TAKEDOWNS, TEST_CHATS, descriptor_file, home_file, log_file, log_files, possession_file,
@@ -123,7 +123,7 @@ impl Collector<'_> {
             !self.journals.contains_key(home)
                 && self.deployment.file.operator.contains_key(home.as_str())
         });
-        let fetched = join_all(others.iter().map(async |home| {
+        let fetched = join_few(others.iter().map(async |home| {
             self.verify(home, Journal::fetch(self.deployment, home.as_str()).await?)
         }));
         let fetched = fetched.await;
@@ -203,7 +203,7 @@ impl Collector<'_> {
         let mut missing = Vec::new();
         for former in self.ended {
             let ask = |witness| checkpoint::last_cosigned(self.logs, witness, former);
-            let answers = join_all(self.logs.places.values().map(ask)).await;
+            let answers = join_few(self.logs.places.values().map(ask)).await;
             for (witness, answer) in self.logs.places.keys().zip(answers) {
                 match answer {
                     Ok(Some(note)) => dir.write(&witness_file(former, witness.as_str()), &note)?,
@@ -222,7 +222,7 @@ impl Collector<'_> {
         dir: &Dir,
     ) -> Vec<Inconclusive> {
         // All checkpoints come before any download, so that they show the same moment.
-        let checkpoints = join_all(self.logs.places.values().map(|place| async move {
+        let checkpoints = join_few(self.logs.places.values().map(|place| async move {
             let client = LogClient::new(place, self.logs.deployment, self.key.clone())?;
             let least = promised.get(&place.custodian).copied().unwrap_or(0);
             // A node that waits for cosignatures can lag behind the one that the last audit asked.

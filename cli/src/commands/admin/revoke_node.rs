@@ -3,10 +3,10 @@
 use crate::commands::entity::{open, outdated_copies, warn_skipped};
 use crate::commands::{Context, setup};
 use crate::prompt;
-use futures::future::join_all;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::NodeId;
 use quorate_net::config::ClusterRole;
+use quorate_net::join::join_few;
 use quorate_net::pki::Entity;
 use quorate_protocol::api::operator::GetCluster;
 use serde_json::json;
@@ -69,7 +69,7 @@ pub async fn run(role: ClusterRole, args: RevokeNodeArgs, context: &Context) -> 
 async fn confirm_if_member(entity: &Entity, node: NodeId) -> Result<(), Failure> {
     let name = &entity.descriptor.id;
     let clients = setup::deployment_of(&entity.dir)?.operator_of_each(name)?;
-    let views = join_all(clients.iter().map(|client| client.call(&GetCluster {}))).await;
+    let views = join_few(clients.iter().map(|client| client.call(&GetCluster {}))).await;
     let error = views.iter().find_map(|view| view.as_ref().err()).map(ToString::to_string);
     // A removed node may not have heard of its removal.
     let newest =

@@ -4,11 +4,11 @@ use super::span;
 use super::workers::WorkersArg;
 use crate::commands::Context;
 use crate::output::{remark, table, until_reader_leaves};
-use futures::future::join_all;
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
+use quorate_net::join::join_few;
 use quorate_protocol::api::operator::GetHomeStatus;
 use quorate_protocol::api::{
     Availability, ClusterRoleName, ClusterStatus, Condition, NodeStatus, Status,
@@ -105,7 +105,7 @@ impl Source {
         }
         let nodes =
             self.of_each_node(deployment).ok().filter(|all| all.len() > 1).unwrap_or_default();
-        let reports = join_all(nodes.iter().map(Self::fetch)).await.into_iter().flatten();
+        let reports = join_few(nodes.iter().map(Self::fetch)).await.into_iter().flatten();
         let better = reports.filter(|report| report.outages() < first.outages());
         let Some(mut best) = better.min_by_key(Report::outages) else { return Ok(first) };
         if let (Report::Full(first), Report::Full(best)) = (&first, &mut best)
@@ -177,7 +177,7 @@ pub async fn run(args: StatusArgs, context: &Context) -> CommandResult {
 async fn print(args: StatusArgs, context: &Context) -> CommandResult {
     let homes = Source::choose(context)?;
     loop {
-        let reports = join_all(homes.iter().map(|(at, source)| source.fetch_best(at))).await;
+        let reports = join_few(homes.iter().map(|(at, source)| source.fetch_best(at))).await;
         if args.watch && !context.output.json && reports.iter().any(Result::is_ok) {
             context.output.line(&"\x1b[2J\x1b[H")?;
         }

@@ -9,7 +9,6 @@ use crate::commands::Context;
 use crate::commands::homes::{AtHome, names_of, require_all};
 use crate::commands::names::{AccountArg, ChatArg, load_titles, remember_profile};
 use crate::output::{more, remark, table, time};
-use futures::future::join_all;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{CHATS_PER_PAGE, Client, ClientError, NewChat};
@@ -19,6 +18,7 @@ use quorate_client::idempotency_key;
 use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
+use quorate_net::join::join_few;
 use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::json;
@@ -256,7 +256,7 @@ async fn list_by_id(
         for &((home, client), count) in &counts {
             asked.push(homes.unless_down(home, pages(client, after, count, with_profile)));
         }
-        let lists = join_all(asked).await;
+        let lists = join_few(asked).await;
         if let Some(Err(e)) = lists.first().filter(|_| lists.iter().all(Result::is_err)) {
             return Err(e.clone());
         }

@@ -13,6 +13,7 @@ use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{
     KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
 };
+use quorate_net::join::join_few;
 use quorate_protocol::api::keys::{
     CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeyKindName, KeysReply,
     KeysView, LockNode, LockRequest, NamedRequest, OpenRequest, OpenSlot, ProviderName, Purpose,
@@ -282,7 +283,7 @@ pub async fn lock(LockArgs { at, node }: LockArgs, context: &Context) -> Command
     let (nodes, mut outcomes) = nodes(&at.custodian, node, context).await?;
     let lock = LockNode { body: LockRequest { reason: at.reason } };
     let locked = nodes.iter().map(|n| n.ask(&lock));
-    outcomes.extend(futures::future::join_all(locked).await.into_iter().map(|(o, _)| o));
+    outcomes.extend(join_few(locked).await.into_iter().map(|(o, _)| o));
     show(&outcomes, context)
 }
 

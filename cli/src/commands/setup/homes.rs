@@ -6,10 +6,10 @@
 use super::company::{Company, refused};
 use super::status::{ONE_ATTEMPT, is_on_other_branch};
 use crate::commands::admin::moves::require_unneeded;
-use futures::future::join_all;
 use quorate_client::client::Client;
 use quorate_client::exit::Failure;
 use quorate_core::types::CustodianId;
+use quorate_net::join::join_few;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::charter::Charter;
 use quorate_protocol::api::audit::GetCharter;
@@ -41,7 +41,7 @@ impl RivalArgs {
         let mut custodians = company.trusted()?.custodians();
         custodians
             .retain(|id, _| !charter.lost.contains(id) && !self.ignore_custodian.contains(id));
-        let answers = join_all(custodians.values().map(|member| in_effect_at(member))).await;
+        let answers = join_few(custodians.values().map(|member| in_effect_at(member))).await;
         for (id, known) in custodians.keys().zip(answers) {
             let Some(known) = known else { continue };
             if is_on_other_branch(charter, &known) || (is_new && known.number > charter.revision) {
@@ -65,7 +65,7 @@ async fn in_effect_at(custodian: &Descriptor) -> Option<CharterView> {
         let node = Client::new(&url, custodian.ca_pem.as_bytes(), None, ONE_ATTEMPT).ok()?;
         node.call(&GetCharter {}).await.ok()?.in_effect
     };
-    let answers = join_all(custodian.addresses(|ports| ports.audit).into_iter().map(ask)).await;
+    let answers = join_few(custodian.addresses(|ports| ports.audit).into_iter().map(ask)).await;
     answers.into_iter().flatten().max_by_key(|view| view.number)
 }
 

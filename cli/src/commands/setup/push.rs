@@ -5,11 +5,11 @@ use super::roster::KnownRoster;
 use crate::commands::Context;
 use crate::commands::operator::with_entry;
 use crate::output::remark;
-use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{ProposalId, ProposalOutcome};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_net::config::ClusterRole;
+use quorate_net::join::join_few;
 use quorate_net::pki::approvals::FIRST_STATEMENTS_FILE;
 use quorate_net::pki::charter::Charter;
 use quorate_net::pki::trust::updates::store_update;
@@ -125,7 +125,7 @@ pub(super) async fn install_bundle(company: &Company) -> Result<Vec<String>, Fai
     let nodes = company.deployment()?.operator_of_each(&company.own.id)?;
     let bundle = serde_json::value::to_raw_value(&company.accepted).map_err(Failure::internal)?;
     let install = InstallTrust { body: TrustBundle(bundle) };
-    let replies = join_all(nodes.iter().map(|node| node.call(&install))).await;
+    let replies = join_few(nodes.iter().map(|node| node.call(&install))).await;
     let replies: Vec<_> = replies.into_iter().map(|reply| reply.map_err(Failure::from)).collect();
     if replies.iter().all(Result::is_err) {
         // A refusal says more than a node that is down.

@@ -3,10 +3,10 @@
 use super::company::{Company, PROPOSED_FILE, SetupPlan, directory};
 use super::push::fetch_descriptors;
 use crate::commands::Context;
-use futures::future::join_all;
 use quorate_client::client::{Client, ClientOptions};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_net::config::ClusterRole;
+use quorate_net::join::join_few;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::charter::Charter;
 use quorate_protocol::api::audit::GetCharter;
@@ -117,7 +117,7 @@ async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {
     let fetched = if has_nodes { fetch_descriptors(company).await } else { Ok(()) };
     let trusted = company.trusted()?;
     let members: Vec<_> = charter.members.keys().filter_map(|name| trusted.get(name)).collect();
-    let answers = join_all(members.iter().map(|member| ask(member, charter))).await;
+    let answers = join_few(members.iter().map(|member| ask(member, charter))).await;
     if has_nodes {
         // Homes move their keys independently of each other.
         let is_done = |it: &Standing| charter.home(&it.name).is_some() || it.next.is_none();
@@ -238,7 +238,7 @@ async fn ask(member: &Descriptor, charter: &Charter) -> Standing {
         })
     };
     let addresses = member.addresses(|ports| ports.client.or(ports.audit));
-    let nodes = join_all(addresses.into_iter().map(ask_node)).await;
+    let nodes = join_few(addresses.into_iter().map(ask_node)).await;
     let slowest = nodes.into_iter().min_by_key(|node| node.next.is_none());
     slowest.unwrap_or_else(|| Standing::done(name, "has no node to ask"))
 }

@@ -17,6 +17,7 @@ use quorate_custody::{
     ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
 };
 use quorate_log::Log;
+use quorate_net::join::join_few;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
 use quorate_protocol::releases::ExtraBudgetView;
 use quorate_protocol::reshare::LOST_WITNESS_ADVICE;
@@ -201,7 +202,7 @@ impl Custodian {
             let answer = self.trust.ask_leader(&other, &mut None, to_peer::Endorsed).await?;
             (answer == Some(appointment)).then_some((other.id, other.identity))
         });
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        join_few(asked).await.into_iter().flatten().collect()
     }
 
     fn seen<T>(

@@ -17,6 +17,7 @@ use quorate_custody::{
     AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
     VersionRow, VersionState,
 };
+use quorate_net::join::join_few;
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -228,8 +229,7 @@ impl Rotation {
             .ok_or("the version was destroyed meanwhile")?;
         let others = self.replica.other_nodes().into_iter().filter(|n| !attested.contains(n));
         let sends = others.map(|n| self.send_key(n, kind, version, fingerprint));
-        let mut have: BTreeSet<NodeId> =
-            futures::future::join_all(sends).await.into_iter().flatten().collect();
+        let mut have: BTreeSet<NodeId> = join_few(sends).await.into_iter().flatten().collect();
         quorate_net::failpoint!("custodian-key-handed-over");
         if !attested.contains(&own) {
             have.insert(own);
@@ -238,7 +238,7 @@ impl Rotation {
         let held = attested.union(&have).filter(|n| voters.contains(n)).count();
         let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
         let attests = have.into_iter().map(|node| self.proposer.execute(attest(node)));
-        for done in futures::future::join_all(attests).await {
+        for done in join_few(attests).await {
             done?;
         }
         // `apply` checks this too, but a refusal in every round would fill the log.

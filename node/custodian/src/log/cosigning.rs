@@ -19,7 +19,6 @@ use crate::signing::Signing;
 use crate::trust::PeerCustodian;
 use crate::trust::approved::Trust;
 use crate::trust::messages::{Cosignature, to_peer};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, NodeId, WallMs};
@@ -29,6 +28,7 @@ use quorate_log::publish::{
     Checkpoint, Note, SignatureLine, Submission, WitnessRefusal, log_vkey, signature_lines,
 };
 use quorate_log::{Log, consistency_proof};
+use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -164,7 +164,7 @@ impl Cosigning {
         let mut others = self.trust.directory.custodians();
         self.forget_unrecorded()?;
         others.retain(|n| fresh || self.is_due(&n.id, published.checkpoint.size));
-        let asked = join_all(others.iter().map(|n| self.cosigned_by(n, &published))).await;
+        let asked = join_few(others.iter().map(|n| self.cosigned_by(n, &published))).await;
         if fresh {
             self.term.store(term, Ordering::Release);
         }

@@ -7,9 +7,9 @@ use crate::log::cosigning::Cosigning;
 use crate::options::TaskResult;
 use crate::trust::PeerCustodian;
 use crate::trust::messages::to_peer;
-use futures::future::join_all;
 use quorate_core::types::CustodianId;
 use quorate_custody::{Command, PeerLosses};
+use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Worker for LossCollector {
         }
         self.round = Some(Instant::now());
         let peers = cosigning.trust.approved_peers();
-        for result in join_all(peers.iter().map(|peer| cosigning.collect_losses(peer))).await {
+        for result in join_few(peers.iter().map(|peer| cosigning.collect_losses(peer))).await {
             result?;
         }
         Ok(Next::Within(ASK_EVERY))

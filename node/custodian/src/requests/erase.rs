@@ -14,6 +14,7 @@ use quorate_core::types::kv::KvError;
 use quorate_custody::{
     Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, prepare_erase, purged_before,
 };
+use quorate_net::join::join_few;
 use quorate_protocol::backup::HandedStatement;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use std::collections::BTreeSet;
@@ -136,7 +137,7 @@ impl Erasures {
             .other_nodes()
             .into_iter()
             .map(|n| self.replica.ask_node(n, to_node::Versions, VERSIONS_WAIT_MAX));
-        for reply in futures::future::join_all(asked).await {
+        for reply in join_few(asked).await {
             let Ok(stored) = reply else { return Ok(0) };
             in_vaults.extend(stored);
         }

@@ -6,10 +6,10 @@ use crate::statements::exchange::EXCHANGE_EVERY;
 use crate::trust::PeerCustodian;
 use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::{CustodianId, HomeId, NodeId};
 use quorate_custody::{Command, HomeCluster, takeovers};
+use quorate_net::join::join_few;
 use quorate_net::peer::PeerIdentity;
 use quorate_net::workers::{Next, Signal, Workers};
 use quorate_protocol::peer::{CustodianRequest, ReshareRequest};
@@ -45,7 +45,7 @@ pub(crate) fn start(takeovers: &Arc<ServedClusters>, workers: &Workers) {
             return Ok(Next::Idle);
         }
         let peers = takeovers.trust.approved_peers();
-        let polled = join_all(peers.iter().map(|peer| takeovers.poll_takeovers(peer))).await;
+        let polled = join_few(peers.iter().map(|peer| takeovers.poll_takeovers(peer))).await;
         polled.into_iter().collect::<RequestResult<()>>()?;
         Ok(Next::Within(EXCHANGE_EVERY))
     });

@@ -5,13 +5,13 @@
 use crate::statements::chains::{Kind, Senders, position_of};
 use crate::statements::exchange::Exchange;
 use crate::trust::PeerCustodian;
-use futures::future::join_all;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_custody::ChainTip;
+use quorate_net::join::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,7 +46,7 @@ impl Exchange {
         if !retry && self.is_ahead_elsewhere(chain, reported, others)? {
             self.chains.set_behind(chain, true);
         }
-        let lists = join_all(peers.iter().map(|peer| self.fetch_statements(peer, chain, 0))).await;
+        let lists = join_few(peers.iter().map(|peer| self.fetch_statements(peer, chain, 0))).await;
         // The next round compares a skipped peer's report anyway.
         let unanswered = peers.iter().zip(&lists).any(|(peer, list)| {
             if self.budgets.lock().is_skipped(&peer.id) { retry } else { list.is_empty() }

@@ -11,6 +11,7 @@ use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
 use quorate_custody::{CloseAccount, ClosingKey, Command};
+use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +59,7 @@ async fn close_next(closing: &Closing, cursor: &mut Option<ClosingKey>) -> Reque
     let (peers, request) = (closing.trust.approved_peers(), &to_peer::DueToClose(due.clone()));
     let ask =
         |peer| async move { closing.trust.ask_leader(peer, &mut None, request.clone()).await };
-    let replies = join_all(peers.iter().map(ask)).await;
+    let replies = join_few(peers.iter().map(ask)).await;
     let (policies, mut commands) = (closing.trust.parsed_policies()?, Vec::new());
     for account in due {
         let mut agreed = BTreeSet::from([closing.replica.place.custodian.clone()]);

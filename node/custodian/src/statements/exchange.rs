@@ -15,7 +15,6 @@ use crate::statements::inherited_freezes::InheritedFreezes;
 use crate::trust::PeerCustodian;
 use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
@@ -26,6 +25,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId};
 use quorate_custody::ChainTip;
+use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Signal, WorkResult, Workers};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
@@ -153,7 +153,7 @@ impl Exchange {
         // A peer's next tips wait for its last ones, which limits their number.
         let busy = BTreeSet::from_iter(tips.values().flat_map(BTreeMap::keys));
         let polled = Vec::from_iter(others.iter().filter(|peer| !busy.contains(&peer.id)));
-        let asked = join_all(polled.iter().map(|peer| self.changed(peer)));
+        let asked = join_few(polled.iter().map(|peer| self.changed(peer)));
         let (asked, freezes) = tokio::join!(asked, self.freezes.poll_freezes(&others));
         let mut result = freezes.map_err(|e| format!("cannot update the inherited freezes: {e}"));
         for (other, reported) in polled.iter().zip(asked) {
@@ -217,7 +217,7 @@ impl Exchange {
             ChainId::Chat(chat) => {
                 // Ask all peers about a chat that was behind or disputed in the last round.
                 let silent = others.iter().filter(|n| is_open && !reported.contains_key(&n.id));
-                let asked = join_all(silent.map(|n| self.tip_of(n, chain))).await;
+                let asked = join_few(silent.map(|n| self.tip_of(n, chain))).await;
                 tips.extend(asked.into_iter().flatten());
                 self.compare_chat(chat, tips.clone(), others).await.and_then(|is_current| {
                     let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, PolicyId};
 use quorate_custody::{COMMANDS_PER_PROPOSAL_MAX, Command, FreezeReport};
+use quorate_net::join::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,7 +51,7 @@ impl InheritedFreezes {
                 sleep(TELL_AGAIN).await;
             }
         };
-        let sent = join_all(peers.iter().map(|peer| timeout(TELL_WAIT_MAX, tell(peer)))).await;
+        let sent = join_few(peers.iter().map(|peer| timeout(TELL_WAIT_MAX, tell(peer)))).await;
         let silent = peers.iter().zip(sent).filter(|(_, sent)| sent.is_err());
         let names = Vec::from_iter(silent.map(|(peer, _)| peer.id.as_str())).join(", ");
         let text = format!("a move of shares to {names} is approved, but they did not answer");
@@ -80,7 +81,7 @@ impl InheritedFreezes {
         let asked = Instant::now();
         let ask =
             |peer| async move { self.trust.ask_leader(peer, &mut None, to_peer::Freezes).await };
-        let replies = join_all(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
+        let replies = join_few(peers.iter().map(|peer| timeout(REPORT_WAIT_MAX, ask(peer)))).await;
         let (reported_at, mut reports) = (self.freeze_reported_at.lock().await, Vec::new());
         for (peer, reply) in peers.iter().zip(replies) {
             // A reply may be older than a freeze that the peer has told of meanwhile.

@@ -14,6 +14,7 @@ use crate::options::TaskResult;
 use crate::unlock::transfer::{Recipient, SentKeys, Transfers};
 use quorate_core::types::NodeId;
 use quorate_custody::is_key_in_use;
+use quorate_net::join::join_few;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -79,10 +80,7 @@ impl Transfers {
             let max = self.options.handover_max;
             r.proved.retain(|_, (at, _)| at.elapsed() < max);
         }
-        futures::future::join_all(
-            self.replica.other_nodes().into_iter().map(|n| self.challenge(n)),
-        )
-        .await;
+        join_few(self.replica.other_nodes().into_iter().map(|n| self.challenge(n))).await;
     }
 
     /// Asks the peers for this node's keys. Returns whether the node is now unlocked.
@@ -134,7 +132,7 @@ impl Transfers {
         self.restart.lock().proved.clear();
         // The proof at an unreachable peer expires with the window.
         let forget = |node| self.replica.ask_node(node, to_node::Forget, PEER_WAIT_MAX);
-        futures::future::join_all(self.replica.other_nodes().into_iter().map(forget)).await;
+        join_few(self.replica.other_nodes().into_iter().map(forget)).await;
     }
 
     pub(crate) fn forget_proof(&self, node: NodeId) {

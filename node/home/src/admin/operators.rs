@@ -6,12 +6,12 @@ use crate::operations::admin::{ChangeService, ListServices, ReadJournal};
 use crate::operations::disclosure::DiscloseRecords;
 use crate::operations::objects::PlaceObjects;
 use crate::operations::register::{EnterEvent, ListRegister};
-use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use quorate_core::types::CustodianId;
 use quorate_home::command::ServiceChange;
 use quorate_home::rows::ServiceRow;
 use quorate_http::home_api::{HomeError, HomeResult};
+use quorate_net::join::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, Part};
 use quorate_protocol::api::journal::JournalPage;
 use quorate_protocol::api::operator::{MoveObjects, PlacementView};
@@ -34,7 +34,7 @@ impl Home {
         let changes = (0..shards).map(|shard| ChangeService { shard, change: change.clone() });
         let done = changes.map(|change| self.run(internal_caller(), change));
         // An unreachable shard must not keep the others from revoking the credential.
-        let done = join_all(done).await;
+        let done = join_few(done).await;
         done.into_iter().try_for_each(|done| done.map(drop))
     }
 

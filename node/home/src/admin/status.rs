@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::context::custodians::custodian_node;
 use crate::error::OperationError;
 use crate::forward::Home;
-use futures::future::join_all;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
 use quorate_home::condition::explain;
@@ -13,6 +12,7 @@ use quorate_home::objects::Placement;
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Meta;
 use quorate_http::health::Scope;
+use quorate_net::join::join_few;
 use quorate_net::workers::problems;
 use quorate_protocol::api::{
     ClusterRoleName, ClusterStatus, Condition, LeaseStatus, NodeStatus, PolicyStatus, Status,
@@ -216,7 +216,7 @@ async fn home_cluster(
 ) -> ClusterStatus {
     let cx = &home.parts.cx;
     let nodes = cx.nodes();
-    let reports = join_all(nodes.iter().map(|n| home.node_status(*n))).await;
+    let reports = join_few(nodes.iter().map(|n| home.node_status(*n))).await;
     let mut lags: BTreeMap<NodeId, Option<u64>> = BTreeMap::new();
     for (node, lag) in reports.iter().flatten().flat_map(|report| &report.lags) {
         let worst = lags.entry(*node).or_insert(*lag);

@@ -5,12 +5,13 @@
 
 use super::late_reply::{LATE_REPLY_WAIT, LastingCall, LatePlaces, OnLateReply};
 use crate::shard::{Clock, Shard, sleep_ms};
-use futures::future::{BoxFuture, join_all, select_all};
+use futures::future::{BoxFuture, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
 use quorate_home::condition::Observations;
 use quorate_home::quorum::Hint;
 use quorate_net::config::ClusterRole;
+use quorate_net::join::join_few;
 use quorate_net::peer::{
     CallError, PeerClient, PeerTarget, RefusedCertificate, ServiceId, services,
 };
@@ -238,7 +239,7 @@ impl Custodians {
                 },
             }
         };
-        let nodes = join_all(descriptor.endpoints.keys().copied().map(ask)).await;
+        let nodes = join_few(descriptor.endpoints.keys().copied().map(ask)).await;
         self.state(id).observed.nodes = nodes;
     }
 

@@ -4,12 +4,12 @@ use crate::context::Context;
 use crate::context::charter::CharterPolicies;
 use crate::error::{Result, not_done};
 use crate::shard::Shard;
-use futures::future::join_all;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::moves::decide::{HeldSplit, newer_split};
 use quorate_home::moves::state;
 use quorate_home::read;
+use quorate_net::join::join_few;
 use quorate_net::workers::Signal;
 use quorate_protocol::peer::{KeyRef, ReshareReply, ReshareRequest, reshare_step, to_custodian};
 use quorate_protocol::request::Request;
@@ -184,7 +184,7 @@ impl Context {
                 _ => (id, Vec::new()),
             }
         };
-        let answers = join_all(asked.into_iter().map(ask)).await;
+        let answers = join_few(asked.into_iter().map(ask)).await;
         let find = |(n, key): (usize, &MovedKey)| {
             let held = answers.iter().filter_map(|(id, keys)| Some((id, keys.get(n)?.as_ref()?)));
             newer_split(key, &policies, held)

@@ -5,11 +5,11 @@
 use crate::context::Context;
 use crate::error::Result;
 use crate::shard::Shard;
-use futures::future::join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, SessionId};
 use quorate_home::Command;
 use quorate_home::opening::{CommittedSession, UncommittedSession};
+use quorate_net::join::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -37,7 +37,7 @@ impl SealSessions {
         held.retain(|_, s| s.live(now, wall));
         let missing: Vec<CustodianId> =
             policy.custodians().into_iter().filter(|c| !held.contains_key(c)).collect();
-        let statements = join_all(missing.iter().map(|c| cx.custodians.sealing_key(c))).await;
+        let statements = join_few(missing.iter().map(|c| cx.custodians.sealing_key(c))).await;
         let mut made = Vec::new();
         for (custodian, statement) in missing.iter().zip(statements) {
             let new = |s| UncommittedSession::new(&cx.config.deployment, &s, &mut rand::rng());

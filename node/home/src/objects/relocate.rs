@@ -8,7 +8,6 @@ use crate::objects::bucket::{ChunkBucket, REQUESTS_MAX};
 use crate::objects::wire::{about_chunk, ask};
 use crate::objects::{Objects, replicas};
 use crate::shard::{Shard, blocking};
-use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_home::command::Reply;
 use quorate_home::objects::placement::Phase;
@@ -17,6 +16,7 @@ use quorate_home::objects::{
 };
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
+use quorate_net::join::join_few;
 use quorate_protocol::api::operator::MoveObjects;
 use quorate_protocol::code::StatementCode;
 use std::future::ready;
@@ -50,7 +50,7 @@ pub async fn probe(objects: &Objects, shard: &Shard, folder: &BucketFolder) -> V
         result.err().map(|why| format!("node {node}: {why}"))
     };
     let nodes = &members.voters | &members.learners;
-    join_all(nodes.into_iter().map(probe)).await.into_iter().flatten().collect()
+    join_few(nodes.into_iter().map(probe)).await.into_iter().flatten().collect()
 }
 
 /// Starts or continues a move on the leader, and commits its progress.

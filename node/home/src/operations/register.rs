@@ -5,10 +5,10 @@ use crate::error::{Result, invalid, not_done, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
-use futures::future::join_all;
 use quorate_core::types::CustodianId;
 use quorate_home::command::{RegisterStep, Reply};
 use quorate_home::{Command, register};
+use quorate_net::join::join_few;
 use quorate_protocol::api::register::{HomeEvent, RegisterPage};
 use quorate_protocol::peer::{RegisterCheckpoint, RegisterRequest, RegisterSeen, to_custodian};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ impl LeaderOperation for EnterEvent {
         if is_urgent {
             // The queue retries, and reports failures.
             let custodians = leader.cx.transport.custodians();
-            join_all(custodians.keys().map(|id| sync(&leader.cx, &leader.shard, id))).await;
+            join_few(custodians.keys().map(|id| sync(&leader.cx, &leader.shard, id))).await;
         }
         Ok((index, number))
     }

@@ -10,12 +10,12 @@
 //! on the descriptors of all companies, so no single node can hold back a revocation.
 
 use super::{Allow, PeerClient, PeerIdentity, PeerServer, Service, ServiceError, services};
+use crate::join::join_few;
 use crate::pki::{Descriptor, TrustStore};
 use crate::platform::spawn_blocking;
 use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use rand::seq::IteratorRandom;
@@ -219,7 +219,7 @@ impl<Members: Fn() -> Vec<NodeId> + Send + 'static> Worker for Exchanges<Members
                 *turn = Turn { due: now + turn.retry, retry, count: turn.count + 1 };
             });
         }
-        if !join_all(calls).await.is_empty() {
+        if !join_few(calls).await.is_empty() {
             return Ok(Next::After(PAUSE_MIN));
         }
         let due = self.turns.values().map(|turn| turn.due).min();

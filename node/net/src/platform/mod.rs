@@ -78,7 +78,7 @@ mod tests {
     #[tokio::test]
     async fn blocking_work_returns_its_result_or_its_panic() {
         assert_eq!(spawn_blocking(|| vec![7u8]).await.unwrap(), [7]);
-        let failed = spawn_blocking::<u8>(|| panic!("on purpose")).await;
+        let failed = spawn_blocking::<u8>(|| std::panic::resume_unwind(Box::new(()))).await;
         assert!(failed.unwrap_err().is_panic());
     }
 

@@ -8,8 +8,8 @@ use super::protocol::RequestError;
 use super::router::Router;
 use super::service::{Groups, other_members};
 use crate::wal::Fatal;
-use futures::future::join_all;
 use quorate_core::types::NodeId;
+use quorate_net::join::join_few;
 use quorate_net::peer::CallError;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub async fn run(groups: Groups, router: Router, lists: AddressLists, duplicate:
     loop {
         let next_round = tokio::time::sleep(ROUND);
         let others = other_members(&groups);
-        let answers = join_all(others.iter().map(|(node, address)| {
+        let answers = join_few(others.iter().map(|(node, address)| {
             router.set_default_address(*node, address);
             router.exchange_presence(*node, ROUND)
         }));

@@ -6,8 +6,8 @@ use super::service::{Groups, Member, other_members};
 use crate::GroupId;
 use crate::acknowledged::{LogEnds, Standing};
 use crate::group::Group;
-use futures::future::join_all;
 use quorate_core::types::NodeId;
+use quorate_net::join::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ async fn ask_all(groups: &BTreeMap<GroupId, Arc<Member>>, router: &Router) -> Re
         router.set_default_address(*node, address);
     }
     let has: LogEnds = groups.iter().map(|(id, m)| (*id, m.end())).collect();
-    let answers = join_all(others.keys().map(|node| router.rejoin(*node, has.clone()))).await;
+    let answers = join_few(others.keys().map(|node| router.rejoin(*node, has.clone()))).await;
     let heard: Vec<Admission> = answers.into_iter().flatten().collect();
     if heard.contains(&Admission::Contested) || (heard.is_empty() && !others.is_empty()) {
         return Ok(());

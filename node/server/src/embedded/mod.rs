@@ -13,6 +13,7 @@ use crate::server::{Node, StartError};
 use layout::{Layout, NodeLayout};
 use quorate_core::types::PolicyId;
 use quorate_net::config::{Config, ConfigError};
+use quorate_net::join::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -179,7 +180,7 @@ fn start_failed(cluster: &str, node: u64, source: StartError) -> EmbeddedError {
 }
 
 async fn stop_all(nodes: Vec<Node>) {
-    for result in futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await {
+    for result in join_few(nodes.into_iter().map(Node::shutdown)).await {
         if let Err(e) = result {
             tracing::warn!("a node did not close cleanly: {e}");
         }

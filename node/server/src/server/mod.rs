@@ -32,6 +32,7 @@ use quorate_http::operator::OwnCluster;
 use quorate_http::serve::{self, Listener, ServeLimits};
 use quorate_http::{audit, registry};
 use quorate_net::config::{ClusterRole, Config};
+use quorate_net::join::join_few;
 use quorate_net::limits::{ConnectionLimits, TooFewFiles, raise_open_files};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
@@ -299,7 +300,7 @@ impl Node {
         if let Role::Home(home) = &self.state.role {
             home.end_streams();
         }
-        futures::future::join_all(self.planes.into_iter().map(Listener::stop)).await;
+        join_few(self.planes.into_iter().map(Listener::stop)).await;
         if let Role::Home(home) = &self.state.role {
             home.shutdown().await;
         }

@@ -7,12 +7,12 @@ mod redact;
 
 use crate::commands::Context;
 use crate::output::time;
-use futures::future::join_all;
 use quorate_client::client::{Client, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{now_ms, private_file};
 use quorate_core::version::Build;
+use quorate_net::join::join_few;
 use quorate_protocol::api::archive::GetArchive;
 use quorate_protocol::api::erasures::ListErasures;
 use quorate_protocol::api::keys::GetKeys;
@@ -81,7 +81,7 @@ pub async fn run(args: SupportArgs, context: &Context) -> CommandResult {
     if parts.is_empty() || context.global.deployment.is_some() {
         let deployment = context.deployment()?;
         let clusters = deployment.file.operator.keys().map(|name| ask_cluster(&deployment, name));
-        parts.extend(join_all(clusters).await.concat());
+        parts.extend(join_few(clusters).await.concat());
     }
     if parts.is_empty() {
         let next = "get one with the role view (docs/operations/people.md), or use --node-dir";
@@ -116,7 +116,7 @@ async fn ask_cluster(deployment: &Deployment, cluster: &str) -> Vec<Part> {
     };
     let nodes = clients.iter().zip(&deployment.file.operator[cluster].endpoints);
     let name = |endpoint: &str| format!("{cluster}/{}", endpoint.trim_start_matches("https://"));
-    join_all(nodes.map(|(client, endpoint)| ask_node(client, name(endpoint)))).await.concat()
+    join_few(nodes.map(|(client, endpoint)| ask_node(client, name(endpoint)))).await.concat()
 }
 
 async fn ask_node(client: &Client, node: String) -> Vec<Part> {
@@ -130,7 +130,7 @@ async fn ask_node(client: &Client, node: String) -> Vec<Part> {
         Err(_) => return vec![status],
     };
     let others = OF_ANY_NODE.iter().chain(of_role).map(|source| ask(&client, &node, *source));
-    [vec![status], join_all(others).await].concat()
+    [vec![status], join_few(others).await].concat()
 }
 
 async fn ask(client: &Client, node: &str, (name, route, fields): Source) -> Part {

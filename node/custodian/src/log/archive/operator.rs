@@ -13,6 +13,7 @@ use quorate_custody::{
 };
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
+use quorate_net::join::join_few;
 use quorate_protocol::api::archive::{ArchiveState, ArchiveView, VerifiedBundles};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +79,7 @@ impl Archive {
             (node, answer.map(|found| found.map_err(|why| format!("node {node} says: {why}"))))
         };
         let asked = Vec::from_iter(nodes.iter().copied().map(ask));
-        BTreeMap::from_iter(join_all(asked).await)
+        BTreeMap::from_iter(join_few(asked).await)
     }
 
     /// Checks that this node finds `files` at `url`, or without any, this custodian's archive.

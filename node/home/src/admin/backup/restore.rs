@@ -8,7 +8,7 @@ use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use crate::operations::leader::Parts;
 use futures::FutureExt;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use quorate_core::policy::{NamedPolicy, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, Mono, WallMs, table};
@@ -19,6 +19,7 @@ use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_home::rows::KvResult;
+use quorate_net::join::join_few;
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{
@@ -85,7 +86,7 @@ async fn gather<T, F: Future<Output = Option<T>>>(
 ) -> Answers<T> {
     let cx = &home.parts.cx;
     let reachable = cx.transport.custodians().into_keys().filter(|id| cx.custodians.answers(id));
-    let replies = join_all(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
+    let replies = join_few(reachable.map(|id| ask(id.clone()).map(|reply| Some((id, reply?)))));
     replies.await.into_iter().flatten().collect()
 }
 
@@ -303,7 +304,7 @@ impl Restore<'_> {
         quorate_net::failpoint!("home::restore_compare", |_| Err(not_done("failpoint")));
         let cx = &self.home.parts.cx;
         if after.is_none() {
-            join_all(
+            join_few(
                 cx.transport.custodians().keys().map(|id| cx.custodians.make_first_contact(id)),
             )
             .await;

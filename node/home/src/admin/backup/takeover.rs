@@ -4,7 +4,7 @@ use super::restore::ask_enough;
 use super::shards::{catch_up, commit, commit_everywhere};
 use crate::error::{Result, invalid, no_quorum, quorum_error, quorum_problem};
 use crate::forward::Home;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId};
 use quorate_home::METADATA_MS_MAX;
@@ -15,6 +15,7 @@ use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Incarnation;
 use quorate_http::home_api::HomeError;
+use quorate_net::join::join_few;
 use quorate_protocol::backup::{BackupRequest, InventoryRequest, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
@@ -83,7 +84,7 @@ async fn ask(home: &Home, step: Option<Box<SignedTakeover>>) -> Reports {
         let report = cx.custodians.ask(&id, request.clone(), ANSWER_MS_MAX).await;
         (id, report.map(|known| *known).map_err(|e| e.to_string()))
     };
-    join_all(cx.transport.custodians().into_keys().map(ask)).await.into_iter().collect()
+    join_few(cx.transport.custodians().into_keys().map(ask)).await.into_iter().collect()
 }
 
 /// Returns the policy for new keys, and those of stored keys whose custodians are all trusted.
@@ -206,7 +207,7 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
     let shard = cx.shards.get(number as usize).ok_or_else(|| invalid("there is no such shard"))?;
     if number == 0 && cursor.is_empty() {
         let trusted = cx.transport.custodians();
-        join_all(trusted.keys().map(|id| cx.custodians.make_first_contact(id))).await;
+        join_few(trusted.keys().map(|id| cx.custodians.make_first_contact(id))).await;
     }
     let splits = shard.view(|kv| next_splits(kv, &mut cursor, KEYS_PER_REQUEST_MAX))?;
     let keys =
@@ -220,7 +221,7 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
         }
     };
     let answers =
-        BTreeMap::from_iter(join_all(trusted.into_iter().map(ask)).await.into_iter().flatten());
+        BTreeMap::from_iter(join_few(trusted.into_iter().map(ask)).await.into_iter().flatten());
     let (mut lost, active) = (BTreeSet::new(), cx.active_policy());
     let charter = cx.config.charter.policies();
     for (at, (key, row)) in splits.iter().enumerate() {

@@ -5,12 +5,12 @@ use crate::context::{Context, LedShard};
 use crate::error::Result;
 use crate::shard::{CLOCK_OFF_MS_MAX, Shard};
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_core::types::CustodianId;
 use quorate_home::rows::table;
 use quorate_home::{Command, read};
 use quorate_net::clock::{ANSWER_WAIT_MAX, Reading, agreed_offset, median_offset};
+use quorate_net::join::join_few;
 use quorate_net::peer::{PeerTarget, services};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rand::seq::IteratorRandom;
@@ -125,6 +125,6 @@ async fn repair_entry_time((cx, shard): LedShard) -> WorkResult {
 
 async fn voters_agree(cx: &Context, shard: &Shard, reading: Reading) -> bool {
     let others = shard.group.members().voters.into_iter().filter(|node| *node != cx.config.node);
-    let offsets = join_all(others.map(|node| offset_of(cx, cx.peer(node), reading))).await;
+    let offsets = join_few(others.map(|node| offset_of(cx, cx.peer(node), reading))).await;
     offsets.iter().all(|offset| offset.is_some_and(|ms| ms.unsigned_abs() <= AHEAD_MS_MAX))
 }

@@ -11,7 +11,6 @@ use crate::error::Result;
 use crate::queue::Recipient;
 use crate::shard::{Shard, sleep_ms};
 use batch::{Candidate, Mover};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::types::{KeyId, Mono};
 use quorate_home::command::MoveStep;
@@ -19,6 +18,7 @@ use quorate_home::moves::rows::MoveRow;
 use quorate_home::moves::state;
 use quorate_home::rows::table;
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
+use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::api::moves::MoveState;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
@@ -90,7 +90,7 @@ impl Worker for MoveRunner {
         let walk = Walk::new(Mover::new(cx, &data_keys.openings, shard, &job, number)?, &job, step);
         tokio::select! {
             next = changed => next,
-            _ = join_all(Vec::from_iter((0..BATCHES_MAX).map(|_| walk.work()))) => Ok(Next::Again),
+            _ = join_few(Vec::from_iter((0..BATCHES_MAX).map(|_| walk.work()))) => Ok(Next::Again),
         }
     }
 }

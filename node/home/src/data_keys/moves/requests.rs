@@ -2,8 +2,8 @@
 
 use crate::context::Context;
 use crate::error::{OperationError, Result, not_done};
-use futures::future::join_all;
 use quorate_core::types::{CustodianId, KeyId};
+use quorate_net::join::join_few;
 use quorate_protocol::peer::ReshareRequest;
 use quorate_protocol::request::Request;
 use quorate_protocol::reshare::{Batch, KeyRefusal, MoveRefusal};
@@ -43,7 +43,7 @@ pub async fn ask_each<R: Request<ReshareRequest>>(
     request: &(dyn Fn(&CustodianId) -> R + Sync),
 ) -> Result<Vec<(CustodianId, Result<Result<R::Reply, MoveRefusal>>)>, BatchError> {
     let asked = Vec::from_iter(ids.iter().map(|id| cx.ask_reshare(id, request(id), wait_ms)));
-    let replies = join_all(asked).await;
+    let replies = join_few(asked).await;
     let (replies, mut refusals) =
         (Vec::from_iter(ids.iter().cloned().zip(replies)), KeyRefusals::new());
     for (id, reply) in &replies {

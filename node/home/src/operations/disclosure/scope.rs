@@ -6,7 +6,6 @@
 use crate::context::Context;
 use crate::error::{Result, invalid};
 use crate::operations::disclosure::keys::too_few_releases;
-use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::SCOPE_MAX;
@@ -14,6 +13,7 @@ use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
+use quorate_net::join::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{OrderAccountsReply, OrderAccountsRequest, Refusal, to_custodian};
@@ -49,7 +49,7 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId) -> Result<Accounts> {
         list.custodian != *custodian
             || !key.is_some_and(|key| list.is_by((&cx.config.deployment, id), &key))
     };
-    for (custodian, value) in join_all(cx.ask_all(&request, ORDER_MS_MAX)).await {
+    for (custodian, value) in join_few(cx.ask_all(&request, ORDER_MS_MAX)).await {
         match value {
             Ok(Some(value)) if is_false(&custodian, &value.list) => drop(lied.insert(custodian)),
             Ok(Some(value)) => drop(replies.insert(custodian, value)),
